@@ -131,9 +131,7 @@ mod tests {
 
     #[test]
     fn large_numbers_are_strings() {
-        assert_eq!(
-            serde_json::to_string(&(Decimal(u64::MAX), Millis(7))).unwrap(),
-            "[\"18446744073709551615\",7]"
-        );
+        let json = serde_json::to_string(&(Decimal(u64::MAX), Millis(7))).unwrap();
+        assert_eq!(json, r#"["18446744073709551615",7]"#);
     }
 }

@@ -136,10 +136,8 @@ mod tests {
         fs::write(&leftover, "longer than the new content").unwrap();
         fs::set_permissions(&leftover, fs::Permissions::from_mode(0o666)).unwrap();
         replace(&file, b"one").unwrap();
-        assert_eq!(
-            (fs::read(&file).unwrap().as_slice(), file.metadata().unwrap().mode() & 0o777),
-            (&b"one"[..], 0o600)
-        );
+        assert_eq!(fs::read(&file).unwrap(), b"one");
+        assert_eq!(file.metadata().unwrap().mode() & 0o777, 0o600);
         symlink(&file, &link).unwrap();
         replace(&link, b"two").unwrap();
         assert!(link.symlink_metadata().unwrap().is_symlink());

@@ -209,10 +209,8 @@ mod tests {
     fn plain_lines_align_the_members() {
         let bars = [bar("n1", Some(63), "rows  5 MiB/s"), bar("n10", None, "counting")];
         let lines = plain_lines("rewrite", &bars, Duration::from_secs(3));
-        assert_eq!(
-            lines,
-            "... rewrite (3.0s elapsed)\n    n1    63 %  rows  5 MiB/s\n    n10    - %  counting\n"
-        );
+        let wanted = "... rewrite (3.0s elapsed)\n    n1    63 %  rows  5 MiB/s\n    n10    - %  counting\n";
+        assert_eq!(lines, wanted);
     }
 
     #[test]

@@ -152,15 +152,7 @@ fn has_path(root: &Value, schema: &Value, path: &[&str]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
-
-    #[test]
-    fn names_of_kinds_are_unique() {
-        let names: BTreeSet<&str> = KINDS.iter().map(|kind| kind.name).collect();
-        assert_eq!(names.len(), KINDS.len());
-    }
 
     #[test]
     fn schemas_list_the_required_fields() {

@@ -1,15 +1,16 @@
 //! Contexts: how they are saved, selected and applied.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
-#[allow(dead_code, reason = "other tests use the rest")]
 mod fake;
+mod program;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use assert_cmd::Command;
 use elastickv_proto::v1;
-use fake::{FakeNode, FakeState};
+use fake::{FakeNode, FakeState, node_state};
+use program::{RunWithJson, admin, assert_contains, unused_address};
 use serde_json::Value;
 
 /// The id of the fake node's cluster, and the id of another cluster.
@@ -28,45 +29,19 @@ impl Home {
         self.0.path().join("elastickv/admin.yaml")
     }
 
-    fn command(&self) -> Command {
-        let mut command = Command::cargo_bin("elastickv-admin").unwrap();
-        for variable in ["ELASTICKV_ENDPOINT", "ELASTICKV_CONTEXT", "COLUMNS"] {
-            command.env_remove(variable);
-        }
-        command.env("XDG_CONFIG_HOME", self.0.path()).timeout(std::time::Duration::from_secs(60));
+    fn admin(&self, line: &str) -> Command {
+        let mut command = admin(line);
+        command.env("XDG_CONFIG_HOME", self.0.path());
         command
     }
 
-    fn run(&self, line: &str) -> (i32, Value) {
-        let words = line.split(' ').chain(["-o", "json"]);
-        let output = self.command().args(words).output().unwrap();
-        let document = serde_json::from_slice(&output.stdout)
-            .unwrap_or_else(|error| panic!("{line}: {error}: {}", String::from_utf8_lossy(&output.stderr)));
-        (output.status.code().unwrap(), document)
-    }
-
     fn succeeds(&self, line: &str) -> Value {
-        let (status, document) = self.run(line);
-        assert_eq!(status, 0, "{line}: {document}");
-        document
+        self.admin(line).ends_with(0)
     }
 
     fn refused(&self, line: &str, status: i32, code: &str) -> Value {
-        let (actual, document) = self.run(line);
-        assert_eq!((actual, &document["error"]["code"]), (status, &code.into()), "{line}: {document}");
-        document
+        self.admin(line).fails_with(status, code)
     }
-}
-
-fn node() -> FakeNode {
-    let done = v1::Operation {
-        state: v1::OperationState::Done.into(),
-        settled: true,
-        done: Some(v1::Done { changed: true, ..Default::default() }),
-        ..Default::default()
-    };
-    let judgement = v1::Judgement { passed: true, ..Default::default() };
-    FakeNode::start(FakeState { judgement, operation_states: vec![done.clone(), done], ..Default::default() })
 }
 
 #[test]
@@ -82,8 +57,8 @@ fn manages_contexts() {
     let kept = home.succeeds("context list")["data"]["contexts"][1].clone();
     assert_eq!(kept["protected"], true, "--replace must keep the protection: {kept}");
     home.succeeds("context add prod --endpoint p:2 --replace --unprotected");
-    assert_eq!(home.succeeds("context list")["data"]["contexts"][1]["protected"], false);
     let rows = home.succeeds("context list")["data"]["contexts"].clone();
+    assert_eq!(rows[1]["protected"], false);
     assert_eq!((&rows[0]["name"], &rows[0]["current"]), (&"dev".into(), &false.into()));
     assert_eq!((&rows[1]["name"], &rows[1]["current"]), (&"prod".into(), &true.into()));
     assert_eq!(rows[1]["endpoints"], serde_json::json!(["p:2"]));
@@ -140,25 +115,21 @@ fn rejects_contradicting_context_names() {
 fn shows_the_source_of_each_setting() {
     let home = Home::new();
     home.succeeds("context add prod --endpoint p:1 --tls-ca /ca.crt --use");
-    let source = |command: &mut Command, setting: &str| {
-        let output = command.args(["context", "show", "--resolved", "-o", "json"]).output().unwrap();
-        let document: Value = serde_json::from_slice(&output.stdout).unwrap();
-        let rows = document["data"]["settings"].as_array().unwrap().clone();
+    let endpoint = Some(("ELASTICKV_ENDPOINT", "v:1"));
+    for (variable, flags, setting, wanted) in [
+        (None, "", "endpoints", "p:1 from context prod"),
+        (None, "", "context", "prod from context file"),
+        (None, "", "token-file", "- from default"),
+        (endpoint, "", "endpoints", "v:1 from environment (ELASTICKV_ENDPOINT)"),
+        (endpoint, "--endpoint f:1", "endpoints", "f:1 from command line"),
+        (Some(("ELASTICKV_CONTEXT", "none")), "", "tls-ca", "- from default"),
+    ] {
+        let document = home.admin(&format!("{flags} context show --resolved")).envs(variable).ends_with(0);
+        let rows = document["data"]["settings"].as_array().unwrap();
         let row = rows.iter().find(|row| row["name"] == setting).unwrap();
-        format!("{} from {}", row["value"].as_str().unwrap_or("-"), row["source"].as_str().unwrap())
-    };
-    assert_eq!(source(&mut home.command(), "endpoints"), "p:1 from context prod");
-    assert_eq!(source(&mut home.command(), "context"), "prod from context file");
-    assert_eq!(source(&mut home.command(), "token-file"), "- from default");
-    let mut command = home.command();
-    let given = source(command.env("ELASTICKV_ENDPOINT", "v:1"), "endpoints");
-    assert_eq!(given, "v:1 from environment (ELASTICKV_ENDPOINT)");
-    let mut command = home.command();
-    let given = source(command.env("ELASTICKV_ENDPOINT", "v:1").args(["--endpoint", "f:1"]), "endpoints");
-    assert_eq!(given, "f:1 from command line");
-    let mut command = home.command();
-    let given = source(command.env("ELASTICKV_CONTEXT", "none"), "tls-ca");
-    assert_eq!(given, "- from default");
+        let (value, source) = (row["value"].as_str().unwrap_or("-"), row["source"].as_str().unwrap());
+        assert_eq!(format!("{value} from {source}"), wanted, "{setting}");
+    }
 }
 
 #[test]
@@ -179,7 +150,7 @@ fn an_invalid_file_stops_only_commands_that_need_it() {
 
 #[test]
 fn sends_no_requests_to_another_cluster_than_the_pinned_one() {
-    let (home, node) = (Home::new(), node());
+    let (home, node) = (Home::new(), FakeNode::start(node_state(v1::OperationKind::Rotate)));
     let endpoint = &node.address;
     let added = home.succeeds(&format!("context add ours --endpoint {endpoint} --pin --use"));
     assert_eq!(added["data"]["cluster_id"], OURS);
@@ -202,7 +173,7 @@ fn sends_no_requests_to_another_cluster_than_the_pinned_one() {
         "context test theirs",
     ] {
         let document = home.refused(&format!("--context theirs {line}"), 3, "EK-1229");
-        assert!(document["error"]["message"].as_str().unwrap().contains(OURS), "{document}");
+        assert_contains(&document["error"]["message"], OURS);
         assert_eq!(document["changed"], false);
     }
     assert_eq!(node.inspect(|state| (state.requests.len(), state.checks)), sent);
@@ -213,7 +184,7 @@ fn sends_no_requests_to_another_cluster_than_the_pinned_one() {
 
 #[test]
 fn a_protected_context_requires_a_reason_and_the_clusters_name() {
-    let (home, node) = (Home::new(), node());
+    let (home, node) = (Home::new(), FakeNode::start(node_state(v1::OperationKind::Rotate)));
     home.succeeds(&format!("context add prod --endpoint {} --protected --use", node.address));
     home.succeeds(&format!("context add open --endpoint {}", node.address));
     let rotate = "encryption rotate-dek --purpose raft";
@@ -226,10 +197,10 @@ fn a_protected_context_requires_a_reason_and_the_clusters_name() {
         "encryption bootstrap --yes --expect-cluster demo",
     ] {
         let document = home.refused(line, 2, "EK-0016");
-        assert!(document["error"]["message"].as_str().unwrap().contains("--reason"), "{document}");
+        assert_contains(&document["error"]["message"], "--reason");
     }
     let document = home.refused(&format!("{rotate} --reason why"), 2, "EK-0016");
-    assert!(document["error"]["message"].as_str().unwrap().contains("--expect-cluster"), "{document}");
+    assert_contains(&document["error"]["message"], "--expect-cluster");
     home.refused("encryption bootstrap --reason why", 2, "EK-0006");
     home.refused(&format!("{rotate} --reason why --expect-cluster other"), 3, "EK-1213");
     assert_eq!(node.inspect(|state| state.requests.len()), 0);
@@ -249,7 +220,7 @@ fn completes_names_of_contexts() {
     home.succeeds("context add prod-tokyo --endpoint p:1");
     home.succeeds("context add staging --endpoint s:1");
     let offered = |words: &[&str]| {
-        let mut command = home.command();
+        let mut command = home.admin("");
         command.env("ELASTICKV_ADMIN_COMPLETE", "bash").args(["--", &(words.len() - 1).to_string()]);
         let output = command.args(words).output().unwrap();
         assert!(output.stderr.is_empty(), "{output:?}");
@@ -265,7 +236,7 @@ fn completes_names_of_contexts() {
 #[test]
 fn uses_a_remembered_member_if_the_endpoint_is_down() {
     let (home, node) = (Home::new(), FakeNode::start(FakeState::default()));
-    let down = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let down = unused_address();
     let members = home.file().with_file_name("members.json");
     let line = format!("encryption history --limit 3 --endpoint {down}");
 
@@ -291,10 +262,7 @@ fn uses_a_remembered_member_if_the_endpoint_is_down() {
     // A node of another cluster now has this address.
     std::fs::write(&members, with_down_in("members").replace(OURS, THEIRS)).unwrap();
     let foreign = home.refused(&line, 5, "EK-1001");
-    assert!(
-        foreign["error"]["message"].as_str().unwrap().contains("no longer belongs to cluster"),
-        "{foreign}"
-    );
+    assert_contains(&foreign["error"]["message"], "no longer belongs to cluster");
 }
 
 #[test]

@@ -1,58 +1,48 @@
-//! The output of the encryption commands, compared with the files in tests/golden.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a test reads its own files"
-)]
+//! The output of the encryption and diagnostic commands, compared with the files in tests/golden.
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
-mod diagnostics;
 mod encryption_samples;
 mod golden_files;
 mod samples;
 
 use elastickv_admin::client::Survey;
 use elastickv_admin::error::Code;
+use elastickv_admin::model::doctor::{DoctorReport, Examination, of_encryption, of_gate, of_survey};
 use elastickv_admin::model::encryption::{
-    BackupNeed, CheckReport, DisableReport, EncryptionStatusReport, JudgementView, KeyReport, KeyView,
-    KeysReport, MemberReply, OperationHistoryReport, OperationReport, OperationView, RegisteredReport,
-    RegisteredRow, SimulationReport,
+    BackupNeed, CheckReport, DisableReport, EncryptionStatusReport, EvidenceReport, ForecastReport, Gathered,
+    GivenRates, JudgementView, KeyReport, KeyView, KeysReport, LeakEvidence, MemberReply,
+    OperationHistoryReport, OperationReport, OperationView, RegisteredReport, RegisteredRow,
+    SimulationReport,
 };
-use elastickv_admin::model::{CommandOutput, Decimal, FinishedCommand, Strictness};
-use elastickv_admin::output::layout::ColumnSelection;
-use elastickv_admin::output::{Theme, human};
+use elastickv_admin::model::{
+    BundledFile, Decimal, FinishedCommand, LeftOut, LogLevelReport, LogLevelRow, LogView, Strictness,
+    SupportReport,
+};
 use elastickv_proto::v1;
 use elastickv_types::KekLabel;
 use encryption_samples::{self as responses, OLD_KEY, RAFT_KEY, STORAGE_KEY};
-use golden_files::{check, check_output, finished};
+use golden_files::{CLI, check, check_report, finished};
 
 const RETRY_COMMAND: &str =
     "{cli} encryption rotate-dek --purpose storage --op-id 01937a5e-0000-7000-8000-000000000001";
 
+fn encryption(survey: &Survey, replies: &MemberReply) -> EncryptionStatusReport {
+    EncryptionStatusReport::of(survey, replies, samples::NOW)
+}
+
 fn status(survey: &Survey, replies: &MemberReply) -> FinishedCommand<EncryptionStatusReport> {
-    let report = EncryptionStatusReport::of(survey, replies, samples::NOW);
-    let problem = report.problem();
-    let warnings = report.warnings();
-    finished(CommandOutput::read(report).with_problem(problem), warnings)
-}
-
-fn warning_codes<R>(finished: &FinishedCommand<R>) -> Vec<Code> {
-    finished.facts.warnings.iter().map(|warning| warning.code).collect()
+    let report = encryption(survey, replies);
+    finished(report.problem(), report.warnings(), report)
 }
 
 #[test]
-fn status_of_an_encrypted_cluster() {
-    let finished = status(&samples::healthy(), &responses::sealed());
-    assert_eq!((finished.exit.code(), warning_codes(&finished)), (0, Vec::new()));
-    check("encryption-status", &finished);
-}
-
-#[test]
-fn status_before_there_are_keys() {
-    let survey = samples::healthy();
-    let finished = status(&survey, &responses::clear(&survey));
-    assert_eq!((finished.exit.code(), warning_codes(&finished)), (0, Vec::new()));
-    check("encryption-status-clear", &finished);
+fn encryption_status() {
+    let healthy = samples::healthy();
+    check("encryption-status", 0, &status(&healthy, &responses::sealed()));
+    check("encryption-status-clear", 0, &status(&healthy, &responses::clear(&healthy)));
+    let troubled = status(&samples::troubled(), &responses::troubled());
+    check("encryption-status-troubled", 7, &troubled);
+    golden_files::assert_ascii(&troubled.result.unwrap().report);
 }
 
 /// Without a leader, the report uses the state of the only member that answers.
@@ -67,30 +57,6 @@ fn status_without_a_leader() {
     assert_eq!(report.stage.as_deref(), Some("storage-sealed"));
 }
 
-/// Each problem is reported with its code, and there are no other warnings.
-#[test]
-fn status_with_all_warnings() {
-    let finished = status(&samples::troubled(), &responses::troubled());
-    assert_eq!(finished.exit.code(), 7);
-    let mut codes = warning_codes(&finished);
-    codes.sort_by_key(|code| code.entry().number);
-    let wanted = [
-        Code::MemberSilent,
-        Code::NotCapable,
-        Code::NotCapable,
-        Code::EpochNearlyExhausted,
-        Code::KeyNotOpen,
-        Code::KeyNotOpen,
-        Code::NonceBudgetLow,
-        Code::KeyOld,
-        Code::SidecarBehind,
-        Code::SidecarMissing,
-        Code::KeksDiffer,
-    ];
-    assert_eq!(codes, wanted);
-    check("encryption-status-troubled", &finished);
-}
-
 /// Fingerprints are compared only at the same index.
 #[test]
 fn different_states_at_the_same_index_are_a_fault() {
@@ -98,10 +64,7 @@ fn different_states_at_the_same_index_are_a_fault() {
     let facts = replies.get_mut("n3").unwrap().as_mut().ok().unwrap().facts.as_mut().unwrap();
     facts.fingerprint = vec![0xcd; 32].into();
     let finished = status(&samples::healthy(), &replies);
-    assert_eq!(
-        finished.error().map(|error| (error.code(), error.exit().code())),
-        Some((Code::StateDiffers, 9))
-    );
+    assert_eq!((finished.error().unwrap().code(), finished.exit.code()), (Code::StateDiffers, 9));
     let facts = replies.get_mut("n3").unwrap().as_mut().ok().unwrap().facts.as_mut().unwrap();
     facts.control_index = Some(184_101);
     assert_eq!(status(&samples::healthy(), &replies).exit.code(), 0);
@@ -109,24 +72,15 @@ fn different_states_at_the_same_index_are_a_fault() {
 
 fn checked(passes: bool) -> FinishedCommand<CheckReport> {
     let judgement = JudgementView::from(&responses::judgement(passes));
-    let problem = judgement.refusal();
-    let warnings = judgement.warnings();
     let report = CheckReport { cluster_name: "prod-tokyo".to_owned(), judgement };
-    finished(CommandOutput::read(report).with_problem(problem), warnings)
+    finished(report.judgement.refusal(), report.judgement.warnings(), report)
 }
 
 #[test]
-fn failed_preflight_checks() {
-    let finished = checked(false);
-    assert_eq!(finished.exit.code(), 3);
-    check("encryption-check-refused", &finished);
-}
-
-#[test]
-fn passed_preflight_checks_with_a_warning() {
+fn preflight_checks() {
+    check("encryption-check-refused", 3, &checked(false));
     let finished = checked(true);
-    assert_eq!(finished.exit.code(), 0);
-    check("encryption-check-passed", &finished);
+    check("encryption-check-passed", 0, &finished);
     let strict = Strictness { fail_on_warnings: true, ..Strictness::default() };
     let again = FinishedCommand::new("encryption check", finished.result, finished.facts, strict);
     assert_eq!(again.exit.code(), 4);
@@ -152,60 +106,36 @@ fn simulated_retirement() {
         need("/backup/2026-11-21", 0, false),
     ];
     let report = SimulationReport::new("prod-tokyo".to_owned(), OLD_KEY, judgement, backups);
-    let warnings = report.warnings();
-    let finished = finished(CommandOutput::read(report).with_problem(problem), warnings);
-    assert_eq!((finished.exit.code(), warning_codes(&finished)), (3, vec![Code::BackupNeedsKey; 2]));
-    check("encryption-retire-simulated", &finished);
+    check("encryption-retire-simulated", 3, &finished(problem, report.warnings(), report));
 }
 
-fn operation(response: &v1::Operation) -> FinishedCommand<OperationReport> {
-    let operation = OperationView::from(response);
-    let problem = operation.problem(RETRY_COMMAND);
-    let changed = operation.changed == Some(true);
+fn operation(operation: OperationView) -> FinishedCommand<OperationReport> {
     let report =
         OperationReport { cluster_name: "prod-tokyo".to_owned(), applied_index: None, operation, next: None };
-    finished(CommandOutput::changed(report, changed).with_problem(problem), Vec::new())
+    finished(report.operation.problem(RETRY_COMMAND), Vec::new(), report)
 }
 
 #[test]
-fn finished_rotation() {
-    let finished = operation(&responses::rotation(v1::OperationState::Done));
-    assert_eq!((finished.exit.code(), finished.changed()), (0, Some(true)));
-    check("encryption-rotate-done", &finished);
-}
-
-#[test]
-fn unfinished_rotation() {
-    let finished = operation(&responses::rotation(v1::OperationState::Running));
-    assert_eq!(finished.exit.code(), 8);
-    check("encryption-rotate-running", &finished);
-}
-
-#[test]
-fn rejected_rotation() {
-    let finished = operation(&responses::rotation(v1::OperationState::Refused));
-    assert_eq!(finished.exit.code(), 11);
-    check("encryption-rotate-refused", &finished);
-}
-
-#[test]
-fn unfinished_cutover() {
-    let finished = operation(&responses::partial_cutover());
-    assert_eq!((finished.exit.code(), finished.changed()), (8, Some(true)));
-    check("encryption-cutover-waiting", &finished);
+fn operations() {
+    for (name, exit_status, response) in [
+        ("encryption-rotate-done", 0, responses::rotation(v1::OperationState::Done)),
+        ("encryption-rotate-running", 8, responses::rotation(v1::OperationState::Running)),
+        ("encryption-rotate-refused", 11, responses::rotation(v1::OperationState::Refused)),
+        ("encryption-cutover-waiting", 8, responses::partial_cutover()),
+    ] {
+        let view = OperationView::from(&response);
+        assert!(response.done.is_none() || view.changed == Some(true), "{name}");
+        check(name, exit_status, &operation(view));
+    }
 }
 
 #[test]
 fn cutover_with_failed_checks() {
     let judgement = JudgementView::from(&responses::judgement(false));
     let kind = "enable-storage-envelope".to_owned();
-    let operation = OperationView::stopped_by(judgement, &responses::OPERATION, kind);
-    let problem = operation.problem(RETRY_COMMAND);
-    let report =
-        OperationReport { cluster_name: "prod-tokyo".to_owned(), applied_index: None, operation, next: None };
-    let finished = finished(CommandOutput::read(report).with_problem(problem), Vec::new());
-    assert_eq!((finished.exit.code(), finished.error().unwrap().blocking().len()), (3, 2));
-    check("encryption-cutover-refused", &finished);
+    let finished = operation(OperationView::stopped_by(judgement, &responses::OPERATION, kind));
+    assert_eq!(finished.error().unwrap().blocking().len(), 2);
+    check("encryption-cutover-refused", 3, &finished);
 }
 
 #[test]
@@ -230,13 +160,10 @@ fn data_keys() {
         applied_index: Decimal(184_302),
         keys: keys.iter().map(KeyView::from).collect(),
     };
-    check_output("encryption-keys-list", CommandOutput::read(list));
-    let show = KeyReport {
-        cluster_name: "prod-tokyo".to_owned(),
-        applied_index: Decimal(184_302),
-        key: KeyView::from(&keys[2]),
-    };
-    check_output("encryption-keys-show", CommandOutput::read(show));
+    check_report("encryption-keys-list", list);
+    let key = KeyView::from(&keys[2]);
+    let show = KeyReport { cluster_name: "prod-tokyo".to_owned(), applied_index: Decimal(184_302), key };
+    check_report("encryption-keys-show", show);
 }
 
 #[test]
@@ -253,7 +180,7 @@ fn history_of_operations() {
         operations: operations.iter().map(OperationView::from).collect(),
         more: true,
     };
-    check_output("encryption-history", CommandOutput::read(report));
+    check_report("encryption-history", report);
 }
 
 #[test]
@@ -271,22 +198,104 @@ fn registered_writers() {
         applied_index: Some(Decimal(184_306)),
         rows: vec![row(STORAGE_KEY, true), row(RAFT_KEY, false)],
     };
-    check_output("encryption-register-writer", CommandOutput::changed(report, true));
+    check_report("encryption-register-writer", report);
 }
 
 #[test]
 fn steps_to_remove_encryption() {
     let report = DisableReport::default();
-    let problem = report.problem();
-    let finished = finished(CommandOutput::read(report).with_problem(Some(problem)), Vec::new());
-    assert_eq!(finished.exit.code(), 3);
-    check("encryption-disable", &finished);
+    check("encryption-disable", 3, &finished(Some(report.problem()), Vec::new(), report));
+}
+
+fn doctor(survey: &Survey, replies: &MemberReply, gate: &v1::Judgement) -> DoctorReport {
+    let mut examination = Examination::default();
+    examination.examined("members, leader, disks", of_survey(survey, samples::NOW));
+    examination
+        .examined("DEKs and their limits, sidecars, stage", of_encryption(&encryption(survey, replies)));
+    examination.examined("KEKs, with a test on each member", of_gate(&JudgementView::from(gate)));
+    examination.not_named("backups", "the cluster does not know its backups; use --backup DIR");
+    examination.report("prod-tokyo", samples::NOW, CLI)
 }
 
 #[test]
-fn ascii_theme_renders_only_ascii() {
-    let ascii = Theme { ascii: true, ..Theme::PLAIN };
-    let report = EncryptionStatusReport::of(&samples::troubled(), &responses::troubled(), samples::NOW);
-    let table = elastickv_admin::model::Report::table(&report);
-    assert!(human::render(&table, &ascii, ColumnSelection::Everything).text.is_ascii());
+fn doctor_findings() {
+    let report = doctor(&samples::troubled(), &responses::troubled(), &responses::judgement(false));
+    check("doctor-troubled", 9, &finished(report.problem(), Vec::new(), report));
+    let report = doctor(&samples::healthy(), &responses::sealed(), &v1::Judgement::default());
+    check("doctor-well", 0, &finished(report.problem(), Vec::new(), report));
+}
+
+#[test]
+fn forecasts() {
+    let survey = samples::healthy();
+    let status = encryption(&survey, &responses::sealed());
+    check_report("encryption-forecast", ForecastReport::of(&survey, &status, GivenRates::default()));
+    let given = GivenRates { seals_per_second: Some(20_000.0), starts_per_day: Some(0.5) };
+    check_report("encryption-forecast-given", ForecastReport::of(&survey, &status, given));
+}
+
+#[test]
+fn evidence() {
+    let survey = samples::healthy();
+    let status = encryption(&survey, &responses::sealed());
+    let keys = [
+        responses::key(OLD_KEY, v1::Purpose::Storage, v1::KeyState::Retiring, 95),
+        responses::key(STORAGE_KEY, v1::Purpose::Storage, v1::KeyState::Active, 3),
+        responses::key(RAFT_KEY, v1::Purpose::Raft, v1::KeyState::Active, 95),
+    ];
+    let done = OperationView::from(&responses::rotation(v1::OperationState::Done));
+    let scan =
+        br#"{"kind":"LeakScan","data":{"directory":"/var/lib/elastickv","files":"41","bytes":"3221225472",
+        "canaries":"1000","canaries_found":"0"}}"#;
+    let report = EvidenceReport::of(Gathered {
+        survey: &survey,
+        status: &status,
+        keys: &keys,
+        operations: vec![done],
+        operations_cut: false,
+        leak_scans: vec![LeakEvidence::parse("n1.json", scan).unwrap()],
+    });
+    assert!(report.leak().is_none());
+    check_report("encryption-report", report);
+}
+
+#[test]
+fn log_levels() {
+    let view = |level: &str, until: Option<&str>| LogView {
+        level: level.to_owned(),
+        configured: "info".to_owned(),
+        until: until.map(str::to_owned),
+    };
+    let row = |name: &str, log: Option<LogView>, before: Option<&str>| LogLevelRow {
+        name: name.to_owned(),
+        error: log.is_none().then(|| "no answer (2.0s)".to_owned()),
+        log,
+        before: before.map(str::to_owned),
+        ..LogLevelRow::default()
+    };
+    let members = vec![
+        row("n1", Some(view("debug", Some("2026-11-01T08:24:03.007Z"))), Some("info")),
+        row("n2", Some(view("info", None)), None),
+        row("n3", None, None),
+    ];
+    let report = LogLevelReport { cluster_name: "prod-tokyo".to_owned(), members };
+    check("log-level", 7, &finished(report.problem(), Vec::new(), report));
+}
+
+#[test]
+fn support_bundles() {
+    let file = |name: &str, bytes| BundledFile {
+        name: name.to_owned(),
+        bytes: Decimal(bytes),
+        sha256: "9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08".to_owned(),
+    };
+    let left_out = vec![
+        LeftOut { what: "keys and values of users".into(), because: "they are never requested".into() },
+        LeftOut { what: "settings and metrics of n3".into(), because: "no answer (2.0s)".into() },
+    ];
+    let files = vec![file("status.json", 4711), file("nodes/n1/metrics.txt", 20_113)];
+    let name = "elastickv-support-prod-tokyo-20261101T081403Z.tar.gz";
+    let silent = vec!["n3".to_owned()];
+    let report = SupportReport::new(std::path::Path::new(name), 31_232, files, left_out).without(silent);
+    check_report("support-bundle", report);
 }

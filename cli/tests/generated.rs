@@ -1,15 +1,10 @@
 //! The committed completions, manual pages and tables must be up to date.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a test reads the files of the source tree"
-)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
 #[path = "../examples/generate/files.rs"]
 mod files;
+mod program;
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use files::{DOCUMENT, generated_files};
@@ -23,19 +18,13 @@ fn root() -> &'static Path {
 #[test]
 fn generated_files_are_up_to_date() {
     let document = std::fs::read_to_string(root().join(DOCUMENT)).unwrap();
-    for page in generated_files(&document).unwrap() {
+    let pages = generated_files(&document).unwrap();
+    for page in &pages {
         let found = std::fs::read(root().join(&page.name)).unwrap_or_default();
         assert!(found == page.bytes, "{} is stale; {UPDATE_HINT}", page.name);
     }
-}
-
-#[test]
-fn no_pages_of_removed_commands_exist() {
-    let document = std::fs::read_to_string(root().join(DOCUMENT)).unwrap();
-    let wanted: BTreeSet<String> =
-        generated_files(&document).unwrap().into_iter().map(|page| page.name).collect();
     // The server's own tests check its manual page.
-    let is_wanted = |name: &str| wanted.contains(name) || name == "man/elastickv.1";
+    let is_wanted = |name: &str| pages.iter().any(|page| page.name == name) || name == "man/elastickv.1";
     for directory in ["completions", "man"] {
         for entry in std::fs::read_dir(root().join(directory)).unwrap() {
             let name = format!("{directory}/{}", entry.unwrap().file_name().to_string_lossy());
@@ -57,7 +46,7 @@ fn offered_by_bash(words: &[&str]) -> Vec<String> {
         words[last],
         words[last - 1],
     );
-    let here = Path::new(env!("CARGO_BIN_EXE_elastickv-admin")).parent().unwrap();
+    let here = Path::new(program::PROGRAM).parent().unwrap();
     let path = format!("{}:{}", here.display(), std::env::var("PATH").unwrap());
     let output =
         std::process::Command::new("bash").args(["-c", &program]).env("PATH", path).output().unwrap();
@@ -86,14 +75,8 @@ fn bash_completes_commands_options_and_values() {
 /// No cluster listens at this address, so nothing is offered and nothing is printed.
 #[test]
 fn offers_no_values_if_the_cluster_does_not_answer() {
-    let words = ["elastickv-admin", "--endpoint", "127.0.0.1:1", "cluster", "remove", ""];
-    let output = std::process::Command::new(env!("CARGO_BIN_EXE_elastickv-admin"))
-        .args(["--", "5"])
-        .args(words)
-        .env("ELASTICKV_ADMIN_COMPLETE", "bash")
-        .output()
-        .unwrap();
-    assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
-    let offered = String::from_utf8(output.stdout).unwrap();
+    let mut complete = program::admin("-- 5 elastickv-admin --endpoint 127.0.0.1:1 cluster remove");
+    let assert = complete.arg("").env("ELASTICKV_ADMIN_COMPLETE", "bash").assert().success().stderr("");
+    let offered = String::from_utf8_lossy(&assert.get_output().stdout);
     assert!(offered.lines().all(|word| word.is_empty() || word.starts_with('-')), "{offered:?}");
 }

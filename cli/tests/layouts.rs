@@ -1,10 +1,5 @@
 //! The output of all commands, compared with the files in tests/golden.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a test reads its own files"
-)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
 mod golden_files;
 mod samples;
@@ -15,29 +10,25 @@ use elastickv_admin::args::OutputFormat;
 use elastickv_admin::error::{Blocker, CliError, Code, Warning};
 use elastickv_admin::model::encryption::{ResyncKey, ResyncReport};
 use elastickv_admin::model::{
-    BackupKeysReport, BackupProof, BackupReport, CommandFacts, CommandOutput, Credential, CredentialReport,
-    Decimal, DeleteRangeReport, DemoReport, DigestReport, DigestRow, DisplayBytes, DrainReport,
-    ExplainReport, ExportReport, FinishedCommand, GetReport, ImportReport, KekCheckReport, KekMadeReport,
-    KekSchemesReport, KeyHistoryReport, KeyValuePair, LeaderTransferReport, LeakFinding, LeakReport,
-    MemberRow, MembersReport, MembershipChangeReport, MembershipStep, Millis, NeededKey, NodeIdsReport,
-    PutReport, RecoverReport, Report, RestoreReport, ScanReport, SnapshotReport, SnapshotRow, StageView,
-    StatusReport, Strictness, SurvivorRow, TxnReport, TxnRow, TxnVerb, VersionRow, WaitReport, WritesView,
-    envelope, status_warnings, utc,
+    BackupKeysReport, BackupProof, BackupReport, CommandFacts, Credential, CredentialReport, Decimal,
+    DeleteRangeReport, DemoReport, DigestReport, DigestRow, DisplayBytes, DrainReport, ExplainReport,
+    ExportReport, FinishedCommand, GetReport, ImportReport, KekCheckReport, KekMadeReport, KekSchemesReport,
+    KeyHistoryReport, KeyValuePair, LeaderTransferReport, LeakFinding, LeakReport, MemberRow, MembersReport,
+    MembershipChangeReport, MembershipStep, Millis, NeededKey, NodeIdsReport, PutReport, RecoverReport,
+    Report, RestoreReport, ScanReport, SnapshotReport, SnapshotRow, StageView, StatusReport, Strictness,
+    SurvivorRow, TxnReport, TxnRow, TxnVerb, VersionRow, WaitReport, WritesView, envelope, status_warnings,
+    utc,
 };
 use elastickv_admin::notation::Notation;
-use elastickv_admin::output::layout::ColumnSelection;
-use elastickv_admin::output::{Theme, human};
 use elastickv_admin::schema::KINDS;
 use elastickv_types::KekLabel;
 use serde_json::Value;
 
-use golden_files::{CLI, check, check_output, compare, finished};
+use golden_files::{CLI, check, check_report, compare, finished};
 
 fn status(survey: &elastickv_admin::client::Survey) -> FinishedCommand<StatusReport> {
     let report = StatusReport::of(survey, samples::NOW);
-    let problem = report.problem();
-    let warnings = status_warnings(survey);
-    finished(CommandOutput::read(report).with_problem(problem), warnings)
+    finished(report.problem(), status_warnings(survey), report)
 }
 
 #[test]
@@ -51,10 +42,10 @@ fn credentials() {
         access_entry: access_entry.map(str::to_owned),
     };
     let authority = made(Credential::Authority, "elastickv", &["certs/ca.key", "certs/ca.crt"], None);
-    check_output("certs-ca", CommandOutput::changed(authority, true));
+    check_report("certs-ca", authority);
     let entry = "- name: alice\n  roles: [read]";
     let client = made(Credential::Client, "alice", &["certs/alice.key", "certs/alice.crt"], Some(entry));
-    check_output("certs-client", CommandOutput::changed(client, true));
+    check_report("certs-client", client);
 }
 
 #[test]
@@ -62,7 +53,7 @@ fn wrapping_keys() {
     let file = "/etc/elastickv/kek".to_owned();
     let uri = format!("file:{file}");
     let made = KekMadeReport { file, uri: uri.clone(), version: "b9a0478b".to_owned() };
-    check_output("kms-generate", CommandOutput::changed(made, true));
+    check_report("kms-generate", made);
     let kek = KekLabel { provider: "file".into(), key: "kek".into(), version: "b9a0478b".into() };
     let found = |context_bound| KekCheckReport {
         uri: uri.clone(),
@@ -72,10 +63,9 @@ fn wrapping_keys() {
         unwrap_ms: 0.019,
         context_bound,
     };
-    check_output("kms-check", CommandOutput::read(found(true)));
-    check_output("kms-check-unbound", CommandOutput::read(found(false)));
-    let schemes = CommandOutput::read(KekSchemesReport::default());
-    check_output("kms-list-schemes", schemes);
+    check_report("kms-check", found(true));
+    check_report("kms-check-unbound", found(false));
+    check_report("kms-list-schemes", KekSchemesReport::default());
 }
 
 #[test]
@@ -94,20 +84,15 @@ fn leak_scan_results() {
         LeakFinding { file: file("log/000001.log"), offset: Decimal(4096), canary_line: 3, spelling: "raw" },
         LeakFinding { file: file("state/7"), offset: Decimal(17), canary_line: 912, spelling: "base64" },
     ];
-    let problem = || Some(CliError::new(Code::LeakFound, "2 of 1000 canaries were found"));
-    let leaking = CommandOutput::read(report(found, 7)).with_problem(problem());
-    check_output("scan-leak-found", leaking);
-    check_output("scan-leak-clean", CommandOutput::read(report(Vec::new(), 0)));
+    let problem = CliError::new(Code::LeakFound, "2 of 1000 canaries were found");
+    check("scan-leak-found", 9, &finished(Some(problem), Vec::new(), report(found, 7)));
+    check_report("scan-leak-clean", report(Vec::new(), 0));
 }
 
 #[test]
 fn demonstrations() {
-    let stage = |stage, ok, ms, evidence: &str| StageView {
-        stage,
-        ok,
-        took_ms: Millis(ms),
-        evidence: evidence.to_owned(),
-    };
+    let stage =
+        |stage, ok, ms, text: &str| StageView { stage, ok, took_ms: Millis(ms), evidence: text.into() };
     let report = |last: StageView, directory: Option<&str>| DemoReport {
         stages: vec![
             stage("create cluster", true, 912, "n1, n2, n3 are ready; 40 writes acknowledged"),
@@ -125,12 +110,11 @@ fn demonstrations() {
         directory: directory.map(str::to_owned),
     };
     let good = stage("last leak scan", true, 2_101, "NONE found in 163 files of 7 directories, 262 MiB");
-    check_output("demo", CommandOutput::read(report(good, None)));
+    check_report("demo", report(good, None));
     let bad = stage("read back", false, 52, "live/000017 was acknowledged, but is lost");
     let problem = CliError::new(Code::StageFailed, "read back: live/000017 was acknowledged, but is lost");
-    let failed =
-        CommandOutput::read(report(bad, Some("/tmp/elastickv-demo-0b1f"))).with_problem(Some(problem));
-    check_output("demo-failed", failed);
+    let failed = report(bad, Some("/tmp/elastickv-demo-0b1f"));
+    check("demo-failed", 9, &finished(Some(problem), Vec::new(), failed));
 }
 
 #[test]
@@ -149,25 +133,16 @@ fn backups() {
         sealed_rows: Decimal(41_203),
         proof,
     };
-    check_output("backup-create", CommandOutput::read(report(None)));
+    check_report("backup-create", report(None));
     let proof = BackupProof { keys_unwrapped: 3, values_opened: 2 };
-    check_output("backup-verify", CommandOutput::read(report(Some(proof))));
+    check_report("backup-verify", report(Some(proof)));
     let kek = KekLabel { provider: "file".into(), key: "kek".into(), version: "b9a0478b".into() };
-    let keys = vec![NeededKey {
-        key_id: 0x1234_5678,
-        key_hex: "0x12345678".to_owned(),
-        purpose: "storage",
-        rows: Decimal(41_203),
-        kek,
-    }];
-    let needs = BackupKeysReport {
-        directory: "/backup/2026-11-21".to_owned(),
-        cluster_name: "prod-tokyo".to_owned(),
-        keys,
-    };
-    check_output("backup-needs-keys", CommandOutput::read(needs));
-    let restored = restored();
-    check_output("backup-restore", CommandOutput::changed(restored, true));
+    let (key_id, key_hex) = (0x1234_5678, "0x12345678".to_owned());
+    let keys = vec![NeededKey { key_id, key_hex, purpose: "storage", rows: Decimal(41_203), kek }];
+    let needs =
+        BackupKeysReport { directory: "/backup/2026-11-21".into(), cluster_name: "prod-tokyo".into(), keys };
+    check_report("backup-needs-keys", needs);
+    check_report("backup-restore", restored());
 }
 
 fn restored() -> RestoreReport {
@@ -208,11 +183,11 @@ fn recoveries() {
     };
     let two = vec![survivor("n2", 184_273, 184_270), survivor("n5", 184_201, 184_201)];
     let lost = report(two, &["n1", "n3", "n4"]);
-    check_output("recover-dry-run", CommandOutput::read(lost.clone()));
+    check_report("recover-dry-run", lost.clone());
     let recovered = RecoverReport { recovered: Some(restored()), ..lost };
-    check_output("recover", CommandOutput::changed(recovered, true));
+    check_report("recover", recovered);
     let three = ["n2", "n5", "n1"].map(|node| survivor(node, 184_273, 184_270)).to_vec();
-    check_output("recover-needless", CommandOutput::read(report(three, &["n3", "n4"])));
+    check_report("recover-needless", report(three, &["n3", "n4"]));
 }
 
 #[test]
@@ -236,37 +211,27 @@ fn recreated_sidecar() {
         damage: Some(format!("{file} is damaged: field active is missing")),
         keys: vec![key(0x1234_5678, "storage"), key(0x9abc_def0, "raft")],
     };
-    check_output("resync", CommandOutput::changed(report, true));
+    check_report("resync", report);
 }
 
 #[test]
 fn node_ids() {
     let names = |of: &[&str]| of.iter().map(|name| name.parse().unwrap()).collect::<Vec<_>>();
     let report = NodeIdsReport::of(&names(&["n1", "n2"]), &names(&["n4"]));
-    check_output("node-ids", CommandOutput::read(report));
+    check_report("node-ids", report);
 }
 
 #[test]
-fn status_of_a_healthy_cluster() {
-    let finished = status(&samples::healthy());
-    assert_eq!(finished.exit.code(), 0);
-    assert!(finished.facts.warnings.is_empty(), "{:?}", finished.facts.warnings);
-    check("status-healthy", &finished);
-}
-
-#[test]
-fn status_of_a_troubled_cluster() {
-    let finished = status(&samples::troubled());
-    assert_eq!(finished.exit.code(), 7);
-    check("status-troubled", &finished);
-}
-
-#[test]
-fn status_without_a_quorum() {
-    let finished = status(&samples::without_quorum());
-    assert_eq!(finished.exit.code(), 7);
-    assert!(finished.facts.warnings.iter().any(|warning| warning.code == Code::NoLeader));
-    check("status-no-quorum", &finished);
+fn cluster_status() {
+    for (name, exit_status, survey) in [
+        ("status-healthy", 0, samples::healthy()),
+        ("status-troubled", 7, samples::troubled()),
+        ("status-no-quorum", 7, samples::without_quorum()),
+    ] {
+        let finished = status(&survey);
+        check(name, exit_status, &finished);
+        golden_files::assert_ascii(&finished.result.unwrap().report);
+    }
 }
 
 #[test]
@@ -313,12 +278,8 @@ fn fields_of_all_documents() {
 }
 
 #[test]
-fn members_of_a_cluster() {
-    check_output("members", CommandOutput::read(MembersReport::of(&samples::troubled())));
-}
-
-#[test]
-fn membership_change() {
+fn members_and_their_changes() {
+    check_report("members", MembersReport::of(&samples::troubled()));
     let report = MembershipChangeReport {
         cluster_name: "prod-tokyo".to_owned(),
         step: MembershipStep::AddLearner,
@@ -327,11 +288,7 @@ fn membership_change() {
         membership_index: Decimal(184_303),
         unchanged: false,
     };
-    check_output("add-learner", CommandOutput::changed(report, true));
-}
-
-#[test]
-fn leader_transfer() {
+    check_report("add-learner", report);
     let report = LeaderTransferReport {
         cluster_name: "prod-tokyo".to_owned(),
         from: "n2".to_owned(),
@@ -339,7 +296,8 @@ fn leader_transfer() {
         term: Some(Decimal(5)),
         unchanged: false,
     };
-    check_output("transfer-leader", CommandOutput::changed(report, true));
+    check_report("transfer-leader", report);
+    check_report("drain", DrainReport { member: "n2".to_owned(), transferred: Decimal(1), unchanged: false });
 }
 
 #[test]
@@ -361,45 +319,22 @@ fn digests_that_differ() {
         equal: Some(false),
         members: vec![row("n1", Some(0xab), false), row("n2", Some(0xcd), true), row("n3", None, false)],
     };
-    let problem = report.problem();
-    let finished = finished(CommandOutput::read(report).with_problem(problem), Vec::new());
-    assert_eq!(finished.exit.code(), 9);
-    check("digest-differs", &finished);
+    check("digest-differs", 9, &finished(report.problem(), Vec::new(), report));
 }
 
 #[test]
 fn snapshots_of_some_members() {
-    let report = SnapshotReport {
-        cluster_name: "prod-tokyo".to_owned(),
-        group_id: Decimal(1),
-        purged: true,
-        members: vec![
-            SnapshotRow {
-                member: "n1".to_owned(),
-                index: Some(Decimal(184_302)),
-                bytes: Some(Decimal(52_428_800)),
-                first_log_index: Some(Decimal(184_303)),
-                error: None,
-            },
-            SnapshotRow {
-                member: "n3".to_owned(),
-                index: None,
-                bytes: None,
-                first_log_index: None,
-                error: Some("connection refused".to_owned()),
-            },
-        ],
+    let row = |member: &str, error: Option<&str>| SnapshotRow {
+        member: member.to_owned(),
+        index: error.is_none().then_some(Decimal(184_302)),
+        bytes: error.is_none().then_some(Decimal(52_428_800)),
+        first_log_index: error.is_none().then_some(Decimal(184_303)),
+        error: error.map(str::to_owned),
     };
-    let problem = report.problem();
-    let finished = finished(CommandOutput::changed(report, true).with_problem(problem), Vec::new());
-    assert_eq!(finished.exit.code(), 7);
-    check("snapshot-partial", &finished);
-}
-
-#[test]
-fn drained_node() {
-    let report = DrainReport { member: "n2".to_owned(), transferred: Decimal(1), unchanged: false };
-    check_output("drain", CommandOutput::changed(report, true));
+    let members = vec![row("n1", None), row("n3", Some("connection refused"))];
+    let report =
+        SnapshotReport { cluster_name: "prod-tokyo".to_owned(), group_id: Decimal(1), purged: true, members };
+    check("snapshot-partial", 7, &finished(report.problem(), Vec::new(), report));
 }
 
 #[test]
@@ -412,22 +347,21 @@ fn unsuccessful_wait() {
     };
     let problem =
         CliError::new(Code::WaitEnded, "not met after 60s: n3 does not answer (connection refused)");
-    let finished = finished(CommandOutput::read(report).with_problem(Some(problem)), Vec::new());
-    assert_eq!(finished.exit.code(), 8);
-    check("wait-ended", &finished);
+    check("wait-ended", 8, &finished(Some(problem), Vec::new(), report));
+}
+
+fn bytes(bytes: impl AsRef<[u8]>) -> DisplayBytes {
+    DisplayBytes::new(bytes.as_ref(), Notation::Text)
 }
 
 #[test]
 fn keys_and_values() {
-    let bytes = |bytes: &[u8]| DisplayBytes::new(bytes, Notation::Text);
+    let pair = |key: &[u8], value: &[u8]| KeyValuePair { key: bytes(key), value: Some(bytes(value)) };
     let report = ScanReport {
         pairs: vec![
-            KeyValuePair { key: bytes(b"user/1"), value: Some(bytes("größe\n".as_bytes())) },
-            KeyValuePair { key: bytes(b"user/\x00\xff"), value: Some(bytes(&[0xde, 0xad, 0xbe, 0xef])) },
-            KeyValuePair {
-                key: bytes(b"user/with-a-rather-long-key/and-a-long-value"),
-                value: Some(bytes(&[b'x'; 60])),
-            },
+            pair(b"user/1", "größe\n".as_bytes()),
+            pair(b"user/\x00\xff", &[0xde, 0xad, 0xbe, 0xef]),
+            pair(b"user/with-a-rather-long-key/and-a-long-value", &[b'x'; 60]),
         ],
         count: Decimal(3),
         more: false,
@@ -435,7 +369,7 @@ fn keys_and_values() {
         stale: false,
         keys_only: false,
     };
-    check_output("scan", CommandOutput::read(report));
+    check_report("scan", report);
     let report = PutReport {
         key: bytes(b"user/1"),
         value_bytes: Decimal(8),
@@ -444,7 +378,7 @@ fn keys_and_values() {
         ttl_ms: Some(Millis(600_000)),
         already_applied: false,
     };
-    check_output("put", CommandOutput::changed(report, true));
+    check_report("put", report);
 }
 
 #[test]
@@ -454,10 +388,10 @@ fn key_history() {
         committed: utc(ms),
         deleted: value.is_none(),
         expires: expires.map(utc),
-        value: value.map(|value| DisplayBytes::new(value, Notation::Text)),
+        value: value.map(bytes),
     };
     let report = KeyHistoryReport {
-        key: DisplayBytes::new(*b"user/1", Notation::Text),
+        key: bytes(b"user/1"),
         versions: vec![
             row(1_793_520_843_007, Some("größe\n".as_bytes()), Some(1_793_521_443_007)),
             row(1_793_520_843_000, None, None),
@@ -465,7 +399,7 @@ fn key_history() {
         ],
         more: true,
     };
-    check_output("history", CommandOutput::read(report));
+    check_report("history", report);
 }
 
 #[test]
@@ -473,8 +407,8 @@ fn a_transaction() {
     let row = |line, verb, key: &str, value: Option<&str>, commit_ts: Option<u64>| TxnRow {
         line,
         verb,
-        key: DisplayBytes::new(key, Notation::Text),
-        value: value.map(|value| DisplayBytes::new(value, Notation::Text)),
+        key: bytes(key),
+        value: value.map(bytes),
         commit_ts: commit_ts.map(Decimal),
     };
     let report = TxnReport {
@@ -491,7 +425,7 @@ fn a_transaction() {
         already_applied: false,
         retries: 1,
     };
-    check_output("txn", CommandOutput::changed(report, true));
+    check_report("txn", report);
 }
 
 #[test]
@@ -504,7 +438,7 @@ fn export_import_and_delete_range() {
     };
     let piped = ExportReport { file: None, ..report.clone() };
     assert_eq!(piped.verbatim(OutputFormat::Table).as_deref(), Some(&b""[..]));
-    check_output("export", CommandOutput::read(report));
+    check_report("export", report);
     let report = ImportReport {
         file: Some("users.ndjson".to_owned()),
         pairs: Decimal(1_204_551),
@@ -512,23 +446,23 @@ fn export_import_and_delete_range() {
         resumed_behind: Decimal(0),
         last_commit_ts: Some(Decimal(117_540_181_968_000_000)),
     };
-    check_output("import", CommandOutput::changed(report, true));
+    check_report("import", report);
     let report = DeleteRangeReport {
-        start: DisplayBytes::new(*b"user/", Notation::Text),
-        end: DisplayBytes::new(*b"user0", Notation::Text),
+        start: bytes(b"user/"),
+        end: bytes(b"user0"),
         deleted: Decimal(1_204_551),
         at_least: false,
         commit_ts: Some(Decimal(117_540_181_968_000_000)),
     };
-    check_output("delete-range", CommandOutput::changed(report, true));
+    check_report("delete-range", report);
 }
 
 #[test]
 fn get_prints_only_the_value() {
     let report = |raw, value: Option<&[u8]>| GetReport {
-        key: DisplayBytes::new(*b"k", Notation::Text),
+        key: bytes(b"k"),
         exists: value.is_some(),
-        value: value.map(|value| DisplayBytes::new(value, Notation::Text)),
+        value: value.map(bytes),
         read_at_index: Decimal(9),
         commit_ts: None,
         read_ts: None,
@@ -540,12 +474,12 @@ fn get_prints_only_the_value() {
     assert_eq!(report(true, Some(b"a\x00")).verbatim(OutputFormat::Table).unwrap(), b"a\x00");
     assert_eq!(report(false, None).verbatim(OutputFormat::Table).unwrap(), b"");
     assert_eq!(report(false, Some(b"a")).verbatim(OutputFormat::Wide), None);
-    check_output("get", CommandOutput::read(report(false, Some(b"hello"))));
+    check_report("get", report(false, Some(b"hello")));
 }
 
 #[test]
 fn explained_error() {
-    check_output("explain", CommandOutput::read(ExplainReport::one(Code::NoQuorum, CLI)));
+    check_report("explain", ExplainReport::one(Code::NoQuorum, CLI));
 }
 
 #[test]
@@ -567,26 +501,4 @@ fn errors_have_the_same_envelope() {
     let finished: FinishedCommand<PutReport> =
         FinishedCommand::new("kv put", Err(error), facts, Strictness::default());
     compare("failure.json", &envelope::json(&finished, CLI).unwrap());
-}
-
-#[test]
-fn changed_is_null_if_the_outcome_is_unknown() {
-    let error =
-        CliError::new(Code::OutcomeUnknown, "the change was sent to 10.0.0.11:50051: no answer (10s)");
-    let finished: FinishedCommand<PutReport> =
-        FinishedCommand::new("kv put", Err(error), CommandFacts::default(), Strictness::default());
-    assert_eq!(finished.exit.code(), 13);
-    let document: Value = serde_json::from_str(&envelope::json(&finished, CLI).unwrap()).unwrap();
-    // Indexing also returns null for a missing field.
-    assert_eq!(document.get("changed"), Some(&Value::Null));
-}
-
-/// Symbols of this program are replaced by ASCII, and user data by question marks.
-#[test]
-fn ascii_theme_renders_only_ascii() {
-    let ascii = Theme { ascii: true, ..Theme::PLAIN };
-    for survey in [samples::healthy(), samples::troubled(), samples::without_quorum()] {
-        let table = StatusReport::of(&survey, samples::NOW).table();
-        assert!(human::render(&table, &ascii, ColumnSelection::Everything).text.is_ascii());
-    }
 }

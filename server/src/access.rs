@@ -120,12 +120,10 @@ pub mod tests {
 
     #[test]
     fn every_call_has_a_class() {
-        let mut calls = 0;
+        assert!(all_rpcs().len() > 20);
         for (path, _) in all_rpcs() {
             assert!(class_of(&path).is_some(), "{path}");
-            calls += 1;
         }
-        assert!(calls > 20, "{calls}");
         assert_eq!(class_of("/RawKV/Other"), None);
     }
 

@@ -116,24 +116,9 @@ mod tests {
     use bytes::Bytes;
     use http::HeaderMap;
     use http_body_util::BodyExt;
-    use parking_lot::Mutex;
     use tonic::Status;
 
     use super::*;
-
-    #[derive(Clone, Default)]
-    struct Lines(Arc<Mutex<Vec<u8>>>);
-
-    impl io::Write for Lines {
-        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().extend_from_slice(bytes);
-            Ok(bytes.len())
-        }
-
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
 
     fn pending() -> PendingAudit {
         let actor = CallerIdentity::Node("n1".parse().unwrap());
@@ -141,53 +126,39 @@ mod tests {
         PendingAudit::new(Arc::new(Caller { actor, path, request_id, ..Caller::default() }))
     }
 
-    /// Returns the log lines that were written during `action`.
-    fn logged_during(action: impl Future<Output = ()>) -> String {
-        let lines = Lines::default();
-        let writer = lines.clone();
+    /// Checks that `action` logs exactly one line, with the caller and this result.
+    fn assert_logged(result: &str, action: impl Future<Output = ()>) {
+        let log = tempfile::NamedTempFile::new().unwrap();
         let subscriber =
-            tracing_subscriber::fmt().with_writer(move || writer.clone()).with_ansi(false).finish();
+            tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).with_ansi(false).finish();
         tracing::subscriber::with_default(subscriber, || {
             tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(action);
         });
-        String::from_utf8(lines.0.lock().clone()).unwrap()
+        let line = io::read_to_string(log).unwrap();
+        assert!(line.contains(&format!("result={result:?}")) && line.contains("actor=\"node:n1\""), "{line}");
+        assert_eq!(line.lines().count(), 1, "{line}");
     }
 
-    fn response(trailers: &[(&'static str, &'static str)]) -> Response<Body> {
-        let trailers = trailers.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
-        let trailers = HeaderMap::from_iter(trailers);
+    fn response(grpc_status: &str) -> Response<Body> {
+        let trailers = HeaderMap::from_iter([("grpc-status".parse().unwrap(), grpc_status.parse().unwrap())]);
         let body = http_body_util::Full::new(Bytes::from_static(b"answer"));
         let body = body.map_err(|never| match never {});
         Response::new(Body::new(body.with_trailers(std::future::ready(Some(Ok(trailers))))))
     }
 
     #[test]
-    fn the_result_of_a_call_is_logged_at_its_end() {
-        let line = logged_during(async {
-            let response = pending().log_result(response(&[("grpc-status", "10")]));
-            response.into_body().collect().await.unwrap();
+    fn the_result_of_a_call_comes_from_its_trailers_or_headers() {
+        assert_logged("Aborted", async {
+            pending().log_result(response("10")).into_body().collect().await.unwrap();
         });
-        assert!(line.contains("result=\"Aborted\"") && line.contains("actor=\"node:n1\""), "{line}");
-        assert_eq!(line.lines().count(), 1, "{line}");
-    }
-
-    #[test]
-    fn an_error_in_the_headers_is_the_result() {
-        let line = logged_during(async {
-            drop(pending().log_result(Status::not_found("no").into_http()));
-        });
-        assert!(line.contains("result=\"NotFound\"") && line.lines().count() == 1, "{line}");
+        assert_logged("NotFound", async { drop(pending().log_result(Status::not_found("no").into_http())) });
     }
 
     #[test]
     fn an_abandoned_call_is_logged() {
-        let before = logged_during(async { drop(pending()) });
-        let during = logged_during(async {
-            let mut body = pending().log_result(response(&[("grpc-status", "0")])).into_body();
-            body.frame().await.unwrap().unwrap();
+        assert_logged("Abandoned", async { drop(pending()) });
+        assert_logged("Abandoned", async {
+            pending().log_result(response("0")).into_body().frame().await.unwrap().unwrap();
         });
-        for line in [before, during] {
-            assert!(line.contains("result=\"Abandoned\"") && line.lines().count() == 1, "{line}");
-        }
     }
 }

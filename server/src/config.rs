@@ -245,7 +245,10 @@ fn members(text: &str) -> Result<Vec<(NodeName, PeerAddress)>, String> {
 
 #[cfg(test)]
 mod tests {
+    use super::SettingName::*;
     use super::*;
+
+    const TLS: [(SettingName, &str); 4] = [(TlsCert, "c"), (TlsKey, "k"), (TlsCa, "a"), (AccessFile, "f")];
 
     fn config(pairs: &[(SettingName, &str)]) -> Result<Config, ConfigError> {
         let basic =
@@ -255,80 +258,56 @@ mod tests {
 
     #[test]
     fn the_defaults_are_valid() {
-        let config = config(&[(SettingName::Bootstrap, "true")]).unwrap();
-        assert_eq!(
-            (config.cluster_setup, config.advertise.as_str()),
-            (ClusterSetup::Bootstrap, "127.0.0.1:50051")
-        );
+        let config = config(&[(Bootstrap, "true")]).unwrap();
+        assert_eq!(config.cluster_setup, ClusterSetup::Bootstrap);
+        assert_eq!(config.advertise.as_str(), "127.0.0.1:50051");
         assert_eq!(config.storage_reserve, 256 << 20);
         assert_eq!((config.gc_retention.as_secs(), config.gc_rate.map(NonZeroU32::get)), (600, Some(50_000)));
     }
 
     #[test]
     fn a_node_can_listen_on_localhost() {
-        let config = config(&[(SettingName::Listen, "localhost:7")]).unwrap();
-        assert_eq!(
-            (config.listen.to_string().as_str(), config.advertise.as_str()),
-            ("127.0.0.1:7", "localhost:7")
-        );
-        let error = self::config(&[(SettingName::Listen, "n1.example:7")]).unwrap_err().to_string();
+        let config = config(&[(Listen, "localhost:7")]).unwrap();
+        assert_eq!(config.listen.to_string(), "127.0.0.1:7");
+        assert_eq!(config.advertise.as_str(), "localhost:7");
+        let error = self::config(&[(Listen, "n1.example:7")]).unwrap_err().to_string();
         assert!(error.contains("expected an IP address or localhost"), "{error}");
     }
 
     #[test]
     fn a_gc_rate_of_zero_disables_garbage_collection() {
-        assert_eq!(config(&[(SettingName::GcRate, "0")]).unwrap().gc_rate, None);
+        assert_eq!(config(&[(GcRate, "0")]).unwrap().gc_rate, None);
     }
 
     #[test]
     fn a_non_loopback_listener_requires_tls_or_allow_insecure() {
-        let open = [(SettingName::Listen, "0.0.0.0:1"), (SettingName::Advertise, "h:1")];
-        assert!(matches!(config(&open), Err(ConfigError::Exposed { name: SettingName::Listen, .. })));
-        let http = [(SettingName::HttpListen, "[::]:1")];
-        assert!(matches!(config(&http), Err(ConfigError::Exposed { name: SettingName::HttpListen, .. })));
-        assert!(config(&[&open[..], &[(SettingName::AllowInsecure, "true")]].concat()).is_ok());
-        let tls = [
-            (SettingName::TlsCert, "c"),
-            (SettingName::TlsKey, "k"),
-            (SettingName::TlsCa, "a"),
-            (SettingName::AccessFile, "f"),
-        ];
-        assert!(config(&[&open[..], &http, &tls].concat()).unwrap().tls.is_some());
+        let open = [(Listen, "0.0.0.0:1"), (Advertise, "h:1")];
+        assert!(matches!(config(&open), Err(ConfigError::Exposed { name: Listen, .. })));
+        let http = [(HttpListen, "[::]:1")];
+        assert!(matches!(config(&http), Err(ConfigError::Exposed { name: HttpListen, .. })));
+        assert!(config(&[&open[..], &[(AllowInsecure, "true")]].concat()).is_ok());
+        assert!(config(&[&open[..], &http, &TLS].concat()).unwrap().tls.is_some());
     }
 
     #[test]
     fn tls_settings_are_required_together() {
-        let tls = [
-            (SettingName::TlsCert, "c"),
-            (SettingName::TlsKey, "k"),
-            (SettingName::TlsCa, "a"),
-            (SettingName::AccessFile, "f"),
-        ];
-        for omitted in 0..tls.len() {
-            let mut rest = tls.to_vec();
-            let (missing, _) = rest.remove(omitted);
+        for omitted in 0..TLS.len() {
+            let mut rest = TLS.to_vec();
+            let (name, _) = rest.remove(omitted);
             let error = config(&rest).unwrap_err();
-            assert!(
-                matches!(error, ConfigError::Incomplete { missing: name, .. } if name == missing),
-                "{error}"
-            );
+            assert!(matches!(error, ConfigError::Incomplete { missing, .. } if missing == name), "{error}");
         }
     }
 
     #[test]
     fn errors_name_the_invalid_setting() {
         let bad = |pairs: &[(SettingName, &str)]| config(pairs).unwrap_err().to_string();
-        assert!(
-            bad(&[(SettingName::StorageReserve, "lots")]).starts_with("invalid storage-reserve \"lots\"")
-        );
-        assert!(bad(&[(SettingName::BootstrapMembers, "n2=h:1")]).contains("not in the list"));
-        assert!(bad(&[(SettingName::BootstrapMembers, "n1=h:1,n1=h:2")]).contains("repeats"));
-        assert!(
-            bad(&[(SettingName::Join, "true"), (SettingName::Bootstrap, "true")])
-                .contains("mutually exclusive")
-        );
-        assert!(bad(&[(SettingName::ElectionTimeout, "200ms")]).contains("three heartbeat"));
-        assert!(bad(&[(SettingName::GcRetention, "999ms")]).contains("the minimum is 1s"));
-        assert!(bad(&[(SettingName::GcRate, "-1")]).starts_with("invalid gc-rate"));
+        assert!(bad(&[(StorageReserve, "lots")]).starts_with("invalid storage-reserve \"lots\""));
+        assert!(bad(&[(BootstrapMembers, "n2=h:1")]).contains("not in the list"));
+        assert!(bad(&[(BootstrapMembers, "n1=h:1,n1=h:2")]).contains("repeats"));
+        assert!(bad(&[(Join, "true"), (Bootstrap, "true")]).contains("mutually exclusive"));
+        assert!(bad(&[(ElectionTimeout, "200ms")]).contains("three heartbeat"));
+        assert!(bad(&[(GcRetention, "999ms")]).contains("the minimum is 1s"));
+        assert!(bad(&[(GcRate, "-1")]).starts_with("invalid gc-rate"));
     }
 }

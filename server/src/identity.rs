@@ -182,18 +182,15 @@ mod tests {
     fn the_index_of_a_required_snapshot_is_stored_and_never_decreases() {
         let dir = tempfile::tempdir().unwrap();
         let identity = load(dir.path(), "n4").unwrap();
-        let min_index = |index| RequiredSnapshots::from([(GroupId::CONTROL, LogIndex::new(index))]);
-        for (required, expected) in [
-            (0, RequiredSnapshots::new()),
-            (7, min_index(7)),
-            (9, min_index(9)),
-            (8, min_index(9)),
-            (0, min_index(9)),
-        ] {
-            let required = if required == 0 { RequiredSnapshots::new() } else { min_index(required) };
-            identity.join(&cluster(1), &required).unwrap();
-            assert_eq!(identity.required_snapshots(), expected);
-            assert_eq!(load(dir.path(), "n4").unwrap().required_snapshots(), expected);
+        let snapshots = |index: Option<u64>| -> RequiredSnapshots {
+            index.into_iter().map(|index| (GroupId::CONTROL, LogIndex::new(index))).collect()
+        };
+        for (required, stored) in
+            [(None, None), (Some(7), Some(7)), (Some(9), Some(9)), (Some(8), Some(9)), (None, Some(9))]
+        {
+            identity.join(&cluster(1), &snapshots(required)).unwrap();
+            assert_eq!(identity.required_snapshots(), snapshots(stored));
+            assert_eq!(load(dir.path(), "n4").unwrap().required_snapshots(), snapshots(stored));
         }
     }
 

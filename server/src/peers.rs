@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_consensus::{
-    AppendAnswer, AppendCall, ChunkSource, Member, PeerError, PeerTransport, SnapshotOffer,
+    AppendAnswer, AppendCall, ChunkSource, Member, PeerError, PeerTransport, SnapshotId, SnapshotOffer,
     TakeLeadershipCall, TransportFuture, VoteAnswer, VoteCall,
 };
 use elastickv_log::Vote;
@@ -191,26 +191,6 @@ impl Peers {
         }
     }
 
-    /// Waits for the response to a transfer as long as the member keeps reading.
-    async fn wait_while_transferring<T>(
-        &self,
-        to: &Member,
-        last_read: &Mutex<Instant>,
-        call: impl Future<Output = Result<Response<T>, Status>>,
-    ) -> Result<T, PeerError> {
-        tokio::pin!(call);
-        loop {
-            let until = *last_read.lock() + TRANSFER_TIMEOUT;
-            match tokio::time::timeout_at(until, &mut call).await {
-                Ok(response) => return self.check_response(to, response),
-                Err(_) if *last_read.lock() + TRANSFER_TIMEOUT > until => {}
-                Err(_) => {
-                    return Err(PeerError::Timeout { member: to.name.to_string(), after: TRANSFER_TIMEOUT });
-                }
-            }
-        }
-    }
-
     fn check_response<T>(&self, to: &Member, response: Result<Response<T>, Status>) -> Result<T, PeerError> {
         let response = response.map_err(|status| self.to_peer_error(to, &status))?;
         self.connections.answered(&to.address);
@@ -250,8 +230,12 @@ impl Peers {
         }
         if response.durable_bytes < offer.bytes {
             let last_read = Arc::new(Mutex::new(Instant::now()));
-            let stream = chunk_stream(envelope(), &offer, response.durable_bytes, chunks, last_read.clone());
-            self.wait_while_transferring(to, &last_read, bulk.send_snapshot(stream)).await?;
+            let stream =
+                chunk_stream(envelope(), offer.id, response.durable_bytes, chunks, last_read.clone());
+            let Some(response) = wait_while_transferring(&last_read, bulk.send_snapshot(stream)).await else {
+                return Err(PeerError::Timeout { member: to.name.to_string(), after: TRANSFER_TIMEOUT });
+            };
+            self.check_response(to, response)?;
         }
         let install = v1::InstallSnapshotRequest { envelope: envelope(), vote, meta };
         // Installing a snapshot can take very long, and no other snapshot can be installed meanwhile. If the connection
@@ -261,16 +245,29 @@ impl Peers {
     }
 }
 
+/// Waits for the response to a transfer as long as the member keeps reading. Returns `None` if the transfer stalls.
+async fn wait_while_transferring<T>(last_read: &Mutex<Instant>, call: impl Future<Output = T>) -> Option<T> {
+    tokio::pin!(call);
+    loop {
+        let until = *last_read.lock() + TRANSFER_TIMEOUT;
+        match tokio::time::timeout_at(until, &mut call).await {
+            Ok(response) => return Some(response),
+            Err(_) if *last_read.lock() + TRANSFER_TIMEOUT > until => {}
+            Err(_) => return None,
+        }
+    }
+}
+
 /// Streams the chunks of a snapshot, starting at an offset. Only the first chunk has the envelope. The next chunk is
 /// read when the previous one is being sent, and `last_read` records that time.
 fn chunk_stream(
     mut envelope: Option<v1::Envelope>,
-    offer: &SnapshotOffer,
+    id: SnapshotId,
     from: u64,
     chunks: ChunkSource,
     last_read: Arc<Mutex<Instant>>,
 ) -> impl Stream<Item = v1::SnapshotChunk> + Send + 'static {
-    let snapshot_id = Bytes::copy_from_slice(offer.id.as_bytes());
+    let snapshot_id = Bytes::copy_from_slice(id.as_bytes());
     stream::unfold(from, move |offset| {
         let (envelope, snapshot_id, chunks) = (envelope.take(), snapshot_id.clone(), chunks.clone());
         *last_read.lock() = Instant::now();
@@ -363,5 +360,31 @@ impl PeerTransport for Peers {
             self.replace_bulk_after_timeout(to, &result);
             result
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Sends 100 chunks to a member that pauses after each chunk. Returns the number of chunks that arrived.
+    async fn transfer(pause_after: impl Fn(u64) -> Duration) -> Option<usize> {
+        let chunks: ChunkSource = Arc::new(|offset| Ok(if offset < 100 { "x".into() } else { Bytes::new() }));
+        let last_read = Arc::new(Mutex::new(Instant::now()));
+        let id = SnapshotId::from_slice(&[1; 16]).unwrap();
+        let stream = chunk_stream(None, id, 0, chunks, last_read.clone());
+        let member = stream.then(|chunk| tokio::time::sleep(pause_after(chunk.offset))).count();
+        wait_while_transferring(&last_read, member).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_snapshot_transfer_times_out_only_if_it_stalls() {
+        let slow = Duration::from_secs(50);
+        let started = Instant::now();
+        assert_eq!(transfer(|_| slow).await, Some(100));
+        assert!(started.elapsed() >= Duration::from_secs(5000));
+
+        let stall = TRANSFER_TIMEOUT + Duration::from_secs(1);
+        assert_eq!(transfer(|offset| if offset == 20 { stall } else { slow }).await, None);
     }
 }

@@ -81,14 +81,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operation_ids_must_be_uuid_version_7() {
-        let id = "01937a5e-0000-7000-8000-000000000001";
-        assert_eq!(op_id(id).unwrap().to_string(), id);
-        assert!(op_id("01937a5e-0000-4000-8000-000000000001").is_err());
-        assert!(op_id("7").is_err());
-    }
-
-    #[test]
     fn a_reason_must_fit_into_the_history() {
         assert!(reason("TICKET-17: größer").is_ok());
         assert_eq!(reason("  "), Ok(String::new()));

@@ -559,12 +559,14 @@ mod tests {
     }
 
     #[test]
-    fn a_rotation_and_its_check_need_a_purpose() {
-        assert!(parsed("rotate-dek").is_err());
-        assert!(parsed("check rotate-dek").is_err());
+    fn rejects_missing_and_conflicting_options() {
+        for line in
+            ["rotate-dek", "check rotate-dek", "rotate-dek --purpose wal", "bootstrap --wait --no-wait"]
+        {
+            assert!(parsed(line).is_err(), "{line}");
+        }
         assert!(parsed("check rotate-dek --purpose raft").is_ok());
         assert!(parsed("check storage-envelope").is_ok());
-        assert!(parsed("rotate-dek --purpose wal").is_err());
     }
 
     #[test]
@@ -579,10 +581,5 @@ mod tests {
         for line in ["status", "bootstrap --dry-run", "retire-dek --key-id 7 --simulate", "rewrite status"] {
             assert!(parsed(line).unwrap().safety().is_none(), "{line}");
         }
-    }
-
-    #[test]
-    fn wait_conflicts_with_no_wait() {
-        assert!(parsed("bootstrap --wait --no-wait").is_err());
     }
 }

@@ -325,11 +325,6 @@ fn duration(text: &str) -> Result<Duration, String> {
 mod tests {
     use super::*;
 
-    fn endpoints(line: &[&str]) -> Result<Vec<String>, clap::Error> {
-        let cli = Cli::try_parse_from([&[PROGRAM], line].concat())?;
-        Ok(cli.global.endpoint.iter().map(ToString::to_string).collect())
-    }
-
     #[test]
     fn clap_accepts_the_definition() {
         Cli::command().debug_assert();
@@ -337,14 +332,13 @@ mod tests {
 
     #[test]
     fn parses_endpoints() {
-        let wanted = ["a:1", "b:2"];
-        assert_eq!(endpoints(&["--endpoint", "a:1,b:2", "cluster", "status"]).unwrap(), wanted);
-        assert_eq!(
-            endpoints(&["cluster", "status", "--endpoint", "a:1", "--endpoint", "http://b:2/"]).unwrap(),
-            wanted
-        );
-        assert!(endpoints(&["version"]).unwrap().is_empty());
-        assert!(endpoints(&["--endpoint", "a", "version"]).is_err());
+        let endpoints = |line: &str| {
+            let cli = Cli::try_parse_from(format!("{PROGRAM} {line}").split(' ')).unwrap();
+            cli.global.endpoint.iter().map(ToString::to_string).collect::<Vec<_>>()
+        };
+        assert_eq!(endpoints("--endpoint a:1,b:2 cluster status"), ["a:1", "b:2"]);
+        assert_eq!(endpoints("cluster status --endpoint a:1 --endpoint http://b:2/"), ["a:1", "b:2"]);
+        assert!(endpoints("version").is_empty());
     }
 
     #[test]

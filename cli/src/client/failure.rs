@@ -145,13 +145,10 @@ mod tests {
     use tonic_types::ErrorDetails;
 
     use super::*;
-
-    fn address() -> PeerAddress {
-        "n1:1".parse().unwrap()
-    }
+    use crate::client::survey::tests::{address, unconnected};
 
     fn classify(status: &Status) -> RpcFailure {
-        RpcFailure::of_status(&address(), status, Duration::from_secs(2))
+        RpcFailure::of_status(&address("n1:1"), status, Duration::from_secs(2))
     }
 
     fn typed(code: Grpc, reason: &str, domain: &str, metadata: &[(&str, &str)]) -> Status {
@@ -162,27 +159,21 @@ mod tests {
 
     #[test]
     fn parses_reasons_with_their_details() {
-        let failure = classify(&typed(
-            Grpc::FailedPrecondition,
-            "NotLeader",
+        let details = |code, wanted: RejectionReason, name, value| match classify(&typed(
+            code,
+            wanted.name(),
             "elastickv",
-            &[("leader_address", "n2:2")],
-        ));
-        let RpcFailure::Refused { reason: RejectionReason::NotLeader, details, .. } = failure else {
-            panic!("{failure:?}")
+            &[(name, value)],
+        )) {
+            RpcFailure::Refused { reason, details, .. } if reason == wanted => details,
+            other => panic!("{wanted:?}: {other:?}"),
         };
-        assert_eq!(details.leader_address, Some("n2:2".parse().unwrap()));
-        let failure =
-            classify(&typed(Grpc::ResourceExhausted, "Busy", "elastickv", &[("retry_after_ms", "70")]));
-        let RpcFailure::Refused { reason: RejectionReason::Busy, details, .. } = failure else {
-            panic!("{failure:?}")
-        };
-        assert_eq!(details.retry_after, Some(Duration::from_millis(70)));
-        let failure = classify(&typed(Grpc::Aborted, "Conflict", "elastickv", &[("key", "7475726e")]));
-        let RpcFailure::Refused { reason: RejectionReason::Conflict, details, .. } = failure else {
-            panic!("{failure:?}")
-        };
-        assert_eq!(details.key.as_deref(), Some(&b"turn"[..]));
+        let moved = details(Grpc::FailedPrecondition, RejectionReason::NotLeader, "leader_address", "n2:2");
+        assert_eq!(moved.leader_address, Some(address("n2:2")));
+        let busy = details(Grpc::ResourceExhausted, RejectionReason::Busy, "retry_after_ms", "70");
+        assert_eq!(busy.retry_after, Some(Duration::from_millis(70)));
+        let conflict = details(Grpc::Aborted, RejectionReason::Conflict, "key", "7475726e");
+        assert_eq!(conflict.key.as_deref(), Some(&b"turn"[..]));
     }
 
     #[test]
@@ -205,10 +196,7 @@ mod tests {
     fn distinguishes_refused_from_lost_connections() {
         let refused = io::Error::from(io::ErrorKind::ConnectionRefused);
         let status = Status::from_error(Box::new(ConnectError(Box::new(refused))));
-        assert_eq!(
-            classify(&status),
-            RpcFailure::Unconnected { address: address(), cause: "connection refused".to_owned() }
-        );
+        assert_eq!(classify(&status), unconnected("n1:1"));
         let reset = io::Error::from(io::ErrorKind::ConnectionReset);
         let failure = classify(&Status::from_error(Box::new(reset)));
         assert_eq!(failure.brief(), "connection lost: connection reset");

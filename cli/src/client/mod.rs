@@ -335,44 +335,36 @@ fn new_op_id(unix_ms: u64) -> RequestId {
 
 #[cfg(test)]
 mod tests {
+    use super::survey::tests::{address, reply, three_voters};
     use super::*;
 
     fn session() -> Session {
         let second = Duration::from_secs(1);
         let deadlines = Deadlines { call: None, command: second, all_data: second * 9 };
-        let cluster_access =
-            ClusterAccess { endpoints: vec!["a:1".parse().unwrap()], ..ClusterAccess::default() };
+        let cluster_access = ClusterAccess { endpoints: vec![address("a:1")], ..ClusterAccess::default() };
         Session::new(cluster_access, deadlines, None)
     }
 
-    #[test]
-    fn generated_ids_are_uuid_version_7() {
-        let id = uuid::Uuid::from_bytes(*session().change_id().as_bytes());
-        assert_eq!(id.get_version_num(), 7);
-    }
-
     fn created_ms(id: RequestId) -> u64 {
-        let (seconds, nanos) = uuid::Uuid::from_bytes(*id.as_bytes()).get_timestamp().unwrap().to_unix();
+        let uuid = uuid::Uuid::from_bytes(*id.as_bytes());
+        assert_eq!(uuid.get_version_num(), 7);
+        let (seconds, nanos) = uuid.get_timestamp().unwrap().to_unix();
         seconds * 1000 + u64::from(nanos) / 1_000_000
     }
 
     #[test]
     fn the_time_in_a_request_id_is_not_before_the_last_commit() {
-        use survey::tests::{entry, facts, reply};
         const HOUR_MS: u64 = 3_600_000;
         // Each row has three times, in hours behind this machine's clock: the leader's clock, the last commit, and the
         // expected time in the id.
         for (leader, committed, expected) in [(9, 3, 2), (3, 9, 2), (9, 1, 0), (1, 9, 0), (0, 0, 0)] {
             let session = session();
             let now = session.unix_ms();
-            let mut node = facts("n1", survey::GroupRole::Leader, &[entry("n1", true)]);
+            let [mut node, ..] = three_voters();
             node.unix_ms = now - leader * HOUR_MS;
             node.groups[0].last_commit_ts = Timestamp::from_unix_ms(now - committed * HOUR_MS).get();
             session.begin_writes();
-            session.adopt_clock(&Survey::of(vec![NodeReply {
-                received_ms: now,
-                ..reply("a:1", true, Ok(node))
-            }]));
+            session.adopt_clock(&Survey::of(vec![NodeReply { received_ms: now, ..reply("a:1", node) }]));
             let created = created_ms(session.change_id());
             assert!(created.abs_diff(now - expected * HOUR_MS) < 60_000, "{leader} {committed}");
         }
@@ -380,12 +372,11 @@ mod tests {
 
     #[test]
     fn ids_use_the_leaders_clock_until_the_first_id_is_sent() {
-        use survey::tests::{entry, facts, reply};
         const LEADER_MS: u64 = 1_000_000_000_000;
-        let mut leader = facts("n1", survey::GroupRole::Leader, &[entry("n1", true)]);
+        let [mut leader, ..] = three_voters();
         leader.unix_ms = LEADER_MS;
         let session = session();
-        let answer = NodeReply { received_ms: session.unix_ms(), ..reply("a:1", true, Ok(leader)) };
+        let answer = NodeReply { received_ms: session.unix_ms(), ..reply("a:1", leader) };
         session.begin_change();
         session.adopt_clock(&Survey::of(vec![answer.clone()]));
         let id = session.change_id();

@@ -90,31 +90,22 @@ fn nothing_was_sent(failure: RpcFailure) -> RpcFailure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::survey::GroupRole;
-    use crate::client::survey::tests::facts;
-
-    fn pin() -> ClusterPin {
-        ClusterPin { cluster_id: ClusterId::from_bytes([7; 16]), context: "prod".parse().unwrap() }
-    }
-
-    fn address() -> PeerAddress {
-        "a:1".parse().unwrap()
-    }
+    use crate::client::survey::tests::{address, three_voters, timed_out};
 
     #[test]
     fn only_the_pinned_cluster_may_answer() {
-        let mut node = facts("n1", GroupRole::Leader, &[]);
-        assert!(matches!(pin().check(&address(), &node), Err(RpcFailure::Foreign { .. })));
+        let pin = ClusterPin { cluster_id: ClusterId::from_bytes([7; 16]), context: "prod".parse().unwrap() };
+        let [mut node, ..] = three_voters();
+        assert!(matches!(pin.check(&address("a:1"), &node), Err(RpcFailure::Foreign { .. })));
         node.cluster_id = String::new();
-        assert!(pin().check(&address(), &node).is_err());
-        node.cluster_id = ClusterId::from_bytes([7; 16]).to_string();
-        assert!(pin().check(&address(), &node).is_ok());
+        assert!(pin.check(&address("a:1"), &node).is_err());
+        node.cluster_id = pin.cluster_id.to_string();
+        assert!(pin.check(&address("a:1"), &node).is_ok());
     }
 
     #[test]
     fn a_write_is_not_sent_if_the_cluster_is_not_verified() {
-        let after = Duration::from_secs(1);
-        let failure = nothing_was_sent(RpcFailure::TimedOut { address: address(), after });
+        let failure = nothing_was_sent(timed_out("a:1"));
         assert!(!outcome_is_unknown(CallKind::Write, &failure), "{failure:?}");
     }
 }

@@ -50,31 +50,20 @@ mod tests {
     use super::super::survey::tests::{entry, facts, reply};
     use super::*;
 
-    fn survey() -> Survey {
-        let mut same_address = entry("n4", true);
-        same_address.address = "10.0.0.13:50051".to_owned();
-        let members = [entry("n10", true), entry("n2", true), entry("n3", true), same_address];
-        Survey::of(vec![reply("a:1", true, Ok(facts("n2", GroupRole::Leader, &members)))])
-    }
-
     #[test]
-    fn finds_members_by_name_or_address() {
-        let survey = survey();
+    fn finds_members_only_by_their_complete_name_or_a_unique_address() {
+        let mut members = [entry("n10", true), entry("n2", true), entry("n3", true), entry("n4", true)];
+        members[3].address = "10.0.0.13:50051".to_owned();
+        let survey = Survey::of(vec![reply("a:1", facts("n2", GroupRole::Leader, &members))]);
         assert_eq!(survey.resolve("n2").unwrap().entry.name, "n2");
         assert_eq!(survey.resolve("10.0.0.12:50051").unwrap().entry.name, "n2");
-    }
-
-    #[test]
-    fn rejects_prefixes_of_names() {
-        let error = survey().resolve("n1").unwrap_err();
-        assert_eq!((error.code(), error.exit().code()), (Code::UnknownMember, 2));
-        assert!(error.message().contains("n2, n3, n4, n10"), "{}", error.message());
-    }
-
-    #[test]
-    fn rejects_an_address_of_two_members() {
-        let error = survey().resolve("10.0.0.13:50051").unwrap_err();
-        assert_eq!((error.code(), error.exit().code()), (Code::AmbiguousMember, 2));
-        assert!(error.message().contains("n3, n4"), "{}", error.message());
+        for (typed, code, listed) in [
+            ("n1", Code::UnknownMember, "n2, n3, n4, n10"),
+            ("10.0.0.13:50051", Code::AmbiguousMember, "n3, n4"),
+        ] {
+            let error = survey.resolve(typed).unwrap_err();
+            assert_eq!((error.code(), error.exit().code()), (code, 2), "{typed}");
+            assert!(error.message().contains(listed), "{}", error.message());
+        }
     }
 }

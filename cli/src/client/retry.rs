@@ -98,112 +98,68 @@ fn is_rejection(status: Grpc) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use super::CallKind::{IdempotentWrite, Read, Write};
+    use super::RejectionReason::*;
+    use super::RetryDecision::{Elsewhere, Follow, Pause, Stop};
     use super::*;
-
-    fn address(text: &str) -> PeerAddress {
-        text.parse().unwrap()
-    }
-
-    fn refused(reason: RejectionReason, details: RejectionDetails) -> RpcFailure {
-        RpcFailure::Refused { address: address("n1:1"), reason, message: String::new(), details }
-    }
-
-    fn lost_responses() -> [RpcFailure; 2] {
-        let cause = String::new();
-        [
-            RpcFailure::TimedOut { address: address("n1:1"), after: Duration::from_secs(1) },
-            RpcFailure::Broken { address: address("n1:1"), cause },
-        ]
-    }
+    use crate::client::survey::tests::{address, refused, timed_out, unconnected};
 
     /// This policy prevents duplicate writes.
     #[test]
     fn retries_writes_only_if_they_were_not_proposed() {
-        use RejectionReason::*;
         let retried = [NotLeader, NoLeader, NoQuorum, NotReady, Busy, KeyLocked, KeyNotOpen];
+        let unknown = [OutcomeUnknown, Fault, RequestExpired];
         for reason in RejectionReason::ALL {
-            let next = decide_retry(CallKind::Write, &refused(*reason, RejectionDetails::default()));
-            assert_eq!(next != RetryDecision::Stop, retried.contains(reason), "{reason:?}: {next:?}");
+            let failure = refused(*reason);
+            assert_eq!(decide_retry(Write, &failure) != Stop, retried.contains(reason), "{reason:?}");
+            assert_eq!(outcome_is_unknown(Write, &failure), unknown.contains(reason), "{reason:?}");
         }
-        for failure in lost_responses() {
-            assert_eq!(decide_retry(CallKind::Write, &failure), RetryDecision::Stop);
-        }
-        let unconnected = RpcFailure::Unconnected { address: address("n1:1"), cause: String::new() };
-        assert_eq!(decide_retry(CallKind::Write, &unconnected), RetryDecision::Elsewhere);
+        assert_eq!(decide_retry(Write, &unconnected("n1:1")), Elsewhere);
     }
 
     #[test]
-    fn the_outcome_is_unknown_without_an_answer() {
-        let unknown: Vec<RejectionReason> = RejectionReason::ALL
-            .iter()
-            .copied()
-            .filter(|reason| {
-                outcome_is_unknown(CallKind::Write, &refused(*reason, RejectionDetails::default()))
-            })
-            .collect();
-        assert_eq!(
-            unknown,
-            [RejectionReason::OutcomeUnknown, RejectionReason::Fault, RejectionReason::RequestExpired]
-        );
-        assert!(lost_responses().iter().all(|failure| outcome_is_unknown(CallKind::Write, failure)));
+    fn retries_after_a_lost_response_only_if_the_call_is_idempotent() {
+        let broken = RpcFailure::Broken { address: address("n1:1"), cause: String::new() };
+        for failure in [timed_out("n1:1"), broken] {
+            let outcome = |kind| (decide_retry(kind, &failure), outcome_is_unknown(kind, &failure));
+            assert_eq!(outcome(Write), (Stop, true), "{failure:?}");
+            assert_eq!(outcome(IdempotentWrite), (Elsewhere, true), "{failure:?}");
+            assert_eq!(outcome(Read), (Elsewhere, false), "{failure:?}");
+        }
     }
 
     #[test]
-    fn retries_idempotent_writes_while_their_id_is_known() {
-        for failure in lost_responses() {
-            assert_eq!(decide_retry(CallKind::IdempotentWrite, &failure), RetryDecision::Elsewhere);
-            assert!(outcome_is_unknown(CallKind::IdempotentWrite, &failure));
+    fn the_retry_after_a_rejection_depends_on_the_kind_of_call() {
+        for (kind, reason, wanted) in [
+            (Write, NotLeader, Elsewhere),
+            (IdempotentWrite, OutcomeUnknown, Elsewhere),
+            (IdempotentWrite, RequestExpired, Stop),
+            (IdempotentWrite, Conflict, Stop),
+            (IdempotentWrite, Busy, Pause(None)),
+            (Read, Fault, Elsewhere),
+            (Read, EmptyKey, Stop),
+        ] {
+            assert_eq!(decide_retry(kind, &refused(reason)), wanted, "{kind:?} {reason:?}");
         }
-        let after =
-            |reason| decide_retry(CallKind::IdempotentWrite, &refused(reason, RejectionDetails::default()));
-        assert_eq!(after(RejectionReason::OutcomeUnknown), RetryDecision::Elsewhere);
-        assert_eq!(after(RejectionReason::RequestExpired), RetryDecision::Stop);
-        assert_eq!(after(RejectionReason::Conflict), RetryDecision::Stop);
-        assert_eq!(after(RejectionReason::Busy), RetryDecision::Pause(None));
     }
 
     #[test]
     fn never_retries_a_write_after_an_error_without_a_reason() {
-        for number in 0..=16 {
-            let status = Grpc::from_i32(number);
+        for status in (0..=16).map(Grpc::from_i32) {
             let failure = RpcFailure::Unnamed { address: address("n1:1"), status, message: String::new() };
-            assert_eq!(decide_retry(CallKind::Write, &failure), RetryDecision::Stop, "{status:?}");
+            assert_eq!(decide_retry(Write, &failure), Stop, "{status:?}");
         }
-    }
-
-    #[test]
-    fn retries_reads_unless_the_error_is_permanent() {
-        for failure in lost_responses() {
-            assert_eq!(decide_retry(CallKind::Read, &failure), RetryDecision::Elsewhere);
-            assert!(!outcome_is_unknown(CallKind::Read, &failure));
-        }
-        assert_eq!(
-            decide_retry(CallKind::Read, &refused(RejectionReason::Fault, RejectionDetails::default())),
-            RetryDecision::Elsewhere
-        );
-        assert_eq!(
-            decide_retry(CallKind::Read, &refused(RejectionReason::EmptyKey, RejectionDetails::default())),
-            RetryDecision::Stop
-        );
     }
 
     #[test]
     fn follows_the_leader_and_waits_if_it_is_busy() {
-        let details =
-            RejectionDetails { leader_address: Some(address("n2:2")), ..RejectionDetails::default() };
-        assert_eq!(
-            decide_retry(CallKind::Write, &refused(RejectionReason::NotLeader, details)),
-            RetryDecision::Follow(address("n2:2"))
-        );
-        assert_eq!(
-            decide_retry(CallKind::Write, &refused(RejectionReason::NotLeader, RejectionDetails::default())),
-            RetryDecision::Elsewhere
-        );
-        let details =
-            RejectionDetails { retry_after: Some(Duration::from_millis(70)), ..RejectionDetails::default() };
-        assert_eq!(
-            decide_retry(CallKind::Write, &refused(RejectionReason::Busy, details)),
-            RetryDecision::Pause(Some(Duration::from_millis(70)))
-        );
+        let after = |reason, details| {
+            let message = String::new();
+            decide_retry(Write, &RpcFailure::Refused { address: address("n1:1"), reason, message, details })
+        };
+        let details = RejectionDetails { leader_address: Some(address("n2:2")), ..Default::default() };
+        assert_eq!(after(NotLeader, details), Follow(address("n2:2")));
+        let retry_after = Some(Duration::from_millis(70));
+        assert_eq!(after(Busy, RejectionDetails { retry_after, ..Default::default() }), Pause(retry_after));
     }
 }

@@ -95,22 +95,14 @@ fn weight(failure: &RpcFailure) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::RejectionReason;
-
-    fn address(text: &str) -> PeerAddress {
-        text.parse().unwrap()
-    }
-
-    fn unconnected(text: &str) -> RpcFailure {
-        RpcFailure::Unconnected { address: address(text), cause: "connection refused".to_owned() }
-    }
+    use crate::client::survey::tests::{address, refused, timed_out, unconnected};
+    use crate::error::RejectionReason::{NoLeader, NoQuorum};
 
     #[test]
     fn calls_the_leader_before_the_endpoints() {
         let mut route = CallRoute::new(Some(address("l:1")), vec![address("a:1"), address("b:1")]);
-        let order: Vec<String> =
-            std::iter::from_fn(|| route.next()).map(|address| address.to_string()).collect();
-        assert_eq!(order, ["l:1", "a:1", "b:1"]);
+        let order: Vec<_> = std::iter::from_fn(|| route.next()).collect();
+        assert_eq!(order, ["l:1", "a:1", "b:1"].map(address));
     }
 
     #[test]
@@ -140,7 +132,7 @@ mod tests {
     #[test]
     fn reports_timeouts_before_failed_connections() {
         let mut route = CallRoute::new(None, vec![address("a:1"), address("b:1")]);
-        route.failed(RpcFailure::TimedOut { address: address("a:1"), after: Duration::from_secs(1) });
+        route.failed(timed_out("a:1"));
         route.failed(unconnected("b:1"));
         assert_eq!(route.most_informative_failure().map(RpcFailure::address), Some(&address("a:1")));
         assert!(!route.should_give_up());
@@ -149,24 +141,12 @@ mod tests {
     #[test]
     fn reports_rejections_before_later_timeouts() {
         let mut route = CallRoute::new(None, vec![]);
-        let refused = |reason| RpcFailure::Refused {
-            address: address("a:1"),
-            reason,
-            message: String::new(),
-            details: Default::default(),
-        };
-        route.failed(refused(RejectionReason::NoLeader));
-        route.failed(RpcFailure::TimedOut { address: address("b:1"), after: Duration::from_secs(1) });
-        assert_eq!(
-            route.most_informative_failure().and_then(RpcFailure::reason),
-            Some(RejectionReason::NoLeader)
-        );
+        route.failed(refused(NoLeader));
+        route.failed(timed_out("b:1"));
+        assert_eq!(route.most_informative_failure().and_then(RpcFailure::reason), Some(NoLeader));
         route.restart();
-        route.failed(refused(RejectionReason::NoQuorum));
-        assert_eq!(
-            route.most_informative_failure().and_then(RpcFailure::reason),
-            Some(RejectionReason::NoQuorum)
-        );
+        route.failed(refused(NoQuorum));
+        assert_eq!(route.most_informative_failure().and_then(RpcFailure::reason), Some(NoQuorum));
     }
 
     #[test]

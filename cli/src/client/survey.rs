@@ -301,7 +301,26 @@ pub fn member_names<'a>(members: impl IntoIterator<Item = &'a SurveyedMember>) -
 
 #[cfg(test)]
 pub mod tests {
+    use super::GroupRole::{Follower, Leader, Learner};
     use super::*;
+    use crate::error::RejectionReason;
+
+    pub fn address(text: &str) -> PeerAddress {
+        text.parse().unwrap()
+    }
+
+    pub fn unconnected(at: &str) -> RpcFailure {
+        RpcFailure::Unconnected { address: address(at), cause: "connection refused".to_owned() }
+    }
+
+    pub fn timed_out(at: &str) -> RpcFailure {
+        RpcFailure::TimedOut { address: address(at), after: Duration::from_secs(1) }
+    }
+
+    pub fn refused(reason: RejectionReason) -> RpcFailure {
+        let details = Default::default();
+        RpcFailure::Refused { address: address("n1:1"), reason, message: String::new(), details }
+    }
 
     pub fn entry(name: &str, voter: bool) -> MembershipEntry {
         let number = name.trim_start_matches('n');
@@ -310,8 +329,7 @@ pub mod tests {
             address: format!("10.0.0.1{number}:50051"),
             store_id: format!("store-{name}"),
             voter,
-            matched: None,
-            last_contact_ms: None,
+            ..MembershipEntry::default()
         }
     }
 
@@ -323,7 +341,7 @@ pub mod tests {
             committed: 100,
             applied: 100,
             membership_index: 7,
-            has_quorum: role == GroupRole::Leader,
+            has_quorum: role == Leader,
             members: members.to_vec(),
             ..GroupDescription::default()
         };
@@ -338,24 +356,36 @@ pub mod tests {
         }
     }
 
-    pub fn reply(address: &str, given: bool, answer: Result<NodeDescription, &str>) -> NodeReply {
-        let address: PeerAddress = address.parse().unwrap();
-        let answer = answer
-            .map_err(|cause| RpcFailure::Unconnected { address: address.clone(), cause: cause.to_owned() });
-        NodeReply { address, given, took: Duration::from_millis(3), received_ms: 0, answer }
+    /// The reply from an endpoint. Without an answer, the connection was refused.
+    pub fn reply(at: &str, answer: impl Into<Option<NodeDescription>>) -> NodeReply {
+        let answer = answer.into().ok_or_else(|| unconnected(at));
+        NodeReply {
+            address: address(at),
+            given: true,
+            took: Duration::from_millis(3),
+            received_ms: 0,
+            answer,
+        }
     }
 
-    fn three_members() -> Vec<MembershipEntry> {
-        vec![entry("n10", true), entry("n2", true), entry("n3", false)]
+    /// The leader n1 and the followers n2 and n3.
+    pub fn three_voters() -> [NodeDescription; 3] {
+        let members = [entry("n1", true), entry("n2", true), entry("n3", true)];
+        [("n1", Leader), ("n2", Follower), ("n3", Follower)].map(|(name, role)| facts(name, role, &members))
+    }
+
+    fn node(name: &str, role: GroupRole) -> NodeDescription {
+        facts(name, role, &[entry("n10", true), entry("n2", true), entry("n3", false)])
+    }
+
+    /// The leader n2 answers at the endpoint a:1. `other` is an endpoint only if it is `given`.
+    fn leader_and(other: NodeReply, given: bool) -> Survey {
+        Survey::of(vec![reply("a:1", node("n2", Leader)), NodeReply { given, ..other }])
     }
 
     #[test]
     fn lists_all_members_in_natural_order() {
-        let leader = facts("n2", GroupRole::Leader, &three_members());
-        let survey = Survey::of(vec![
-            reply("10.0.0.12:50051", true, Ok(leader)),
-            reply("10.0.0.13:50051", false, Err("connection refused")),
-        ]);
+        let survey = leader_and(reply("10.0.0.13:50051", None), false);
         let names: Vec<&str> = survey.members.iter().map(|member| member.entry.name.as_str()).collect();
         assert_eq!(names, ["n2", "n3", "n10"]);
         let errors: Vec<Option<String>> = survey.members.iter().map(SurveyedMember::error).collect();
@@ -366,68 +396,50 @@ pub mod tests {
 
     #[test]
     fn recognizes_a_member_at_another_address() {
-        let leader = facts("n2", GroupRole::Leader, &three_members());
-        let survey = Survey::of(vec![reply("localhost:1", true, Ok(leader))]);
-        let leader = survey.working_leader().unwrap();
-        assert_eq!(leader.address().unwrap().to_string(), "localhost:1");
+        let survey = Survey::of(vec![reply("localhost:1", node("n2", Leader))]);
+        assert_eq!(survey.working_leader().unwrap().address().unwrap().to_string(), "localhost:1");
         assert!(survey.strangers.is_empty() && survey.silent_endpoints.is_empty());
     }
 
     #[test]
     fn prefers_the_leader_with_the_highest_term() {
-        let mut old = facts("n10", GroupRole::Leader, &three_members());
+        let mut old = node("n10", Leader);
         old.groups[0].term = 3;
-        let new = facts("n2", GroupRole::Leader, &three_members());
-        let survey = Survey::of(vec![reply("a:1", true, Ok(old)), reply("b:1", false, Ok(new))]);
+        let new = NodeReply { given: false, ..reply("b:1", node("n2", Leader)) };
+        let survey = Survey::of(vec![reply("a:1", old), new]);
         assert_eq!(survey.leader().unwrap().entry.name, "n2");
         assert_eq!(survey.claimed_leaders().len(), 2);
     }
 
     #[test]
     fn detects_another_data_directory() {
-        let leader = facts("n2", GroupRole::Leader, &three_members());
-        let mut other = facts("n3", GroupRole::Learner, &three_members());
-        other.store_id = "fresh".to_owned();
-        let survey = Survey::of(vec![reply("b:1", true, Ok(leader)), reply("c:1", false, Ok(other))]);
+        let other = NodeDescription { store_id: "fresh".to_owned(), ..node("n3", Learner) };
+        let survey = leader_and(reply("c:1", other), false);
         let member = survey.member("n3").unwrap();
         assert!(member.facts().is_none());
         assert_eq!(member.error().unwrap(), "has another data directory");
     }
 
     #[test]
-    fn detects_endpoints_of_two_clusters() {
-        let ours = facts("n2", GroupRole::Leader, &three_members());
-        let mut theirs = facts("x1", GroupRole::Leader, &[entry("x1", true)]);
-        theirs.cluster_id = "other".to_owned();
-        let survey = Survey::of(vec![reply("a:1", true, Ok(ours)), reply("x:1", true, Ok(theirs))]);
-        let clusters: Vec<String> =
-            survey.clusters.iter().map(|(address, id)| format!("{address} {id}")).collect();
-        assert_eq!(clusters, ["a:1 c7e1", "x:1 other"]);
+    fn lists_endpoints_that_are_not_members_separately() {
+        let mut foreign = facts("x1", Leader, &[entry("x1", true)]);
+        foreign.cluster_id = "other".to_owned();
+        let survey = leader_and(reply("x:1", foreign), true);
+        assert_eq!(survey.clusters, [(address("a:1"), "c7e1".into()), (address("x:1"), "other".into())]);
         assert_eq!(survey.strangers.len(), 1);
-    }
 
-    #[test]
-    fn a_node_that_waits_to_join_is_not_a_member() {
-        let leader = facts("n2", GroupRole::Leader, &three_members());
-        let waiting = NodeDescription { name: "n9".to_owned(), ..NodeDescription::default() };
-        let survey = Survey::of(vec![reply("b:1", true, Ok(leader)), reply("c:1", true, Ok(waiting))]);
-        assert_eq!(survey.clusters.len(), 1);
-        assert_eq!(survey.strangers.len(), 1);
-    }
+        let waits_to_join = NodeDescription { name: "n9".to_owned(), ..NodeDescription::default() };
+        let survey = leader_and(reply("c:1", waits_to_join), true);
+        assert_eq!((survey.clusters.len(), survey.strangers.len()), (1, 1));
 
-    #[test]
-    fn lists_silent_endpoints_separately() {
-        let leader = facts("n2", GroupRole::Leader, &three_members());
-        let survey = Survey::of(vec![reply("b:1", true, Ok(leader)), reply("old:1", true, Err("refused"))]);
-        assert_eq!(survey.silent_endpoints.len(), 1);
+        assert_eq!(leader_and(reply("old:1", None), true).silent_endpoints.len(), 1);
     }
 
     #[test]
     fn measures_lag_against_the_leader() {
-        let leader = facts("n2", GroupRole::Leader, &three_members());
-        let mut learner = facts("n3", GroupRole::Learner, &three_members());
+        let mut learner = node("n3", Learner);
         learner.groups[0].applied = 60;
-        let survey = Survey::of(vec![reply("b:1", true, Ok(leader)), reply("c:1", false, Ok(learner))]);
+        let survey = leader_and(reply("c:1", learner), false);
         assert_eq!(survey.lag(survey.member("n3").unwrap()), Some(40));
         assert_eq!(survey.lag(survey.member("n10").unwrap()), None);
     }

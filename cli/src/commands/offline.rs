@@ -80,9 +80,7 @@ mod tests {
         let text = progress_text("searching", (mib(300), mib(1200)), Duration::from_secs(10));
         assert_eq!(text, "searching  25 %  300 MiB of 1.2 GiB  30.0 MiB/s  30s left");
         assert_eq!(progress_text("searching", (0, 0), Duration::ZERO), "searching");
-        assert_eq!(
-            progress_text("searching", (0, 1), Duration::ZERO),
-            "searching  0 %  0 B of 1 B  0 B/s  1.0s left"
-        );
+        let text = progress_text("searching", (0, 1), Duration::ZERO);
+        assert_eq!(text, "searching  0 %  0 B of 1 B  0 B/s  1.0s left");
     }
 }

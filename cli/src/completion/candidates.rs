@@ -101,28 +101,25 @@ fn global_args(words: Vec<OsString>) -> Option<GlobalArgs> {
 mod tests {
     use super::*;
 
-    fn values(rows: Vec<CompletionCandidate>) -> Vec<String> {
-        rows.iter().map(|row| row.get_value().to_string_lossy().into_owned()).collect()
-    }
-
     #[test]
     fn reads_endpoints_from_an_incomplete_line() {
         let named = |line: &str| {
+            let line = format!("elastickv-admin {line}");
             let global = global_args(line.split(' ').map(OsString::from).collect()).unwrap();
             global.endpoint.iter().map(ToString::to_string).collect::<Vec<_>>()
         };
-        assert_eq!(
-            named("elastickv-admin --endpoint a:1,b:2 encryption retire-dek --key-id"),
-            ["a:1", "b:2"]
-        );
-        assert_eq!(named("elastickv-admin cluster remove --endpoint a:1 n"), ["a:1"]);
-        assert!(named("elastickv-admin cluster remove n").is_empty());
+        assert_eq!(named("--endpoint a:1,b:2 encryption retire-dek --key-id"), ["a:1", "b:2"]);
+        assert_eq!(named("cluster remove --endpoint a:1 n"), ["a:1"]);
+        assert!(named("cluster remove n").is_empty());
     }
 
     #[test]
     fn offers_only_matching_candidates() {
-        assert_eq!(values(codes("EK-1003".as_ref())), ["EK-1003"]);
-        assert!(values(codes("EK-1".as_ref())).len() > 20);
-        assert!(values(codes("x".as_ref())).is_empty());
+        assert!(codes("EK-1".as_ref()).len() > 20);
+        assert!(codes("x".as_ref()).is_empty());
+        assert_eq!(
+            codes("EK-1003".as_ref()).iter().map(|row| row.get_value()).collect::<Vec<_>>(),
+            ["EK-1003"]
+        );
     }
 }

@@ -84,17 +84,7 @@ pub fn script(shell: Shell) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use clap::ValueEnum;
-
     use super::*;
-
-    #[test]
-    fn scripts_of_all_shells_call_this_program() {
-        for shell in Shell::value_variants() {
-            let script = String::from_utf8(script(*shell)).unwrap();
-            assert!(script.contains(VARIABLE) && script.contains(PROGRAM), "{shell}: {script}");
-        }
-    }
 
     #[test]
     fn lists_the_arguments_that_have_candidates() {

@@ -194,12 +194,7 @@ contexts:
         assert_eq!(prod.endpoints.len(), 2);
         assert!(prod.protected && prod.cluster_id.is_some());
         assert_eq!(prod.rewrite_rate, Some(RateLimit(Some(20 << 20))));
-    }
-
-    #[test]
-    fn paths_are_relative_to_the_directory_of_the_file() {
-        let document = parse(EXAMPLE).unwrap();
-        let prod = document.contexts.values().nth(1).unwrap();
+        // Paths are relative to the directory of the file.
         assert_eq!(prod.tls_ca.as_deref(), Some(Path::new("/home/me/.config/elastickv/ca.crt")));
         assert_eq!(prod.token_file.as_deref(), Some(Path::new("/run/token")));
     }

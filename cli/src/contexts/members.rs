@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_clusters_by_address_or_pinned_id() {
+    fn finds_clusters_by_address_or_pinned_id_in_a_private_file() {
         let dir = tempfile::tempdir().unwrap();
         let contexts = dir.path().join("new/admin.yaml");
         let file = MembersFile::beside(&contexts);
@@ -137,8 +137,14 @@ mod tests {
         }
         assert_eq!(file.find(&endpoint("a:1"), Some("two".to_owned()), false).as_ref(), clusters.last());
         assert_eq!(file.find(&endpoint("d:1"), None, false), None);
-        let mode = std::fs::metadata(contexts.with_file_name("members.json")).unwrap().permissions().mode();
-        assert_eq!(mode & 0o777, 0o600);
+
+        let path = contexts.with_file_name("members.json");
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+        std::fs::set_permissions(&path, PermissionsExt::from_mode(0o666)).unwrap();
+        assert_eq!(file.find(&endpoint("a:1"), None, false), None, "others can write the file");
+        std::fs::remove_file(&path).unwrap();
+        std::fs::write(&path, "nonsense").unwrap();
+        assert_eq!(file.find(&endpoint("a:1"), None, false), None);
     }
 
     #[test]
@@ -167,18 +173,5 @@ mod tests {
             upsert(all, &known(&number.to_string(), &[], &[&format!("a:{}", number + 1)]))
         });
         assert_eq!((many.len(), many[0].cluster_id.as_str()), (MAX_CLUSTERS, "3"));
-    }
-
-    #[test]
-    fn ignores_a_cache_that_others_can_write() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = MembersFile::beside(&dir.path().join("admin.yaml"));
-        file.remember(&known("one", &[], &["a:1"]));
-        let path = dir.path().join("members.json");
-        std::fs::set_permissions(&path, PermissionsExt::from_mode(0o666)).unwrap();
-        assert_eq!(file.find(&endpoint("a:1"), None, false), None);
-        std::fs::remove_file(&path).unwrap();
-        std::fs::write(&path, "nonsense").unwrap();
-        assert_eq!(file.find(&endpoint("a:1"), None, false), None);
     }
 }

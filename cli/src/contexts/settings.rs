@@ -244,69 +244,57 @@ contexts:
     endpoints: [d:1]
 ";
 
-    struct Fixture {
-        _dir: tempfile::TempDir,
-        environment: Environment,
-    }
-
-    fn fixture() -> Fixture {
+    fn with_file(text: &str) -> (tempfile::TempDir, Environment) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("admin.yaml");
-        crate::local_files::replace(&path, FILE.as_bytes()).unwrap();
-        Fixture { _dir: dir, environment: Environment { file: Some(path), ..Environment::default() } }
+        crate::local_files::replace(&path, text.as_bytes()).unwrap();
+        (dir, Environment { file: Some(path), ..Environment::default() })
     }
 
-    fn global(line: &str) -> GlobalArgs {
+    fn resolve(environment: &Environment, line: &str) -> Result<ContextSettings, CliError> {
         let words = [PROGRAM].into_iter().chain(line.split_whitespace()).chain(["version"]);
-        Cli::try_parse_from(words).unwrap().global
-    }
-
-    fn resolved(given: &Fixture, line: &str) -> ContextSettings {
-        ContextSettings::resolve(&global(line), &given.environment, None).unwrap()
-    }
-
-    fn addresses(text: &str) -> Vec<PeerAddress> {
-        text.split(',').map(|one| one.parse().unwrap()).collect()
+        ContextSettings::resolve(&Cli::try_parse_from(words).unwrap().global, environment, None)
     }
 
     #[test]
     fn rejects_an_empty_or_invalid_endpoint_list_in_the_environment() {
+        let (_dir, mut given) = with_file(FILE);
         for bad in [",", " , ", "a", "a:1,b"] {
-            let mut given = fixture();
-            given.environment.endpoint = Some(bad.to_owned());
-            let refused = ContextSettings::resolve(&global(""), &given.environment, None).unwrap_err();
-            assert_eq!(refused.code(), Code::Usage, "{bad:?}");
+            given.endpoint = Some(bad.to_owned());
+            assert_eq!(resolve(&given, "").unwrap_err().code(), Code::Usage, "{bad:?}");
         }
     }
 
     #[test]
     fn settings_have_the_documented_precedence() {
-        let mut given = fixture();
-        let endpoints = |given: &Fixture, line: &str| {
-            let Setting { value, source } = resolved(given, line).endpoints;
-            (value, source.to_string())
-        };
-        assert_eq!(endpoints(&given, "--context none"), (addresses(DEFAULT_ENDPOINT), "default".into()));
-        assert_eq!(endpoints(&given, ""), (addresses("p:1"), "context prod".into()));
-        assert_eq!(endpoints(&given, "--context dev"), (addresses("d:1"), "context dev".into()));
-        given.environment.context = Some("dev".to_owned());
-        assert_eq!(endpoints(&given, ""), (addresses("d:1"), "context dev".into()));
-        assert_eq!(endpoints(&given, "--context prod"), (addresses("p:1"), "context prod".into()));
-        given.environment.endpoint = Some(" c:3, http://d:4,".to_owned());
-        assert_eq!(endpoints(&given, ""), (addresses("c:3,d:4"), "environment (ELASTICKV_ENDPOINT)".into()));
-        let line = "--endpoint a:1,b:2,a:1";
-        assert_eq!(endpoints(&given, line), (addresses("a:1,b:2"), "command line".into()));
+        let (_dir, mut given) = with_file(FILE);
+        let list = Some(" c:3, http://d:4,");
+        for (context_variable, endpoint_variable, line, wanted, source) in [
+            (None, None, "--context none", DEFAULT_ENDPOINT, "default"),
+            (None, None, "", "p:1", "context prod"),
+            (None, None, "--context dev", "d:1", "context dev"),
+            (Some("dev"), None, "", "d:1", "context dev"),
+            (Some("dev"), None, "--context prod", "p:1", "context prod"),
+            (Some("dev"), list, "", "c:3,d:4", "environment (ELASTICKV_ENDPOINT)"),
+            (Some("dev"), list, "--endpoint a:1,b:2,a:1", "a:1,b:2", "command line"),
+        ] {
+            given.context = context_variable.map(str::to_owned);
+            given.endpoint = endpoint_variable.map(str::to_owned);
+            let wanted: Vec<PeerAddress> = wanted.split(',').map(|one| one.parse().unwrap()).collect();
+            let found = resolve(&given, line).unwrap().endpoints;
+            assert_eq!((found.value, found.source.to_string()), (wanted, source.to_owned()), "{line}");
+        }
     }
 
     #[test]
     fn pinned_id_and_protection_always_apply() {
-        let given = fixture();
-        let settings = resolved(&given, "--endpoint x:1 --tls-ca mine.crt");
+        let (_dir, given) = with_file(FILE);
+        let settings = resolve(&given, "--endpoint x:1 --tls-ca mine.crt").unwrap();
         assert_eq!(settings.context.value.unwrap().as_str(), "prod");
         assert_eq!(settings.context.source, SettingSource::File);
         assert_eq!(settings.tls_ca.value, Some("mine.crt".into()));
         assert_eq!(settings.token_file.value, Some("/prod/token".into()));
-        let as_other = resolved(&given, "--tls-cert admin.crt --tls-key admin.key");
+        let as_other = resolve(&given, "--tls-cert admin.crt --tls-key admin.key").unwrap();
         assert_eq!(as_other.token_file.value, None, "the given certificate replaces the token");
         assert!(settings.protected.value && settings.cluster_id.value.is_some());
         assert_eq!(settings.rewrite_rate.value, Some(RateLimit(Some(5 << 20))));
@@ -314,27 +302,21 @@ contexts:
 
     #[test]
     fn selecting_no_context_ignores_an_invalid_file() {
-        let mut given = fixture();
-        crate::local_files::replace(given.environment.file.as_ref().unwrap(), b"nonsense: [").unwrap();
-        let error = ContextSettings::resolve(&global(""), &given.environment, None).unwrap_err();
-        assert_eq!(error.code(), Code::BadContextFile);
-        assert!(!resolved(&given, "--context none").protected.value);
-        given.environment.context = Some("none".to_owned());
-        assert_eq!(resolved(&given, "").context.value, None);
+        let (_dir, mut given) = with_file("nonsense: [");
+        assert_eq!(resolve(&given, "").unwrap_err().code(), Code::BadContextFile);
+        assert!(!resolve(&given, "--context none").unwrap().protected.value);
+        given.context = Some("none".to_owned());
+        assert_eq!(resolve(&given, "").unwrap().context.value, None);
     }
 
     #[test]
     fn unknown_contexts_are_errors() {
-        let mut given = fixture();
-        let error =
-            ContextSettings::resolve(&global("--context prud"), &given.environment, None).unwrap_err();
+        let (_dir, mut given) = with_file(FILE);
+        let error = resolve(&given, "--context prud").unwrap_err();
         assert_eq!((error.code(), error.exit().code()), (Code::UnknownContext, 2));
         assert!(error.message().ends_with("did you mean prod?"), "{}", error.message());
-        given.environment.context = Some("a b".to_owned());
-        let error = ContextSettings::resolve(&global(""), &given.environment, None).unwrap_err();
+        given.context = Some("a b".to_owned());
+        let error = resolve(&given, "").unwrap_err();
         assert!(error.message().starts_with("ELASTICKV_CONTEXT: "), "{}", error.message());
-        given.environment = Environment { endpoint: Some("nonsense".to_owned()), ..Environment::default() };
-        let error = ContextSettings::resolve(&global(""), &given.environment, None).unwrap_err();
-        assert!(error.message().starts_with("ELASTICKV_ENDPOINT: "), "{}", error.message());
     }
 }

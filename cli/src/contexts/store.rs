@@ -101,16 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn rejects_a_file_that_others_can_write() {
-        let dir = tempfile::tempdir().unwrap();
-        let store = ContextStore { path: dir.path().join("admin.yaml") };
-        add(&store, "a").unwrap();
-        std::fs::set_permissions(&store.path, PermissionsExt::from_mode(0o666)).unwrap();
-        assert_eq!(store.load().unwrap_err().code(), Code::BadContextFile);
-    }
-
-    #[test]
-    fn a_failed_change_leaves_the_file_as_it_was() {
+    fn ignores_failed_changes_and_rejects_a_file_that_others_can_write() {
         let dir = tempfile::tempdir().unwrap();
         let store = ContextStore { path: dir.path().join("admin.yaml") };
         add(&store, "a").unwrap();
@@ -120,5 +111,7 @@ mod tests {
         });
         assert!(refused.is_err());
         assert_eq!(store.load().unwrap().contexts.len(), 1);
+        std::fs::set_permissions(&store.path, PermissionsExt::from_mode(0o666)).unwrap();
+        assert_eq!(store.load().unwrap_err().code(), Code::BadContextFile);
     }
 }

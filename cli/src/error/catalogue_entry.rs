@@ -51,21 +51,14 @@ impl Serialize for Code {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashSet;
-
     use super::*;
 
     #[test]
-    fn codes_are_unique_in_number_and_name() {
-        let numbers: HashSet<_> = Code::ALL.iter().map(|code| code.entry().number).collect();
-        let names: HashSet<_> = Code::ALL.iter().map(|code| code.entry().name).collect();
-        assert_eq!(numbers.len(), Code::ALL.len());
-        assert_eq!(names.len(), Code::ALL.len());
-    }
-
-    #[test]
-    fn codes_are_sorted_by_number() {
-        assert!(Code::ALL.is_sorted_by_key(|code| code.entry().number));
+    fn codes_are_sorted_and_unique_in_number_and_name() {
+        assert!(Code::ALL.is_sorted_by(|one, next| one.entry().number < next.entry().number));
+        for code in Code::ALL {
+            assert_eq!(Code::find(code.entry().name), Some(*code));
+        }
     }
 
     #[test]

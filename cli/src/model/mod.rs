@@ -178,23 +178,18 @@ impl<R> FinishedCommand<R> {
 mod tests {
     use super::*;
 
-    fn exit(
-        result: Result<CommandOutput<()>, CliError>,
-        warnings: usize,
-        strictness: Strictness,
-    ) -> ExitStatus {
-        let warnings = vec![Warning::new(Code::MixedBuilds, "two"); warnings];
-        FinishedCommand::new("x", result, CommandFacts { warnings, ..CommandFacts::default() }, strictness)
-            .exit
-    }
-
     #[test]
     fn errors_take_precedence_over_warnings_and_unchanged() {
+        let exit = |result, warnings, strictness| {
+            let warnings = vec![Warning::new(Code::MixedBuilds, "two"); warnings];
+            let facts = CommandFacts { warnings, ..CommandFacts::default() };
+            FinishedCommand::new("x", result, facts, strictness).exit
+        };
         let strict = Strictness { fail_on_warnings: true, detailed_exit_code: true };
         let lax = Strictness::default();
         let problem =
-            || CommandOutput::read(()).with_problem(Some(CliError::new(Code::Partial, "one is silent")));
-        assert_eq!(exit(Ok(problem()), 1, strict), ExitStatus::Partial);
+            CommandOutput::read(()).with_problem(Some(CliError::new(Code::Partial, "one is silent")));
+        assert_eq!(exit(Ok(problem), 1, strict), ExitStatus::Partial);
         assert_eq!(exit(Ok(CommandOutput::read(())), 1, strict), ExitStatus::Warnings);
         assert_eq!(exit(Ok(CommandOutput::read(())), 1, lax), ExitStatus::Done);
         assert_eq!(exit(Ok(CommandOutput::changed((), false)), 0, strict), ExitStatus::NothingToDo);

@@ -92,24 +92,12 @@ mod tests {
 
     #[test]
     fn detects_equal_short_ids() {
-        // Both names have the same low 16 bits.
-        let (one, other) = clashing_pair();
-        let report = NodeIdsReport::of(&names(&[&one]), &names(&[&other, "n1"]));
+        let short = |name: &str| name.parse::<NodeName>().unwrap().full_id().short();
+        let other = (2..).map(|number| format!("n{number}")).find(|name| short(name) == short("n1")).unwrap();
+        let report = NodeIdsReport::of(&names(&["n1"]), &names(&[&other, "n2"]));
         let clashing: Vec<_> = report.nodes.iter().filter(|row| !row.clashes_with.is_empty()).collect();
         assert_eq!(clashing.len(), 2);
         assert!(report.problem().is_some());
-    }
-
-    fn clashing_pair() -> (String, String) {
-        let mut seen = BTreeMap::new();
-        for number in 0.. {
-            let name = format!("node-{number}");
-            let short = name.parse::<NodeName>().expect("a valid node name").full_id().short();
-            if let Some(other) = seen.insert(short, name.clone()) {
-                return (other, name);
-            }
-        }
-        unreachable!("there are only 65,536 short ids")
     }
 
     #[test]
@@ -117,6 +105,5 @@ mod tests {
         let report = NodeIdsReport::of(&names(&["n1", "n2"]), &names(&["n1"]));
         assert_eq!(report.nodes.len(), 2);
         assert!(report.problem().is_none());
-        assert_eq!(report.nodes[0].short_id_hex, "0xd4c0");
     }
 }

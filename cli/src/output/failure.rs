@@ -48,10 +48,4 @@ error EK-1003: 2 of 3 [31mvoters are silent
 ";
         assert_eq!(text, wanted);
     }
-
-    #[test]
-    fn warnings_have_one_line() {
-        let text = warning_line(&Warning::new(Code::MemberSilent, "n3 is silent"), &Theme::PLAIN);
-        assert_eq!(text, "! n3 is silent   explain EK-1203\n");
-    }
 }

@@ -210,12 +210,8 @@ mod tests {
 
     #[test]
     fn prints_rows_as_blocks_on_very_narrow_terminals() {
-        let narrow = lay_out(&grid(), &theme(7), ColumnSelection::Fitting);
-        assert!(
-            narrow.text.starts_with("NODE   n1\nLAG    7\nBUILD  9f2c1e\n\nNODE   n2-tokyo\n"),
-            "{}",
-            narrow.text
-        );
+        let text = lay_out(&grid(), &theme(7), ColumnSelection::Fitting).text;
+        assert!(text.starts_with("NODE   n1\nLAG    7\nBUILD  9f2c1e\n\nNODE   n2-tokyo\n"), "{text}");
     }
 
     #[test]

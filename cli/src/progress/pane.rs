@@ -118,11 +118,7 @@ mod tests {
     fn drawing_clears_old_text_and_moves_the_cursor_back_to_the_start() {
         let output = control_sequences("one   two   three ", 6);
         assert_eq!(output, "\x1b[?7l\rone\x1b[K\r\ntwo\x1b[K\r\nthree\x1b[K\x1b[J\r\x1b[2A\x1b[?7h");
-        assert_eq!(
-            control_sequences("", 6),
-            "\x1b[?7l\r\x1b[J\r\x1b[?7h",
-            "an empty drawing clears the area"
-        );
+        assert_eq!(control_sequences("", 6), "\x1b[?7l\r\x1b[J\r\x1b[?7h", "clears the area");
     }
 
     #[test]

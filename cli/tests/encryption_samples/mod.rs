@@ -6,6 +6,7 @@ use elastickv_admin::client::{RpcFailure, Survey};
 use elastickv_admin::error::RejectionReason;
 use elastickv_admin::model::encryption::MemberReply;
 use elastickv_proto::v1;
+use elastickv_proto::v1::Verdict::{self, Blocks, NotAsked, Warns};
 
 use crate::samples::NOW;
 
@@ -69,16 +70,6 @@ fn member_key(key_id: u32, purpose: v1::Purpose, epoch: u32, seals: u64) -> v1::
     }
 }
 
-fn stage(name: v1::encryption_stage::Name) -> v1::EncryptionStage {
-    v1::EncryptionStage {
-        name: name.into(),
-        bootstrap_index: Some(184_100),
-        storage_index: Some(184_102),
-        raft_index: None,
-        rewritten_index: None,
-    }
-}
-
 fn member_facts(name: &str, epoch: u32) -> v1::MemberFacts {
     use v1::Purpose::{Raft, Storage};
     v1::MemberFacts {
@@ -88,7 +79,12 @@ fn member_facts(name: &str, epoch: u32) -> v1::MemberFacts {
         kek: Some(kek("b9a0478b")),
         sidecar_present: true,
         sidecar_index: 184_102,
-        stage: Some(stage(v1::encryption_stage::Name::StorageSealed)),
+        stage: Some(v1::EncryptionStage {
+            name: v1::encryption_stage::Name::StorageSealed.into(),
+            bootstrap_index: Some(184_100),
+            storage_index: Some(184_102),
+            ..Default::default()
+        }),
         control_index: Some(184_102),
         fingerprint: vec![0xab; 32].into(),
         keyring_version: Some(184_100),
@@ -129,10 +125,8 @@ pub fn troubled() -> MemberReply {
     faulty.groups[0].waits_for_key = Some(STORAGE_KEY);
     faulty.keys[1].open = false;
     faulty.keys[1].seal_key = false;
-    faulty.keys[1].closed_by = Some(v1::Reason {
-        name: "KekUnavailable".to_owned(),
-        message: "the KEK can not be reached".to_owned(),
-    });
+    let message = "the KEK can not be reached".to_owned();
+    faulty.keys[1].closed_by = Some(v1::Reason { name: "KekUnavailable".to_owned(), message });
     faulty.keys[2].seals = 4_200_000_000;
     let off = v1::MemberFacts {
         encryption_enabled: false,
@@ -164,21 +158,18 @@ pub fn troubled() -> MemberReply {
 
 /// A cluster without keys.
 pub fn clear(survey: &Survey) -> MemberReply {
-    let facts = || v1::MemberFacts {
-        encryption_enabled: true,
-        kek: Some(kek("b9a0478b")),
-        stage: Some(v1::EncryptionStage {
-            name: v1::encryption_stage::Name::Cleartext.into(),
-            ..v1::EncryptionStage::default()
-        }),
-        ..v1::MemberFacts::default()
+    let name = v1::encryption_stage::Name::Cleartext.into();
+    let answer = |node_name: &str| {
+        let facts = v1::MemberFacts {
+            node_name: node_name.to_owned(),
+            encryption_enabled: true,
+            kek: Some(kek("b9a0478b")),
+            stage: Some(v1::EncryptionStage { name, ..Default::default() }),
+            ..Default::default()
+        };
+        v1::EncryptionStatusResponse { facts: Some(facts), ..Default::default() }
     };
-    let answer = |name: &str| v1::EncryptionStatusResponse {
-        facts: Some(v1::MemberFacts { node_name: name.to_owned(), ..facts() }),
-        ..v1::EncryptionStatusResponse::default()
-    };
-    let names = survey.members.iter().map(|seen| seen.entry.name.clone());
-    names.map(|name| (name.clone(), Ok(answer(&name)))).collect()
+    survey.members.iter().map(|seen| (seen.entry.name.clone(), Ok(answer(&seen.entry.name)))).collect()
 }
 
 fn waiting(member: &str, message: &str) -> v1::Waiting {
@@ -242,9 +233,53 @@ pub fn partial_cutover() -> v1::Operation {
     }
 }
 
-/// The preflight checks of the storage cutover with four members. n4 is a learner that may run an older build.
+/// Preflight checks that pass everywhere. The first check is about the cluster, the others about each member. n2 is the
+/// leader, and n4 is a learner.
+fn passed(gate: v1::OperationKind, members: &[&str], checks: &[(&str, &str)]) -> v1::Judgement {
+    let member = |name: &str| v1::JudgedMember {
+        name: name.to_owned(),
+        address: format!("10.0.0.1{}:50051", name.trim_start_matches('n')),
+        voter: name != "n4",
+        leader: name == "n2",
+        full_node_id: full_id(name),
+        answered: true,
+        took_ms: 3,
+    };
+    let finding = |member: &str, check: &str| v1::Finding {
+        check: check.to_owned(),
+        member: member.to_owned(),
+        verdict: Verdict::Passes.into(),
+        ..v1::Finding::default()
+    };
+    let mut findings = vec![finding("", checks[0].0)];
+    for name in members {
+        findings.extend(checks[1..].iter().map(|(check, _)| finding(name, check)));
+    }
+    v1::Judgement {
+        gate: gate.into(),
+        passed: true,
+        members: members.iter().copied().map(member).collect(),
+        checks: checks
+            .iter()
+            .map(|&(name, title)| v1::Check { name: name.into(), title: title.into() })
+            .collect(),
+        findings,
+        membership_index: 17,
+        unix_ms: NOW,
+    }
+}
+
+/// Changes the result of a check on a member.
+fn set(gate: &mut v1::Judgement, member: &str, check: &str, verdict: Verdict, reason: &str, text: &str) {
+    gate.passed &= verdict != Blocks;
+    let found = gate.findings.iter_mut().find(|one| one.member == member && one.check == check).unwrap();
+    found.verdict = verdict.into();
+    found.reason = reason.to_owned();
+    found.message = text.to_owned();
+}
+
+/// The preflight checks of the storage cutover with four members. n4 may run an older build.
 pub fn judgement(n4_passes: bool) -> v1::Judgement {
-    use v1::Verdict::{Blocks, NotAsked, Passes, Warns};
     let checks = [
         ("settled", "no membership change in progress"),
         ("reachable", "reachable"),
@@ -253,59 +288,17 @@ pub fn judgement(n4_passes: bool) -> v1::Judgement {
         ("kek", "KEK unwraps the leader's test key"),
         ("sidecar", "sidecar in sync"),
     ];
-    let member = |name: &str, voter, leader| v1::JudgedMember {
-        name: name.to_owned(),
-        address: format!("10.0.0.1{}:50051", name.trim_start_matches('n')),
-        voter,
-        leader,
-        full_node_id: full_id(name),
-        answered: true,
-        took_ms: 3,
-    };
-    let mut findings: Vec<v1::Finding> = Vec::new();
-    for name in ["n1", "n2", "n3", "n4"] {
-        for (check, _) in checks.into_iter().skip(1) {
-            findings.push(v1::Finding {
-                check: check.to_owned(),
-                member: name.to_owned(),
-                verdict: Passes.into(),
-                ..v1::Finding::default()
-            });
-        }
-    }
-    findings.push(v1::Finding {
-        check: "settled".to_owned(),
-        verdict: Passes.into(),
-        ..v1::Finding::default()
-    });
-    let mut find = |member: &str, check: &str, verdict: v1::Verdict, reason: &str, message: &str| {
-        let found = findings.iter_mut().find(|one| one.member == member && one.check == check).unwrap();
-        found.verdict = verdict.into();
-        found.reason = reason.to_owned();
-        found.message = message.to_owned();
-    };
-    find("n3", "sidecar", Warns, "Behind", "2 entries behind, catching up");
+    let mut gate = passed(v1::OperationKind::EnableStorage, &["n1", "n2", "n3", "n4"], &checks);
+    set(&mut gate, "n3", "sidecar", Warns, "Behind", "2 entries behind, catching up");
     if !n4_passes {
-        find("n4", "formats", Blocks, "FormatUnknown", "build 71ab03 does not read command version 1");
-        find("n4", "enabled", Blocks, "EncryptionNotEnabled", "it was started without --encryption-enabled");
-        find("n4", "kek", NotAsked, "", "");
-        find("n4", "sidecar", NotAsked, "", "");
+        let old = "build 71ab03 does not read command version 1";
+        let off = "it was started without --encryption-enabled";
+        set(&mut gate, "n4", "formats", Blocks, "FormatUnknown", old);
+        set(&mut gate, "n4", "enabled", Blocks, "EncryptionNotEnabled", off);
+        set(&mut gate, "n4", "kek", NotAsked, "", "");
+        set(&mut gate, "n4", "sidecar", NotAsked, "", "");
     }
-    let check = |(name, title): (&str, &str)| v1::Check { name: name.to_owned(), title: title.to_owned() };
-    v1::Judgement {
-        gate: v1::OperationKind::EnableStorage.into(),
-        passed: n4_passes,
-        members: vec![
-            member("n1", true, false),
-            member("n2", true, true),
-            member("n3", true, false),
-            member("n4", false, false),
-        ],
-        checks: checks.map(check).to_vec(),
-        findings,
-        membership_index: 17,
-        unix_ms: NOW,
-    }
+    gate
 }
 
 /// A closed storage key that cannot be retired yet.
@@ -317,45 +310,12 @@ pub fn blocked_retirement() -> v1::Judgement {
         ("no-older-read", "no reads from before the values were counted"),
         ("nothing-set-aside", "no leftover files with old values"),
     ];
-    let finding = |member: &str, check: &str, failure: Option<(&str, &str)>| v1::Finding {
-        check: check.to_owned(),
-        member: member.to_owned(),
-        verdict: failure.map_or(v1::Verdict::Passes, |_| v1::Verdict::Blocks).into(),
-        reason: failure.map(|(reason, _)| reason.to_owned()).unwrap_or_default(),
-        message: failure.map(|(_, message)| message.to_owned()).unwrap_or_default(),
-        ..v1::Finding::default()
-    };
-    let failure = |member: &str, check: &str| match (member, check) {
-        ("n1", "no-row-under-it") => Some(("RowsLeft", "1902441 values are still encrypted under the key")),
-        ("n1", "no-older-read") => {
-            Some(("OlderReads", "reads from before its values were counted are still open: 1"))
-        }
-        ("n2", "nothing-set-aside") => {
-            Some(("Leftovers", "leftover files may contain old values or keys: keys.json.aside-1"))
-        }
-        _ => None,
-    };
-    let member = |name: &str| v1::JudgedMember {
-        name: name.to_owned(),
-        address: format!("10.0.0.1{}:50051", name.trim_start_matches('n')),
-        voter: true,
-        leader: name == "n2",
-        full_node_id: full_id(name),
-        answered: true,
-        took_ms: 3,
-    };
-    let mut findings = vec![finding("", "key-closed", None)];
-    for name in ["n1", "n2"] {
-        findings.extend(checks.iter().skip(1).map(|(check, _)| finding(name, check, failure(name, check))));
-    }
-    let check = |(name, title): (&str, &str)| v1::Check { name: name.to_owned(), title: title.to_owned() };
-    v1::Judgement {
-        gate: v1::OperationKind::Retire.into(),
-        passed: false,
-        members: ["n1", "n2"].map(member).into(),
-        checks: checks.map(check).into(),
-        findings,
-        membership_index: 3,
-        unix_ms: NOW,
-    }
+    let rows = "1902441 values are still encrypted under the key";
+    let reads = "reads from before its values were counted are still open: 1";
+    let files = "leftover files may contain old values or keys: keys.json.aside-1";
+    let mut gate = passed(v1::OperationKind::Retire, &["n1", "n2"], &checks);
+    set(&mut gate, "n1", "no-row-under-it", Blocks, "RowsLeft", rows);
+    set(&mut gate, "n1", "no-older-read", Blocks, "OlderReads", reads);
+    set(&mut gate, "n2", "nothing-set-aside", Blocks, "Leftovers", files);
+    gate
 }

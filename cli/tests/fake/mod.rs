@@ -1,7 +1,7 @@
 //! A fake node. It counts the requests, and returns the responses that a test has defined.
+#![allow(dead_code, reason = "each test file uses only a part")]
 
 use std::collections::HashMap;
-use std::pin::Pin;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
@@ -9,8 +9,9 @@ use elastickv_proto::encryption_admin_server::{EncryptionAdmin, EncryptionAdminS
 use elastickv_proto::v1::backup_server::{Backup, BackupServer};
 use elastickv_proto::v1::cluster_server::{Cluster, ClusterServer};
 use elastickv_proto::v1::encryption_server::{Encryption, EncryptionServer};
+use elastickv_proto::v1::{OperationKind as Kind, OperationState as State};
 use elastickv_proto::{self as wire, v1};
-use futures_util::{Stream, stream};
+use futures_util::stream::{self, BoxStream};
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Code, Request, Response, Status};
@@ -18,8 +19,7 @@ use tonic_types::{ErrorDetails, StatusExt};
 
 pub const CLUSTER_ID: [u8; 16] = [7; 16];
 
-type WatchItem = Result<v1::WatchOperationResponse, Status>;
-type FetchItem = Result<v1::FetchBackupResponse, Status>;
+type Reply<T> = Result<Response<T>, Status>;
 
 /// How the node responds to requests for an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -50,19 +50,30 @@ pub struct FakeState {
     pub prepare_timeouts: Vec<String>,
 }
 
-pub struct FakeNode {
-    pub address: String,
-    state: Arc<Mutex<FakeState>>,
-    watched: Arc<Condvar>,
-    runtime: Option<tokio::runtime::Runtime>,
+pub fn operation(kind: Kind, state: State, settled: bool) -> v1::Operation {
+    let done = v1::Done { changed: true, first_index: 40, key_id: None };
+    v1::Operation {
+        kind: kind.into(),
+        state: state.into(),
+        settled,
+        done: (state == State::Done).then_some(done),
+        ..Default::default()
+    }
 }
 
-impl Drop for FakeNode {
-    fn drop(&mut self) {
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
-        }
-    }
+/// A node whose checks pass. Its operation is running at the first query and has ended at the second.
+pub fn node_state(kind: Kind) -> FakeState {
+    let running = operation(kind, State::Running, false);
+    let operation_states = vec![running.clone(), running, operation(kind, State::Done, true)];
+    let judgement = v1::Judgement { passed: true, ..Default::default() };
+    FakeState { judgement, operation_states, ..Default::default() }
+}
+
+pub struct FakeNode {
+    pub address: String,
+    service: FakeService,
+    config_home: tempfile::TempDir,
+    _runtime: tokio::runtime::Runtime,
 }
 
 impl FakeNode {
@@ -72,29 +83,34 @@ impl FakeNode {
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let state = Arc::new(Mutex::new(state));
-        let watched = Arc::new(Condvar::new());
-        let service =
-            FakeService { address: address.clone(), state: state.clone(), watched: watched.clone() };
+        let service = FakeService { address: address.clone(), state, watched: Arc::default() };
         let server = tonic::transport::Server::builder()
             .add_service(BackupServer::new(service.clone()))
             .add_service(ClusterServer::new(service.clone()))
             .add_service(EncryptionServer::new(service.clone()))
-            .add_service(EncryptionAdminServer::new(service))
+            .add_service(EncryptionAdminServer::new(service.clone()))
             .serve_with_incoming(TcpListenerStream::new(listener));
         runtime.spawn(server);
-        Self { address, state, watched, runtime: Some(runtime) }
+        Self { address, service, config_home: tempfile::tempdir().unwrap(), _runtime: runtime }
+    }
+
+    /// The program with this node as its endpoint.
+    pub fn admin(&self, line: &str) -> assert_cmd::Command {
+        let mut command = crate::program::admin(line);
+        command.env("XDG_CONFIG_HOME", self.config_home.path()).args(["--endpoint", &self.address]);
+        command
     }
 
     pub fn inspect<T>(&self, inspect: impl FnOnce(&FakeState) -> T) -> T {
-        inspect(&self.state.lock().unwrap())
+        inspect(&self.service.state.lock().unwrap())
     }
 
     /// Returns once a client follows an operation.
     pub fn wait_for_watch_request(&self) {
-        let state = self.state.lock().unwrap();
-        let time_limit = Duration::from_secs(30);
-        let waited = self.watched.wait_timeout_while(state, time_limit, |state| state.watches == 0).unwrap();
-        assert!(!waited.1.timed_out(), "no client has called WatchOperation");
+        let FakeService { state, watched, .. } = &self.service;
+        let limit = Duration::from_secs(30);
+        let waited = watched.wait_timeout_while(state.lock().unwrap(), limit, |state| state.watches == 0);
+        assert!(!waited.unwrap().1.timed_out(), "no client has called WatchOperation");
     }
 }
 
@@ -105,9 +121,13 @@ struct FakeService {
     watched: Arc<Condvar>,
 }
 
-fn refusal(reason: &str) -> Status {
+fn error(code: Code, reason: &str) -> Status {
     let details = ErrorDetails::with_error_info(reason, "elastickv", HashMap::<String, String>::new());
-    Status::with_error_details(Code::FailedPrecondition, "rejected by the fake node", details)
+    Status::with_error_details(code, "an error of the fake node", details)
+}
+
+fn refusal(reason: &str) -> Status {
+    error(Code::FailedPrecondition, reason)
 }
 
 impl FakeService {
@@ -120,26 +140,22 @@ impl FakeService {
         let first = state.operation_states.first().cloned().unwrap_or_default();
         let started = v1::Operation { operation_id: id.to_vec().into(), ..first };
         state.operations.insert(id.to_vec(), started.clone());
-        match state.behaviour {
-            FakeBehaviour::LosesFirstResponse if state.requests.len() == 1 => {
-                let details = ErrorDetails::with_error_info(
-                    "OutcomeUnknown",
-                    "elastickv",
-                    HashMap::<String, String>::new(),
-                );
-                Err(Status::with_error_details(Code::Aborted, "the response was lost", details))
-            }
-            _ => Ok(Some(started)),
+        if state.behaviour == FakeBehaviour::LosesFirstResponse && state.requests.len() == 1 {
+            return Err(error(Code::Aborted, "OutcomeUnknown"));
         }
+        Ok(Some(started))
     }
+}
 
-    fn described(&self) -> v1::DescribeResponse {
-        let member = v1::Member {
-            name: "n1".into(),
-            address: self.address.clone(),
-            voter: true,
-            ..Default::default()
-        };
+fn unused<T>() -> Reply<T> {
+    Err(Status::unimplemented("no test uses this RPC"))
+}
+
+#[tonic::async_trait]
+impl Cluster for FakeService {
+    async fn describe(&self, _: Request<v1::DescribeRequest>) -> Reply<v1::DescribeResponse> {
+        let address = self.address.clone();
+        let member = v1::Member { name: "n1".into(), address, voter: true, ..Default::default() };
         let group = v1::Group {
             group_id: 1,
             role: v1::Role::Leader.into(),
@@ -149,7 +165,7 @@ impl FakeService {
             members: vec![member],
             ..Default::default()
         };
-        v1::DescribeResponse {
+        Ok(Response::new(v1::DescribeResponse {
             node_name: "n1".into(),
             cluster_id: CLUSTER_ID.to_vec().into(),
             cluster_name: "demo".into(),
@@ -157,60 +173,37 @@ impl FakeService {
             ready: true,
             groups: vec![group],
             ..Default::default()
-        }
-    }
-}
-
-fn unused<T>() -> Result<Response<T>, Status> {
-    Err(Status::unimplemented("no test uses this RPC"))
-}
-
-#[tonic::async_trait]
-impl Cluster for FakeService {
-    async fn describe(
-        &self,
-        _: Request<v1::DescribeRequest>,
-    ) -> Result<Response<v1::DescribeResponse>, Status> {
-        Ok(Response::new(self.described()))
+        }))
     }
 
-    async fn digest(&self, _: Request<v1::DigestRequest>) -> Result<Response<v1::DigestResponse>, Status> {
+    async fn digest(&self, _: Request<v1::DigestRequest>) -> Reply<v1::DigestResponse> {
         unused()
     }
 
-    async fn snapshot(
-        &self,
-        _: Request<v1::SnapshotRequest>,
-    ) -> Result<Response<v1::SnapshotResponse>, Status> {
+    async fn snapshot(&self, _: Request<v1::SnapshotRequest>) -> Reply<v1::SnapshotResponse> {
         unused()
     }
 
-    async fn drain(&self, _: Request<v1::DrainRequest>) -> Result<Response<v1::DrainResponse>, Status> {
+    async fn drain(&self, _: Request<v1::DrainRequest>) -> Reply<v1::DrainResponse> {
         unused()
     }
 
-    async fn undrain(&self, _: Request<v1::UndrainRequest>) -> Result<Response<v1::UndrainResponse>, Status> {
+    async fn undrain(&self, _: Request<v1::UndrainRequest>) -> Reply<v1::UndrainResponse> {
         unused()
     }
 
-    async fn set_log_level(
-        &self,
-        _: Request<v1::SetLogLevelRequest>,
-    ) -> Result<Response<v1::SetLogLevelResponse>, Status> {
+    async fn set_log_level(&self, _: Request<v1::SetLogLevelRequest>) -> Reply<v1::SetLogLevelResponse> {
         unused()
     }
 
-    async fn inspect(&self, _: Request<v1::InspectRequest>) -> Result<Response<v1::InspectResponse>, Status> {
+    async fn inspect(&self, _: Request<v1::InspectRequest>) -> Reply<v1::InspectResponse> {
         unused()
     }
 }
 
 #[tonic::async_trait]
 impl Encryption for FakeService {
-    async fn status(
-        &self,
-        _: Request<v1::EncryptionStatusRequest>,
-    ) -> Result<Response<v1::EncryptionStatusResponse>, Status> {
+    async fn status(&self, _: Request<v1::EncryptionStatusRequest>) -> Reply<v1::EncryptionStatusResponse> {
         let facts = v1::MemberFacts {
             node_name: "n1".into(),
             encryption_enabled: true,
@@ -220,28 +213,23 @@ impl Encryption for FakeService {
         Ok(Response::new(v1::EncryptionStatusResponse { facts: Some(facts), ..Default::default() }))
     }
 
-    async fn check(&self, _: Request<v1::CheckRequest>) -> Result<Response<v1::CheckResponse>, Status> {
+    async fn check(&self, _: Request<v1::CheckRequest>) -> Reply<v1::CheckResponse> {
         let mut state = self.state.lock().unwrap();
         state.checks += 1;
         Ok(Response::new(v1::CheckResponse { judgement: Some(state.judgement.clone()) }))
     }
 
-    async fn list_keys(
-        &self,
-        _: Request<v1::ListKeysRequest>,
-    ) -> Result<Response<v1::ListKeysResponse>, Status> {
+    async fn list_keys(&self, _: Request<v1::ListKeysRequest>) -> Reply<v1::ListKeysResponse> {
         let state: i32 = v1::KeyState::Retiring.into();
         let key = |key_id| v1::EncryptionKey { key_id, state, ..Default::default() };
-        Ok(Response::new(v1::ListKeysResponse {
-            keys: vec![key(0x1111_1111), key(0x1122_2222)],
-            applied_index: 9,
-        }))
+        let keys = vec![key(0x1111_1111), key(0x1122_2222)];
+        Ok(Response::new(v1::ListKeysResponse { keys, applied_index: 9 }))
     }
 
     async fn history(
         &self,
         request: Request<v1::EncryptionHistoryRequest>,
-    ) -> Result<Response<v1::EncryptionHistoryResponse>, Status> {
+    ) -> Reply<v1::EncryptionHistoryResponse> {
         // There are fifty operations, and a page contains at most seven.
         let request = request.into_inner();
         let newest = if request.before_index == 0 { 50 } else { request.before_index - 1 };
@@ -255,18 +243,12 @@ impl Encryption for FakeService {
         }))
     }
 
-    async fn rewrap(
-        &self,
-        request: Request<v1::RewrapRequest>,
-    ) -> Result<Response<v1::RewrapResponse>, Status> {
+    async fn rewrap(&self, request: Request<v1::RewrapRequest>) -> Reply<v1::RewrapResponse> {
         let operation = self.begin("rewrap", &request.into_inner().operation_id)?;
         Ok(Response::new(v1::RewrapResponse { operation }))
     }
 
-    async fn retire(
-        &self,
-        request: Request<v1::RetireRequest>,
-    ) -> Result<Response<v1::RetireResponse>, Status> {
+    async fn retire(&self, request: Request<v1::RetireRequest>) -> Reply<v1::RetireResponse> {
         let operation = self.begin("retire", &request.into_inner().operation_id)?;
         Ok(Response::new(v1::RetireResponse { operation }))
     }
@@ -274,30 +256,22 @@ impl Encryption for FakeService {
     async fn get_operation(
         &self,
         request: Request<v1::GetOperationRequest>,
-    ) -> Result<Response<v1::GetOperationResponse>, Status> {
-        let operations =
-            self.state.lock().unwrap().operations.get(&*request.into_inner().operation_id).cloned();
-        match operations {
-            Some(operation) => {
-                Ok(Response::new(v1::GetOperationResponse { operation: Some(operation), applied_index: 50 }))
-            }
-            None => Err(refusal("UnknownOperation")),
-        }
+    ) -> Reply<v1::GetOperationResponse> {
+        let known = self.state.lock().unwrap().operations.get(&*request.into_inner().operation_id).cloned();
+        let operation = known.ok_or_else(|| refusal("UnknownOperation"))?;
+        Ok(Response::new(v1::GetOperationResponse { operation: Some(operation), applied_index: 50 }))
     }
 
-    async fn sidecar_state(
-        &self,
-        _: Request<v1::SidecarStateRequest>,
-    ) -> Result<Response<v1::SidecarStateResponse>, Status> {
+    async fn sidecar_state(&self, _: Request<v1::SidecarStateRequest>) -> Reply<v1::SidecarStateResponse> {
         unused()
     }
 
-    type WatchOperationStream = Pin<Box<dyn Stream<Item = WatchItem> + Send>>;
+    type WatchOperationStream = BoxStream<'static, Result<v1::WatchOperationResponse, Status>>;
 
     async fn watch_operation(
         &self,
         request: Request<v1::WatchOperationRequest>,
-    ) -> Result<Response<Self::WatchOperationStream>, Status> {
+    ) -> Reply<Self::WatchOperationStream> {
         let id = request.into_inner().operation_id;
         let mut state = self.state.lock().unwrap();
         state.watches += 1;
@@ -323,10 +297,7 @@ impl Encryption for FakeService {
 
 #[tonic::async_trait]
 impl Backup for FakeService {
-    async fn prepare(
-        &self,
-        request: Request<v1::PrepareBackupRequest>,
-    ) -> Result<Response<v1::PrepareBackupResponse>, Status> {
+    async fn prepare(&self, request: Request<v1::PrepareBackupRequest>) -> Reply<v1::PrepareBackupResponse> {
         let timeout = request.metadata().get("grpc-timeout").and_then(|timeout| timeout.to_str().ok());
         self.state.lock().unwrap().prepare_timeouts.push(timeout.unwrap_or_default().to_owned());
         let part =
@@ -340,9 +311,9 @@ impl Backup for FakeService {
         }))
     }
 
-    type FetchStream = Pin<Box<dyn Stream<Item = FetchItem> + Send>>;
+    type FetchStream = BoxStream<'static, Result<v1::FetchBackupResponse, Status>>;
 
-    async fn fetch(&self, _: Request<v1::FetchBackupRequest>) -> Result<Response<Self::FetchStream>, Status> {
+    async fn fetch(&self, _: Request<v1::FetchBackupRequest>) -> Reply<Self::FetchStream> {
         match self.state.lock().unwrap().behaviour {
             FakeBehaviour::Refuses(reason) => Err(refusal(reason)),
             _ => unused(),
@@ -352,32 +323,23 @@ impl Backup for FakeService {
 
 #[tonic::async_trait]
 impl EncryptionAdmin for FakeService {
-    async fn get_capability(
-        &self,
-        _: Request<wire::Empty>,
-    ) -> Result<Response<wire::CapabilityReport>, Status> {
+    async fn get_capability(&self, _: Request<wire::Empty>) -> Reply<wire::CapabilityReport> {
         unused()
     }
 
-    async fn get_sidecar_state(
-        &self,
-        _: Request<wire::Empty>,
-    ) -> Result<Response<wire::SidecarStateReport>, Status> {
+    async fn get_sidecar_state(&self, _: Request<wire::Empty>) -> Reply<wire::SidecarStateReport> {
         unused()
     }
 
     async fn bootstrap_encryption(
         &self,
         request: Request<wire::BootstrapEncryptionRequest>,
-    ) -> Result<Response<wire::BootstrapEncryptionResponse>, Status> {
+    ) -> Reply<wire::BootstrapEncryptionResponse> {
         let operation = self.begin("bootstrap", &request.into_inner().operation_id)?;
         Ok(Response::new(wire::BootstrapEncryptionResponse { operation, ..Default::default() }))
     }
 
-    async fn rotate_dek(
-        &self,
-        request: Request<wire::RotateDekRequest>,
-    ) -> Result<Response<wire::RotateDekResponse>, Status> {
+    async fn rotate_dek(&self, request: Request<wire::RotateDekRequest>) -> Reply<wire::RotateDekResponse> {
         let request = request.into_inner();
         let name = if request.purpose() == wire::DekPurpose::Raft { "rotate raft" } else { "rotate storage" };
         let operation = self.begin(name, &request.operation_id)?;
@@ -387,7 +349,7 @@ impl EncryptionAdmin for FakeService {
     async fn register_encryption_writer(
         &self,
         request: Request<wire::RegisterEncryptionWriterRequest>,
-    ) -> Result<Response<wire::RegisterEncryptionWriterResponse>, Status> {
+    ) -> Reply<wire::RegisterEncryptionWriterResponse> {
         let request = request.into_inner();
         let row = |writer: &wire::WriterRegistryEntry| wire::RegisteredWriter {
             dek_id: request.dek_id,
@@ -402,14 +364,14 @@ impl EncryptionAdmin for FakeService {
     async fn resync_sidecar(
         &self,
         _: Request<wire::ResyncSidecarRequest>,
-    ) -> Result<Response<wire::ResyncSidecarResponse>, Status> {
+    ) -> Reply<wire::ResyncSidecarResponse> {
         unused()
     }
 
     async fn enable_storage_envelope(
         &self,
         request: Request<wire::EnableStorageEnvelopeRequest>,
-    ) -> Result<Response<wire::EnableStorageEnvelopeResponse>, Status> {
+    ) -> Reply<wire::EnableStorageEnvelopeResponse> {
         let request = request.into_inner();
         if *request.expected_cluster_id != CLUSTER_ID {
             return Err(refusal("ForeignCluster"));
@@ -421,7 +383,7 @@ impl EncryptionAdmin for FakeService {
     async fn enable_raft_envelope(
         &self,
         request: Request<wire::EnableRaftEnvelopeRequest>,
-    ) -> Result<Response<wire::EnableRaftEnvelopeResponse>, Status> {
+    ) -> Reply<wire::EnableRaftEnvelopeResponse> {
         let operation = self.begin("enable raft", &request.into_inner().operation_id)?;
         Ok(Response::new(wire::EnableRaftEnvelopeResponse { operation, ..Default::default() }))
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use elastickv_admin::args::OutputFormat;
-use elastickv_admin::error::Warning;
+use elastickv_admin::error::{CliError, Warning};
 use elastickv_admin::model::{CommandFacts, CommandOutput, FinishedCommand, Report, Strictness, envelope};
 use elastickv_admin::output::layout::ColumnSelection;
 use elastickv_admin::output::{Theme, failure, human};
@@ -28,19 +28,22 @@ pub fn compare(name: &str, text: &str) {
     assert!(wanted == text, "{name} differs\n--- wanted\n{wanted}\n--- found\n{text}");
 }
 
-pub fn finished<R: Report>(output: CommandOutput<R>, warnings: Vec<Warning>) -> FinishedCommand<R> {
+/// A command that has changed nothing. Its report may come with an error and warnings.
+pub fn finished<R>(problem: Option<CliError>, warnings: Vec<Warning>, report: R) -> FinishedCommand<R> {
     let facts = CommandFacts { warnings, ..CommandFacts::default() };
+    let output = CommandOutput::read(report).with_problem(problem);
     FinishedCommand::new("command", Ok(output), facts, Strictness::default())
 }
 
-/// Like [`check`], for output without warnings.
-pub fn check_output<R: Report>(name: &str, output: CommandOutput<R>) {
-    check(name, &finished(output, Vec::new()));
+/// Like [`check`], for a report without an error or warnings.
+pub fn check_report(name: &str, report: impl Report) {
+    check(name, 0, &finished(None, Vec::new(), report));
 }
 
 /// Compares all text forms of a report, its warnings and its error with a golden file. Forms that are equal appear in
 /// the file only once. The JSON document must match its schema.
-pub fn check<R: Report>(name: &str, finished: &FinishedCommand<R>) {
+pub fn check<R: Report>(name: &str, exit_status: u8, finished: &FinishedCommand<R>) {
+    assert_eq!(finished.exit.code(), exit_status, "{name}");
     let report = &finished.result.as_ref().unwrap().report;
     let mut forms: Vec<(String, String)> = Vec::new();
     let mut add = |title: &str, text: String| match forms.last_mut() {
@@ -64,6 +67,12 @@ pub fn check<R: Report>(name: &str, finished: &FinishedCommand<R>) {
     let page: String = forms.iter().map(|(titles, text)| format!("=== {titles}\n{text}")).collect();
     compare(&format!("{name}.txt"), &page);
     check_document(finished);
+}
+
+/// The ASCII theme replaces symbols of this program by ASCII, and user data by question marks.
+pub fn assert_ascii(report: &impl Report) {
+    let ascii = Theme { ascii: true, ..Theme::PLAIN };
+    assert!(human::render(&report.table(), &ascii, ColumnSelection::Everything).text.is_ascii());
 }
 
 /// The table at this width, and the columns that did not fit.

@@ -29,8 +29,7 @@ fn entry(number: u8, voter: bool) -> MembershipEntry {
         address: address(number),
         store_id: store(number),
         voter,
-        matched: None,
-        last_contact_ms: None,
+        ..Default::default()
     }
 }
 
@@ -44,11 +43,11 @@ fn disk(free: u64) -> DiskView {
     }
 }
 
-fn group(role: GroupRole, leader: &str, applied: u64, members: &[MembershipEntry]) -> GroupDescription {
+fn group(role: GroupRole, applied: u64, members: &[MembershipEntry]) -> GroupDescription {
     GroupDescription {
         group: 1,
         role,
-        leader: leader.to_owned(),
+        leader: if role == GroupRole::Candidate { "" } else { "n2" }.to_owned(),
         term: 4,
         committed: 184_302,
         applied,
@@ -57,22 +56,15 @@ fn group(role: GroupRole, leader: &str, applied: u64, members: &[MembershipEntry
         snapshot: 180_000,
         has_quorum: role == GroupRole::Leader,
         membership_index: 17,
-        membership_pending: false,
         members: members.to_vec(),
         log_fsyncs: 2_211,
         log_bytes: 12 << 20,
         last_commit_ts: 117_540_181_968_000_000,
-        fault: String::new(),
+        ..Default::default()
     }
 }
 
-fn node(
-    number: u8,
-    role: GroupRole,
-    leader: &str,
-    applied: u64,
-    members: &[MembershipEntry],
-) -> NodeDescription {
+fn node(number: u8, role: GroupRole, applied: u64, members: &[MembershipEntry]) -> NodeDescription {
     NodeDescription {
         name: format!("n{number}"),
         store_id: store(number),
@@ -85,15 +77,12 @@ fn node(
             formats: BTreeMap::from([("log".to_owned(), 1), ("snapshot".to_owned(), 1)]),
         },
         ready: true,
-        reasons: Vec::new(),
-        draining: false,
         uptime_ms: 5_400_000,
         disk: Some(disk(420 << 30)),
         unix_ms: NOW,
-        certificate_ends_ms: None,
-        rejected_files: Vec::new(),
         log: LogView { level: "info".to_owned(), configured: "info".to_owned(), until: None },
-        groups: vec![group(role, leader, applied, members)],
+        groups: vec![group(role, applied, members)],
+        ..Default::default()
     }
 }
 
@@ -113,9 +102,9 @@ pub fn healthy() -> Survey {
     known_to_leader[2].matched = Some(184_300);
     known_to_leader[2].last_contact_ms = Some(90);
     Survey::of(vec![
-        reply(1, true, 2, Some(node(1, GroupRole::Follower, "n2", 184_302, &members))),
-        reply(2, false, 1, Some(node(2, GroupRole::Leader, "n2", 184_302, &known_to_leader))),
-        reply(3, false, 3, Some(node(3, GroupRole::Follower, "n2", 184_299, &members))),
+        reply(1, true, 2, Some(node(1, GroupRole::Follower, 184_302, &members))),
+        reply(2, false, 1, Some(node(2, GroupRole::Leader, 184_302, &known_to_leader))),
+        reply(3, false, 3, Some(node(3, GroupRole::Follower, 184_299, &members))),
     ])
 }
 
@@ -126,18 +115,18 @@ pub fn troubled() -> Survey {
     known_to_leader[2].last_contact_ms = Some(372_000);
     known_to_leader[2].matched = Some(150_000);
     known_to_leader[4].last_contact_ms = Some(120);
-    let mut learner = node(4, GroupRole::Learner, "n2", 100_000, &members);
+    let mut learner = node(4, GroupRole::Learner, 100_000, &members);
     learner.build.sha = "71ab03ffffff".to_owned();
     learner.ready = false;
     learner.reasons =
         vec![ReasonView { name: "CatchingUp".to_owned(), message: "84302 entries to go".to_owned() }];
-    let mut drained = node(5, GroupRole::Follower, "n2", 184_302, &members);
+    let mut drained = node(5, GroupRole::Follower, 184_302, &members);
     drained.draining = true;
     drained.ready = false;
     drained.disk = Some(disk(300 << 20));
     Survey::of(vec![
-        reply(1, true, 2, Some(node(1, GroupRole::Follower, "n2", 184_302, &members))),
-        reply(2, false, 1, Some(node(2, GroupRole::Leader, "n2", 184_302, &known_to_leader))),
+        reply(1, true, 2, Some(node(1, GroupRole::Follower, 184_302, &members))),
+        reply(2, false, 1, Some(node(2, GroupRole::Leader, 184_302, &known_to_leader))),
         reply(3, false, 2_000, None),
         reply(4, false, 14, Some(learner)),
         reply(5, false, 4, Some(drained)),
@@ -147,7 +136,7 @@ pub fn troubled() -> Survey {
 /// Only one of three voters answers.
 pub fn without_quorum() -> Survey {
     let members = [entry(1, true), entry(2, true), entry(3, true)];
-    let mut last = node(1, GroupRole::Candidate, "", 184_302, &members);
+    let mut last = node(1, GroupRole::Candidate, 184_302, &members);
     last.ready = false;
     last.reasons = vec![ReasonView { name: "NoQuorum".to_owned(), message: String::new() }];
     Survey::of(vec![

@@ -67,7 +67,6 @@ pub fn check_cutovers(store: &GroupState, snapshot: Option<&GroupState>) -> Resu
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
     use std::sync::Arc;
 
     use elastickv_consensus::Member;
@@ -79,26 +78,17 @@ mod tests {
     fn membership(names: &[&str]) -> Membership {
         let member = |name: &&str| {
             let name: NodeName = name.parse().unwrap();
-            let member = Member {
-                name: name.clone(),
-                address: "127.0.0.1:1".parse().unwrap(),
-                store_id: StoreId::from_bytes([1; 16]),
-            };
-            (name.full_id(), member)
+            let (address, store_id) = ("127.0.0.1:1".parse().unwrap(), StoreId::from_bytes([1; 16]));
+            (name.full_id(), Member { name, address, store_id })
         };
-        Membership { voters: Vec::new(), members: names.iter().map(member).collect::<BTreeMap<_, _>>() }
-    }
-
-    /// Returns another name with the short id of n1.
-    fn colliding_name() -> String {
-        let short = FullNodeId::of_name("n1").short();
-        let mut names = (2..).map(|n| format!("n{n}"));
-        names.find(|name| FullNodeId::of_name(name).short() == short).unwrap()
+        Membership { voters: Vec::new(), members: names.iter().map(member).collect() }
     }
 
     #[test]
     fn members_with_the_same_short_id_are_rejected() {
-        let (colliding, n1) = (colliding_name(), FullNodeId::of_name("n1"));
+        let n1 = FullNodeId::of_name("n1");
+        let mut names = (2..).map(|n| format!("n{n}"));
+        let colliding = names.find(|name| FullNodeId::of_name(name).short() == n1.short()).unwrap();
         assert!(check_short_ids(n1, &membership(&["n1", "n2", "n3"])).is_ok());
         assert!(check_short_ids(n1, &membership(&[])).is_ok(), "the node is not a member yet");
         for me in ["n1", "n2", &colliding] {

@@ -289,19 +289,12 @@ mod tests {
         ]
     }
 
-    fn keyspace(error: EngineError) -> OpenGroupError {
-        PerformError::Engine(error).into()
-    }
-
-    fn dir() -> String {
-        "state".to_owned()
-    }
-
     /// The operator must never be told to delete intact data.
     #[test]
     fn a_full_disk_and_io_errors_do_not_suggest_to_delete_data() {
-        let full = || EngineError::Full { dir: dir(), reason: "0 bytes are free".to_owned() };
-        let fault = || EngineError::Fault { dir: dir(), reason: system(EMFILE).to_string() };
+        let full = || EngineError::Full { dir: "state".into(), reason: "0 bytes are free".to_owned() };
+        let fault = || EngineError::Fault { dir: "state".into(), reason: system(EMFILE).to_string() };
+        let keyspace = |error| OpenGroupError::from(PerformError::Engine(error));
         let disk_full =
             [log(ENOSPC), LogError::Full { dir: "log".into(), needed: 1 }.into(), keyspace(full())];
         let broken = [log(EMFILE), log(EIO), keyspace(fault()), OpenGroupError::Raft("EIO".to_owned())];

@@ -56,6 +56,7 @@ fn kek_uri(settings: &ServerSettings, name: SettingName) -> Result<Option<KekUri
 
 #[cfg(test)]
 mod tests {
+    use super::SettingName::{AcceptExhaustedEpoch, EncryptionEnabled, Kek, KekPrevious, RotateOnStartup};
     use super::*;
 
     fn encryption(pairs: &[(SettingName, &str)]) -> Result<EncryptionConfig, ConfigError> {
@@ -64,9 +65,9 @@ mod tests {
 
     #[test]
     fn an_invalid_kek_uri_is_not_shown() {
-        let error = encryption(&[(SettingName::Kek, "c2VjcmV0LXNlY3JldC1zZWNyZXQtc2VjcmV0")]).unwrap_err();
+        let error = encryption(&[(Kek, "c2VjcmV0LXNlY3JldC1zZWNyZXQtc2VjcmV0")]).unwrap_err();
         assert!(error.to_string().starts_with("invalid kek: ") && !error.to_string().contains("c2Vj"));
-        let error = encryption(&[(SettingName::EncryptionEnabled, "yes")]).unwrap_err();
+        let error = encryption(&[(EncryptionEnabled, "yes")]).unwrap_err();
         assert!(error.to_string().contains("encryption-enabled"), "only true and false are valid");
     }
 
@@ -74,21 +75,15 @@ mod tests {
     fn errors_name_the_missing_required_setting() {
         let checked = |pairs: &[(SettingName, &str)]| encryption(pairs).unwrap().check();
         let file = "file:/kek.bin";
-        let enabled = (SettingName::EncryptionEnabled, "true");
+        let enabled = (EncryptionEnabled, "true");
         assert_eq!(checked(&[]), Ok(()));
         assert_eq!(checked(&[enabled]), Ok(()), "a missing KEK is reported elsewhere");
-        assert_eq!(checked(&[enabled, (SettingName::Kek, file), (SettingName::KekPrevious, file)]), Ok(()));
+        assert_eq!(checked(&[enabled, (Kek, file), (KekPrevious, file)]), Ok(()));
         let lacks = |given, required| Err(MissingRequiredSetting { given, required });
-        assert_eq!(
-            checked(&[(SettingName::Kek, file)]),
-            lacks(SettingName::Kek, SettingName::EncryptionEnabled)
-        );
-        assert_eq!(
-            checked(&[enabled, (SettingName::KekPrevious, file)]),
-            lacks(SettingName::KekPrevious, SettingName::Kek)
-        );
-        for name in [SettingName::RotateOnStartup, SettingName::AcceptExhaustedEpoch] {
-            assert_eq!(checked(&[(name, "true")]), lacks(name, SettingName::EncryptionEnabled));
+        assert_eq!(checked(&[(Kek, file)]), lacks(Kek, EncryptionEnabled));
+        assert_eq!(checked(&[enabled, (KekPrevious, file)]), lacks(KekPrevious, Kek));
+        for name in [RotateOnStartup, AcceptExhaustedEpoch] {
+            assert_eq!(checked(&[(name, "true")]), lacks(name, EncryptionEnabled));
         }
     }
 }

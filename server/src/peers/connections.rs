@@ -117,9 +117,8 @@ mod tests {
 
     /// Accepts connections, but never responds.
     async fn silent_server() -> (PeerAddress, Arc<Mutex<Vec<tokio::net::TcpStream>>>) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let address =
-            listener.local_addr().expect("a local address").to_string().parse().expect("an address");
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string().parse().unwrap();
         let accepted = Arc::new(Mutex::new(Vec::new()));
         let streams = accepted.clone();
         tokio::spawn(async move {
@@ -131,11 +130,11 @@ mod tests {
     }
 
     fn node() -> NodeName {
-        "n2".parse().expect("a name")
+        "n2".parse().unwrap()
     }
 
     async fn call(connections: &PeerConnections, address: &PeerAddress) {
-        call_on(connections.for_request(&node(), address).expect("a connection")).await;
+        call_on(connections.for_request(&node(), address).unwrap()).await;
     }
 
     async fn call_on(connection: Channel) {
@@ -161,9 +160,9 @@ mod tests {
         let (address, accepted) = silent_server().await;
         let connections = PeerConnections::new(Duration::MAX, None);
         call(&connections, &address).await;
-        call_on(connections.bulk(&node(), &address).expect("a connection")).await;
+        call_on(connections.bulk(&node(), &address).unwrap()).await;
         connections.bulk_unanswered(&address);
-        call_on(connections.bulk(&node(), &address).expect("a connection")).await;
+        call_on(connections.bulk(&node(), &address).unwrap()).await;
         assert_eq!(accepted.lock().len(), 3, "one for requests, two for bulk transfers");
         call(&connections, &address).await;
         assert_eq!(accepted.lock().len(), 3, "the connection for requests is kept");

@@ -75,14 +75,9 @@ impl FailureRule {
             self.pass -= 1;
             return false;
         }
-        match &mut self.times {
-            None => true,
-            Some(0) => false,
-            Some(remaining) => {
-                *remaining -= 1;
-                true
-            }
-        }
+        let fails = self.times != Some(0);
+        self.times = self.times.map(|remaining| remaining.saturating_sub(1));
+        fails
     }
 }
 
@@ -93,7 +88,6 @@ pub struct FailureRules(Arc<Mutex<RuleState>>);
 #[derive(Debug, Default)]
 struct RuleState {
     rules: Vec<FailureRule>,
-    calls: u64,
     failed_calls: u64,
 }
 
@@ -107,11 +101,6 @@ impl FailureRules {
         self.0.lock().rules.clear();
     }
 
-    /// The number of calls, including failed ones.
-    pub fn calls(&self) -> u64 {
-        self.0.lock().calls
-    }
-
     /// The number of calls that rules made fail.
     pub fn failed_calls(&self) -> u64 {
         self.0.lock().failed_calls
@@ -119,15 +108,10 @@ impl FailureRules {
 
     fn check(&self, call: FileCall, path: &Path) -> io::Result<()> {
         let mut state = self.0.lock();
-        state.calls += 1;
         let error = state.rules.iter_mut().find_map(|rule| rule.applies_to(call, path).then_some(rule.error));
-        match error {
-            None => Ok(()),
-            Some(error) => {
-                state.failed_calls += 1;
-                Err(io::Error::from_raw_os_error(error))
-            }
-        }
+        let Some(error) = error else { return Ok(()) };
+        state.failed_calls += 1;
+        Err(io::Error::from_raw_os_error(error))
     }
 }
 
@@ -273,7 +257,6 @@ mod tests {
         assert!(file.allocate(10).is_err());
         failures.clear();
         file.sync_data().unwrap();
-        assert_eq!(failures.calls(), 8);
         assert_eq!(failures.failed_calls(), 5);
     }
 }

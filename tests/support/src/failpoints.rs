@@ -88,27 +88,21 @@ impl FileActions {
         let mut reached = self.reached.lock();
         let file = self.dir.join(name);
         let action = fs::read_to_string(&file).ok().and_then(|text| parse(&text));
-        match action {
-            Some((action, 0 | 1)) => {
-                let (word, removed) = match action {
-                    FailpointAction::Kill => ("killed", fs::remove_file(&file)),
-                    FailpointAction::Hold => ("held", Ok(())),
-                };
-                record(&mut reached, name, word);
-                removed.ok().map(|()| action)
+        let (word, taken) = match action {
+            None => ("passed", None),
+            Some((FailpointAction::Hold, 0 | 1)) => ("held", Some(FailpointAction::Hold)),
+            Some((FailpointAction::Kill, 0 | 1)) => {
+                ("killed", fs::remove_file(&file).ok().map(|()| FailpointAction::Kill))
             }
             Some((action, remaining)) => {
                 let word = if action == FailpointAction::Kill { "kill" } else { "hold" };
                 // If this fails, the action is not executed, and the test that waits for the action fails.
                 drop(fs::write(&file, format!("{word} {}", remaining - 1)));
-                record(&mut reached, name, "passed");
-                None
+                ("passed", None)
             }
-            None => {
-                record(&mut reached, name, "passed");
-                None
-            }
-        }
+        };
+        record(&mut reached, name, word);
+        taken
     }
 }
 
@@ -147,18 +141,15 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let actions = FileActions::open(dir.path()).unwrap();
         let action = |text: &str| fs::write(dir.path().join("step-due"), text).unwrap();
-        assert_eq!(actions.record_and_take_action("step-due"), None);
+        let reach = |name| actions.record_and_take_action(name);
+        assert_eq!(reach("step-due"), None);
         action("kill 2");
-        assert_eq!(actions.record_and_take_action("gate-judged"), None, "another failpoint");
-        assert_eq!(actions.record_and_take_action("step-due"), None, "the action is for the second time");
-        assert_eq!(actions.record_and_take_action("step-due"), Some(FailpointAction::Kill));
-        assert_eq!(
-            actions.record_and_take_action("step-due"),
-            None,
-            "the restarted process is not killed again"
-        );
+        assert_eq!(reach("gate-judged"), None, "another failpoint");
+        assert_eq!(reach("step-due"), None, "the action is for the second time");
+        assert_eq!(reach("step-due"), Some(FailpointAction::Kill));
+        assert_eq!(reach("step-due"), None, "the restarted process is not killed again");
         action("hold");
-        assert_eq!(actions.record_and_take_action("step-due"), Some(FailpointAction::Hold));
+        assert_eq!(reach("step-due"), Some(FailpointAction::Hold));
         let reached = fs::read_to_string(dir.path().join(REACHED_FILE)).unwrap();
         let expected = "step-due passed\ngate-judged passed\nstep-due passed\nstep-due killed\nstep-due passed\nstep-due held\n";
         assert_eq!(reached, expected);

@@ -61,18 +61,12 @@ impl LossyFiles {
     pub fn unsynced(&self) -> Vec<UnsyncedRange> {
         let mut all = Vec::new();
         for (path, pending) in self.pending.lock().iter() {
-            let pending = pending.lock();
-            all.extend(pending.extents.iter().map(|(&offset, extent)| {
-                let bytes = extent.bytes.clone();
-                UnsyncedRange { path: path.clone(), offset, bytes }
-            }));
+            for (&offset, extent) in &pending.lock().extents {
+                all.push(UnsyncedRange { path: path.clone(), offset, bytes: extent.bytes.clone() });
+            }
         }
         all.sort_by(|a, b| (&a.path, a.offset).cmp(&(&b.path, b.offset)));
         all
-    }
-
-    fn pending_of(&self, path: &Path) -> Arc<Mutex<PendingWrites>> {
-        Arc::clone(self.pending.lock().entry(path.to_owned()).or_default())
     }
 }
 
@@ -94,7 +88,7 @@ impl Files for LossyFiles {
         if mode == OpenMode::New {
             self.pending.lock().remove(path);
         }
-        let pending = self.pending_of(path);
+        let pending = Arc::clone(self.pending.lock().entry(path.to_owned()).or_default());
         if mode != OpenMode::Read {
             pending.lock().inner = Some(Arc::clone(&inner));
         }
@@ -293,10 +287,12 @@ mod tests {
 
     use super::*;
 
-    fn disk() -> (tempfile::TempDir, PathBuf) {
+    fn new_file(syncs: SyncBehavior) -> (tempfile::TempDir, PathBuf, Arc<LossyFiles>, Arc<dyn File>) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
-        (dir, path)
+        let files = LossyFiles::over(SystemFiles::shared(), syncs).unwrap();
+        let file = files.open(&path, OpenMode::New).unwrap();
+        (dir, path, files, file)
     }
 
     fn read_all(file: &dyn File) -> Vec<u8> {
@@ -307,19 +303,15 @@ mod tests {
 
     #[test]
     fn only_synced_data_reaches_the_file() {
-        let (_dir, path) = disk();
-        let files = LossyFiles::over(SystemFiles::shared(), SyncBehavior::Honoured).unwrap();
-        let file = files.open(&path, OpenMode::New).unwrap();
+        let (_dir, path, files, file) = new_file(SyncBehavior::Honoured);
         file.write_all_at(b"kept", 0).unwrap();
         file.sync_data().unwrap();
         file.write_all_at(b"lost", 2).unwrap();
         assert_eq!(read_all(file.as_ref()), b"kelost");
         assert_eq!(read_all(files.open(&path, OpenMode::Read).unwrap().as_ref()), b"kelost");
         assert_eq!(std::fs::read(&path).unwrap(), b"kept");
-        assert_eq!(
-            files.unsynced(),
-            [UnsyncedRange { path: path.clone(), offset: 2, bytes: b"lost".to_vec() }]
-        );
+        let lost = UnsyncedRange { path: path.clone(), offset: 2, bytes: b"lost".to_vec() };
+        assert_eq!(files.unsynced(), [lost]);
         file.sync_data().unwrap();
         assert_eq!(std::fs::read(&path).unwrap(), b"kelost");
         assert_eq!(files.unsynced(), []);
@@ -327,9 +319,7 @@ mod tests {
 
     #[test]
     fn overlapping_writes_have_the_same_result_as_on_a_normal_file() {
-        let (_dir, path) = disk();
-        let files = LossyFiles::over(SystemFiles::shared(), SyncBehavior::Honoured).unwrap();
-        let file = files.open(&path, OpenMode::New).unwrap();
+        let (_dir, _, _, file) = new_file(SyncBehavior::Honoured);
         let mut plain = Vec::new();
         let mut state = 7_u32;
         for step in 0..500_u32 {
@@ -349,9 +339,7 @@ mod tests {
 
     #[test]
     fn pending_data_follows_a_renamed_file() {
-        let (dir, path) = disk();
-        let files = LossyFiles::over(SystemFiles::shared(), SyncBehavior::Honoured).unwrap();
-        let file = files.open(&path, OpenMode::New).unwrap();
+        let (dir, path, files, file) = new_file(SyncBehavior::Honoured);
         file.write_all_at(b"abc", 0).unwrap();
         let moved = dir.path().join("moved");
         files.rename(&path, &moved).unwrap();
@@ -364,9 +352,7 @@ mod tests {
 
     #[test]
     fn if_syncs_are_ignored_data_is_written_after_a_delay() {
-        let (_dir, path) = disk();
-        let files = LossyFiles::over(SystemFiles::shared(), SyncBehavior::Ignored).unwrap();
-        let file = files.open(&path, OpenMode::New).unwrap();
+        let (_dir, path, _files, file) = new_file(SyncBehavior::Ignored);
         let begun = Instant::now();
         file.write_all_at(b"claimed", 0).unwrap();
         file.sync_data().unwrap();

@@ -145,9 +145,8 @@ impl File for MemoryFile {
         let mut content = self.content.lock();
         let from = usize::try_from(offset).map_err(io::Error::other)?;
         let end = from + bytes.len();
-        if content.len() < end {
-            content.resize(end, 0);
-        }
+        let len = content.len().max(end);
+        content.resize(len, 0);
         content.splice(from..end, bytes.iter().copied());
         Ok(())
     }
@@ -163,10 +162,8 @@ impl File for MemoryFile {
 
     fn allocate(&self, len: u64) -> io::Result<()> {
         let mut content = self.content.lock();
-        let len = usize::try_from(len).map_err(io::Error::other)?;
-        if content.len() < len {
-            content.resize(len, 0);
-        }
+        let len = usize::try_from(len).map_err(io::Error::other)?.max(content.len());
+        content.resize(len, 0);
         Ok(())
     }
 
@@ -186,11 +183,9 @@ mod tests {
         let file = files.open(&dir.join("one"), OpenMode::New).unwrap();
         file.write_all_at(b"abc", 2).unwrap();
         assert_eq!(files.read(&dir.join("one"), 9).unwrap(), b"\0\0abc");
-        assert_eq!(
-            files.open(&dir.join("one"), OpenMode::New).unwrap_err().kind(),
-            io::ErrorKind::AlreadyExists
-        );
-        assert_eq!(files.open(&dir.join("two"), OpenMode::Read).unwrap_err().kind(), io::ErrorKind::NotFound);
+        let error_of = |name, mode| files.open(&dir.join(name), mode).unwrap_err().kind();
+        assert_eq!(error_of("one", OpenMode::New), io::ErrorKind::AlreadyExists);
+        assert_eq!(error_of("two", OpenMode::Read), io::ErrorKind::NotFound);
         let copy = files.copy();
         files.rename(&dir.join("one"), &dir.join("two")).unwrap();
         file.set_len(3).unwrap();

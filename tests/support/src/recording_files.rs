@@ -47,7 +47,7 @@ impl CallLog {
 
     /// The disk after the first `calls` calls.
     pub fn disk_after(&self, calls: usize) -> io::Result<SimulatedDisk> {
-        self.replay(self.operations().iter().take(calls))
+        self.disk_after_without(calls, |_| false)
     }
 
     /// Like [`Self::disk_after`], but without some of the calls. This is for control runs, which must fail.
@@ -56,15 +56,18 @@ impl CallLog {
         calls: usize,
         missing: impl Fn(&FileOperation) -> bool,
     ) -> io::Result<SimulatedDisk> {
-        self.replay(self.operations().iter().take(calls).filter(|op| !missing(op)))
-    }
-
-    fn replay<'a>(&self, ops: impl Iterator<Item = &'a FileOperation>) -> io::Result<SimulatedDisk> {
         let mut disk = SimulatedDisk::of(&self.base)?;
-        for op in ops {
+        for op in self.operations().iter().take(calls).filter(|op| !missing(op)) {
             disk.apply(op)?;
         }
         Ok(disk)
+    }
+
+    /// Executes and records a call. The lock keeps the recording in the order of the calls.
+    fn record_call(&self, call: impl FnOnce() -> io::Result<()>, op: FileOperation) -> io::Result<()> {
+        let mut state = self.state.lock();
+        call()?;
+        state.record(op).map(drop)
     }
 }
 
@@ -89,13 +92,6 @@ impl RecordingFiles {
         let call_log = Arc::new(CallLog { base, state });
         Ok((Arc::new(Self { inner, call_log: Arc::clone(&call_log) }), call_log))
     }
-
-    /// Executes and records a call. The lock keeps the recording in the order of the calls.
-    fn record_call(&self, call: impl FnOnce() -> io::Result<()>, op: FileOperation) -> io::Result<()> {
-        let mut state = self.call_log.state.lock();
-        call()?;
-        state.record(op).map(drop)
-    }
 }
 
 impl Files for RecordingFiles {
@@ -109,17 +105,19 @@ impl Files for RecordingFiles {
             OpenMode::Read | OpenMode::Write => state.disk.file_at(path),
             OpenMode::New => state.record(FileOperation::Create(path.to_owned()))?,
         };
-        let number = number.ok_or_else(|| unrecorded(path))?;
+        let unrecorded =
+            || io::Error::other(format!("{} was created without being recorded", path.display()));
+        let number = number.ok_or_else(unrecorded)?;
         Ok(Arc::new(RecordingFile { inner, number, call_log: Arc::clone(&self.call_log) }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let op = FileOperation::Rename { from: from.to_owned(), to: to.to_owned() };
-        self.record_call(|| self.inner.rename(from, to), op)
+        self.call_log.record_call(|| self.inner.rename(from, to), op)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.record_call(|| self.inner.remove(path), FileOperation::Remove(path.to_owned()))
+        self.call_log.record_call(|| self.inner.remove(path), FileOperation::Remove(path.to_owned()))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -147,7 +145,7 @@ impl Files for RecordingFiles {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.record_call(|| self.inner.sync_dir(dir), FileOperation::SyncDir(dir.to_owned()))
+        self.call_log.record_call(|| self.inner.sync_dir(dir), FileOperation::SyncDir(dir.to_owned()))
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<FileLock>> {
@@ -159,23 +157,11 @@ impl Files for RecordingFiles {
     }
 }
 
-fn unrecorded(path: &Path) -> io::Error {
-    io::Error::other(format!("{} was created without being recorded", path.display()))
-}
-
 #[derive(Debug)]
 struct RecordingFile {
     inner: Arc<dyn File>,
     number: FileNumber,
     call_log: Arc<CallLog>,
-}
-
-impl RecordingFile {
-    fn record_call(&self, call: impl FnOnce() -> io::Result<()>, op: FileOperation) -> io::Result<()> {
-        let mut state = self.call_log.state.lock();
-        call()?;
-        state.record(op).map(drop)
-    }
 }
 
 impl File for RecordingFile {
@@ -185,7 +171,7 @@ impl File for RecordingFile {
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let op = FileOperation::Write { file: self.number, offset, bytes: bytes.to_vec() };
-        self.record_call(|| self.inner.write_all_at(bytes, offset), op)
+        self.call_log.record_call(|| self.inner.write_all_at(bytes, offset), op)
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -193,7 +179,8 @@ impl File for RecordingFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.record_call(|| self.inner.set_len(len), FileOperation::SetLen { file: self.number, len })
+        self.call_log
+            .record_call(|| self.inner.set_len(len), FileOperation::SetLen { file: self.number, len })
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
@@ -204,7 +191,7 @@ impl File for RecordingFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.record_call(|| self.inner.sync_data(), FileOperation::Sync(self.number))
+        self.call_log.record_call(|| self.inner.sync_data(), FileOperation::Sync(self.number))
     }
 }
 

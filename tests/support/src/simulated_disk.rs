@@ -338,17 +338,16 @@ mod tests {
         FileOperation::Write { file: FileNumber(0), offset, bytes: bytes.to_vec() }
     }
 
-    fn named() -> [FileOperation; 2] {
-        [FileOperation::Create(at("a")), FileOperation::SyncDir(ROOT.into())]
+    /// The possible contents of a file with a durable name, after these calls.
+    fn contents(ops: &[FileOperation]) -> Vec<Vec<u8>> {
+        let named = [FileOperation::Create(at("a")), FileOperation::SyncDir(ROOT.into())];
+        let disk = disk(&[&named, ops].concat());
+        disk.states(100, 1).map(|image| image.get(&at("a")).unwrap().to_vec()).collect()
     }
 
     #[test]
     fn an_unsynced_write_is_complete_torn_zeroed_or_missing() {
-        let disk = disk(
-            &[&named()[..], &[write(0, b"old"), FileOperation::Sync(FileNumber(0)), write(1, b"new!")]]
-                .concat(),
-        );
-        let found: Vec<_> = disk.states(100, 1).map(|image| image.get(&at("a")).unwrap().to_vec()).collect();
+        let found = contents(&[write(0, b"old"), FileOperation::Sync(FileNumber(0)), write(1, b"new!")]);
         for expected in ["old", "onew!", "ond", "one", "onew", "o\0\0\0\0"] {
             assert!(found.contains(&expected.as_bytes().to_vec()), "{expected:?} is not in {found:?}");
         }
@@ -356,8 +355,7 @@ mod tests {
 
     #[test]
     fn a_later_write_can_be_durable_without_an_earlier_one() {
-        let disk = disk(&[&named()[..], &[write(0, b"a"), write(1, b"b")]].concat());
-        assert!(disk.states(100, 1).any(|image| image.get(&at("a")) == Some(b"\0b")));
+        assert!(contents(&[write(0, b"a"), write(1, b"b")]).contains(&b"\0b".to_vec()));
     }
 
     #[test]
@@ -376,8 +374,7 @@ mod tests {
 
     #[test]
     fn if_there_are_too_many_states_a_seed_selects_them() {
-        let creates: Vec<FileOperation> =
-            (0..70).map(|name| FileOperation::Create(at(&format!("{name}")))).collect();
+        let creates: Vec<_> = (0..70).map(|name| FileOperation::Create(at(&format!("{name}")))).collect();
         let disk = disk(&creates);
         assert_eq!(disk.count(), u64::MAX);
         let drawn = |seed| disk.states(50, seed).map(|image| image.files().len()).collect::<Vec<_>>();

@@ -71,8 +71,7 @@ fn report(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::survey::GroupRole;
-    use crate::client::survey::tests::{entry, facts, reply};
+    use crate::client::survey::tests::{reply, three_voters};
     use crate::error::Code;
 
     fn digest(byte: u8) -> DigestResponse {
@@ -80,19 +79,14 @@ mod tests {
     }
 
     fn compare(results: Vec<Result<DigestResponse, String>>) -> DigestReport {
-        let members = [entry("n1", true), entry("n2", true), entry("n3", false)];
-        let survey = Survey::of(vec![reply("a:1", true, Ok(facts("n1", GroupRole::Leader, &members)))]);
+        let [mut n1, ..] = three_voters();
+        n1.groups[0].members[2].voter = false;
+        let survey = Survey::of(vec![reply("a:1", n1)]);
         let leader = survey.leader().unwrap();
         let first = digest(1);
         let others =
             survey.members.iter().skip(1).zip(results).map(|(member, result)| row(member, result, &first));
         report(&survey, 1, leader, &first, others.collect())
-    }
-
-    #[test]
-    fn equal_digests_succeed() {
-        let report = compare(vec![Ok(digest(1)), Ok(digest(1))]);
-        assert_eq!((report.equal, report.problem()), (Some(true), None));
     }
 
     #[test]
@@ -105,7 +99,9 @@ mod tests {
     }
 
     #[test]
-    fn equality_is_unknown_without_a_second_digest() {
+    fn equal_digests_succeed_only_if_all_members_answer() {
+        let report = compare(vec![Ok(digest(1)), Ok(digest(1))]);
+        assert_eq!((report.equal, report.problem()), (Some(true), None));
         let report = compare(vec![Ok(digest(1)), Err("refused".to_owned())]);
         assert_eq!(report.problem().map(|problem| problem.exit().code()), Some(7));
         let all_failed = compare(vec![Err("refused".to_owned()), Err("refused".to_owned())]);

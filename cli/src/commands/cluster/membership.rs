@@ -168,41 +168,24 @@ fn unchanged(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::survey::GroupRole;
-    use crate::client::survey::tests::{entry, facts, reply};
-
-    fn survey(n3_answers: bool) -> Survey {
-        let members = [entry("n1", true), entry("n2", true), entry("n3", true)];
-        let n3 = facts("n3", GroupRole::Follower, &members);
-        Survey::of(vec![
-            reply("10.0.0.11:50051", true, Ok(facts("n1", GroupRole::Leader, &members))),
-            reply("10.0.0.12:50051", false, Ok(facts("n2", GroupRole::Follower, &members))),
-            reply("10.0.0.13:50051", false, n3_answers.then_some(n3).ok_or("connection refused")),
-        ])
-    }
-
-    fn warning_text(survey: &Survey, name: &str) -> String {
-        consequences(survey, survey.member(name).unwrap()).join("\n")
-    }
+    use crate::client::survey::tests::{reply, three_voters};
 
     #[test]
-    fn shows_the_majority_after_the_removal() {
-        let text = warning_text(&survey(true), "n2");
+    fn describes_the_majority_after_a_removal() {
+        let removal_of = |name, n3_answers: bool| {
+            let [n1, n2, n3] = three_voters();
+            let n3 = reply("10.0.0.13:50051", n3_answers.then_some(n3));
+            let survey = Survey::of(vec![reply("10.0.0.11:50051", n1), reply("10.0.0.12:50051", n2), n3]);
+            consequences(&survey, survey.member(name).unwrap()).join("\n")
+        };
+        let text = removal_of("n2", true);
         assert!(text.contains("voters 3 → 2, of which 2 must answer"), "{text}");
         assert!(!text.contains("will refuse") && !text.contains("it is the leader"), "{text}");
-    }
-
-    #[test]
-    fn warns_if_no_majority_would_be_left() {
-        let text = warning_text(&survey(false), "n2");
+        let text = removal_of("n2", false);
         assert!(text.contains("remaining voters that answer: n1; that do not: n3"), "{text}");
         assert!(text.contains("will refuse: start n3 again, or remove n3 first"), "{text}");
-    }
-
-    #[test]
-    fn describes_the_removal_of_a_silent_member_or_the_leader() {
-        let text = warning_text(&survey(false), "n3");
+        let text = removal_of("n3", false);
         assert!(text.contains("n3 (voter, 10.0.0.13:50051)") && !text.contains("will refuse"), "{text}");
-        assert!(warning_text(&survey(true), "n1").contains("it is the leader"));
+        assert!(removal_of("n1", true).contains("it is the leader"));
     }
 }

@@ -133,92 +133,60 @@ fn not_caught_up(survey: &Survey, name: &str, max_lag: u64) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::NodeDescription;
     use crate::client::survey::GroupRole;
     use crate::client::survey::tests::{entry, facts, reply};
-    use crate::client::{MembershipEntry, NodeDescription, NodeReply};
 
-    fn survey(n2: Option<NodeDescription>) -> Survey {
-        let mut entries = members();
-        entries[1].matched = Some(1);
-        survey_of(&entries, n2)
-    }
-
-    fn survey_of(members: &[MembershipEntry], n2: Option<NodeDescription>) -> Survey {
-        let leader = facts("n1", GroupRole::Leader, members);
-        let replies: Vec<NodeReply> = vec![
-            reply("10.0.0.11:50051", true, Ok(leader)),
-            reply("10.0.0.12:50051", false, n2.ok_or("connection refused")),
-        ];
-        Survey::of(replies)
-    }
-
-    fn members() -> [MembershipEntry; 2] {
-        [entry("n1", true), entry("n2", false)]
+    /// The leader n1 and the learner n2. `matched` is what the leader knows about the log of n2.
+    fn survey(matched: Option<u64>, n2: Option<NodeDescription>) -> Survey {
+        let mut leader = facts("n1", GroupRole::Leader, &[entry("n1", true), entry("n2", false)]);
+        leader.groups[0].members[1].matched = matched;
+        Survey::of(vec![reply("10.0.0.11:50051", leader), reply("10.0.0.12:50051", n2)])
     }
 
     fn learner(applied: u64) -> NodeDescription {
-        let mut learner = facts("n2", GroupRole::Learner, &members());
+        let mut learner = facts("n2", GroupRole::Learner, &[entry("n1", true), entry("n2", false)]);
         learner.groups[0].applied = applied;
         learner
     }
 
-    fn holds(condition: &str, survey: &Survey) -> bool {
-        missing(&condition.parse().unwrap(), survey, 10).is_empty()
+    fn assert_conditions(survey: &Survey, met: &[&str], unmet: &[&str]) {
+        for condition in met.iter().chain(unmet) {
+            let lacking = missing(&condition.parse().unwrap(), survey, 10);
+            assert_eq!(lacking.is_empty(), met.contains(condition), "{condition}: {lacking:?}");
+        }
     }
 
     #[test]
     fn a_healthy_cluster_meets_all_conditions() {
-        let survey = survey(Some(learner(100)));
-        for condition in [
-            "ready",
-            "leader",
-            "healthy",
-            "applied=100",
-            "member=n1:leader",
-            "member=n1:voter",
-            "member=n2:learner",
-            "member=n2:ready",
-            "member=n9:absent",
-            "learner-caught-up=n2",
-        ] {
-            assert!(holds(condition, &survey), "{condition}");
-        }
-        for condition in
-            ["applied=101", "member=n2:voter", "member=n9:voter", "member=n1:absent", "member=n1:drained"]
-        {
-            assert!(!holds(condition, &survey), "{condition}");
-        }
+        let survey = survey(Some(1), Some(learner(100)));
+        assert_conditions(&survey, &["ready", "leader", "healthy", "applied=100"], &["applied=101"]);
+        let n1 = ["member=n1:leader", "member=n1:voter"];
+        assert_conditions(&survey, &n1, &["member=n1:absent", "member=n1:drained"]);
+        let n2 = ["member=n2:learner", "member=n2:ready", "learner-caught-up=n2"];
+        assert_conditions(&survey, &n2, &["member=n2:voter"]);
+        assert_conditions(&survey, &["member=n9:absent"], &["member=n9:voter"]);
     }
 
     #[test]
     fn a_silent_member_fails_the_ready_condition_but_not_the_leader_condition() {
-        let survey = survey(None);
-        assert!(holds("leader", &survey));
+        let survey = survey(Some(1), None);
+        assert_conditions(&survey, &["leader"], &["healthy", "applied=0", "learner-caught-up=n2"]);
         assert_eq!(missing(&WaitCondition::Ready, &survey, 10), ["n2 does not answer (connection refused)"]);
-        assert!(
-            !holds("healthy", &survey)
-                && !holds("applied=0", &survey)
-                && !holds("learner-caught-up=n2", &survey)
-        );
     }
 
     #[test]
     fn measures_catching_up_against_the_leader() {
-        assert!(holds("learner-caught-up=n2", &survey(Some(learner(90)))));
-        let text = missing(&WaitCondition::CaughtUp("n2".to_owned()), &survey(Some(learner(89))), 10);
-        assert_eq!(text, ["n2 is 11 entries behind"]);
-        let without_progress = survey_of(&members(), Some(learner(90)));
-        let text = missing(&WaitCondition::CaughtUp("n2".to_owned()), &without_progress, 10);
-        assert_eq!(text, ["the leader does not know yet how far n2 is"]);
+        let caught_up = WaitCondition::CaughtUp("n2".to_owned());
+        let lacking = |matched, applied| missing(&caught_up, &survey(matched, Some(learner(applied))), 10);
+        assert!(lacking(Some(1), 90).is_empty());
+        assert_eq!(lacking(Some(1), 89), ["n2 is 11 entries behind"]);
+        assert_eq!(lacking(None, 90), ["the leader does not know yet how far n2 is"]);
     }
 
     #[test]
     fn a_drained_member_is_not_healthy() {
-        let mut drained = learner(100);
-        drained.draining = true;
-        drained.ready = false;
-        let survey = survey(Some(drained));
-        assert!(holds("member=n2:drained", &survey));
-        assert!(!holds("healthy", &survey) && !holds("ready", &survey));
+        let drained = NodeDescription { draining: true, ready: false, ..learner(100) };
+        assert_conditions(&survey(Some(1), Some(drained)), &["member=n2:drained"], &["healthy", "ready"]);
     }
 }

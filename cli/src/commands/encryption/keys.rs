@@ -74,32 +74,22 @@ pub fn resolve<'a>(typed: &str, keys: &'a [v1::EncryptionKey]) -> Result<&'a v1:
 mod tests {
     use super::*;
 
-    fn found(typed: &str) -> Result<u32, Code> {
+    #[test]
+    fn finds_keys_by_a_unique_decimal_or_hexadecimal_prefix() {
         let key = |key_id| v1::EncryptionKey { key_id, ..Default::default() };
         let keys = [key(305_419_896), key(305), key(286_331_153), key(0x1234_0000)];
-        resolve(typed, &keys).map(|key| key.key_id).map_err(|error| error.code())
-    }
-
-    #[test]
-    fn finds_keys_by_decimal_or_hexadecimal_prefix() {
-        for typed in ["305419896", "0x12345678", "0X12345678", "3054", "0x12345"] {
-            assert_eq!(found(typed), Ok(305_419_896), "{typed}");
+        for (inputs, wanted) in [
+            (&["305419896", "0x12345678", "0X12345678", "3054", "0x12345"][..], Ok(305_419_896)),
+            (&["2"], Ok(286_331_153)),
+            // A complete id has priority over a prefix.
+            (&["305", "0x131"], Ok(305)),
+            (&["", "0x", "9", "0xf", "key", "-1", "99999999999"], Err(Code::UnknownKeyId)),
+            (&["0x1234", "30"], Err(Code::AmbiguousKeyId)),
+        ] {
+            for typed in inputs {
+                let found = resolve(typed, &keys).map(|key| key.key_id).map_err(|error| error.code());
+                assert_eq!(found, wanted, "{typed:?}");
+            }
         }
-        assert_eq!(found("2"), Ok(286_331_153));
-    }
-
-    #[test]
-    fn a_complete_id_has_priority_over_a_prefix() {
-        assert_eq!(found("305"), Ok(305));
-        assert_eq!(found("0x131"), Ok(305));
-    }
-
-    #[test]
-    fn rejects_unknown_and_ambiguous_ids() {
-        for typed in ["", "0x", "9", "0xf", "key", "-1", "99999999999"] {
-            assert_eq!(found(typed), Err(Code::UnknownKeyId), "{typed:?}");
-        }
-        assert_eq!(found("0x1234"), Err(Code::AmbiguousKeyId));
-        assert_eq!(found("30"), Err(Code::AmbiguousKeyId));
     }
 }

@@ -317,16 +317,11 @@ impl<'a> IrreversibleStep<'a> {
 
 #[cfg(test)]
 mod tests {
+    use super::EncryptionStep::{Bootstrap, EnableRaft, EnableStorage, Rewrap, Rotate};
     use super::*;
 
-    const STEPS: [EncryptionStep; 6] = [
-        EncryptionStep::Bootstrap,
-        EncryptionStep::EnableStorage,
-        EncryptionStep::EnableRaft,
-        EncryptionStep::Rotate(KeyPurpose::Storage),
-        EncryptionStep::Rotate(KeyPurpose::Raft),
-        EncryptionStep::Rewrap,
-    ];
+    const STEPS: [EncryptionStep; 6] =
+        [Bootstrap, EnableStorage, EnableRaft, Rotate(KeyPurpose::Storage), Rotate(KeyPurpose::Raft), Rewrap];
 
     #[test]
     fn suggested_commands_are_valid() {
@@ -343,28 +338,12 @@ mod tests {
     }
 
     #[test]
-    fn completed_stages_need_no_confirmation() {
-        let stage = v1::EncryptionStage {
-            bootstrap_index: Some(2),
-            storage_index: Some(5),
-            raft_index: None,
-            ..Default::default()
-        };
-        let reached: Vec<EncryptionStep> = STEPS.into_iter().filter(|step| step.is_reached(&stage)).collect();
-        assert_eq!(reached, [EncryptionStep::Bootstrap, EncryptionStep::EnableStorage]);
-    }
-
-    #[test]
-    fn only_repeatable_operations_need_no_confirmation() {
-        let unconfirmed: Vec<EncryptionStep> =
-            STEPS.into_iter().filter(|step| step.consequences().is_empty()).collect();
-        assert_eq!(
-            unconfirmed,
-            [
-                EncryptionStep::Rotate(KeyPurpose::Storage),
-                EncryptionStep::Rotate(KeyPurpose::Raft),
-                EncryptionStep::Rewrap
-            ]
-        );
+    fn only_completed_stages_and_repeatable_operations_need_no_confirmation() {
+        let stage =
+            v1::EncryptionStage { bootstrap_index: Some(2), storage_index: Some(5), ..Default::default() };
+        for step in STEPS {
+            assert_eq!(step.is_reached(&stage), matches!(step, Bootstrap | EnableStorage), "{step:?}");
+            assert_eq!(step.consequences().is_empty(), matches!(step, Rotate(_) | Rewrap), "{step:?}");
+        }
     }
 }

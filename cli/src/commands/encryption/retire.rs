@@ -193,11 +193,8 @@ mod tests {
             let state = v1::OperationState::Refused.into();
             v1::Operation { state, judgement: Some(judgement), ..v1::Operation::default() }
         };
-        assert!(is_resolved_by_prepare(&refused(&[
-            "no-row-under-it",
-            "snapshot-from-since",
-            "state-in-sync"
-        ])));
+        let resolvable = ["no-row-under-it", "snapshot-from-since", "state-in-sync"];
+        assert!(is_resolved_by_prepare(&refused(&resolvable)));
         assert!(!is_resolved_by_prepare(&refused(&["no-row-under-it", "reachable"])));
         let done = v1::Operation { state: v1::OperationState::Done.into(), ..refused(&[]) };
         assert!(!is_resolved_by_prepare(&done));

@@ -172,10 +172,8 @@ mod tests {
 
     #[test]
     fn a_cluster_name_cannot_change_the_directory() {
-        assert_eq!(
-            file_name("prod-tokyo", 0),
-            PathBuf::from("elastickv-support-prod-tokyo-19700101T000000Z.tar.gz")
-        );
-        assert_eq!(file_name("../x", 0), PathBuf::from("elastickv-support-unknown-19700101T000000Z.tar.gz"));
+        let wanted = |name| PathBuf::from(format!("elastickv-support-{name}-19700101T000000Z.tar.gz"));
+        assert_eq!(file_name("prod-tokyo", 0), wanted("prod-tokyo"));
+        assert_eq!(file_name("../x", 0), wanted("unknown"));
     }
 }

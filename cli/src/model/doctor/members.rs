@@ -97,62 +97,41 @@ fn spare_voters(survey: &Survey) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use super::Severity::{Fault, Note, Warning};
     use super::*;
-    use crate::client::survey::GroupRole;
-    use crate::client::survey::tests::{entry, facts, reply};
+    use crate::client::survey::tests::{reply, three_voters};
+    use crate::client::{NodeDescription, NodeReply};
 
     const NOW: u64 = 1_800_000_000_000;
+    const DAY: u64 = 86_400_000;
 
-    /// Three healthy members. `change` modifies the last one.
-    fn survey(change: impl FnOnce(&mut crate::client::NodeDescription)) -> Survey {
-        let members = [entry("n1", true), entry("n2", true), entry("n3", true)];
-        let mut nodes = [("n1", GroupRole::Leader), ("n2", GroupRole::Follower), ("n3", GroupRole::Follower)]
-            .map(|(name, role)| facts(name, role, &members));
-        nodes.iter_mut().for_each(|facts| facts.unix_ms = NOW);
+    /// The findings in a cluster of three healthy members, after `change` has modified n3.
+    fn found(change: impl FnOnce(&mut NodeDescription)) -> Vec<(Severity, Code)> {
+        let mut nodes = three_voters().map(|node| NodeDescription { unix_ms: NOW, ..node });
         change(&mut nodes[2]);
-        let replies = nodes.into_iter().enumerate().map(|(at, facts)| {
-            let mut reply = reply(&format!("10.0.0.1{}:50051", at + 1), true, Ok(facts));
-            // The operator's own clock is an hour behind.
-            reply.received_ms = NOW - 3_600_000;
-            reply
-        });
-        Survey::of(replies.collect())
-    }
-
-    fn found(survey: &Survey) -> Vec<(Severity, Code, String)> {
-        let findings = of_survey(survey, NOW).into_iter();
-        findings.map(|finding| (finding.severity, finding.code, finding.subject)).collect()
-    }
-
-    fn one(severity: Severity, code: Code, subject: &str) -> Vec<(Severity, Code, String)> {
-        vec![(severity, code, subject.to_owned())]
+        // The operator's own clock is an hour behind.
+        let received_ms = NOW - 3_600_000;
+        let answer = |(node, n)| NodeReply { received_ms, ..reply(&format!("10.0.0.1{n}:50051"), node) };
+        let findings = of_survey(&Survey::of(nodes.into_iter().zip(1..=3).map(answer).collect()), NOW);
+        assert!(findings.iter().all(|finding| finding.subject == "n3"), "{findings:?}");
+        findings.iter().map(|finding| (finding.severity, finding.code)).collect()
     }
 
     #[test]
     fn compares_clocks_among_the_members() {
-        assert!(found(&survey(|_| {})).is_empty());
-        assert!(found(&survey(|n3| n3.unix_ms += 400)).is_empty());
-        assert_eq!(found(&survey(|n3| n3.unix_ms += 2000)), one(Severity::Warning, Code::ClocksApart, "n3"));
-        assert_eq!(found(&survey(|n3| n3.unix_ms -= 60_000)), one(Severity::Fault, Code::ClocksApart, "n3"));
+        assert!(found(|_| {}).is_empty());
+        assert!(found(|n3| n3.unix_ms += 400).is_empty());
+        assert_eq!(found(|n3| n3.unix_ms += 2000), [(Warning, Code::ClocksApart)]);
+        assert_eq!(found(|n3| n3.unix_ms -= 60_000), [(Fault, Code::ClocksApart)]);
     }
 
     #[test]
-    fn reports_certificates_that_expire_soon() {
-        let ends = |at| survey(move |n3| n3.certificate_ends_ms = Some(at));
-        assert!(found(&ends(NOW + 15 * 86_400_000)).is_empty());
-        assert_eq!(found(&ends(NOW + 86_400_000)), one(Severity::Warning, Code::CertificateEnds, "n3"));
-        assert_eq!(found(&ends(NOW - 1)), one(Severity::Fault, Code::CertificateEnds, "n3"));
-    }
-
-    #[test]
-    fn a_rejected_access_file_is_a_fault() {
-        let rejected = survey(|n3| n3.rejected_files = vec!["access file"]);
-        assert_eq!(found(&rejected), one(Severity::Fault, Code::FilesRejected, "n3"));
-    }
-
-    #[test]
-    fn a_drained_member_is_only_a_note() {
-        let drained = survey(|n3| (n3.draining, n3.ready) = (true, false));
-        assert_eq!(found(&drained), one(Severity::Note, Code::MemberNotReady, "n3"));
+    fn reports_expiring_certificates_rejected_files_and_drained_members() {
+        let ends = |at| found(|n3| n3.certificate_ends_ms = Some(at));
+        assert!(ends(NOW + 15 * DAY).is_empty());
+        assert_eq!(ends(NOW + DAY), [(Warning, Code::CertificateEnds)]);
+        assert_eq!(ends(NOW - 1), [(Fault, Code::CertificateEnds)]);
+        assert_eq!(found(|n3| n3.rejected_files = vec!["access file"]), [(Fault, Code::FilesRejected)]);
+        assert_eq!(found(|n3| (n3.draining, n3.ready) = (true, false)), [(Note, Code::MemberNotReady)]);
     }
 }

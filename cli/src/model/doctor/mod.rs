@@ -201,10 +201,8 @@ mod tests {
         let (complete, incomplete) = (report(false), report(true));
         assert_eq!((complete.short().as_str(), complete.remarks().len()), ("", 0));
         assert!(complete.heading().text.contains("no problems found"));
-        assert_eq!(
-            (incomplete.warnings, incomplete.remarks().len(), incomplete.not_examined.len()),
-            (1, 1, 2)
-        );
+        assert_eq!((incomplete.warnings, incomplete.remarks().len()), (1, 1));
+        assert_eq!(incomplete.not_examined.len(), 2);
         assert!(incomplete.short().starts_with("warning EK-2018 jobs "), "{}", incomplete.short());
         assert!(incomplete.heading().text.contains("no problems found; 1 not checked"));
         assert_eq!(incomplete.heading().tone, Tone::Warn);

@@ -108,10 +108,8 @@ mod tests {
 
     #[test]
     fn shows_unknown_values_as_numbers() {
-        assert_eq!(
-            [kind_word(4), kind_word(99), state_word(0), stage_word(&stage(77, None)), purpose_word(3)],
-            ["rotate-dek", "kind-99", "state-0", "stage-77", "purpose-3"]
-        );
+        assert_eq!([kind_word(4), kind_word(99), state_word(0)], ["rotate-dek", "kind-99", "state-0"]);
+        assert_eq!([stage_word(&stage(77, None)), purpose_word(3)], ["stage-77", "purpose-3"]);
     }
 
     fn stage(name: i32, rewritten_index: Option<u64>) -> v1::EncryptionStage {

@@ -208,67 +208,49 @@ impl Report for JobReport {
 
 #[cfg(test)]
 mod tests {
+    use super::v1::JobState::{Cancelled, Finished, Paused, Running};
     use super::*;
 
-    fn member(part: v1::JobPart) -> JobMemberView {
-        JobMemberView::from(&v1::JobMember { name: "n1".to_owned(), part: Some(part), ..Default::default() })
+    fn part(activity: &str) -> v1::JobPart {
+        v1::JobPart { activity: activity.to_owned(), ..v1::JobPart::default() }
+    }
+
+    fn job(state: v1::JobState, part: v1::JobPart) -> JobView {
+        let members = vec![v1::JobMember { name: "n1".to_owned(), part: Some(part), ..Default::default() }];
+        JobView::from(&v1::Job { state: state.into(), rate: 1024, members, ..Default::default() })
+    }
+
+    fn in_progress() -> v1::JobPart {
+        let (rows, total_rows) = (1_200_000, 1_900_000);
+        v1::JobPart { rows, total_rows, bytes: 12_000, total_bytes: 19_000, speed: 100, ..part("rows") }
     }
 
     #[test]
     fn bars_show_progress_and_remaining_time() {
-        let part = v1::JobPart {
-            activity: "rows".to_owned(),
-            total_rows: 1_900_000,
-            rows: 1_200_000,
-            total_bytes: 19_000,
-            bytes: 12_000,
-            speed: 100,
-            ..v1::JobPart::default()
-        };
-        let view = member(part);
-        assert_eq!((view.per_cent, view.eta_ms), (Some(63), Some(Millis(70_000))));
-        assert_eq!(view.bar().text, "rows  1200000 of 1900000 rows  100 B/s  ETA 70s");
-        let counting = member(v1::JobPart { activity: "counting".to_owned(), ..v1::JobPart::default() });
-        assert_eq!((counting.bar().per_cent, counting.bar().text.as_str()), (None, "counting"));
-        let nothing =
-            member(v1::JobPart { done: true, activity: "done".to_owned(), ..v1::JobPart::default() });
-        assert_eq!(nothing.bar().per_cent, Some(100));
+        let bar = |part| job(Running, part).members[0].bar();
+        assert_eq!(job(Running, in_progress()).members[0].per_cent, Some(63));
+        assert_eq!(bar(in_progress()).text, "rows  1200000 of 1900000 rows  100 B/s  ETA 70s");
+        let counting = bar(part("counting"));
+        assert_eq!((counting.per_cent, counting.text.as_str()), (None, "counting"));
+        assert_eq!(bar(v1::JobPart { done: true, ..part("done") }).per_cent, Some(100));
     }
 
     #[test]
     fn only_running_jobs_have_a_speed() {
-        let part = v1::JobPart {
-            activity: "rows".to_owned(),
-            total_rows: 9,
-            total_bytes: 1000,
-            bytes: 400,
-            speed: 100,
-            ..v1::JobPart::default()
-        };
-        let member = v1::JobMember { name: "n1".to_owned(), part: Some(part), ..Default::default() };
-        let summary = |state: v1::JobState| {
-            let job = v1::Job {
-                state: state.into(),
-                rate: 1024,
-                members: vec![member.clone()],
-                ..Default::default()
-            };
-            let view = JobView::from(&job);
+        let summary = |state| {
+            let view = job(state, in_progress());
             (view.title().ends_with("limit 1.0 KiB/s"), view.members[0].speed.0, view.members[0].eta_ms)
         };
-        assert_eq!(summary(v1::JobState::Running), (true, 100, Some(Millis(6000))));
-        assert_eq!(summary(v1::JobState::Paused), (true, 0, None));
-        assert_eq!(summary(v1::JobState::Cancelled), (false, 0, None));
+        assert_eq!(summary(Running), (true, 100, Some(Millis(70_000))));
+        assert_eq!(summary(Paused), (true, 0, None));
+        assert_eq!(summary(Cancelled), (false, 0, None));
     }
 
     #[test]
     fn waiting_fails_if_the_job_has_not_finished() {
-        let job = |state: v1::JobState| v1::Job { state: state.into(), ..v1::Job::default() };
-        let exit = |state| JobView::from(&job(state)).problem("again").map(|problem| problem.exit().code());
-        assert_eq!(exit(v1::JobState::Running), Some(8));
-        assert_eq!(exit(v1::JobState::Paused), Some(8));
-        assert_eq!(exit(v1::JobState::Cancelled), Some(11));
-        assert_eq!(exit(v1::JobState::Finished), None);
-        assert_eq!(JobView::from(&job(v1::JobState::Finished)).warnings().len(), 1);
+        let job = |state: v1::JobState| JobView::from(&v1::Job { state: state.into(), ..v1::Job::default() });
+        let exit = |state| job(state).problem("again").map(|problem| problem.exit().code());
+        assert_eq!([Running, Paused, Cancelled, Finished].map(exit), [Some(8), Some(8), Some(11), None]);
+        assert_eq!(job(Finished).warnings().len(), 1);
     }
 }

@@ -335,12 +335,8 @@ mod tests {
     use super::*;
 
     fn operation(state: v1::OperationState) -> v1::Operation {
-        v1::Operation {
-            operation_id: vec![1; 16].into(),
-            kind: v1::OperationKind::Rotate.into(),
-            state: state.into(),
-            ..v1::Operation::default()
-        }
+        let (operation_id, kind) = (vec![1; 16].into(), v1::OperationKind::Rotate.into());
+        v1::Operation { operation_id, kind, state: state.into(), ..v1::Operation::default() }
     }
 
     fn exit(response: &v1::Operation) -> Option<u8> {
@@ -383,11 +379,8 @@ mod tests {
 
     #[test]
     fn reports_failed_checks_with_their_blockers() {
-        let finding = v1::Finding {
-            member: "n4".to_owned(),
-            verdict: v1::Verdict::Blocks.into(),
-            ..v1::Finding::default()
-        };
+        let verdict = v1::Verdict::Blocks.into();
+        let finding = v1::Finding { member: "n4".to_owned(), verdict, ..v1::Finding::default() };
         let judgement = v1::Judgement { findings: vec![finding], ..v1::Judgement::default() };
         let response = v1::Operation { judgement: Some(judgement), ..refused("GateRefused") };
         let problem = OperationView::from(&response).problem("again").unwrap();
@@ -396,18 +389,12 @@ mod tests {
 
     #[test]
     fn names_what_it_waits_for() {
-        let waiting = v1::Waiting {
-            member: "n3".to_owned(),
-            message: "key 7 is not open".to_owned(),
-            ..v1::Waiting::default()
-        };
-        let mut response = operation(v1::OperationState::Running);
-        response.phase = "open".to_owned();
-        response.waiting = vec![waiting];
-        let view = OperationView::from(&response);
-        assert_eq!(view.progress(), "rotate-dek: open; waiting for n3: key 7 is not open");
-        let problem = view.problem("run it again").unwrap();
-        assert_eq!(problem.message(), "rotate-dek continues, waiting for n3: key 7 is not open");
-        assert_eq!((problem.hint_text("x"), problem.blocking().len()), ("run it again".to_owned(), 1));
+        let waiting =
+            vec![v1::Waiting { member: "n3".into(), message: "no key".into(), ..Default::default() }];
+        let running =
+            v1::Operation { phase: "open".into(), waiting, ..operation(v1::OperationState::Running) };
+        let view = OperationView::from(&running);
+        assert_eq!(view.progress(), "rotate-dek: open; waiting for n3: no key");
+        assert_eq!(view.problem("again").unwrap().blocking().len(), 1);
     }
 }

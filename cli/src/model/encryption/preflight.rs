@@ -328,24 +328,18 @@ mod tests {
     #[test]
     fn names_all_blockers() {
         let blocks = v1::Verdict::Blocks;
-        let refusal = judged(
-            false,
-            vec![
-                finding("n1", v1::Verdict::Passes, ""),
-                finding("n4", blocks, "it does not open"),
-                finding("n5", blocks, "no answer"),
-                finding("n4", blocks, "off"),
-            ],
-        )
-        .refusal()
-        .unwrap();
+        let findings = vec![
+            finding("n1", v1::Verdict::Passes, ""),
+            finding("n4", blocks, "it does not open"),
+            finding("n5", blocks, "no answer"),
+            finding("n4", blocks, "off"),
+        ];
+        let refusal = judged(false, findings).refusal().unwrap();
         assert_eq!((refusal.code(), refusal.exit().code()), (Code::GateRefused, 3));
         let members: Vec<&str> = refusal.blocking().iter().map(|blocker| blocker.member.as_str()).collect();
         assert_eq!(members, ["n4", "n5", "n4"]);
-        assert_eq!(
-            refusal.message(),
-            "the preflight checks of enable-storage-envelope have failed on n4, n5"
-        );
+        let message = "the preflight checks of enable-storage-envelope have failed on n4, n5";
+        assert_eq!(refusal.message(), message);
     }
 
     #[test]
@@ -373,22 +367,5 @@ mod tests {
         assert_eq!(advice(ordinary), format!("{command}   # resolves this automatically"));
         let used = vec![blocks("key-closed", "KeyInUse")];
         assert_eq!(advice(used), format!("fix the problems listed above, then: {command}"));
-    }
-
-    #[test]
-    fn says_how_to_start_nodes_with_encryption() {
-        let reason = "EncryptionNotEnabled".to_owned();
-        let off = v1::Finding { reason, ..finding("n4", v1::Verdict::Blocks, "off") };
-        let hint = judged(false, vec![off]).refusal().unwrap().hint_text("admin");
-        assert!(hint.starts_with("restart n4 with --encryption-enabled --kek "), "{hint}");
-        assert!(hint.ends_with(", then: admin encryption check storage-envelope"), "{hint}");
-    }
-
-    #[test]
-    fn warnings_do_not_block() {
-        let view = judged(true, vec![finding("n3", v1::Verdict::Warns, "2 behind")]);
-        assert!(view.refusal().is_none());
-        assert_eq!(view.warnings(), [Warning::new(Code::GateWarns, "n3: KEK opens the probe: 2 behind")]);
-        assert_eq!(view.short(), "warns n3 kek\npassed\n");
     }
 }

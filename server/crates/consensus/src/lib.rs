@@ -29,6 +29,8 @@ mod snapshots;
 mod state_machine;
 mod status;
 mod stored_group;
+#[cfg(test)]
+mod tests;
 mod watchdog;
 
 pub use config::GroupConfig;

@@ -168,25 +168,22 @@ fn newest_snapshot(group: GroupId, files: &SharedFiles, dir: &Path) -> Option<Sn
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
 
     use bytes::Bytes;
     use elastickv_fsm::TimestampBounds;
     use elastickv_log::LogOptions;
     use elastickv_test_support::memory_files::MemoryFiles;
     use elastickv_test_support::test_keys;
-    use elastickv_types::{FullNodeId, LogId, StoreId, Term};
 
     use super::*;
-    use crate::member::Member;
-    use crate::node_keys::NodeKeys;
     use crate::seed::single_member_record;
+    use crate::tests::{log_id, member, node_keys};
 
     /// A log with a blank entry and an entry with this payload.
     fn log_with(payload: Bytes) -> Log {
         let files = MemoryFiles::shared();
         let log = Log::open(files, Path::new("/log"), GroupId::CONTROL, LogOptions::default()).unwrap();
-        let entry = |at, payload| LogEntry { id: LogId::new(Term::new(1), LogIndex::new(at)), payload };
+        let entry = |at, payload| LogEntry { id: log_id(1, at), payload };
         log.append(vec![entry(0, Bytes::new()), entry(1, payload)], Box::new(drop)).unwrap();
         log
     }
@@ -196,8 +193,7 @@ mod tests {
     fn an_encrypted_entry_shows_that_the_group_has_keys() {
         let keystore = test_keys::keystore("n1");
         test_keys::adopt(&keystore, &test_keys::table(keystore.load_token(), None));
-        let keys =
-            NodeKeys::held(keystore, FullNodeId::of_name("n1"), Arc::new(|| Some(test_keys::cluster())));
+        let keys = node_keys(keystore, "n1");
         for sealed in [false, true] {
             let command = Command::Ceiling(TimestampBounds::default());
             let log = log_with(keys.payload(GroupId::CONTROL, &command, sealed).unwrap());
@@ -207,12 +203,10 @@ mod tests {
 
     #[test]
     fn entries_that_contradict_a_received_snapshot_are_not_replayed() {
-        let store_id = StoreId::from_bytes([1; 16]);
-        let member =
-            Member { name: "n1".parse().unwrap(), address: "127.0.0.1:1".parse().unwrap(), store_id };
-        let log = log_with(single_member_record(&member, LogId::new(Term::new(1), LogIndex::new(1))).body);
+        let member = member("n1");
+        let log = log_with(single_member_record(&member, log_id(1, 1)).body);
         for (term, is_replayed) in [(1, true), (2, false)] {
-            let last = Some(LogId::new(Term::new(term), LogIndex::default()));
+            let last = Some(log_id(term, 0));
             let head = SnapshotHead {
                 group: GroupId::CONTROL,
                 applied: AppliedState { last, ..AppliedState::new(GroupId::CONTROL) },

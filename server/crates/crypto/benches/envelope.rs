@@ -17,14 +17,16 @@ use aes_gcm::aead::inout::InOutBuf;
 use aes_gcm::aead::{AeadInOut, KeyInit};
 use bytes::{BufMut, BytesMut};
 use elastickv_crypto::{
-    Dek, EntryContext, KeyMaterial, NonceSalt, NonceSource, ROW_HEADER_BYTES, Raft, RowContext, Storage,
-    Usage, cipher_name,
+    Dek, EntryContext, FreshNonce, KeyMaterial, NonceSalt, NonceSource, ROW_HEADER_BYTES, Raft, Result,
+    RowContext, Storage, Usage, cipher_name,
 };
 use elastickv_types::{FullNodeId, GroupId, KeyId, LocalEpoch};
 use support::{Contender, race, random};
 
 const SIZES: [usize; 4] = [64, 1 << 10, 16 << 10, 1 << 20];
 const ROW_KEY: &[u8] = b"user-000001\x00\x01\xff\xff\xff\xff\xff\xff\xff\xfe";
+const ROW: RowContext<'static> = RowContext { header: &[2, 0, 0, 0, 0, 0, 0, 0, 0], row_key: ROW_KEY };
+const ENTRY: EntryContext = EntryContext { group: GroupId::CONTROL };
 const ROW_AAD: usize = 6 + ROW_HEADER_BYTES + ROW_KEY.len();
 const ENTRY_AAD: usize = 15;
 const KEY: [u8; 32] = [7; 32];
@@ -41,48 +43,47 @@ fn main() {
     );
     for size in SIZES {
         let plain = random(size);
-        let (row, entry) = (Row::new(&plain), Entry::new(&plain));
-        report(
-            "storage seal",
-            size,
-            vec![
-                row.seal(),
-                raw::seal(&plain, ROW_AAD),
-                raw::seal_copied(&plain, ROW_AAD),
-                other::seal(&plain, ROW_AAD),
-            ],
+        compare(
+            "storage",
+            &plain,
+            ROW_AAD,
+            |dek: &Dek<Storage>, nonce, out| dek.seal(nonce, ROW, black_box(&plain), out),
+            |dek, sealed, out| dek.open(ROW, sealed, out),
         );
-        report(
-            "storage open",
-            size,
-            vec![
-                row.open(),
-                raw::open(&plain, ROW_AAD),
-                raw::open(&plain, ROW_AAD),
-                other::open(&plain, ROW_AAD),
-            ],
-        );
-        report(
-            "raft seal",
-            size,
-            vec![
-                entry.seal(),
-                raw::seal(&plain, ENTRY_AAD),
-                raw::seal_copied(&plain, ENTRY_AAD),
-                other::seal(&plain, ENTRY_AAD),
-            ],
-        );
-        report(
-            "raft open",
-            size,
-            vec![
-                entry.open(),
-                raw::open(&plain, ENTRY_AAD),
-                raw::open(&plain, ENTRY_AAD),
-                other::open(&plain, ENTRY_AAD),
-            ],
+        compare(
+            "raft",
+            &plain,
+            ENTRY_AAD,
+            |dek: &Dek<Raft>, nonce, out| dek.seal(nonce, ENTRY, out, |out| out.put_slice(black_box(&plain))),
+            |dek, sealed, out| dek.open(ENTRY, sealed, out),
         );
     }
+}
+
+/// Measures one kind of envelope in both directions.
+fn compare<U: Usage>(
+    name: &str,
+    plain: &[u8],
+    aad: usize,
+    seal: impl Fn(&Dek<U>, FreshNonce<U>, &mut BytesMut) -> Result<()>,
+    open: impl Fn(&Dek<U>, &[u8], &mut BytesMut) -> Result<()>,
+) {
+    let (dek, nonces) = key::<U>();
+    let (mut sealed, mut opened) = (BytesMut::new(), BytesMut::new());
+    let ours: Contender<'_> = Box::new(|| {
+        sealed.clear();
+        seal(&dek, nonces.next().expect("fresh"), &mut sealed).expect("short enough");
+        black_box(&sealed);
+    });
+    let contenders = vec![ours, raw::seal(plain, aad), raw::seal_copied(plain, aad), other::seal(plain, aad)];
+    report(&format!("{name} seal"), plain.len(), contenders);
+    let ours: Contender<'_> = Box::new(|| {
+        opened.clear();
+        open(&dek, black_box(&sealed), &mut opened).expect("the ciphertext is valid");
+        black_box(&opened);
+    });
+    let contenders = vec![ours, raw::open(plain, aad), raw::open(plain, aad), other::open(plain, aad)];
+    report(&format!("{name} open"), plain.len(), contenders);
 }
 
 fn report(doing: &str, size: usize, mut contenders: Vec<Contender<'_>>) {
@@ -108,82 +109,8 @@ fn key<U: Usage>() -> (Dek<U>, NonceSource<U>) {
     (dek, nonces)
 }
 
-struct Row<'a> {
-    key: (Dek<Storage>, NonceSource<Storage>),
-    plain: &'a [u8],
-    sealed: BytesMut,
-}
-
-const ROW: RowContext<'static> = RowContext { header: &[2, 0, 0, 0, 0, 0, 0, 0, 0], row_key: ROW_KEY };
-
-impl<'a> Row<'a> {
-    fn new(plain: &'a [u8]) -> Self {
-        let key = key::<Storage>();
-        let mut sealed = BytesMut::new();
-        key.0.seal(key.1.next().expect("fresh"), ROW, plain, &mut sealed).expect("short enough");
-        Self { key, plain, sealed }
-    }
-
-    fn seal(&self) -> Contender<'_> {
-        let mut out = BytesMut::new();
-        Box::new(move || {
-            out.clear();
-            let nonce = self.key.1.next().expect("fresh");
-            self.key.0.seal(nonce, ROW, black_box(self.plain), &mut out).expect("short enough");
-            black_box(&out);
-        })
-    }
-
-    fn open(&self) -> Contender<'_> {
-        let mut out = BytesMut::new();
-        Box::new(move || {
-            out.clear();
-            self.key.0.open(ROW, black_box(&self.sealed), &mut out).expect("the ciphertext is valid");
-            black_box(&out);
-        })
-    }
-}
-
-struct Entry<'a> {
-    key: (Dek<Raft>, NonceSource<Raft>),
-    plain: &'a [u8],
-    sealed: BytesMut,
-}
-
-const ENTRY: EntryContext = EntryContext { group: GroupId::CONTROL };
-
-impl<'a> Entry<'a> {
-    fn new(plain: &'a [u8]) -> Self {
-        let key = key::<Raft>();
-        let mut sealed = BytesMut::new();
-        let nonce = key.1.next().expect("fresh");
-        key.0.seal(nonce, ENTRY, &mut sealed, |out| out.put_slice(plain)).expect("short enough");
-        Self { key, plain, sealed }
-    }
-
-    fn seal(&self) -> Contender<'_> {
-        let mut out = BytesMut::new();
-        Box::new(move || {
-            out.clear();
-            let nonce = self.key.1.next().expect("fresh");
-            let sealed = self.key.0.seal(nonce, ENTRY, &mut out, |out| out.put_slice(black_box(self.plain)));
-            sealed.expect("short enough");
-            black_box(&out);
-        })
-    }
-
-    fn open(&self) -> Contender<'_> {
-        let mut out = BytesMut::new();
-        Box::new(move || {
-            out.clear();
-            self.key.0.open(ENTRY, black_box(&self.sealed), &mut out).expect("the ciphertext is valid");
-            black_box(&out);
-        })
-    }
-}
-
 /// The crate `aes-gcm`, for comparison.
-mod aes_gcm_only {
+mod other {
     use super::*;
 
     fn cipher() -> aes_gcm::Aes256Gcm {
@@ -213,7 +140,7 @@ mod aes_gcm_only {
 }
 
 /// The crate `aws-lc-rs`, which the envelopes use.
-mod aws_lc_only {
+mod raw {
     use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
     use super::*;
@@ -257,5 +184,3 @@ mod aws_lc_only {
         })
     }
 }
-
-use {aes_gcm_only as other, aws_lc_only as raw};

@@ -115,6 +115,7 @@ fn decompress(compressed: &[u8], out: &mut BytesMut, limit: usize) -> Result<(),
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tests::random;
 
     fn compressed(value: &[u8]) -> Option<BytesMut> {
         let mut out = BytesMut::from(&b"before"[..]);
@@ -125,15 +126,6 @@ mod tests {
                 None
             }
         }
-    }
-
-    fn random(len: usize) -> Vec<u8> {
-        let mut state = 1_u64;
-        let next = || {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (state >> 40) as u8
-        };
-        std::iter::repeat_with(next).take(len).collect()
     }
 
     #[test]

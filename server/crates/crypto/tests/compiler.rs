@@ -1,9 +1,91 @@
-//! Misuse that must not compile. Each file in `refused` contains one case, next to the expected compiler
-//! error.
+//! Misuse of keys and nonces must not compile.
+//!
+//! This test calls `rustc` with the library that cargo has built already. The crate `trybuild` would build all
+//! dependencies again, which takes more than a minute.
+
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    clippy::unwrap_used,
+    reason = "this is a test"
+)]
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+/// Each case becomes the body of this function. `any()` is a value of the expected type.
+const PRELUDE: &str = "
+    use elastickv_crypto::*;
+    fn any<T>() -> T { unimplemented!() }
+    fn case(
+        storage: Dek<Storage>, raft: Dek<Raft>, material: KeyMaterial, kek: WrappingKey,
+        storage_nonce: FreshNonce<Storage>, nonce: FreshNonce<Raft>, row: RowContext<'_>, entry: EntryContext,
+    )";
+
+const CORRECT_USE: &str = "
+    raft.seal(nonce, entry, any(), |_| ());
+    raft.open(entry, any(), any());
+    storage.seal(storage_nonce, row, any(), any());";
+
+/// Wrong code, and the error that it must cause.
+const MISUSE: &[(&str, &str)] = &[
+    ("storage.clone();", "no method named `clone`"),
+    ("material.clone();", "no method named `clone`"),
+    ("kek.clone();", "no method named `clone`"),
+    ("nonce.clone();", "no method named `clone`"),
+    (r#"println!("{storage:?}");"#, "doesn't implement `Debug`"),
+    (r#"println!("{material:?}");"#, "doesn't implement `Debug`"),
+    (r#"println!("{kek:?}");"#, "doesn't implement `Debug`"),
+    ("storage.to_string();", "Display"),
+    ("material.to_string();", "Display"),
+    ("kek.to_string();", "Display"),
+    ("storage.aead;", "is private"),
+    ("material.secret;", "is private"),
+    ("material.secret();", "is private"),
+    ("kek.aead;", "is private"),
+    ("FreshNonce::<Raft> { key: any(), bytes: any(), usage: any() };", "`key`, `bytes` and `usage` of"),
+    (
+        "raft.seal(nonce, entry, any(), |_| ()); raft.seal(nonce, entry, any(), |_| ());",
+        "moved value: `nonce`",
+    ),
+    ("raft.seal(storage_nonce, entry, any(), |_| ());", "mismatched types"),
+    ("raft.open(row, any(), any());", "mismatched types"),
+    ("storage.seal(storage_nonce, entry, any(), any());", "mismatched types"),
+    ("enum Both {} impl Usage for Both {}", "Sealed"),
+];
 
 #[test]
 fn misuse_does_not_compile() {
-    let cases = trybuild::TestCases::new();
-    cases.compile_fail("tests/compiler/refused/*.rs");
-    cases.pass("tests/compiler/allowed/*.rs");
+    assert_eq!(compile(CORRECT_USE), Ok(()));
+    for (code, expected) in MISUSE {
+        let errors = compile(code).expect_err(code);
+        assert!(errors.contains(expected), "{code}\n{errors}");
+    }
+}
+
+fn compile(body: &str) -> Result<(), String> {
+    let libraries = std::env::current_exe().unwrap().with_file_name("");
+    let mut rustc = Command::new(std::env::var_os("RUSTC").unwrap_or("rustc".into()))
+        .args(["-", "--edition=2024", "--crate-type=lib", "--emit=metadata", "--error-format=short"])
+        .args(["--cap-lints=allow", "--out-dir", env!("CARGO_TARGET_TMPDIR")])
+        .arg(format!("-Ldependency={}", libraries.display()))
+        .arg(format!("--extern=elastickv_crypto={}", newest_build(&libraries).display()))
+        .stdin(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    write!(rustc.stdin.take().unwrap(), "{PRELUDE} {{ {body} }}").unwrap();
+    let output = rustc.wait_with_output().unwrap();
+    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
+}
+
+/// Cargo keeps one build of this crate for each set of features.
+fn newest_build(libraries: &Path) -> PathBuf {
+    let files = libraries.read_dir().unwrap().map(|entry| entry.unwrap().path());
+    let builds = files.filter(|path| {
+        let name = path.file_name().unwrap().to_string_lossy();
+        name.starts_with("libelastickv_crypto-") && name.ends_with(".rlib")
+    });
+    builds.max_by_key(|path| path.metadata().unwrap().modified().unwrap()).unwrap()
 }

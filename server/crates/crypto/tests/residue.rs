@@ -90,8 +90,7 @@ fn grow_stack() {
 #[test]
 fn a_data_key_leaves_no_copy_on_the_stack() {
     grow_stack();
-    let material = KeyMaterial::generate(KeyId::from_u32(1).unwrap(), Purpose::Storage, fill);
-    let dek = Dek::<Storage>::new(material).unwrap();
+    let dek = Dek::<Storage>::new(material()).unwrap();
     assert_eq!(copies(), 0);
     drop(dek);
     assert_eq!(copies(), 0);

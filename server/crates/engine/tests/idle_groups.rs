@@ -4,16 +4,15 @@
 //! which docs/adr/0003-one-database-per-raft-group.md is based. `ELASTICKV_GROUPS` sets the number of
 //! groups.
 
-#![allow(clippy::print_stdout, clippy::unwrap_used, reason = "a test that prints what it measured")]
+#![allow(clippy::print_stdout, clippy::unwrap_used, clippy::indexing_slicing, reason = "a measurement")]
 #![allow(clippy::disallowed_methods, reason = "it looks into /proc itself")]
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use elastickv_engine::{Batch, BlockCache, FjallEngine, FjallOptions, KeyspaceName, SharedEngine};
+use elastickv_engine::{Batch, BlockCache, Engine, FjallEngine, FjallOptions, KeyspaceName};
 
 const KEYSPACES: [&str; 3] = ["rows", "locks", "meta"];
 const IDLE: Duration = Duration::from_secs(5);
@@ -62,90 +61,34 @@ fn measure_in_child(layout: &str) -> BTreeMap<String, f64> {
 fn measure_one_layout() {
     println!();
     match std::env::var(LAYOUT).as_deref() {
-        Ok("each") => measure(&DatabasePerGroup, groups()),
-        Ok("one") => measure(&SharedDatabase, groups()),
+        Ok("each") => measure(groups(), groups()),
+        Ok("one") => measure(groups(), 1),
         _ => {}
     }
 }
 
-/// A layout of groups: the engine of each group, and the names of its keyspaces.
-trait Layout {
-    fn open(&self, dir: &Path, groups: usize) -> Vec<SharedEngine>;
-    fn keyspace(&self, group: usize, keyspace: &str) -> KeyspaceName;
-    fn engine<'e>(&self, engines: &'e [SharedEngine], group: usize) -> &'e SharedEngine;
-    fn drop_group(&self, engines: &mut Vec<SharedEngine>, group: usize, dir: &Path);
+fn open(dir: &Path, databases: usize) -> Vec<FjallEngine> {
+    let options = FjallOptions { cache: BlockCache::new(32 << 20), ..FjallOptions::default() };
+    let open_one = |number: usize| FjallEngine::open(&dir.join(number.to_string()), options.clone()).unwrap();
+    (0..databases).map(open_one).collect()
 }
 
-struct DatabasePerGroup;
-
-impl Layout for DatabasePerGroup {
-    fn open(&self, dir: &Path, groups: usize) -> Vec<SharedEngine> {
-        let options = options();
-        (0..groups).map(|group| open(&group_dir(dir, group), options.clone())).collect()
-    }
-
-    fn keyspace(&self, _: usize, keyspace: &str) -> KeyspaceName {
-        KeyspaceName::new(keyspace).unwrap()
-    }
-
-    fn engine<'e>(&self, engines: &'e [SharedEngine], group: usize) -> &'e SharedEngine {
-        engines.get(group).unwrap()
-    }
-
-    fn drop_group(&self, engines: &mut Vec<SharedEngine>, group: usize, dir: &Path) {
-        drop(engines.remove(group));
-        std::fs::remove_dir_all(group_dir(dir, group)).unwrap();
-    }
+fn keyspaces(group: usize) -> [KeyspaceName; 3] {
+    KEYSPACES.map(|keyspace| KeyspaceName::new(&format!("{group}.{keyspace}")).unwrap())
 }
 
-struct SharedDatabase;
-
-impl Layout for SharedDatabase {
-    fn open(&self, dir: &Path, _: usize) -> Vec<SharedEngine> {
-        vec![open(dir, options())]
-    }
-
-    fn keyspace(&self, group: usize, keyspace: &str) -> KeyspaceName {
-        KeyspaceName::new(&format!("{group}.{keyspace}")).unwrap()
-    }
-
-    fn engine<'e>(&self, engines: &'e [SharedEngine], _: usize) -> &'e SharedEngine {
-        engines.first().unwrap()
-    }
-
-    fn drop_group(&self, engines: &mut Vec<SharedEngine>, group: usize, _: &Path) {
-        for keyspace in KEYSPACES {
-            self.engine(engines, group).drop_keyspace(&self.keyspace(group, keyspace)).unwrap();
-        }
-    }
-}
-
-fn options() -> FjallOptions {
-    FjallOptions { cache: BlockCache::new(32 << 20), ..FjallOptions::default() }
-}
-
-fn open(dir: &Path, options: FjallOptions) -> SharedEngine {
-    Arc::new(FjallEngine::open(dir, options).unwrap())
-}
-
-fn group_dir(dir: &Path, group: usize) -> PathBuf {
-    dir.join(format!("group-{group}"))
-}
-
-fn measure(layout: &dyn Layout, groups: usize) {
+fn measure(groups: usize, databases: usize) {
     let dir = tempfile::tempdir().unwrap();
     let engines = timed("make them", || {
-        let engines = layout.open(dir.path(), groups);
-        for group in 0..groups {
-            for keyspace in KEYSPACES {
-                layout.engine(&engines, group).create_keyspace(&layout.keyspace(group, keyspace)).unwrap();
-            }
-            fill(layout, &engines, group);
+        let engines = open(dir.path(), databases);
+        for (group, engine) in (0..groups).zip(engines.iter().cycle()) {
+            keyspaces(group).iter().for_each(|keyspace| engine.create_keyspace(keyspace).unwrap());
+            fill(engine, group);
         }
         engines
     });
     timed("close them", || drop(engines));
-    let mut engines = timed("open them", || layout.open(dir.path(), groups));
+    let mut engines = timed("open them", || open(dir.path(), databases));
     let bytes: u64 = engines.iter().map(|engine| engine.disk_bytes().unwrap()).sum();
     report("disk, MiB", bytes as f64 / f64::from(1 << 20));
     report("threads", status("Threads:"));
@@ -156,23 +99,30 @@ fn measure(layout: &dyn Layout, groups: usize) {
     report("idle, % of a core", (ticks() - before) / TICKS_PER_SECOND / IDLE.as_secs_f64() * 100.0);
     timed("write and persist one, 200 times", || {
         for _ in 0..PERSISTS {
-            fill(layout, &engines, 0);
-            layout.engine(&engines, 0).persist().unwrap();
+            fill(&engines[0], 0);
+            engines[0].persist().unwrap();
         }
     });
-    timed("erase one", || layout.engine(&engines, 1).erase().unwrap());
-    timed("drop one", || layout.drop_group(&mut engines, groups - 1, dir.path()));
+    timed("erase one", || engines[1 % databases].erase().unwrap());
+    timed("drop one", || {
+        if databases == 1 {
+            keyspaces(0).iter().for_each(|keyspace| engines[0].drop_keyspace(keyspace).unwrap());
+        } else {
+            drop(engines.remove(0));
+            std::fs::remove_dir_all(dir.path().join("0")).unwrap();
+        }
+    });
 }
 
 /// Writes a few rows to each keyspace of a group.
-fn fill(layout: &dyn Layout, engines: &[SharedEngine], group: usize) {
+fn fill(engine: &FjallEngine, group: usize) {
     let mut batch = Batch::default();
-    for keyspace in KEYSPACES {
+    for keyspace in keyspaces(group) {
         for row in 0..20_u8 {
-            batch.put(&layout.keyspace(group, keyspace), vec![row; 20], vec![row; 100]);
+            batch.put(&keyspace, vec![row; 20], vec![row; 100]);
         }
     }
-    layout.engine(engines, group).write(batch).unwrap();
+    engine.write(batch).unwrap();
 }
 
 fn report(what: &str, figure: f64) {

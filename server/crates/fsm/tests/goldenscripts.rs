@@ -32,13 +32,9 @@ fn scripts_cover_all_rejections() {
     for code in 1..=33 {
         assert!(output.contains(&format!("REJECTED [{code}] ")), "rejection {code}");
     }
-    let wrong_forms =
-        ["must be encrypted", "has no cutover yet", "has not accepted since", "must be plaintext"];
-    for wrong_form in wrong_forms {
-        assert!(
-            output.lines().any(|line| line.contains("WRONG FORM") && line.contains(wrong_form)),
-            "{wrong_form}"
-        );
+    let occurs = |kind, text| output.lines().any(|line| line.contains(kind) && line.contains(text));
+    for text in ["must be encrypted", "has no cutover yet", "has not accepted since", "must be plaintext"] {
+        assert!(occurs("WRONG FORM", text), "{text}");
     }
     let writes = [
         "but results up to",
@@ -55,10 +51,7 @@ fn scripts_cover_all_rejections() {
         "is not locked by its transaction",
         "too many keys would be locked",
     ];
-    for rejection in writes {
-        assert!(
-            output.lines().any(|line| line.contains("REJECTED") && line.contains(rejection)),
-            "{rejection}"
-        );
+    for text in writes {
+        assert!(occurs("REJECTED", text), "{text}");
     }
 }

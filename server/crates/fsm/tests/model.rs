@@ -9,23 +9,18 @@
 //!
 //! The other tests disable one rule each and check that the model finds the resulting error.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::print_stdout,
-    clippy::panic,
-    reason = "a test"
-)]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::print_stdout, reason = "a test")]
+
+mod support;
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
 
-use bytes::Bytes;
 use elastickv_fsm::*;
-use elastickv_mvcc::RowError;
 use elastickv_types::*;
 use stateright::{Checker, HasDiscoveries, Model, Property};
+use support::key;
 
 const WRITES: usize = 2;
 /// Number of leader changes.
@@ -39,16 +34,16 @@ const NO_CLEARTEXT: &str = "no cleartext writes after the cutover";
 const AT_MOST_ONCE: &str = "acknowledged writes take effect exactly once";
 const OLD_KEY_RETIRES: &str = "the old key can be retired";
 
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum ModelForm {
     Clear,
     Under(u32),
 }
 
 /// The steps that the driver of the key lifecycle proposes, in this order.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum DriverStep {
-    Begin(Kind),
+    Begin(OperationKind),
     Bootstrap,
     Marker,
     EndCutover,
@@ -59,16 +54,7 @@ enum DriverStep {
     Retire,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
-enum Kind {
-    Bootstrap,
-    Cutover,
-    Rotate,
-    Close,
-    Retire,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Entry {
     Blank,
     /// `forced` entries ignore the rules for proposers.
@@ -113,8 +99,7 @@ enum ModelAction {
     Commit,
     Apply,
     CatchUp,
-    /// Another node becomes leader. It has applied `applied` entries and keeps `kept` of the uncommitted
-    /// entries.
+    /// Another node becomes leader. It has applied `applied` entries and keeps `kept` uncommitted entries.
     Lead {
         applied: usize,
         kept: usize,
@@ -135,97 +120,52 @@ struct Rules {
 
 const ALL: Rules = Rules { readiness: true, marker: true, floor: true };
 
-fn key(raw: u32) -> KeyId {
-    KeyId::from_u32(raw).unwrap()
-}
-
 fn membership() -> LogId {
     LogId::new(Term::new(1), LogIndex::new(1))
 }
 
-fn origin(kind: Kind) -> CommandOrigin {
-    // The id consists of a time and the kind. It is unique, since each kind of operation runs only once.
-    let mut id = [0; 16];
-    (id[5], id[6], id[8], id[15]) = (1, 0x70, 0x80, kind as u8);
-    CommandOrigin {
-        operation: OperationId::from_bytes(id),
-        actor: ActorName::truncated("model"),
-        reason: ReasonText::truncated(""),
-        at: UnixMillis::new(1),
-    }
-}
-
-fn begin(kind: Kind) -> Command {
-    let operation = match kind {
-        Kind::Bootstrap => OperationKind::Bootstrap,
-        Kind::Cutover => OperationKind::EnableRaft,
-        Kind::Rotate => OperationKind::Rotate,
-        Kind::Close => OperationKind::Close,
-        Kind::Retire => OperationKind::Retire,
-    };
-    let (since, deadline) = (UnixMillis::new(1), UnixMillis::new(1000));
-    let purpose = (kind == Kind::Rotate).then_some(Purpose::Raft);
-    let phase = OperationPhase::Begin { kind: operation, purpose, since, deadline, membership: membership() };
-    Command::Operation(OperationCommand { origin: origin(kind), phase })
-}
-
-fn new_key(raw: u32) -> NewKey {
-    let kek = KekLabel { provider: "file".into(), key: "kek".into(), version: "1".into() };
-    let wrapped = WrappedKey::new(Bytes::from_static(b"wrapped")).unwrap();
-    NewKey {
-        id: key(raw),
-        wrapping: KeyWrapping::new(wrapped, kek).unwrap(),
-        commitment: Commitment::new([raw as u8; 32]),
-        created: UnixMillis::new(1),
-        cohort: Cohort::default(),
-    }
-}
-
-fn step(kind: Kind, last: bool, step: OperationStep) -> Command {
-    Command::Step(StepCommand { origin: origin(kind), last, step })
-}
-
 fn command(state: &GroupState, driver_step: DriverStep) -> Command {
+    let (membership, now) = (membership(), UnixMillis::new(1));
+    // The ids are unique, since each kind of operation runs only once.
+    let origin = |kind: OperationKind| support::origin(support::operation(1, kind as u64), now.get());
+    let phase = |kind, phase| Command::Operation(OperationCommand { origin: origin(kind), phase });
+    let group = |kind, change| Command::Group(GroupCommand { origin: origin(kind), change });
+    let step = |kind, last, step| Command::Step(StepCommand { origin: origin(kind), last, step });
+    let new_key = |raw| support::new_key(key(raw), Cohort::default(), now);
     match driver_step {
-        DriverStep::Begin(kind) => begin(kind),
-        DriverStep::Bootstrap => {
-            let (storage, raft) = (new_key(STORAGE), new_key(OLD));
-            let bootstrap = BootstrapStep { storage, raft, membership: membership() };
-            step(Kind::Bootstrap, true, OperationStep::Bootstrap(Box::new(bootstrap)))
+        DriverStep::Begin(kind) => {
+            let purpose = (kind == OperationKind::Rotate).then_some(Purpose::Raft);
+            let deadline = UnixMillis::new(1000);
+            phase(kind, OperationPhase::Begin { kind, purpose, since: now, deadline, membership })
         }
-        DriverStep::Marker => Command::Group(GroupCommand {
-            origin: origin(Kind::Cutover),
-            change: GroupChange::EnableRaft { membership: membership() },
-        }),
+        DriverStep::Bootstrap => {
+            let bootstrap = BootstrapStep { storage: new_key(STORAGE), raft: new_key(OLD), membership };
+            step(OperationKind::Bootstrap, true, OperationStep::Bootstrap(Box::new(bootstrap)))
+        }
+        DriverStep::Marker => group(OperationKind::EnableRaft, GroupChange::EnableRaft { membership }),
         DriverStep::EndCutover => {
             let ending = OperationEnd::Done { changed: true, first: state.raft.cutover.unwrap_or_default() };
-            Command::Operation(OperationCommand {
-                origin: origin(Kind::Cutover),
-                phase: OperationPhase::End(ending),
-            })
+            phase(OperationKind::EnableRaft, OperationPhase::End(ending))
         }
         DriverStep::Install => {
             let install = InstallStep { purpose: Purpose::Raft, key: new_key(NEW), replaces: key(OLD) };
-            step(Kind::Rotate, false, OperationStep::Install(Box::new(install)))
+            step(OperationKind::Rotate, false, OperationStep::Install(Box::new(install)))
         }
         DriverStep::Activate => {
-            step(Kind::Rotate, true, OperationStep::Activate { key: key(NEW), replaces: key(OLD) })
+            step(OperationKind::Rotate, true, OperationStep::Activate { key: key(NEW), replaces: key(OLD) })
         }
-        DriverStep::Close => step(Kind::Close, true, OperationStep::Close { key: key(OLD) }),
-        DriverStep::Floor => Command::Group(GroupCommand {
-            origin: origin(Kind::Close),
-            change: GroupChange::RaiseFloor { keys: KeyIdSet::new([key(OLD)].into()).unwrap() },
-        }),
+        DriverStep::Close => step(OperationKind::Close, true, OperationStep::Close { key: key(OLD) }),
+        DriverStep::Floor => {
+            let keys = KeyIdSet::new([key(OLD)].into()).unwrap();
+            group(OperationKind::Close, GroupChange::RaiseFloor { keys })
+        }
         DriverStep::Retire => {
             let closed = match key_state(state, OLD) {
                 Some(KeyState::Closed { at }) => at,
                 _ => LogIndex::default(),
             };
-            step(
-                Kind::Retire,
-                true,
-                OperationStep::Retire(RetireStep { key: key(OLD), closed, membership: membership() }),
-            )
+            let retire = RetireStep { key: key(OLD), closed, membership };
+            step(OperationKind::Retire, true, OperationStep::Retire(retire))
         }
     }
 }
@@ -239,18 +179,18 @@ fn next_step(state: &GroupState, rules: Rules) -> Option<DriverStep> {
     let control = state.control.as_ref()?;
     let running = control.running.as_ref().map(|running| running.kind);
     Some(match (running, state.raft.cutover, key_state(state, NEW), key_state(state, OLD)?) {
-        (None, None, _, _) => DriverStep::Begin(Kind::Cutover),
+        (None, None, _, _) => DriverStep::Begin(OperationKind::EnableRaft),
         (Some(OperationKind::EnableRaft), None, _, _) => DriverStep::Marker,
         (Some(OperationKind::EnableRaft), Some(_), _, _) => DriverStep::EndCutover,
-        (None, Some(_), None, _) => DriverStep::Begin(Kind::Rotate),
+        (None, Some(_), None, _) => DriverStep::Begin(OperationKind::Rotate),
         (Some(OperationKind::Rotate), _, None, _) => DriverStep::Install,
         (Some(OperationKind::Rotate), _, Some(KeyState::Installed), _) => DriverStep::Activate,
-        (None, _, _, KeyState::Retiring) => DriverStep::Begin(Kind::Close),
+        (None, _, _, KeyState::Retiring) => DriverStep::Begin(OperationKind::Close),
         (Some(OperationKind::Close), _, _, KeyState::Retiring) => DriverStep::Close,
         (None, _, _, KeyState::Closed { .. }) if rules.floor && !state.raft.floor.contains_key(&key(OLD)) => {
             DriverStep::Floor
         }
-        (None, _, _, KeyState::Closed { .. }) => DriverStep::Begin(Kind::Retire),
+        (None, _, _, KeyState::Closed { .. }) => DriverStep::Begin(OperationKind::Retire),
         (Some(OperationKind::Retire), _, _, KeyState::Closed { .. }) => DriverStep::Retire,
         _ => return None,
     })
@@ -289,19 +229,15 @@ fn outcome(log: &[Entry], rules: Rules) -> Rc<Outcome> {
             let state = GroupState { membership: Some(membership()), ..GroupState::new(GroupId::CONTROL) };
             Outcome { state, answer: CommandAnswer::Nothing, effects: [0; WRITES], faulty: false }
         }
-        Some((last, before)) => {
-            let before_it = Outcome::clone(&outcome(before, rules));
-            applied(before_it, before.len() as u64, *last, rules)
-        }
+        Some((last, before)) => applied(&outcome(before, rules), before.len() as u64, *last, rules),
     };
     let computed = Rc::new(computed);
     OUTCOMES.with_borrow_mut(|known| known.insert(log.to_vec(), computed.clone()));
     computed
 }
 
-fn applied(before: Outcome, at: u64, entry: Entry, rules: Rules) -> Outcome {
-    let mut after = before;
-    after.answer = CommandAnswer::Nothing;
+fn applied(before: &Outcome, at: u64, entry: Entry, rules: Rules) -> Outcome {
+    let mut after = Outcome { answer: CommandAnswer::Nothing, ..before.clone() };
     let (command, sealed) = match entry {
         Entry::Blank => return after,
         Entry::Write { write, ts, form, .. } => (write_command(write, ts), form),
@@ -327,7 +263,7 @@ fn applied(before: Outcome, at: u64, entry: Entry, rules: Rules) -> Outcome {
     if !rules.floor && entry == Entry::Step(DriverStep::Retire, sealed) {
         std::sync::Arc::make_mut(&mut state.raft).floor.insert(key(OLD), LogIndex::new(at));
     }
-    let decision = plan(&state, &NoHistory::default(), PlanningRules::default(), header, command).unwrap();
+    let decision = plan(&state, &NoCommittedData, PlanningRules::default(), header, command).unwrap();
     let mut touched = BTreeSet::new();
     for action in &decision.actions {
         after.state.perform(action, &mut touched);
@@ -341,46 +277,19 @@ fn applied(before: Outcome, at: u64, entry: Entry, rules: Rules) -> Outcome {
     after
 }
 
-/// The writes of this model have no read sets, and there are no locks.
-#[derive(Default)]
-struct NoHistory(LockTable);
-
-impl CommittedData for NoHistory {
-    fn locks(&self) -> &LockTable {
-        &self.0
-    }
-
-    fn commit_position(&self, _request: &RequestId) -> Option<CommitPosition> {
-        None
-    }
-
-    fn newer(&self, _key: &[u8], _than: Timestamp) -> Result<Option<Timestamp>, RowError> {
-        Ok(None)
-    }
-
-    fn first_newer(&self, _span: KeySpan<'_>, _than: Timestamp) -> Result<Option<ChangedKey>, RowError> {
-        Ok(None)
-    }
-}
-
 #[derive(Clone, Debug)]
 struct Cluster(Rules);
 
 impl Cluster {
-    fn leader_outcome(&self, cluster_state: &ClusterState) -> Rc<Outcome> {
-        outcome(&cluster_state.log[..cluster_state.applied], self.0)
-    }
-
-    fn is_ready(&self, cluster_state: &ClusterState) -> bool {
-        !self.0.readiness || cluster_state.applied > cluster_state.first
+    fn leader_outcome(&self, cluster: &ClusterState) -> Rc<Outcome> {
+        outcome(&cluster.log[..cluster.applied], self.0)
     }
 
     /// The form in which the leader proposes the command.
-    fn form(&self, cluster_state: &ClusterState, command: &Command) -> ModelForm {
-        let state = &self.leader_outcome(cluster_state).state;
+    fn form(&self, cluster: &ClusterState, command: &Command) -> ModelForm {
+        let state = &self.leader_outcome(cluster).state;
         let own_marker = |entry: &Entry| matches!(entry, Entry::Step(DriverStep::Marker, _));
-        let marker_pending =
-            self.0.marker && unapplied_own_entries(cluster_state).any(|entry| own_marker(&entry));
+        let marker_pending = self.0.marker && unapplied_own_entries(cluster).any(|entry| own_marker(&entry));
         if is_always_clear(command) || (state.raft.cutover.is_none() && !marker_pending) {
             return ModelForm::Clear;
         }
@@ -388,28 +297,21 @@ impl Cluster {
         ModelForm::Under(keys.and_then(|keys| keys.active(Purpose::Raft)).unwrap().get())
     }
 
-    fn next_proposal(&self, cluster_state: &ClusterState) -> Option<DriverStep> {
-        let state = &self.leader_outcome(cluster_state).state;
+    fn next_proposal(&self, cluster: &ClusterState) -> Option<DriverStep> {
+        let state = &self.leader_outcome(cluster).state;
         let step = next_step(state, self.0)?;
-        if unapplied_own_entries(cluster_state)
-            .any(|entry| matches!(entry, Entry::Step(found, _) if found == step))
-        {
-            return None;
-        }
-        match step {
-            // The check before retiring: every member has applied the last entry encrypted with the key.
-            DriverStep::Retire => {
-                (cluster_state.slowest_applied > last_entry_with_old_key(state)).then_some(step)
-            }
-            _ => Some(step),
-        }
+        let pending = unapplied_own_entries(cluster)
+            .any(|entry| matches!(entry, Entry::Step(found, _) if found == step));
+        // The check before retiring: every member has applied the last entry encrypted with the key.
+        let blocked = step == DriverStep::Retire && cluster.slowest_applied <= last_entry_with_old_key(state);
+        (!pending && !blocked).then_some(step)
     }
 }
 
 /// Entries that the leader has proposed itself and not applied yet.
-fn unapplied_own_entries(cluster_state: &ClusterState) -> impl Iterator<Item = Entry> {
-    let log = cluster_state.log.iter().skip(cluster_state.applied.max(cluster_state.first));
-    let tail = cluster_state.tail.iter().skip(cluster_state.first.saturating_sub(cluster_state.log.len()));
+fn unapplied_own_entries(cluster: &ClusterState) -> impl Iterator<Item = Entry> {
+    let log = cluster.log.iter().skip(cluster.applied.max(cluster.first));
+    let tail = cluster.tail.iter().skip(cluster.first.saturating_sub(cluster.log.len()));
     log.chain(tail).copied()
 }
 
@@ -417,15 +319,17 @@ fn last_entry_with_old_key(state: &GroupState) -> usize {
     state.raft.last_sealed.get(&key(OLD)).map_or(0, |last| last.get() as usize)
 }
 
-fn append_write(cluster_state: &mut ClusterState, write: usize, form: ModelForm, forced: bool) {
-    let ts = (cluster_state.log.len() + cluster_state.tail.len()) as u64 + 1;
-    cluster_state.tail.push(Entry::Write { write, ts, forced, form });
+fn append_write(cluster: &mut ClusterState, write: usize, form: ModelForm, forced: bool) {
+    let ts = (cluster.log.len() + cluster.tail.len()) as u64 + 1;
+    cluster.tail.push(Entry::Write { write, ts, forced, form });
+    cluster.writes[write] = Progress::InFlight;
+    cluster.forced |= forced;
 }
 
 /// Records the answer that the proposer of a write gets.
-fn answer(cluster_state: &mut ClusterState, entry: Entry, outcome: &Outcome) {
+fn answer(cluster: &mut ClusterState, entry: Entry, outcome: &Outcome) {
     let Entry::Write { write, .. } = entry else { return };
-    let progress = &mut cluster_state.writes[write];
+    let progress = &mut cluster.writes[write];
     if *progress == Progress::InFlight {
         *progress = match &outcome.answer {
             CommandAnswer::Writes(answers) if answers.iter().all(Result::is_ok) => Progress::Acknowledged,
@@ -439,7 +343,7 @@ impl Model for Cluster {
     type Action = ModelAction;
 
     fn init_states(&self) -> Vec<ClusterState> {
-        let prelude = [DriverStep::Begin(Kind::Bootstrap), DriverStep::Bootstrap]
+        let prelude = [DriverStep::Begin(OperationKind::Bootstrap), DriverStep::Bootstrap]
             .map(|step| Entry::Step(step, ModelForm::Clear));
         let log = [&[Entry::Blank], &prelude[..]].concat();
         vec![ClusterState {
@@ -454,114 +358,100 @@ impl Model for Cluster {
         }]
     }
 
-    fn actions(&self, cluster_state: &ClusterState, actions: &mut Vec<ModelAction>) {
-        let waiting = (0..WRITES).filter(|write| cluster_state.writes[*write] == Progress::Waiting);
-        if self.is_ready(cluster_state) {
+    fn actions(&self, cluster: &ClusterState, actions: &mut Vec<ModelAction>) {
+        let waiting = (0..WRITES).filter(|write| cluster.writes[*write] == Progress::Waiting);
+        if !self.0.readiness || cluster.applied > cluster.first {
             // The writes are symmetric, so it is sufficient to propose the first waiting write.
-            let next = waiting.min().filter(|_| cluster_state.tail.len() < 3);
+            let next = waiting.min().filter(|_| cluster.tail.len() < 3);
             if let Some(write) = next {
                 actions.push(ModelAction::Propose(write));
-                if !cluster_state.forced {
-                    actions.extend(
-                        [ModelForm::Clear, ModelForm::Under(OLD)].map(|form| ModelAction::Force(write, form)),
-                    );
+                if !cluster.forced {
+                    let forms = [ModelForm::Clear, ModelForm::Under(OLD)];
+                    actions.extend(forms.map(|form| ModelAction::Force(write, form)));
                 }
             }
-            actions.extend(self.next_proposal(cluster_state).map(|_| ModelAction::Advance));
+            actions.extend(self.next_proposal(cluster).map(|_| ModelAction::Advance));
         }
-        if !cluster_state.tail.is_empty() {
+        if !cluster.tail.is_empty() {
             actions.push(ModelAction::Commit);
         }
-        if cluster_state.applied < cluster_state.log.len() {
+        if cluster.applied < cluster.log.len() {
             actions.push(ModelAction::Apply);
         }
-        let state = &self.leader_outcome(cluster_state).state;
+        let state = &self.leader_outcome(cluster).state;
         let retires = next_step(state, self.0) == Some(DriverStep::Retire);
-        if retires && cluster_state.slowest_applied <= last_entry_with_old_key(state) {
+        if retires && cluster.slowest_applied <= last_entry_with_old_key(state) {
             actions.push(ModelAction::CatchUp);
         }
-        if cluster_state.changes < CHANGES {
-            let changes = (cluster_state.slowest_applied..=cluster_state.log.len()).flat_map(|applied| {
-                (0..=cluster_state.tail.len()).map(move |kept| ModelAction::Lead { applied, kept })
+        if cluster.changes < CHANGES {
+            let changes = (cluster.slowest_applied..=cluster.log.len()).flat_map(|applied| {
+                (0..=cluster.tail.len()).map(move |kept| ModelAction::Lead { applied, kept })
             });
             actions.extend(changes);
         }
     }
 
     fn next_state(&self, before: &ClusterState, act: ModelAction) -> Option<ClusterState> {
-        let mut cluster_state = before.clone();
+        let mut cluster = before.clone();
         match act {
             ModelAction::Propose(write) => {
-                let form = self.form(&cluster_state, &write_command(write, 0));
-                cluster_state.writes[write] = Progress::InFlight;
-                append_write(&mut cluster_state, write, form, false);
+                let form = self.form(&cluster, &write_command(write, 0));
+                append_write(&mut cluster, write, form, false);
             }
-            ModelAction::Force(write, form) => {
-                (cluster_state.forced, cluster_state.writes[write]) = (true, Progress::InFlight);
-                append_write(&mut cluster_state, write, form, true);
-            }
+            ModelAction::Force(write, form) => append_write(&mut cluster, write, form, true),
             ModelAction::Advance => {
-                let step = self.next_proposal(&cluster_state)?;
-                let form =
-                    self.form(&cluster_state, &command(&self.leader_outcome(&cluster_state).state, step));
-                cluster_state.tail.push(Entry::Step(step, form));
+                let step = self.next_proposal(&cluster)?;
+                let form = self.form(&cluster, &command(&self.leader_outcome(&cluster).state, step));
+                cluster.tail.push(Entry::Step(step, form));
             }
-            ModelAction::Commit => {
-                let entry = cluster_state.tail.remove(0);
-                cluster_state.log.push(entry);
-            }
+            ModelAction::Commit => cluster.log.push(cluster.tail.remove(0)),
             ModelAction::Apply => {
-                let (entry, outcome) = (
-                    cluster_state.log[cluster_state.applied],
-                    outcome(&cluster_state.log[..=cluster_state.applied], self.0),
-                );
-                cluster_state.applied += 1;
-                answer(&mut cluster_state, entry, &outcome);
+                let at = cluster.applied;
+                cluster.applied += 1;
+                answer(&mut cluster, before.log[at], &outcome(&before.log[..=at], self.0));
             }
             ModelAction::CatchUp => {
-                cluster_state.slowest_applied =
-                    last_entry_with_old_key(&self.leader_outcome(&cluster_state).state) + 1;
+                cluster.slowest_applied = last_entry_with_old_key(&self.leader_outcome(&cluster).state) + 1;
             }
             ModelAction::Lead { applied, kept } => {
-                cluster_state.tail.truncate(kept);
+                cluster.tail.truncate(kept);
                 // Clients of the old leader get no answer.
-                for write in &mut cluster_state.writes {
+                for write in &mut cluster.writes {
                     if *write == Progress::InFlight {
                         *write = Progress::Unknown;
                     }
                 }
-                cluster_state.first = cluster_state.log.len() + cluster_state.tail.len();
-                cluster_state.tail.push(Entry::Blank);
-                cluster_state.applied = applied;
-                cluster_state.changes += 1;
+                cluster.first = cluster.log.len() + cluster.tail.len();
+                cluster.tail.push(Entry::Blank);
+                cluster.applied = applied;
+                cluster.changes += 1;
             }
         }
-        Some(cluster_state)
+        Some(cluster)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always(NO_FAULT, |cluster: &Cluster, cluster_state: &ClusterState| {
-                !outcome(&cluster_state.log, cluster.0).faulty
+            Property::always(NO_FAULT, |model: &Cluster, cluster: &ClusterState| {
+                !outcome(&cluster.log, model.0).faulty
             }),
-            Property::always(NO_CLEARTEXT, |cluster: &Cluster, cluster_state: &ClusterState| {
-                let cutover = outcome(&cluster_state.log, cluster.0).state.raft.cutover;
+            Property::always(NO_CLEARTEXT, |model: &Cluster, cluster: &ClusterState| {
+                let cutover = outcome(&cluster.log, model.0).state.raft.cutover;
                 let clear = |entry: &Entry| {
                     matches!(entry, Entry::Write { form: ModelForm::Clear, forced: false, .. })
                 };
-                cutover.is_none_or(|cutover| !cluster_state.log[cutover.get() as usize..].iter().any(clear))
+                cutover.is_none_or(|cutover| !cluster.log[cutover.get() as usize..].iter().any(clear))
             }),
-            Property::always(AT_MOST_ONCE, |cluster: &Cluster, cluster_state: &ClusterState| {
-                let effects = outcome(&cluster_state.log, cluster.0).effects;
-                cluster_state.writes.iter().zip(effects).all(|(progress, effects)| match progress {
+            Property::always(AT_MOST_ONCE, |model: &Cluster, cluster: &ClusterState| {
+                let effects = outcome(&cluster.log, model.0).effects;
+                cluster.writes.iter().zip(effects).all(|(progress, effects)| match progress {
                     Progress::Acknowledged => effects == 1,
                     Progress::Waiting => effects == 0,
                     Progress::InFlight | Progress::Unknown => effects <= 1,
                 })
             }),
-            Property::sometimes(OLD_KEY_RETIRES, |cluster: &Cluster, cluster_state: &ClusterState| {
-                key_state(&outcome(&cluster_state.log, cluster.0).state, OLD)
-                    .is_some_and(KeyState::is_retired)
+            Property::sometimes(OLD_KEY_RETIRES, |model: &Cluster, cluster: &ClusterState| {
+                key_state(&outcome(&cluster.log, model.0).state, OLD).is_some_and(KeyState::is_retired)
             }),
         ]
     }

@@ -6,68 +6,51 @@
 
 mod support;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use elastickv_fsm::*;
-use elastickv_types::*;
-use support::TestReplica;
 use support::invariants::Invariants;
 use support::random::{CommandGenerator, HiddenState};
+use support::{Logged, TestReplica};
 
 const SEEDS: u64 = 60;
 const ENTRIES: u64 = 400;
 
-#[derive(Default)]
+#[derive(Default, Debug)]
 struct Stats {
-    stages: BTreeMap<&'static str, u64>,
-    rejections: BTreeMap<u32, u64>,
+    fully_sealed: u64,
+    rejections: BTreeSet<u32>,
     retired: u64,
     wrong_forms: u64,
     restarts: u64,
 }
 
-impl Stats {
-    fn note(&mut self, answer: &CommandAnswer) {
-        match answer {
-            CommandAnswer::Registered(Err(rejection)) | CommandAnswer::Done(Err(rejection)) => {
-                *self.rejections.entry(rejection.code()).or_default() += 1;
-            }
-            CommandAnswer::WrongForm(_) => self.wrong_forms += 1,
-            CommandAnswer::Nothing
-            | CommandAnswer::Writes(_)
-            | CommandAnswer::Ceiling(_)
-            | CommandAnswer::PreWritten(_)
-            | CommandAnswer::Resolved(_)
-            | CommandAnswer::Registered(Ok(_))
-            | CommandAnswer::Done(Ok(_)) => {}
-        }
-    }
-}
-
 /// Runs one seed. Returns the first violated invariant.
 fn run(seed: u64, hidden: HiddenState, stats: &mut Stats) -> Result<(), String> {
     let mut generator = CommandGenerator::new(seed);
-    let [mut steady, mut restarted] =
-        [TestReplica::new(GroupId::CONTROL), TestReplica::new(GroupId::CONTROL)];
+    let (mut steady, mut restarted) = (TestReplica::default(), TestReplica::default());
     let mut rules = Invariants::default();
-    steady.set_membership();
-    restarted.set_membership();
     for _ in 0..ENTRIES {
         if generator.below(60) == 0 {
-            steady.set_membership();
-            restarted.set_membership();
+            steady.append(Logged::Membership);
+            restarted.append(Logged::Membership);
         }
         let (form, command) = generator.entry(steady.state());
-        let entry = steady.apply_hiding(hidden, form, command.clone());
+        let index = steady.next_index();
+        let decision = steady.apply_hiding(hidden, form, &command);
         rules
-            .check(&(form, command.clone()), &entry.decision, steady.state())
-            .map_err(|broken| format!("at {}: {broken}", entry.index))?;
-        stats.note(&entry.decision.answer);
+            .check(form, &command, &decision, steady.state())
+            .map_err(|broken| format!("at {index}: {broken}"))?;
+        if let CommandAnswer::Registered(Err(rejection)) | CommandAnswer::Done(Err(rejection)) =
+            &decision.answer
+        {
+            stats.rejections.insert(rejection.code());
+        }
+        stats.wrong_forms += u64::from(matches!(decision.answer, CommandAnswer::WrongForm(_)));
         if hidden != HiddenState::Nothing {
             continue;
         }
-        let other = restarted.apply(form, command);
-        assert_eq!(entry.decision, other.decision, "seed {seed}, entry {}", entry.index);
+        assert_eq!(decision, restarted.apply(form, &command), "seed {seed}, entry {index}");
         match generator.below(24) {
             0..=1 => restarted.restart(),
             2 => steady.install_into(&mut restarted),
@@ -76,17 +59,13 @@ fn run(seed: u64, hidden: HiddenState, stats: &mut Stats) -> Result<(), String> 
             _ => continue,
         }
         stats.restarts += 1;
-        assert_eq!(
-            (restarted.applied.clone(), restarted.tables.clone()),
-            restarted.stored(),
-            "seed {seed}, entry {}",
-            entry.index
-        );
+        let in_memory = (restarted.applied.clone(), restarted.tables.clone());
+        assert_eq!(in_memory, restarted.stored(), "seed {seed}, entry {index}");
         assert_eq!(restarted.control().fingerprint(), steady.control().fingerprint());
         assert_eq!(restarted.state(), steady.state());
     }
     let control = steady.control();
-    *stats.stages.entry(control.stage.as_str()).or_default() += 1;
+    stats.fully_sealed += u64::from(control.stage.as_str() == "fully-sealed");
     stats.retired += control.keys.iter().filter(|(_, row)| row.state.is_retired()).count() as u64;
     Ok(())
 }
@@ -97,15 +76,9 @@ fn random_commands_keep_the_invariants() {
     for seed in 0..SEEDS {
         run(seed, HiddenState::Nothing, &mut stats).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
     }
-    println!(
-        "{:?}, {} keys retired, {} in the wrong form, {} restarts",
-        stats.stages, stats.retired, stats.wrong_forms, stats.restarts
-    );
-    println!("rejections {:?}", stats.rejections);
     // The test is only meaningful if operations succeed and every stage is reached.
-    assert!(stats.stages.get("fully-sealed").is_some_and(|reached| *reached > SEEDS / 4));
-    assert!(stats.retired > SEEDS && stats.wrong_forms > SEEDS && stats.restarts > 10 * SEEDS);
-    assert!(stats.rejections.len() >= 17, "{:?}", stats.rejections);
+    assert!(stats.fully_sealed > SEEDS / 4 && stats.rejections.len() >= 17, "{stats:?}");
+    assert!(stats.retired > SEEDS && stats.wrong_forms > SEEDS && stats.restarts > 10 * SEEDS, "{stats:?}");
 }
 
 #[test]
@@ -121,9 +94,7 @@ fn control_hidden_state_violates_an_invariant() {
         HiddenState::UsedKeys,
     ];
     for hidden in rules {
-        let found = (0..SEEDS)
-            .find_map(|seed| run(seed, hidden, &mut Stats::default()).err().map(|broken| (seed, broken)));
-        let (seed, broken) = found.unwrap_or_else(|| panic!("no invariant is violated without {hidden:?}"));
-        println!("without {hidden:?}, seed {seed} {broken}");
+        let violated = (0..SEEDS).any(|seed| run(seed, hidden, &mut Stats::default()).is_err());
+        assert!(violated, "no invariant is violated without {hidden:?}");
     }
 }

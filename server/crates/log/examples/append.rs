@@ -7,7 +7,6 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -15,6 +14,7 @@ use bytes::Bytes;
 use elastickv_log::{Log, LogEntry, LogOptions};
 use elastickv_sys::files::SystemFiles;
 use elastickv_types::{GroupId, LogId, LogIndex, Term};
+use parking_lot::Mutex;
 
 const WARM_UP: Duration = Duration::from_millis(500);
 const MEASURED: Duration = Duration::from_secs(4);
@@ -45,26 +45,24 @@ struct LogAppender {
 }
 
 fn measure(log_dir: &Path, clients: usize) -> Result<String, Failure> {
-    let log = Log::open(SystemFiles::shared(), log_dir, GroupId::CONTROL, LogOptions::default())?;
-    let appender = Arc::new(LogAppender { log: log.clone(), next: Mutex::default() });
+    let open = || Log::open(SystemFiles::shared(), log_dir, GroupId::CONTROL, LogOptions::default());
+    let appender = LogAppender { log: open()?, next: Mutex::default() };
     let started = Instant::now();
-    let threads: Vec<_> =
-        (0..clients.min(2)).map(|thread| drive(&appender, clients, thread, started)).collect();
-    thread::sleep(WARM_UP);
-    let before = log.stats();
-    thread::sleep(MEASURED);
-    let after = log.stats();
-    let mut latencies = Vec::new();
-    for thread in threads {
-        latencies.extend(thread.join().map_err(|_| "a client panicked")?);
-    }
-    drop(appender);
-    let held = log.stats();
-    log.close()?;
+    let (before, after, first, second) = thread::scope(|scope| {
+        let first = scope.spawn(|| drive(&appender, clients.div_ceil(2), started));
+        let second = scope.spawn(|| drive(&appender, clients / 2, started));
+        thread::sleep(WARM_UP);
+        let before = appender.log.stats();
+        thread::sleep(MEASURED);
+        (before, appender.log.stats(), first.join(), second.join())
+    });
+    let (Ok(first), Ok(second)) = (first, second) else { return Err("a client panicked".into()) };
+    let held = appender.log.stats();
+    appender.log.close()?;
     let opening = Instant::now();
-    let log = Log::open(SystemFiles::shared(), log_dir, GroupId::CONTROL, LogOptions::default())?;
+    let _reopened = open()?;
     let opening = opening.elapsed();
-    drop(log);
+    let mut latencies = [first, second].concat();
     latencies.sort();
     let at = |share: usize| latencies.get(latencies.len() * share / 1000).copied().unwrap_or_default();
     let (appends, fsyncs) = (after.appends - before.appends, after.fsyncs - before.fsyncs);
@@ -82,30 +80,19 @@ fn measure(log_dir: &Path, clients: usize) -> Result<String, Failure> {
 }
 
 /// Runs one thread's share of the clients: each answered append is followed by the next one.
-fn drive(
-    appender: &Arc<LogAppender>,
-    clients: usize,
-    thread: usize,
-    started: Instant,
-) -> thread::JoinHandle<Vec<Duration>> {
-    let appender = Arc::clone(appender);
-    let share = (clients + 1 - thread) / 2;
-    thread::spawn(move || {
-        let payload = Bytes::from(vec![0x5a; 1024]);
-        let (sender, answers) = sync_channel(clients);
-        for _ in 0..share {
-            append(&appender, &payload, &sender);
-        }
-        let mut latencies = Vec::new();
-        for sent_at in &answers {
-            if started.elapsed() > WARM_UP + MEASURED {
-                break;
-            }
-            latencies.push(Instant::elapsed(&sent_at));
-            append(&appender, &payload, &sender);
-        }
-        latencies
-    })
+fn drive(appender: &LogAppender, clients: usize, started: Instant) -> Vec<Duration> {
+    let payload = Bytes::from(vec![0x5a; 1024]);
+    let (sender, answers) = sync_channel(clients);
+    (0..clients).for_each(|_| append(appender, &payload, &sender));
+    let mut latencies = Vec::new();
+    while clients > 0
+        && started.elapsed() <= WARM_UP + MEASURED
+        && let Ok(sent_at) = answers.recv()
+    {
+        latencies.push(sent_at.elapsed());
+        append(appender, &payload, &sender);
+    }
+    latencies
 }
 
 fn append(appender: &LogAppender, payload: &Bytes, answers: &SyncSender<Instant>) {
@@ -115,7 +102,7 @@ fn append(appender: &LogAppender, payload: &Bytes, answers: &SyncSender<Instant>
             let _ = answers.try_send(sent_at);
         }
     });
-    let mut next = appender.next.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+    let mut next = appender.next.lock();
     let entry = LogEntry { id: LogId::new(Term::new(1), *next), payload: payload.clone() };
     if appender.log.append(vec![entry], done).is_ok() {
         *next = next.next();

@@ -23,12 +23,8 @@ fn main() -> Result<(), Failure> {
     let started = Instant::now();
     let mut logs = Vec::new();
     for group in (1..=count).filter_map(GroupId::from_u64) {
-        let log = Log::open(
-            SystemFiles::shared(),
-            &logs_dir.join(group.to_string()),
-            group,
-            LogOptions::default(),
-        )?;
+        let dir = logs_dir.join(group.to_string());
+        let log = Log::open(SystemFiles::shared(), &dir, group, LogOptions::default())?;
         let id = LogId::new(Term::new(1), LogIndex::new(0));
         log.append(vec![LogEntry::new(id, vec![0; 100])], Box::new(|_| ()))?;
         logs.push(log);
@@ -38,11 +34,8 @@ fn main() -> Result<(), Failure> {
     let busy = cpu_ticks()?;
     std::thread::sleep(MEASURED);
     let busy = cpu_ticks()? - busy;
-    let resident = resident_kib()?.saturating_sub(before);
-    println!(
-        "{:.1} KiB of memory each, {busy} ticks of processor time in {MEASURED:?}",
-        resident as f64 / count as f64
-    );
+    let each = resident_kib()?.saturating_sub(before) as f64 / count as f64;
+    println!("{each:.1} KiB of memory each, {busy} ticks of processor time in {MEASURED:?}");
     drop(logs);
     std::fs::remove_dir_all(logs_dir)?;
     Ok(())

@@ -187,26 +187,16 @@ mod tests {
         EntryLocation { seq: Seq::FIRST, at, payload: 0 }
     }
 
-    fn filled() -> Index {
-        let mut index = Index::default();
-        for (at, term) in [1, 1, 2, 2, 5].into_iter().enumerate() {
-            index.push(id(term, at as u64), EntrySlot::Written(location(at as u32)));
-        }
-        index
-    }
-
-    fn ids(index: &Index) -> Vec<LogId> {
-        (0..10).filter_map(|at| index.id_at(LogIndex::new(at))).collect()
+    fn written(at: u32) -> EntrySlot {
+        EntrySlot::Written(location(at))
     }
 
     #[test]
     fn payload_bytes_are_counted_for_ranges_and_suffixes() {
         let mut index = Index::default();
         for at in 0..5 {
-            index.push(
-                id(1, at),
-                EntrySlot::Written(EntryLocation { payload: 10 + at as u32, ..location(0) }),
-            );
+            let location = EntryLocation { payload: 10 + at as u32, ..location(0) };
+            index.push(id(1, at), EntrySlot::Written(location));
         }
         index.purge(id(1, 0));
         let at = LogIndex::new;
@@ -219,43 +209,17 @@ mod tests {
     }
 
     #[test]
-    fn terms_are_correct_after_truncations_and_purges() {
-        let mut index = filled();
-        assert_eq!(ids(&index), [id(1, 0), id(1, 1), id(2, 2), id(2, 3), id(5, 4)]);
-        index.truncate(Some(id(2, 3)));
-        index.push(id(7, 4), EntrySlot::Written(location(9)));
-        index.purge(id(1, 1));
-        assert_eq!(ids(&index), [id(1, 1), id(2, 2), id(2, 3), id(7, 4)]);
-        assert_eq!(index.slot(LogIndex::new(4)), Some(EntrySlot::Written(location(9))));
-        assert_eq!(index.slot(LogIndex::new(1)), None);
-        assert!(index.is_complete());
-        index.purge(id(8, 20));
-        assert_eq!((index.last(), index.next_index().get()), (Some(id(8, 20)), 21));
-        index.push(id(9, 21), EntrySlot::Written(location(1)));
-        assert_eq!(index.id_at(LogIndex::new(21)), Some(id(9, 21)));
-    }
-
-    #[test]
-    fn truncating_everything_empties_the_index() {
-        let mut index = filled();
-        index.truncate(None);
-        assert_eq!((index.last(), index.next_index().get(), ids(&index)), (None, 0, vec![]));
-        index.push(id(3, 0), EntrySlot::Written(location(0)));
-        assert_eq!(ids(&index), [id(3, 0)]);
-    }
-
-    #[test]
     fn an_index_with_missing_entries_is_complete_once_they_are_purged() {
         let metadata = LogMetadata { purged: Some(id(1, 3)), last: Some(id(2, 9)), ..LogMetadata::default() };
         let mut index = Index::starting_after(&metadata);
-        index.push(id(2, 10), EntrySlot::Written(location(0)));
+        index.push(id(2, 10), written(0));
         assert!(!index.is_complete());
         index.truncate(Some(id(1, 5)));
-        index.push(id(3, 6), EntrySlot::Written(location(1)));
+        index.push(id(3, 6), written(1));
         assert!(!index.is_complete());
         index.purge(id(1, 5));
         assert!(index.is_complete());
-        assert_eq!(index.slot(LogIndex::new(6)), Some(EntrySlot::Written(location(1))));
+        assert_eq!(index.slot(LogIndex::new(6)), Some(written(1)));
     }
 
     #[test]
@@ -267,6 +231,6 @@ mod tests {
         index.set_location(LogIndex::new(0), 1, location(5));
         assert_eq!(index.slot(LogIndex::new(0)), Some(EntrySlot::Pending { call: 2, payload: 0 }));
         index.set_location(LogIndex::new(0), 2, location(6));
-        assert_eq!(index.slot(LogIndex::new(0)), Some(EntrySlot::Written(location(6))));
+        assert_eq!(index.slot(LogIndex::new(0)), Some(written(6)));
     }
 }

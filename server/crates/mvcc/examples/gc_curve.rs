@@ -3,11 +3,10 @@
 //! `cargo run --release -p elastickv-mvcc --example gc_curve -- --keys 1000000 --versions 20` overwrites
 //! every key 20 times, in a different order each time, and prints the size of the store after each pass. One
 //! store keeps everything; the other store collects garbage during the writes and keeps only the last
-//! `--keep` passes. Then random keys are read from the two stores in the order first, second, second, first,
+//! two passes. Then random keys are read from the two stores in the order first, second, second, first,
 //! while writing and collecting continue.
 //!
-//! `--value` is the size of a value in bytes, `--rate` is the number of writes per second, and `--dir` is the
-//! directory of the stores. The defaults give a short run.
+//! `--dir` is the directory of the stores. The defaults give a short run.
 
 #![allow(clippy::print_stdout, clippy::disallowed_methods, reason = "a benchmark that prints its results")]
 
@@ -28,32 +27,27 @@ const BATCH: u64 = 256;
 const STEP: GcBudget = GcBudget { rows: NonZeroUsize::new(2_000).unwrap(), bytes: 1 << 20 };
 /// Pause between two collector steps, which limits the collector's share of the time.
 const PAUSE: Duration = Duration::from_millis(2);
+/// How many passes stay readable.
+const KEEP: u64 = 2;
+const VALUE_BYTES: usize = 256;
+const WRITES_PER_SECOND: u32 = 40_000;
 const READ_DURATION: Duration = Duration::from_secs(3);
 
 struct Settings {
     keys: u64,
     versions: u64,
-    /// How many passes stay readable.
-    keep: u64,
-    value: usize,
-    /// Writes per second.
-    rate: u32,
     dir: PathBuf,
 }
 
 impl Settings {
     fn from_args() -> Result<Self, Failure> {
-        let mut settings =
-            Self { keys: 20_000, versions: 20, keep: 2, value: 256, rate: 40_000, dir: ".".into() };
+        let mut settings = Self { keys: 20_000, versions: 20, dir: ".".into() };
         let mut args = std::env::args().skip(1);
         while let Some(name) = args.next() {
             let value = args.next().ok_or_else(|| format!("{name} needs a value"))?;
             match name.as_str() {
                 "--keys" => settings.keys = value.parse()?,
                 "--versions" => settings.versions = value.parse()?,
-                "--keep" => settings.keep = value.parse()?,
-                "--value" => settings.value = value.parse()?,
-                "--rate" => settings.rate = value.parse()?,
                 "--dir" => settings.dir = value.into(),
                 _ => return Err(format!("{name} is not a known flag").into()),
             }
@@ -72,13 +66,12 @@ fn main() -> Result<(), Failure> {
 
 fn measure(settings: &Settings, home: &Path) -> Result<(), Failure> {
     let (kept, collected) = (Store::open(&home.join("kept"))?, Store::open(&home.join("collected"))?);
-    let Settings { keys, value, keep, rate, .. } = settings;
-    println!("{keys} keys of {value} bytes, {rate} writes a second, {keep} passes kept");
+    println!("{} keys of {VALUE_BYTES} bytes, {WRITES_PER_SECOND} writes a second", settings.keys);
     println!("  pass   kept, MiB   collected, MiB   collected, rows   unreadable from");
     for pass in 1..=settings.versions {
         kept.overwrite(settings, pass, &AtomicBool::new(false))?;
-        let rows = collected
-            .while_collecting(settings, || collected.overwrite(settings, pass, &AtomicBool::new(false)))?;
+        let write = || collected.overwrite(settings, pass, &AtomicBool::new(false));
+        let (rows, ()) = alongside(|stop| collected.collect(settings, stop), write)?;
         let oldest = collected.pins.oldest();
         let sizes = (mib(kept.engine.disk_bytes()?), mib(collected.engine.disk_bytes()?));
         println!("{pass:6}{:12.1}{:17.1}{rows:18}{:>18}", sizes.0, sizes.1, oldest.unix_ms());
@@ -86,17 +79,27 @@ fn measure(settings: &Settings, home: &Path) -> Result<(), Failure> {
     let last = settings.versions;
     let kept_leg = |seed| kept.read_while_writing(settings, last + seed);
     let collected_leg = |seed| {
-        let mut latencies = Vec::new();
-        collected.while_collecting(settings, || {
-            latencies = collected.read_while_writing(settings, last + seed)?;
-            Ok(())
-        })?;
-        Ok::<_, Failure>(latencies)
+        let read = || collected.read_while_writing(settings, last + seed);
+        alongside(|stop| collected.collect(settings, stop), read).map(|(_, latencies)| latencies)
     };
     let legs = (kept_leg(1)?, collected_leg(1)?, collected_leg(2)?, kept_leg(2)?);
     println!("reads while overwriting, everything kept:  {}", percentiles([legs.0, legs.3].concat()));
     println!("reads while overwriting and collecting:    {}", percentiles([legs.1, legs.2].concat()));
     Ok(())
+}
+
+/// Runs `background` in another thread, and tells it to stop when `work` is done.
+fn alongside<B: Send, W>(
+    background: impl FnOnce(&AtomicBool) -> Result<B, Failure> + Send,
+    work: impl FnOnce() -> Result<W, Failure>,
+) -> Result<(B, W), Failure> {
+    let stop = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let thread = scope.spawn(|| background(&stop));
+        let done = work();
+        stop.store(true, Ordering::Relaxed);
+        Ok((thread.join().map_err(|_| "the background thread panicked")??, done?))
+    })
 }
 
 struct Store {
@@ -124,7 +127,7 @@ impl Store {
             for number in first..settings.keys.min(first + BATCH) {
                 let key = key(settings, number + pass * settings.keys / 7);
                 let key = RowKey::encode(&key, Timestamp::from_unix_ms(pass));
-                let body = value(settings.value, number + pass);
+                let body = value(VALUE_BYTES, number + pass);
                 let row =
                     CleartextSealer.seal(&key, RowDraft { tombstone: false, expire_at: 0, body: &body })?;
                 batch.put(&self.rows, key, row);
@@ -133,7 +136,7 @@ impl Store {
             if stop.load(Ordering::Relaxed) {
                 break;
             }
-            let due = Duration::from_secs(first + BATCH) / settings.rate;
+            let due = Duration::from_secs(first + BATCH) / WRITES_PER_SECOND;
             std::thread::sleep(due.saturating_sub(begun.elapsed()));
         }
         Ok(())
@@ -141,37 +144,15 @@ impl Store {
 
     /// Reads random keys while another thread overwrites them.
     fn read_while_writing(&self, settings: &Settings, pass: u64) -> Result<Vec<Duration>, Failure> {
-        let stop = AtomicBool::new(false);
-        std::thread::scope(|scope| {
-            let writer = scope.spawn(|| self.overwrite(settings, pass, &stop));
-            let latencies = self.read(settings, pass);
-            stop.store(true, Ordering::Relaxed);
-            writer.join().map_err(|_| "the writer panicked")??;
-            latencies
-        })
+        Ok(alongside(|stop| self.overwrite(settings, pass, stop), || self.read(settings, pass))?.1)
     }
 
-    /// Runs collection rounds while `work` runs. Returns the number of collected rows.
-    fn while_collecting(
-        &self,
-        settings: &Settings,
-        work: impl FnOnce() -> Result<(), Failure>,
-    ) -> Result<usize, Failure> {
-        let stop = AtomicBool::new(false);
-        std::thread::scope(|scope| {
-            let collector = scope.spawn(|| self.collect(settings, &stop));
-            let done = work();
-            stop.store(true, Ordering::Relaxed);
-            let rows = collector.join().map_err(|_| "the collector panicked")?;
-            done.and(rows)
-        })
-    }
-
+    /// Runs collection rounds until `stop` is set. Returns the number of collected rows.
     fn collect(&self, settings: &Settings, stop: &AtomicBool) -> Result<usize, Failure> {
         let mut deleted = 0;
         while !stop.load(Ordering::Relaxed) {
             let newest = self.newest(settings)?;
-            let to = newest.saturating_sub(settings.keep);
+            let to = newest.saturating_sub(KEEP);
             let mut next = Some(GcCursor::start(self.pins.raise(Timestamp::from_unix_ms(to))));
             while let Some(cursor) = next.filter(|_| !stop.load(Ordering::Relaxed)) {
                 let held = self.latch.hold();
@@ -206,7 +187,7 @@ impl Store {
             let view = self.engine.view()?;
             let found = self.reader(&*view).get(&key(settings, number), Timestamp::MAX)?;
             latencies.push(at.elapsed());
-            if found.is_none_or(|found| found.value.len() != settings.value) {
+            if found.is_none_or(|found| found.value.len() != VALUE_BYTES) {
                 return Err("a key that was written is gone".into());
             }
         }

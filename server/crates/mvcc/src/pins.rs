@@ -124,8 +124,7 @@ mod tests {
     #[test]
     fn pins_hold_back_the_oldest_timestamp() {
         let pins = ReadPins::new(ts(3));
-        let (five, again, nine) =
-            (pins.pin(ts(5)).unwrap(), pins.pin(ts(5)).unwrap(), pins.pin(ts(9)).unwrap());
+        let [five, again, nine] = [5, 5, 9].map(|at| pins.pin(ts(at)).unwrap());
         assert_eq!(pins.raise(ts(7)).get(), ts(5));
         drop(five);
         assert_eq!(pins.raise(ts(7)).get(), ts(5));
@@ -141,15 +140,11 @@ mod tests {
         let pins = ReadPins::new(ts(8));
         assert_eq!(pins.raise(ts(2)).get(), ts(8));
         let refused = pins.pin(ts(7)).unwrap_err();
-        let expected = (ts(7), ts(8));
-        assert!(
-            matches!(refused, RowError::ReadTimestampCompacted { asked, oldest } if (asked, oldest) == expected)
-        );
+        let RowError::ReadTimestampCompacted { asked, oldest } = refused else { panic!("{refused}") };
+        assert_eq!((asked, oldest), (ts(7), ts(8)));
         assert_eq!(pins.pin(ts(8)).unwrap().at(), ts(8));
     }
 
-    /// The oldest readable timestamp never passes a granted pin, even if other threads raise the timestamp at
-    /// the same time.
     #[test]
     fn concurrent_threads_never_raise_the_oldest_timestamp_above_a_pin() {
         let pins = ReadPins::new(ts(0));

@@ -101,12 +101,8 @@ pub mod tests {
             DataDir::open(SystemFiles::shared(), self.0.path()).unwrap()
         }
 
-        fn data_dir_report(&self) -> DataDirReport {
-            self.lock().examine()
-        }
-
         fn store_problem(&self) -> Option<StoreProblem> {
-            self.data_dir_report().own.unwrap().store_problem
+            self.lock().examine().own.unwrap().store_problem
         }
     }
 
@@ -133,9 +129,9 @@ pub mod tests {
         let log = LoadMarkFile::at(SystemFiles::shared(), log_load_mark_path(&stopped.group()));
         StoreLoadMark::of(stopped.store()).write(mark(7)).unwrap();
         log.write(mark(7)).unwrap();
-        assert_eq!(stopped.data_dir_report().start, Some(Ok(())));
+        assert_eq!(stopped.lock().examine().start, Some(Ok(())));
         log.write(mark(6)).unwrap();
         let rolled_back = KeyringError::PartsRolledBack { parts: MismatchedParts::StoreAndLog };
-        assert_eq!(stopped.data_dir_report().start, Some(Err(rolled_back)));
+        assert_eq!(stopped.lock().examine().start, Some(Err(rolled_back)));
     }
 }

@@ -227,16 +227,11 @@ mod tests {
         let refused = read(&path, OthersAccess::Nothing, 3).unwrap_err().to_string();
         assert!(refused.contains("0644"), "{refused}");
         let metadata = FileMetadata { kind: FileType::File, mode: 0o664, owner: 7, len: 1 };
-        assert!(check_access(metadata, OthersAccess::Read, 7).unwrap_err().contains("go-w"));
-        assert!(
-            check_access(FileMetadata { mode: 0o600, ..metadata }, OthersAccess::Read, 8)
-                .unwrap_err()
-                .contains("user 7")
-        );
-        assert!(
-            check_access(FileMetadata { mode: 0o600, ..metadata }, OthersAccess::ReadAnyOwner, 8).is_ok()
-        );
-        assert!(check_access(metadata, OthersAccess::ReadAnyOwner, 8).unwrap_err().contains("go-w"));
+        let check = |mode, access, user| check_access(FileMetadata { mode, ..metadata }, access, user);
+        assert!(check(0o664, OthersAccess::Read, 7).unwrap_err().contains("go-w"));
+        assert!(check(0o600, OthersAccess::Read, 8).unwrap_err().contains("user 7"));
+        assert!(check(0o600, OthersAccess::ReadAnyOwner, 8).is_ok());
+        assert!(check(0o664, OthersAccess::ReadAnyOwner, 8).unwrap_err().contains("go-w"));
         // Kubernetes mounts secrets for non-root processes as files of root with read access for the group.
         for (owner, mode, accepted) in [
             (0, 0o600, true),
@@ -251,23 +246,16 @@ mod tests {
             let secret = check_access(FileMetadata { mode, owner, ..metadata }, OthersAccess::Nothing, 8);
             assert_eq!(secret.is_ok(), accepted, "{mode:o} of {owner}: {secret:?}");
         }
-        assert!(
-            check_access(FileMetadata { kind: FileType::Pipe, ..metadata }, OthersAccess::Read, 7).is_err()
-        );
+        let pipe = FileMetadata { kind: FileType::Pipe, ..metadata };
+        assert!(check_access(pipe, OthersAccess::Read, 7).is_err());
     }
 
     #[test]
     fn the_type_of_a_special_file_is_found_without_blocking() {
         let dir = tempfile::tempdir().unwrap();
         let pipe = dir.path().join("pipe");
-        rustix::fs::mknodat(
-            CWD,
-            &pipe,
-            rustix::fs::FileType::Fifo,
-            rustix::fs::Mode::from_raw_mode(0o600),
-            0,
-        )
-        .unwrap();
+        let mode = rustix::fs::Mode::from_raw_mode(0o600);
+        rustix::fs::mknodat(CWD, &pipe, rustix::fs::FileType::Fifo, mode, 0).unwrap();
         let kind = |path: &Path| UncheckedFile::open(path).unwrap().metadata().unwrap().kind;
         assert_eq!(kind(&pipe), FileType::Pipe);
         assert_eq!(kind(dir.path()), FileType::Directory);

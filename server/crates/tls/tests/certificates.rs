@@ -157,15 +157,12 @@ fn a_partially_written_list_of_authorities_is_ignored() {
     let (ours, other) = (authority(), authority());
     let files = sources(dir.path(), &ours, &node(&ours, "n1"));
     let certificates = load(files.clone(), NOW).unwrap();
-    let first = fs::read_to_string(&files.authority).unwrap();
-    let both = format!("{first}{}", other.pem);
-    put(&files.authority, &both);
-    assert!(matches!(certificates.reload(NOW * 1000), ReloadResult::Unchanged));
+    let both = format!("{}{}", ours.pem, other.pem);
     // While the file is being written, it contains only the first certificate. That is a valid list too.
-    put(&files.authority, &format!("{first}\n"));
-    assert!(matches!(certificates.reload(NOW * 1000), ReloadResult::Unchanged));
-    put(&files.authority, &both);
-    assert!(matches!(certificates.reload(NOW * 1000), ReloadResult::Unchanged));
+    for text in [&both, &format!("{}\n", ours.pem), &both] {
+        put(&files.authority, text);
+        assert!(matches!(certificates.reload(NOW * 1000), ReloadResult::Unchanged));
+    }
     assert!(matches!(certificates.reload(NOW * 1000), ReloadResult::Replaced));
 }
 
@@ -187,8 +184,7 @@ fn presented_certificates_are_refused_once_their_authority_is_removed() {
         drop(certificates.reload(NOW * 1000));
         certificates.reload(NOW * 1000)
     };
-    let first = fs::read_to_string(&files.authority).unwrap();
-    let both = format!("{first}{}", other.pem);
+    let both = format!("{}{}", ours.pem, other.pem);
     assert!(matches!(replace(&files.authority, &both), ReloadResult::Replaced));
     assert!(before.is_accepted_by(&certificates, NOW * 1000), "an authority was added");
     let after = present(&new_client.0);

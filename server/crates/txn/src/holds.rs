@@ -128,17 +128,11 @@ mod tests {
     const START_MS: u64 = 1_700_000_000_000;
     const RETENTION: Duration = Duration::from_secs(600);
 
-    struct Fixture {
-        clock: Arc<ManualClock>,
-        pins: ReadPins,
-        holds: Holds,
-    }
-
-    fn fixture() -> Fixture {
+    fn fixture() -> (Arc<ManualClock>, ReadPins, Holds) {
         let clock = ManualClock::at_unix_ms(START_MS);
         let pins = ReadPins::new(Timestamp::ZERO);
         let holds = Holds::new(pins.clone(), HybridClock::new(clock.clone()), RETENTION);
-        Fixture { clock, pins, holds }
+        (clock, pins, holds)
     }
 
     fn id(number: u8) -> HoldId {
@@ -151,7 +145,7 @@ mod tests {
 
     #[test]
     fn a_renewed_hold_keeps_its_timestamp_readable() {
-        let Fixture { clock, pins, holds } = fixture();
+        let (clock, pins, holds) = fixture();
         assert_eq!(holds.acquire(id(1), at(0)), Some(at(60_000)));
         assert_eq!(holds.acquire(id(2), at(0)), Some(at(60_000)));
         clock.advance(Duration::from_secs(59));
@@ -168,7 +162,7 @@ mod tests {
 
     #[test]
     fn releasing_a_hold_keeps_the_others() {
-        let Fixture { pins, holds, .. } = fixture();
+        let (_, pins, holds) = fixture();
         holds.acquire(id(1), at(7)).unwrap();
         holds.acquire(id(2), at(9)).unwrap();
         holds.release(id(1));
@@ -177,7 +171,7 @@ mod tests {
 
     #[test]
     fn number_and_age_of_holds_are_limited() {
-        let Fixture { clock, holds, .. } = fixture();
+        let (clock, _, holds) = fixture();
         for number in 0..MAX_HOLDS as u8 {
             assert!(holds.acquire(id(number), at(0)).is_some());
         }
@@ -195,7 +189,7 @@ mod tests {
 
     #[test]
     fn a_new_leader_knows_all_holds_only_after_one_lease_period() {
-        let Fixture { clock, holds, .. } = fixture();
+        let (clock, _, holds) = fixture();
         assert!(!holds.knows_all(Term::new(3)));
         clock.advance(Duration::from_secs(60));
         assert!(holds.knows_all(Term::new(3)));

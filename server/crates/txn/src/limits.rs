@@ -205,10 +205,8 @@ mod tests {
         let with = |reads| LIMITS.check_request(&WriteRequest { reads, ..request(&[put(b"a", b"1")]) });
         assert_eq!(with(reads(&[b"k"], &[])), Ok(()));
         assert_eq!(with(reads(&[], &[(b"", b"")])), Ok(()));
-        assert_eq!(
-            with(reads(&[b"k"], &[(b"", b"")])),
-            Err(LimitError::TooManyMutations { found: 3, limit: 2 })
-        );
+        let many = with(reads(&[b"k"], &[(b"", b"")]));
+        assert_eq!(many, Err(LimitError::TooManyMutations { found: 3, limit: 2 }));
         assert_eq!(with(reads(&[b"kkkkk"], &[])), Err(LimitError::KeyTooLarge { found: 5, limit: 4 }));
         assert_eq!(with(reads(&[], &[(b"", b"kkkkk")])), Err(LimitError::KeyTooLarge { found: 5, limit: 4 }));
         let large = with(reads(&[], &[(b"kkkk", b"kkkk")]));

@@ -113,21 +113,17 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_panicking_lookup_does_not_affect_the_others() {
         let pool = ReadPool::start().unwrap();
-        let lookups: Vec<_> = (0..1_000_u32)
-            .map(|number| {
-                let pool = pool.clone();
-                task::spawn(async move {
-                    let found = pool.run(move || {
-                        assert!(number % 100 != 7, "intended panic");
-                        number
-                    });
-                    (number, found.await)
-                })
-            })
-            .collect();
-        for lookup in lookups {
-            let (number, found) = lookup.await.unwrap();
-            assert_eq!(found, (number % 100 != 7).then_some(number));
+        let look_up = |number: u32| {
+            let pool = pool.clone();
+            let lookup = move || {
+                assert!(number % 100 != 7, "intended panic");
+                number
+            };
+            task::spawn(async move { pool.run(lookup).await })
+        };
+        let lookups: Vec<_> = (0..1_000).map(look_up).collect();
+        for (number, lookup) in (0..).zip(lookups) {
+            assert_eq!(lookup.await.unwrap(), (number % 100 != 7).then_some(number));
         }
     }
 

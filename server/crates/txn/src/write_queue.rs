@@ -197,11 +197,12 @@ mod tests {
         assert_eq!(limiter.in_use(), 0);
     }
 
-    /// A queued write and the receiver of its result.
-    fn write(
+    /// Queues a write. Dropping the returned receiver of its result cancels the write.
+    fn send(
+        sender: &mpsc::UnboundedSender<QueuedWrite>,
         limiter: &WriteLimiter,
         request: u8,
-    ) -> (QueuedWrite, oneshot::Receiver<Result<CommittedWrite, WriteError>>) {
+    ) -> impl Sized + use<> {
         let write = PendingWrite {
             request_id: Some(RequestId::from_bytes([request; 16])),
             reads: None,
@@ -209,7 +210,9 @@ mod tests {
             mutations: Mutations::default(),
             since: Stopwatch::disabled().now(),
         };
-        QueuedWrite::new(write, limiter.try_acquire(100).expect("the limit is not reached"))
+        let (queued, response) = QueuedWrite::new(write, limiter.try_acquire(100).unwrap());
+        assert!(sender.send(queued).is_ok());
+        response
     }
 
     #[test]
@@ -217,13 +220,7 @@ mod tests {
         let limiter = WriteLimiter::new();
         let (sender, queue) = mpsc::unbounded_channel();
         let mut write_queue = WriteQueue::new(queue);
-        let _answers: Vec<_> = (0..=MAX_ENTRY_WRITES)
-            .map(|_| {
-                let (queued, response) = write(&limiter, 1);
-                assert!(sender.send(queued).is_ok());
-                response
-            })
-            .collect();
+        let _answers: Vec<_> = (0..=MAX_ENTRY_WRITES).map(|_| send(&sender, &limiter, 1)).collect();
         let entries: Vec<_> = std::iter::repeat_with(|| write_queue.next_batch().len()).take(3).collect();
         assert_eq!(entries, [MAX_ENTRY_WRITES, 1, 0]);
     }
@@ -233,16 +230,11 @@ mod tests {
         let limiter = WriteLimiter::new();
         let (sender, queue) = mpsc::unbounded_channel();
         let mut write_queue = WriteQueue::new(queue);
-        let send = |request: u8| {
-            let (queued, response) = write(&limiter, request);
-            assert!(sender.send(queued).is_ok());
-            response
-        };
-        let (_kept, cancelled) = (send(1), send(2));
-        drop(cancelled);
+        let _kept = send(&sender, &limiter, 1);
+        drop(send(&sender, &limiter, 2));
         write_queue.remove_cancelled();
         assert_eq!(limiter.in_use(), 1);
-        drop(send(3));
+        drop(send(&sender, &limiter, 3));
         let batch = write_queue.next_batch();
         let ids: Vec<_> = batch.iter().map(|write| write.request.request_id).collect();
         assert_eq!(ids, [Some(RequestId::from_bytes([1; 16]))]);

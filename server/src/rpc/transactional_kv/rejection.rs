@@ -70,18 +70,16 @@ mod tests {
         let (start_ts, expires_at) = (Timestamp::from_u64(7), UnixMillis::new(9));
         let locked = LockRejection::Write(WriteRejection::KeyLocked { key: KEY, start_ts, expires_at });
         let changed = LockRejection::Write(WriteRejection::Conflict { key: KEY, commit_ts: start_ts });
-        let errors =
-            [locked, changed, LockRejection::NotLocked { key: KEY }].map(|rejection| key_error(&rejection));
-        for error in &errors {
+        for (rejection, wanted) in [
+            (locked, ("KeyLocked", true, 0, 9)),
+            (changed, ("Conflict", true, 7, 0)),
+            (LockRejection::NotLocked { key: KEY }, ("NotLocked", false, 0, 0)),
+        ] {
+            let error = key_error(&rejection);
             assert_eq!(error.key, KEY);
             assert!(!error.message.contains("secret"), "{}", error.message);
+            assert_eq!((error.reason.as_str(), error.retryable, error.commit_ts, error.until_ms), wanted);
         }
-        let facts = errors.map(|error| (error.reason, error.retryable, error.commit_ts, error.until_ms));
-        let expected = [("KeyLocked", true, 0, 9), ("Conflict", true, 7, 0), ("NotLocked", false, 0, 0)];
-        assert_eq!(
-            facts,
-            expected.map(|(reason, retryable, ts, until)| (reason.to_owned(), retryable, ts, until))
-        );
     }
 
     #[test]

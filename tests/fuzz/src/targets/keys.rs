@@ -1,7 +1,11 @@
 //! Envelopes, wrapped keys, KEK URIs and the sidecar (docs/formats/envelopes.md, wrapped-dek.md, sidecar.md).
 
-use super::{COSTLY_BYTES, golden};
-use crate::{FuzzTarget, MemoryLimit, no_output};
+use elastickv_crypto::fuzz::{compressed_value, raft_envelope, storage_envelope, wrapped_key};
+use elastickv_kek::fuzz::{key_text, uri};
+use elastickv_keyring::fuzz::{load_mark, sidecar};
+
+use super::{COSTLY_BYTES, golden, target};
+use crate::{FuzzTarget, MemoryLimit};
 
 const ENVELOPES: &str = include_str!("../../../../docs/formats/envelopes.md");
 const WRAPPED: &str = include_str!("../../../../docs/formats/wrapped-dek.md");
@@ -9,69 +13,29 @@ const SIDECAR_PAGE: &str = include_str!("../../../../docs/formats/sidecar.md");
 const ROW_HEADER: usize = 9;
 /// Decryption needs an expanded key and buffers for the ciphertext and the plaintext.
 const DECRYPTION_LIMIT: MemoryLimit = MemoryLimit { factor: 8, fixed: 8 << 10 };
+const TEXT_LIMIT: MemoryLimit = MemoryLimit { factor: 8, fixed: 4096 };
+/// A JSON field can be as short as 8 bytes, but becomes an entry in a map whose nodes may be half empty.
+const JSON_LIMIT: MemoryLimit = MemoryLimit { factor: 16, fixed: 8 << 10 };
 
-const fn target(
-    name: &'static str,
-    decode: fn(&[u8]),
-    seeds: fn() -> Vec<Vec<u8>>,
-    costly: fn() -> Vec<Vec<u8>>,
-    memory: MemoryLimit,
-) -> FuzzTarget {
-    FuzzTarget { name, decode, seeds, costly, output: no_output, memory }
-}
-
-pub const STORAGE_ENVELOPE: FuzzTarget = target(
-    "storage-envelope",
-    elastickv_crypto::fuzz::storage_envelope,
-    sealed_values,
-    long_envelopes,
-    DECRYPTION_LIMIT,
-);
-pub const RAFT_ENVELOPE: FuzzTarget = target(
-    "raft-envelope",
-    elastickv_crypto::fuzz::raft_envelope,
-    envelopes,
-    long_envelopes,
-    DECRYPTION_LIMIT,
-);
+pub const STORAGE_ENVELOPE: FuzzTarget =
+    target("storage-envelope", storage_envelope, sealed_values, long_envelopes, DECRYPTION_LIMIT);
+pub const RAFT_ENVELOPE: FuzzTarget =
+    target("raft-envelope", raft_envelope, || golden(ENVELOPES), long_envelopes, DECRYPTION_LIMIT);
 pub const COMPRESSED_VALUE: FuzzTarget = FuzzTarget {
     name: "compressed-value",
-    decode: elastickv_crypto::fuzz::compressed_value,
+    decode: compressed_value,
     seeds: compressed,
     costly: costly_blocks,
     output: stated_size,
     memory: MemoryLimit { factor: 64, fixed: 8 << 10 },
 };
 pub const WRAPPED_KEY: FuzzTarget =
-    target("wrapped-key", elastickv_crypto::fuzz::wrapped_key, wrapped, long_texts, DECRYPTION_LIMIT);
-pub const KEK_URI: FuzzTarget =
-    target("kek-uri", elastickv_kek::fuzz::uri, uris, long_texts, MemoryLimit { factor: 8, fixed: 4096 });
-pub const KEK_TEXT: FuzzTarget = target(
-    "kek-text",
-    elastickv_kek::fuzz::key_text,
-    key_texts,
-    long_texts,
-    MemoryLimit { factor: 8, fixed: 4096 },
-);
-pub const SIDECAR: FuzzTarget = target(
-    "sidecar",
-    elastickv_keyring::fuzz::sidecar,
-    sidecars,
-    costly_sidecars,
-    // A JSON field can be as short as 8 bytes, but becomes an entry in a map whose nodes may be half empty.
-    MemoryLimit { factor: 16, fixed: 8 << 10 },
-);
-pub const LOAD_MARK: FuzzTarget = target(
-    "load-mark",
-    elastickv_keyring::fuzz::load_mark,
-    marks,
-    long_texts,
-    MemoryLimit { factor: 8, fixed: 4096 },
-);
-
-fn envelopes() -> Vec<Vec<u8>> {
-    golden(ENVELOPES)
-}
+    target("wrapped-key", wrapped_key, || golden(WRAPPED), long_texts, DECRYPTION_LIMIT);
+pub const KEK_URI: FuzzTarget = target("kek-uri", uri, uris, long_texts, TEXT_LIMIT);
+pub const KEK_TEXT: FuzzTarget = target("kek-text", key_text, key_texts, long_texts, TEXT_LIMIT);
+pub const SIDECAR: FuzzTarget = target("sidecar", sidecar, sidecars, costly_sidecars, JSON_LIMIT);
+pub const LOAD_MARK: FuzzTarget =
+    target("load-mark", load_mark, || golden(SIDECAR_PAGE), long_texts, TEXT_LIMIT);
 
 /// The examples are rows. Remove the row header, which is not part of the envelope.
 fn sealed_values() -> Vec<Vec<u8>> {
@@ -118,29 +82,17 @@ fn costly_blocks() -> Vec<Vec<u8>> {
 /// Long texts with plain characters, and with characters that error messages escape.
 fn long_texts() -> Vec<Vec<u8>> {
     let uri = |letter: &str| format!("file:/{}", letter.repeat(COSTLY_BYTES / letter.len())).into_bytes();
-    let texts = ["a", "\x7f", "\u{200b}"].map(uri);
-    texts
-        .into_iter()
-        .chain([vec![b'0'; COSTLY_BYTES], vec![0xff; COSTLY_BYTES], vec![1; COSTLY_BYTES]])
-        .collect()
+    let plain = [b'0', 0xff, 1].map(|byte| vec![byte; COSTLY_BYTES]);
+    [["a", "\x7f", "\u{200b}"].map(uri), plain].concat()
 }
 
 /// Envelopes of key 1 with an invalid authentication tag.
 fn long_envelopes() -> Vec<Vec<u8>> {
-    vec![
-        [&[1, 0, 0, 0, 0, 1][..], &[7; COSTLY_BYTES]].concat(),
-        [&[1, 1, 0, 0, 0, 1][..], &[7; COSTLY_BYTES]].concat(),
-    ]
-}
-
-fn wrapped() -> Vec<Vec<u8>> {
-    golden(WRAPPED)
+    [0, 1].map(|flags| [&[1, flags, 0, 0, 0, 1][..], &[7; COSTLY_BYTES]].concat()).into()
 }
 
 fn uris() -> Vec<Vec<u8>> {
-    ["file:/etc/elastickv/kek", "env:ELASTICKV_KEK", "file:relative"]
-        .map(|uri| uri.as_bytes().to_vec())
-        .into()
+    ["file:/etc/elastickv/kek", "env:ELASTICKV_KEK", "file:relative"].map(Vec::from).into()
 }
 
 fn key_texts() -> Vec<Vec<u8>> {
@@ -215,8 +167,4 @@ fn with_checksum(document: &str) -> Vec<u8> {
     let bare = replaced(document, field, r#"""#, "");
     let sum = format!("{:08x}", crc32c::crc32c(bare.as_bytes()));
     replaced(document, field, r#"""#, &sum).into_bytes()
-}
-
-fn marks() -> Vec<Vec<u8>> {
-    golden(SIDECAR_PAGE)
 }

@@ -6,20 +6,14 @@ use elastickv_log::{Log, LogEntry, LogOptions};
 use elastickv_test_support::memory_files::MemoryFiles;
 use elastickv_types::{GroupId, LogId, LogIndex, Term};
 
-use super::COSTLY_BYTES;
-use crate::{FuzzTarget, MemoryLimit, no_output};
+use super::{COSTLY_BYTES, target};
+use crate::{FuzzTarget, MemoryLimit};
 
 /// The log allocates its own read buffers. It checks read requests itself.
-const BUFFERS: usize = 256 << 10;
+const MEMORY: MemoryLimit = MemoryLimit { factor: 16, fixed: 256 << 10 };
 
-pub const SEGMENT: FuzzTarget = FuzzTarget {
-    name: "log-segment",
-    decode: elastickv_log::fuzz::segment,
-    seeds: segments,
-    costly: costly_segments,
-    output: no_output,
-    memory: MemoryLimit { factor: 16, fixed: BUFFERS },
-};
+pub const SEGMENT: FuzzTarget =
+    target("log-segment", elastickv_log::fuzz::segment, segments, costly_segments, MEMORY);
 
 fn segments() -> Vec<Vec<u8>> {
     write_segments(2048, (0..8).map(|at| entry(1, at, at as usize * 9)).collect())
@@ -27,12 +21,8 @@ fn segments() -> Vec<Vec<u8>> {
 
 /// The maximum number of entries, each with a different term.
 fn costly_segments() -> Vec<Vec<u8>> {
-    let max_entries = COSTLY_BYTES / 48 - 8;
-    [max_entries, 514]
-        .map(|count| {
-            write_segments(COSTLY_BYTES as u64, (0..count as u64).map(|at| entry(at, at, 0)).collect())
-        })
-        .concat()
+    let entries = |count: usize| (0..count as u64).map(|at| entry(at, at, 0)).collect();
+    [COSTLY_BYTES / 48 - 8, 514].map(|count| write_segments(COSTLY_BYTES as u64, entries(count))).concat()
 }
 
 fn entry(term: u64, at: u64, len: usize) -> LogEntry {

@@ -6,7 +6,7 @@ mod payloads;
 mod rows;
 mod snapshots;
 
-use crate::FuzzTarget;
+use crate::{FuzzTarget, MemoryLimit, no_output};
 
 /// All decoders of data from disk or from the network.
 pub const TARGETS: &[FuzzTarget] = &[
@@ -30,6 +30,17 @@ pub const TARGETS: &[FuzzTarget] = &[
 
 /// The size of costly inputs. Large enough that a list that grows by doubling is reallocated many times.
 const COSTLY_BYTES: usize = 60_000;
+
+/// A target whose decoder does not decompress.
+const fn target(
+    name: &'static str,
+    decode: fn(&[u8]),
+    seeds: fn() -> Vec<Vec<u8>>,
+    costly: fn() -> Vec<Vec<u8>>,
+    memory: MemoryLimit,
+) -> FuzzTarget {
+    FuzzTarget { name, decode, seeds, costly, output: no_output, memory }
+}
 
 /// Encode a Protobuf field of type bytes.
 fn part(field: u8, bytes: &[u8]) -> Vec<u8> {

@@ -1,30 +1,20 @@
 //! Payloads of log entries, and the state that they create (docs/formats/log-entry.md,
 //! encryption-commands.md, encryption-state.md).
 
-use super::{COSTLY_BYTES, golden, part};
-use crate::{FuzzTarget, MemoryLimit, no_output};
+use super::{COSTLY_BYTES, golden, part, target};
+use crate::{FuzzTarget, MemoryLimit};
 
-pub const PAYLOAD: FuzzTarget = FuzzTarget {
-    name: "payload",
-    decode: elastickv_fsm::fuzz::payload,
-    seeds: payloads,
-    costly: costly_payloads,
-    output: no_output,
-    // The lists of a batch are not copied. A writer in a cohort takes 24 bytes in memory and 11 in the input.
-    // A rewrapped key needs several allocations for the label of its KEK. The test encodes the result again to
-    // compare it.
-    memory: MemoryLimit { factor: 12, fixed: 4 << 10 },
-};
-pub const RECORDS: FuzzTarget = FuzzTarget {
-    name: "encryption-records",
-    decode: elastickv_fsm::fuzz::records,
-    seeds: records,
-    costly: costly_records,
-    output: no_output,
-    // A record can be as short as 20 bytes, but becomes an entry in a map whose nodes may be half empty. The test keeps
-    // two copies to compare them.
-    memory: MemoryLimit { factor: 6, fixed: 8 << 10 },
-};
+/// The lists of a batch are not copied. A writer in a cohort takes 24 bytes in memory and 11 in the input. A rewrapped
+/// key needs several allocations for the label of its KEK. The test encodes the result again to compare it.
+const PAYLOAD_LIMIT: MemoryLimit = MemoryLimit { factor: 12, fixed: 4 << 10 };
+/// A record can be as short as 20 bytes, but becomes an entry in a map whose nodes may be half empty. The test keeps
+/// two copies to compare them.
+const RECORDS_LIMIT: MemoryLimit = MemoryLimit { factor: 6, fixed: 8 << 10 };
+
+pub const PAYLOAD: FuzzTarget =
+    target("payload", elastickv_fsm::fuzz::payload, payloads, costly_payloads, PAYLOAD_LIMIT);
+pub const RECORDS: FuzzTarget =
+    target("encryption-records", elastickv_fsm::fuzz::records, records, costly_records, RECORDS_LIMIT);
 
 /// Valid and invalid payloads with the maximum number of minimal list elements.
 fn costly_payloads() -> Vec<Vec<u8>> {
@@ -77,11 +67,14 @@ fn key_lists() -> Vec<Vec<u8>> {
     vec![install(513), install(1024), rewrap(129), rewrap(256), floor(1024), floor(8193)]
 }
 
+/// Encode a key and a value, each with its length.
+fn record(key: &[u8], value: &[u8]) -> Vec<u8> {
+    let length = |bytes: &[u8]| u16::try_from(bytes.len()).unwrap_or_default().to_be_bytes();
+    [&length(key), key, &length(value), value].concat()
+}
+
 /// Single records with many empty list elements, and a state with many small records.
 fn costly_records() -> Vec<Vec<u8>> {
-    let sized =
-        |bytes: &[u8]| [&u16::try_from(bytes.len()).unwrap_or_default().to_be_bytes(), bytes].concat();
-    let record = |key: &[u8], value: &[u8]| [sized(key), sized(value)].concat();
     let one = |key: &[u8], value: &[u8]| [&[1], &record(key, value)[..]].concat();
     let step = |step: &[u8]| part(7, step).repeat(COSTLY_BYTES / (2 + step.len()));
     let steps = |steps: &[u8]| one(b"e/control", &[&[8, 1], &part(7, steps)[..]].concat());
@@ -119,19 +112,15 @@ fn payloads() -> Vec<Vec<u8>> {
 /// The example records: each one alone, and all together as one state. Their keys are shown as text and hex.
 fn records() -> Vec<Vec<u8>> {
     let page = include_str!("../../../../docs/formats/encryption-state.md");
-    let part = |bytes: &[u8]| {
-        let len = u16::try_from(bytes.len()).unwrap_or_default();
-        [&len.to_be_bytes(), bytes].concat()
-    };
-    let record = |row: &str| {
+    let parse = |row: &str| {
         let mut quoted = row.split('`').skip(1).step_by(2);
         let (key, value) = (quoted.next()?, hex::decode(quoted.next()?).ok()?);
         let (name, id) = key.split_once(" ‖ ").unwrap_or((key, ""));
         let key = [name.as_bytes(), &hex::decode(id).ok()?].concat();
-        Some([part(&key), part(&value)].concat())
+        Some(record(&key, &value))
     };
     let records: Vec<Vec<u8>> =
-        page.lines().filter(|line| line.starts_with("| `e/")).filter_map(record).collect();
+        page.lines().filter(|line| line.starts_with("| `e/")).filter_map(parse).collect();
     let whole = [&[1], records.concat().as_slice()].concat();
     records.iter().map(|record| [&[1], record.as_slice()].concat()).chain([whole]).collect()
 }

@@ -5,8 +5,8 @@ use elastickv_mvcc::gc::GcCursor;
 use elastickv_mvcc::{ReadPins, RowHeader, RowKey, ScanToken};
 use elastickv_types::Timestamp;
 
-use super::{COSTLY_BYTES, golden};
-use crate::{FuzzTarget, MemoryLimit, no_output};
+use super::{COSTLY_BYTES, golden, target};
+use crate::{FuzzTarget, MemoryLimit};
 
 const PAGE: &str = include_str!("../../../../docs/formats/row.md");
 const TOKENS: &str = include_str!("../../../../docs/formats/scan-token.md");
@@ -14,22 +14,12 @@ const TOKENS: &str = include_str!("../../../../docs/formats/scan-token.md");
 /// The decoded value, and a copy of the input with a corrected checksum.
 const CHECKSUM_LIMIT: MemoryLimit = MemoryLimit { factor: 3, fixed: 1024 };
 
-const fn target(
-    name: &'static str,
-    decode: fn(&[u8]),
-    seeds: fn() -> Vec<Vec<u8>>,
-    costly: fn() -> Vec<Vec<u8>>,
-    memory: MemoryLimit,
-) -> FuzzTarget {
-    FuzzTarget { name, decode, seeds, costly, output: no_output, memory }
-}
-
-pub const KEY: FuzzTarget = target("row-key", key, keys, long_keys, MemoryLimit::TWICE);
-pub const VALUE: FuzzTarget = target("row-value", value, values, long_values, MemoryLimit::TWICE);
+pub const KEY: FuzzTarget = target("row-key", key, rows, long_keys, MemoryLimit::TWICE);
+pub const VALUE: FuzzTarget = target("row-value", value, rows, long_values, MemoryLimit::TWICE);
 pub const TOKEN: FuzzTarget = target("scan-token", token, tokens, long_tokens, CHECKSUM_LIMIT);
 pub const CURSOR: FuzzTarget = target("gc-cursor", cursor, tokens, long_cursors, CHECKSUM_LIMIT);
 
-fn keys() -> Vec<Vec<u8>> {
+fn rows() -> Vec<Vec<u8>> {
     golden(PAGE)
 }
 
@@ -60,10 +50,6 @@ fn key(data: &[u8]) {
     if let Ok(key) = RowKey::decode(data) {
         assert_eq!(RowKey::encode(&key.user_key, key.commit_ts), data, "the encoding of a key is unique");
     }
-}
-
-fn values() -> Vec<Vec<u8>> {
-    golden(PAGE)
 }
 
 fn value(data: &[u8]) {

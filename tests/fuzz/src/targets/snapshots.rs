@@ -11,24 +11,16 @@ use elastickv_mvcc::LockKey;
 use elastickv_test_support::memory_files::MemoryFiles;
 use elastickv_types::{FullNodeId, GroupId, LogId, LogIndex, RequestId, Term, Timestamp};
 
-use super::{COSTLY_BYTES, part};
-use crate::{FuzzTarget, MemoryLimit, no_output};
+use super::{COSTLY_BYTES, part, target};
+use crate::{FuzzTarget, MemoryLimit};
 
-const BUFFERS: usize = 8 << 10;
 const FILE: &str = "/snapshot";
 
 /// The memory holds two copies of the file and one copy of a section. A record can be as short as 26 bytes, but becomes
 /// an entry in a map whose nodes may be half empty.
-const MEMORY_FACTOR: usize = 8;
+const MEMORY: MemoryLimit = MemoryLimit { factor: 8, fixed: 8 << 10 };
 
-pub const SNAPSHOT: FuzzTarget = FuzzTarget {
-    name: "snapshot",
-    decode: snapshot,
-    seeds: snapshots,
-    costly: costly_snapshots,
-    output: no_output,
-    memory: MemoryLimit { factor: MEMORY_FACTOR, fixed: BUFFERS },
-};
+pub const SNAPSHOT: FuzzTarget = target("snapshot", snapshot, snapshots, costly_snapshots, MEMORY);
 
 fn section(tag: u8, body: &[u8]) -> Vec<u8> {
     let framed = [&[tag], &(body.len() as u64).to_be_bytes()[..], body].concat();
@@ -58,17 +50,16 @@ fn costly_snapshots() -> Vec<Vec<u8>> {
         let key = LockKey::encode(&key, Timestamp::from_u64(1), 1);
         [&(key.len() as u32).to_be_bytes()[..], &key, &[0; 4]].concat()
     };
+    let with_section = |tag: u8, body: Vec<u8>| [state(&[]), section(tag, &body)].concat();
     vec![
         state(&part(15, &[]).repeat(COSTLY_BYTES / 2)),
         state(&(1..COSTLY_BYTES as u32 / 26).flat_map(floor).collect::<Vec<_>>()),
         state(&part(9, &[1; 8 * 4097])),
         state(&part(15, &[part(1, &[0; COSTLY_BYTES]), part(2, &[0])].concat())),
-        [state(&[]), section(2, &rows.collect::<Vec<_>>())].concat(),
-        [state(&[]), section(4, &(1..COSTLY_BYTES as u64 / 25).flat_map(finished).collect::<Vec<_>>())]
-            .concat(),
-        [state(&[]), section(5, &(1..COSTLY_BYTES as u32 / 30).flat_map(lock).collect::<Vec<_>>())].concat(),
-        [state(&[]), section(3, &(1..COSTLY_BYTES as u32 / 32).flat_map(request).collect::<Vec<_>>())]
-            .concat(),
+        with_section(2, rows.collect()),
+        with_section(4, (1..COSTLY_BYTES as u64 / 25).flat_map(finished).collect()),
+        with_section(5, (1..COSTLY_BYTES as u32 / 30).flat_map(lock).collect()),
+        with_section(3, (1..COSTLY_BYTES as u32 / 32).flat_map(request).collect()),
     ]
 }
 
@@ -93,7 +84,6 @@ fn snapshots() -> Vec<Vec<u8>> {
     };
     let mut writer =
         SnapshotWriter::create(&*files, Path::new(FILE), &head).expect("the snapshot is created");
-    let mut locks = Vec::new();
     for request in 0..20_u8 {
         let id = RequestId::from_bytes([1, 2, 3, 4, 5, 6, 0x70, 0, 0x80, 0, 0, 0, 0, 0, 0, request]);
         let first =
@@ -101,13 +91,12 @@ fn snapshots() -> Vec<Vec<u8>> {
         writer.request(&id, first).expect("the request is written");
     }
     for number in 0..20_u8 {
-        let key = LockKey::encode(&[number; 5], Timestamp::from_u64(7), 9);
         writer
             .transaction(Timestamp::from_u64(number.into()), TransactionOutcome::RolledBack)
             .expect("the transaction is written");
-        locks.push(key);
     }
-    for key in locks {
+    for number in 0..20_u8 {
+        let key = LockKey::encode(&[number; 5], Timestamp::from_u64(7), 9);
         writer.lock(&key, &[5; 20]).expect("the lock is written");
     }
     for row in 0..20_u8 {

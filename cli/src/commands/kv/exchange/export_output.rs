@@ -117,15 +117,15 @@ mod tests {
     };
     use super::*;
 
-    fn begin() -> ExportHeader {
-        ExportHeader {
+    fn begin() -> ExportLine {
+        ExportLine::Begin(ExportHeader {
             schema: SCHEMA.to_owned(),
             kind: HeaderKind::Begin,
             cluster_id: "c".to_owned(),
             read_ts: DecimalString(7),
             start: TextOrBase64::default(),
             end: TextOrBase64::default(),
-        }
+        })
     }
 
     fn pair(key: &str) -> ExportLine {
@@ -142,16 +142,15 @@ mod tests {
     }
 
     fn read(bytes: &[u8]) -> Result<PartialExport, CliError> {
-        let scratch = tempfile::tempdir().unwrap();
-        let path = scratch.path().join("export");
-        std::fs::write(&path, bytes).unwrap();
-        PartialExport::read(&path)
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, bytes).unwrap();
+        PartialExport::read(file.path())
     }
 
     /// No matter where a file is truncated, resuming the export produces the complete file.
     #[test]
     fn resumes_a_truncated_file_after_its_last_complete_line() {
-        let lines = [ExportLine::Begin(begin()), pair("a"), pair("b"), pair("c"), end(3)];
+        let lines = [begin(), pair("a"), pair("b"), pair("c"), end(3)];
         let whole = text(&lines);
         let first = text(&lines[..1]).len();
         let scratch = tempfile::tempdir().unwrap();
@@ -179,13 +178,12 @@ mod tests {
 
     #[test]
     fn reports_the_line_of_an_error() {
-        let refused = |lines: &[ExportLine]| read(&text(lines)).err().map(|error| error.message().to_owned());
-        let told = |lines: &[ExportLine]| refused(lines).unwrap_or_default();
+        let told = |lines: &[ExportLine]| read(&text(lines)).err().unwrap().message().to_owned();
         assert!(told(&[pair("a")]).starts_with("line 1: "));
-        assert!(told(&[ExportLine::Begin(begin()), pair("b"), pair("a"), pair("c")]).starts_with("line 3: "));
-        assert!(told(&[ExportLine::Begin(begin()), pair("b"), end(2), pair("c")]).starts_with("line 3: "));
-        assert!(told(&[ExportLine::Begin(begin()), end(0), pair("c")]).starts_with("line 3: "));
-        let damaged = [text(&[ExportLine::Begin(begin())]), b"{}\n".to_vec(), text(&[pair("a")])].concat();
+        assert!(told(&[begin(), pair("b"), pair("a"), pair("c")]).starts_with("line 3: "));
+        assert!(told(&[begin(), pair("b"), end(2), pair("c")]).starts_with("line 3: "));
+        assert!(told(&[begin(), end(0), pair("c")]).starts_with("line 3: "));
+        let damaged = [text(&[begin()]), b"{}\n".to_vec(), text(&[pair("a")])].concat();
         assert!(read(&damaged).err().unwrap().message().starts_with("line 2: "));
     }
 }

@@ -188,8 +188,6 @@ fn digested(source: &mut impl Read, digest: &mut Sha256, bytes: u64) -> io::Resu
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "a test writes its own files")]
 mod tests {
-    use std::path::PathBuf;
-
     use elastickv_types::RequestId;
 
     use super::*;
@@ -197,25 +195,24 @@ mod tests {
     const BEGIN: &str = r#"{"schema":"elastickv.export/v1","kind":"begin","cluster_id":"c","read_ts":"1","start":"","end":""}"#;
 
     /// A file with this number of pairs, from which the last `cut` bytes were removed.
-    fn export(pairs: usize, cut: usize) -> (tempfile::TempDir, PathBuf) {
+    fn export(pairs: usize, cut: usize) -> tempfile::TempPath {
         let pairs = (0..pairs).map(|number| format!("{{\"key\":\"{number:04}\",\"value\":\"v\"}}\n"));
         let mut text = format!("{BEGIN}\n") + &pairs.collect::<String>();
         text.truncate(text.len() - cut);
-        let scratch = tempfile::tempdir().unwrap();
-        let path = scratch.path().join("export");
+        let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
         std::fs::write(&path, text).unwrap();
-        (scratch, path)
+        path
     }
 
     #[test]
     fn reads_the_same_batch_again_after_the_file_has_grown() {
         for cut in 0..40 {
-            let (_scratch, path) = export(3, cut);
+            let path = export(3, cut);
             let mut source = ExportReader::file(&path).unwrap();
             source.begin().unwrap();
             let batch = source.batch(None).unwrap();
             assert_eq!(batch.ending, BatchEnd::CutShort);
-            let (_other, whole) = export(4, 0);
+            let whole = export(4, 0);
             let mut again = ExportReader::again(&whole, &sent(&batch)).unwrap().expect("it has only grown");
             let again = again.batch(Some(batch.until)).unwrap();
             assert!(again.pairs == batch.pairs && again.until == batch.until, "{cut}");
@@ -229,13 +226,14 @@ mod tests {
     }
 
     #[test]
-    fn detects_changes_in_the_imported_part_of_a_file() {
-        let (_scratch, path) = export(3 * BATCH_PAIRS, 0);
+    fn reads_bounded_batches_and_detects_changes_in_the_imported_part_of_a_file() {
+        let path = export(2 * BATCH_PAIRS + 1, 0);
         let whole = std::fs::read(&path).unwrap();
         let mut source = ExportReader::file(&path).unwrap();
         source.begin().unwrap();
-        source.batch(None).unwrap();
-        let second = source.batch(None).unwrap();
+        let batches = [(); 3].map(|()| source.batch(None).unwrap());
+        assert_eq!(batches.each_ref().map(|batch| batch.pairs.len()), [BATCH_PAIRS, BATCH_PAIRS, 1]);
+        let [_, second, _] = batches;
         let is_same = |bytes: &[u8]| {
             std::fs::write(&path, bytes).unwrap();
             ExportReader::again(&path, &sent(&second)).unwrap().is_some()
@@ -249,14 +247,5 @@ mod tests {
             assert_eq!(is_same(&other), place >= until, "{place} of {until}");
         }
         assert!(is_same(&whole[..until]) && !is_same(&whole[..until - 1]));
-    }
-
-    #[test]
-    fn batches_are_bounded_and_complete() {
-        let (_scratch, path) = export(2 * BATCH_PAIRS + 1, 0);
-        let mut source = ExportReader::file(&path).unwrap();
-        source.begin().unwrap();
-        let sizes: Vec<usize> = (0..3).map(|_| source.batch(None).unwrap().pairs.len()).collect();
-        assert_eq!(sizes, [BATCH_PAIRS, BATCH_PAIRS, 1]);
     }
 }

@@ -179,9 +179,8 @@ mod tests {
         let checks = steps.iter().filter(|step| matches!(step.act, ScriptAction::Check(_))).count();
         assert_eq!(checks, 3);
         assert!(steps[3].act == ScriptAction::Check(Expected::Version(7)));
-        assert!(
-            steps[4].act == ScriptAction::Put { value: b"1".to_vec(), ttl: Some(Duration::from_secs(600)) }
-        );
+        let ttl = Some(Duration::from_secs(600));
+        assert!(steps[4].act == ScriptAction::Put { value: b"1".to_vec(), ttl });
         assert_eq!(steps[5].key, b"d e");
         assert!(steps[5].act == ScriptAction::Put { value: b"x\0\"\\".to_vec(), ttl: None });
         assert!(steps[6].act == ScriptAction::Delete);

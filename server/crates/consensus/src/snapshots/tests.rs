@@ -1,22 +1,22 @@
 #![allow(clippy::disallowed_methods, reason = "tests access snapshot files directly")]
 
-use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use elastickv_crypto::MAX_VALUE_BYTES;
+use elastickv_engine::Engine as _;
 use elastickv_engine::model::ModelEngine;
-use elastickv_engine::{Batch, Engine as _, SharedEngine};
 use elastickv_fsm::GroupTables;
-use elastickv_mvcc::{RowDraft, RowKey};
 use elastickv_sys::files::SystemFiles;
 use elastickv_sys::random::{Random, SystemRandom};
-use elastickv_test_support::clock::ManualClock;
 use elastickv_test_support::failing_files::{FailingFiles, FailureRule};
 use elastickv_test_support::test_keys;
-use elastickv_types::{FullNodeId, LogIndex, Term, Timestamp};
+use elastickv_types::Timestamp;
+use tempfile::TempDir;
 
 use super::*;
 use crate::node_keys::NodeKeys;
+use crate::tests::{log_id, node_keys, open_replica, put_raw, put_version, rows};
 
 /// A group other than the control group, because a snapshot of the control group must contain the keys of its rows.
 fn group() -> GroupId {
@@ -24,21 +24,21 @@ fn group() -> GroupId {
 }
 
 fn snapshots(dir: &Path) -> Snapshots {
-    let (files, random) = (SystemFiles::shared(), SystemRandom::shared());
-    Snapshots::open(group(), dir, files, random, 0).unwrap()
+    Snapshots::open(group(), dir, SystemFiles::shared(), SystemRandom::shared(), 0).unwrap()
+}
+
+fn temp_snapshots() -> (TempDir, Snapshots) {
+    let dir = tempfile::tempdir().unwrap();
+    let snapshots = snapshots(dir.path());
+    (dir, snapshots)
 }
 
 fn replica(keys: NodeKeys) -> Replica {
-    let engine: SharedEngine = Arc::new(ModelEngine::default());
-    Replica::open(group(), engine, keys, ManualClock::at_unix_ms(0)).unwrap()
+    open_replica(group(), Arc::new(ModelEngine::default()), keys)
 }
 
-fn put(replica: &Replica, key: &[u8], value: &[u8]) {
-    let key = RowKey::encode(key, Timestamp::from_u64(1));
-    let row = replica.sealer.seal(&key, RowDraft { tombstone: false, expire_at: 0, body: value }).unwrap();
-    let mut batch = Batch::default();
-    batch.put(&replica.keyspaces.rows(replica.applied().generation), key, row);
-    replica.engine.write(batch).unwrap();
+fn put(replica: &Replica, key: &[u8], value: &[u8]) -> usize {
+    put_version(replica, &*replica.sealer, key, 1, value)
 }
 
 fn value_of(replica: &Replica, key: &[u8]) -> Option<Bytes> {
@@ -51,7 +51,7 @@ fn value_of(replica: &Replica, key: &[u8]) -> Option<Bytes> {
 fn sealing_replica(node: &str) -> Replica {
     let keys = test_keys::keystore(node);
     test_keys::adopt(&keys, &test_keys::table(keys.load_token(), Some(LogIndex::new(5))));
-    replica(NodeKeys::held(keys, FullNodeId::of_name(node), Arc::new(|| Some(test_keys::cluster()))))
+    replica(node_keys(keys, node))
 }
 
 /// A snapshot that another member has built after `entries` entries.
@@ -61,7 +61,7 @@ fn built(remote: &Snapshots, entries: u64) -> SnapshotFile {
 
 fn built_of(replica: &Replica, remote: &Snapshots, entries: u64) -> SnapshotFile {
     let mut applied = replica.applied();
-    applied.last = Some(LogId::new(Term::new(1), LogIndex::new(entries)));
+    applied.last = Some(log_id(1, entries));
     replica.switch(applied, replica.membership(), GroupTables::default()).unwrap();
     remote.build(replica, 0).unwrap()
 }
@@ -85,8 +85,7 @@ fn single_file(dir: &Path) -> PathBuf {
 
 #[test]
 fn a_received_snapshot_that_is_not_installed_leaves_no_file() {
-    let (remote_dir, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (remote, local) = (snapshots(remote_dir.path()), snapshots(dir.path()));
+    let ((_remote_dir, remote), (dir, local)) = (temp_snapshots(), temp_snapshots());
     let file = received(&local, &built(&remote, 10));
     assert_eq!(single_file(dir.path()), file.path);
     // The installation uses clones.
@@ -99,8 +98,7 @@ fn a_received_snapshot_that_is_not_installed_leaves_no_file() {
 
 #[test]
 fn a_received_snapshot_is_kept_while_it_is_current() {
-    let (remote_dir, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (remote, local) = (snapshots(remote_dir.path()), snapshots(dir.path()));
+    let ((_remote_dir, remote), (dir, local)) = (temp_snapshots(), temp_snapshots());
     let newer = received(&local, &built(&remote, 20));
     let current = local.make_current(newer).unwrap().path;
     assert_eq!(single_file(dir.path()), current);
@@ -120,8 +118,7 @@ fn a_received_snapshot_is_kept_while_it_is_current() {
 
 #[test]
 fn a_transfer_is_reported_until_it_ends_even_if_a_newer_snapshot_replaced_the_file() {
-    let dir = tempfile::tempdir().unwrap();
-    let local = snapshots(dir.path());
+    let (dir, local) = temp_snapshots();
     let older = built(&local, 10);
     let bytes = local.bytes_of(older.id).unwrap().unwrap();
     let newer = built(&local, 20);
@@ -151,8 +148,7 @@ fn a_snapshot_that_is_replaced_while_it_is_verified_can_still_be_sent() {
 
 #[test]
 fn a_transfer_holds_the_log_only_after_the_member_accepts_it() {
-    let dir = tempfile::tempdir().unwrap();
-    let local = snapshots(dir.path());
+    let (_dir, local) = temp_snapshots();
     let hold = local.hold_log(&built(&local, 10));
     assert!(local.log_holds().is_empty(), "the member may be down");
     hold.accept();
@@ -165,8 +161,7 @@ fn a_transfer_holds_the_log_only_after_the_member_accepts_it() {
 #[test]
 fn a_snapshot_received_twice_is_kept_until_its_last_owner_is_dropped() {
     for first_is_installed in [true, false] {
-        let (remote_dir, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (remote, local) = (snapshots(remote_dir.path()), snapshots(dir.path()));
+        let ((_remote_dir, remote), (dir, local)) = (temp_snapshots(), temp_snapshots());
         let sent = built(&remote, 10);
         let (first, second) = (received(&local, &sent), received(&local, &sent));
         let (installed, not_needed) = if first_is_installed { (first, second) } else { (second, first) };
@@ -180,24 +175,14 @@ fn a_snapshot_received_twice_is_kept_until_its_last_owner_is_dropped() {
 
 #[test]
 fn the_largest_value_fits_into_a_snapshot_when_encrypted() {
-    let (remote_dir, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let ((_remote_dir, remote), (_dir, local)) = (temp_snapshots(), temp_snapshots());
     let (sender, receiver) = (sealing_replica("n1"), sealing_replica("n2"));
     // Random, because values are compressed.
     let mut value = vec![0; MAX_VALUE_BYTES];
     SystemRandom.fill(&mut value);
-    let key = RowKey::encode(b"k", Timestamp::from_u64(1));
-    let row = sender.sealer.seal(&key, RowDraft { tombstone: false, expire_at: 0, body: &value }).unwrap();
-    assert!(row.len() > MAX_VALUE_BYTES);
-    let mut batch = Batch::default();
-    batch.put(&sender.keyspaces.rows(sender.applied().generation), key.clone(), row);
-    sender.engine.write(batch).unwrap();
-
-    let local = snapshots(dir.path());
-    let sent = built_of(&sender, &snapshots(remote_dir.path()), 10);
-    local.install(&receiver, received(&local, &sent)).unwrap();
-    let read = receiver.read_view().unwrap();
-    let row = read.view.get(&read.rows, &key).unwrap().unwrap();
-    assert!(read.sealer.open(&key, row).unwrap().body == value);
+    assert!(put(&sender, b"k", &value) > MAX_VALUE_BYTES);
+    local.install(&receiver, received(&local, &built_of(&sender, &remote, 10))).unwrap();
+    assert!(value_of(&receiver, b"k").unwrap() == value);
 }
 
 /// In this test, the log always ends at the last entry of the old state. So a store with the new state is ahead of
@@ -216,9 +201,7 @@ fn an_installation_that_fails_at_any_point_leaves_the_old_state_or_the_new_one()
                 let (files, failures) = FailingFiles::over(SystemFiles::shared());
                 let local = Snapshots::open(group(), dir.path(), files, SystemRandom::shared(), 0).unwrap();
                 let engine = Arc::new(ModelEngine::default());
-                let shared: SharedEngine = engine.clone();
-                let member =
-                    Replica::open(group(), shared, NodeKeys::none(), ManualClock::at_unix_ms(0)).unwrap();
+                let member = open_replica(group(), engine.clone(), NodeKeys::none());
                 put(&member, b"k", b"old");
                 built_of(&member, &local, 5);
                 engine.persist().unwrap();
@@ -230,18 +213,13 @@ fn an_installation_that_fails_at_any_point_leaves_the_old_state_or_the_new_one()
                 let installed = local.install(&member, file);
                 drop((local, member));
 
-                let engine: SharedEngine = Arc::new(engine.crash(left));
-                let member =
-                    Replica::open(group(), engine, NodeKeys::none(), ManualClock::at_unix_ms(0)).unwrap();
+                let member = open_replica(group(), Arc::new(engine.crash(left)), NodeKeys::none());
                 let local = snapshots(dir.path());
                 let (applied, snapshot) = (member.applied().last, local.current().unwrap());
                 let is_new = applied == sent.last();
                 let value: &[u8] = if is_new { b"new" } else { b"old" };
                 assert_eq!(value_of(&member, b"k").unwrap(), value, "after {passes}: {installed:?}");
-                assert!(
-                    snapshot.last() >= applied,
-                    "after {passes}: {applied:?} has no snapshot: {installed:?}"
-                );
+                assert!(snapshot.last() >= applied, "after {passes}: no snapshot: {installed:?}");
                 // The library does this at startup.
                 if snapshot.last() > applied {
                     local.install(&member, snapshot).unwrap();
@@ -259,19 +237,15 @@ fn an_installation_that_fails_at_any_point_leaves_the_old_state_or_the_new_one()
 }
 
 fn flip_a_bit_of(replica: &Replica, key: &[u8]) {
-    let rows = replica.keyspaces.rows(replica.applied().generation);
     let key = RowKey::encode(key, Timestamp::from_u64(1));
-    let mut row = replica.engine.view().unwrap().get(&rows, &key).unwrap().unwrap().to_vec();
+    let mut row = replica.engine.view().unwrap().get(&rows(replica), &key).unwrap().unwrap().to_vec();
     *row.last_mut().unwrap() ^= 1;
-    let mut batch = Batch::default();
-    batch.put(&rows, key, row);
-    replica.engine.write(batch).unwrap();
+    put_raw(replica, key, row);
 }
 
 #[test]
 fn a_damaged_row_is_never_sent() {
-    let dir = tempfile::tempdir().unwrap();
-    let local = snapshots(dir.path());
+    let (dir, local) = temp_snapshots();
     let sender = sealing_replica("n1");
     put(&sender, b"sound", b"value");
     put(&sender, b"secret", b"value");
@@ -297,8 +271,7 @@ fn cost_of_verifying_rows() {
     let full = std::env::var("ELASTICKV_SCALE").is_ok_and(|scale| scale == "full");
     let bytes = if full { 256 << 20 } else { 4 << 20 };
     for len in [100, 1_000, 10_000] {
-        let dir = tempfile::tempdir().unwrap();
-        let local = snapshots(dir.path());
+        let (_dir, local) = temp_snapshots();
         let sender = sealing_replica("n1");
         let mut value = vec![0; len];
         for row in 0..bytes / len {
@@ -306,15 +279,15 @@ fn cost_of_verifying_rows() {
             put(&sender, format!("{row:08}").as_bytes(), &value);
         }
         let file = built_of(&sender, &local, 10);
-        let mut took = [std::time::Duration::MAX; 2];
+        let mut took = [Duration::MAX; 2];
         for _ in 0..3 {
             let opened = local.bytes_of(file.id).unwrap().unwrap();
-            let began = std::time::Instant::now();
+            let began = Instant::now();
             let mut reader = SnapshotReader::open(&*local.files, &file.path, group()).unwrap();
             while reader.next_section().unwrap().is_some() {}
             let expected = local.checksum(&*opened.file).unwrap();
             took[0] = took[0].min(began.elapsed());
-            let began = std::time::Instant::now();
+            let began = Instant::now();
             assert_eq!(local.verify(&file.path, &opened.file, &sender).unwrap(), expected);
             took[1] = took[1].min(began.elapsed());
         }

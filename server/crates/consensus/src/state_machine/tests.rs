@@ -1,23 +1,22 @@
 use std::path::Path;
 
+use elastickv_engine::Engine;
 use elastickv_engine::model::ModelEngine;
-use elastickv_engine::{Batch, Engine};
 use elastickv_fsm::PlannedAction;
-use elastickv_test_support::clock::ManualClock;
 use elastickv_test_support::memory_files::MemoryFiles;
 use elastickv_test_support::random::SeededRandom;
-use elastickv_types::{GroupId, Term};
+use elastickv_types::GroupId;
 use tokio::sync::watch;
 
 use super::*;
+use crate::tests::{log_id, open_replica, put_raw};
 
 const GROUP: GroupId = GroupId::CONTROL;
 
 fn state_machine(engine: &Arc<ModelEngine>) -> StateMachine {
     let files: elastickv_sys::files::SharedFiles = MemoryFiles::shared();
-    let (dir, clock) = (Path::new("/group"), ManualClock::at_unix_ms(0));
-    files.create_dir_all(dir).unwrap();
-    let replica = Replica::open(GROUP, engine.clone(), NodeKeys::none(), clock).unwrap();
+    let dir = Path::new("/group");
+    let replica = open_replica(GROUP, engine.clone(), NodeKeys::none());
     let snapshots = Snapshots::open(GROUP, &dir.join("snapshots"), files.clone(), SeededRandom::shared(1), 0);
     let log = Log::open(files, &dir.join("log"), GROUP, elastickv_log::LogOptions::default()).unwrap();
     StateMachine {
@@ -31,13 +30,6 @@ fn state_machine(engine: &Arc<ModelEngine>) -> StateMachine {
     }
 }
 
-/// Like a step of a rewrite: the row is written but not durable.
-fn reencrypt_a_row(replica: &Replica) {
-    let mut batch = Batch::default();
-    batch.put(&replica.keyspaces.rows(replica.applied().generation), &b"row"[..], &b"under the new key"[..]);
-    replica.engine.write(batch).unwrap();
-}
-
 /// A node without keys cannot write a sidecar, so it stops exactly at this point.
 #[tokio::test(flavor = "multi_thread")]
 async fn earlier_writes_are_durable_before_the_sidecar_can_drop_a_key() {
@@ -45,11 +37,12 @@ async fn earlier_writes_are_durable_before_the_sidecar_can_drop_a_key() {
     let mut machine = state_machine(&engine);
     let replica = machine.replica.clone();
     engine.persist().unwrap();
-    reencrypt_a_row(&replica);
+    // Like a step of a rewrite: the row is written but not durable.
+    put_raw(&replica, "row", "under the new key");
     assert_eq!(engine.unpersisted(), 1);
     let mut pending = PendingBatch::begin(&replica, machine.rules).unwrap();
     pending.batch.perform(vec![PlannedAction::WriteSidecar]).unwrap();
-    pending.mark_applied(LogId::new(Term::new(1), LogIndex::new(1)), None, ApplyResult::default());
+    pending.mark_applied(log_id(1, 1), None, ApplyResult::default());
     let stopped = machine.flush(pending).await.unwrap_err().to_string();
     assert!(stopped.contains("was started without encryption"), "{stopped}");
     assert_eq!(engine.unpersisted(), 0, "after a power failure, the row would need the dropped key again");

@@ -28,10 +28,9 @@ fn mutated(seeds: Vec<Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
     let changes = prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4);
     let almost = (prop::sample::select(seeds), changes, prop::option::of(any::<prop::sample::Index>()));
     let almost = almost.prop_map(|(mut bytes, changes, cut)| {
-        changes.iter().for_each(|(at, byte)| {
-            let at = at.index(bytes.len());
-            bytes[at] = *byte;
-        });
+        for (at, byte) in changes {
+            *at.get_mut(&mut bytes) = byte;
+        }
         if let Some(cut) = cut {
             bytes.truncate(cut.index(bytes.len()));
         }
@@ -75,11 +74,7 @@ fn decompression_bombs_are_refused() {
 /// Control test: a fuzz target can fail. The target gets a valid wrapped key, which makes it panic.
 #[test]
 fn control_a_fuzz_target_can_fail() {
-    let dek = Dek::<Storage>::new(KeyMaterial::generate(key_id(1), Purpose::Storage, |bytes| bytes.fill(1)))
-        .unwrap();
-    let kek = wrapping_key(1);
-    let key = KeyMaterial::generate(dek.id(), Purpose::Raft, |bytes| bytes.fill(1));
-    let cluster = elastickv_types::ClusterId::from_bytes([2; 16]);
-    let wrapped = kek.wrap(cluster, &key, |nonce| nonce.fill(1));
+    let cluster = ClusterId::from_bytes([2; 16]);
+    let wrapped = wrapping_key(1).wrap(cluster, &material(1, Purpose::Raft), |nonce| nonce.fill(1));
     assert!(catch_unwind(|| fuzz::wrapped_key(wrapped.as_bytes())).is_err());
 }

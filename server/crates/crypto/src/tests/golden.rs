@@ -1,7 +1,5 @@
 //! The bytes match the examples in `docs/formats/envelopes.md` and `docs/formats/wrapped-dek.md`.
 
-use elastickv_types::{ClusterId, FullNodeId, WrappedKey};
-
 use super::*;
 
 const ENVELOPES: &str = include_str!("../../../../../docs/formats/envelopes.md");
@@ -21,22 +19,14 @@ fn documented_material(id: u32, purpose: Purpose) -> KeyMaterial {
 }
 
 fn documented_test_key<U: Usage>(id: u32) -> TestKey<U> {
-    let dek = Dek::new(documented_material(id, U::PURPOSE)).unwrap();
-    let node = FullNodeId::of_name("n1").short();
-    let nonces = NonceSource::new(&dek, node, LocalEpoch::new(7), NonceSalt::new(0xa1b2_c3d4));
-    TestKey { dek, nonces }
-}
-
-/// Splits a stored row into its header and its envelope.
-fn split_row(row: &[u8]) -> (&[u8; ROW_HEADER_BYTES], &[u8]) {
-    row.split_first_chunk().unwrap()
+    TestKey::of(documented_material(id, U::PURPOSE), 7, 0xa1b2_c3d4)
 }
 
 fn check_row(name: &str, value: &[u8], skipped: u32) {
     let (key, row_key) =
         (documented_test_key::<Storage>(0x0102_0304), documented_bytes(ENVELOPES, "row key"));
     let row = documented_bytes(ENVELOPES, name);
-    let (header, envelope) = split_row(&row);
+    let (header, envelope) = row.split_first_chunk::<ROW_HEADER_BYTES>().unwrap();
     let context = RowContext { header, row_key: &row_key };
     key.nonces.skip_to(1 + skipped);
     let mut sealed = BytesMut::from(&header[..]);

@@ -1,5 +1,6 @@
 //! Tests of the public interface.
 
+mod allocations;
 mod fuzzing;
 mod golden;
 mod nonces;
@@ -8,7 +9,7 @@ mod tamper;
 mod vectors;
 
 use bytes::BytesMut;
-use elastickv_types::{FullNodeId, GroupId, KeyId, LocalEpoch, Purpose};
+use elastickv_types::{ClusterId, FullNodeId, GroupId, KeyId, LocalEpoch, Purpose, WrappedKey};
 
 use crate::*;
 
@@ -28,6 +29,16 @@ pub(crate) fn wrapping_key(byte: u8) -> WrappingKey {
     loaded.unwrap()
 }
 
+/// Incompressible bytes, the same in every run.
+pub(crate) fn random(len: usize) -> Vec<u8> {
+    let mut state = 1_u64;
+    let next = || {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (state >> 40) as u8
+    };
+    std::iter::repeat_with(next).take(len).collect()
+}
+
 /// A key with its nonce source.
 pub(crate) struct TestKey<U: Usage> {
     pub dek: Dek<U>,
@@ -36,9 +47,13 @@ pub(crate) struct TestKey<U: Usage> {
 
 impl<U: Usage> TestKey<U> {
     pub fn new(id: u32) -> Self {
-        let dek = Dek::new(material(id, U::PURPOSE)).unwrap();
+        Self::of(material(id, U::PURPOSE), 7, 0x0102_0304)
+    }
+
+    pub fn of(material: KeyMaterial, epoch: u16, salt: u32) -> Self {
+        let dek = Dek::new(material).unwrap();
         let node = FullNodeId::of_name("n1").short();
-        let nonces = NonceSource::new(&dek, node, LocalEpoch::new(7), NonceSalt::new(0x0102_0304));
+        let nonces = NonceSource::new(&dek, node, LocalEpoch::new(epoch), NonceSalt::new(salt));
         Self { dek, nonces }
     }
 }

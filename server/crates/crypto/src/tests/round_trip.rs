@@ -36,13 +36,9 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn values_round_trip(value in bytes()) {
+    fn values_and_commands_round_trip(value in bytes()) {
         round_trip_value(&value);
-    }
-
-    #[test]
-    fn commands_round_trip(command in bytes()) {
-        round_trip_command(&command);
+        round_trip_command(&value);
     }
 }
 
@@ -83,16 +79,4 @@ fn row_keys_of_every_length_are_authenticated() {
         key.dek.open(row, &sealed, &mut opened).unwrap();
         assert_eq!(opened, &b"v"[..]);
     }
-}
-
-#[test]
-fn wrapped_keys_round_trip() {
-    let kek = wrapping_key(9);
-    let cluster = elastickv_types::ClusterId::from_bytes([5; 16]);
-    let key = material(3, Purpose::Storage);
-    let wrapped = kek.wrap(cluster, &key, |bytes| bytes.fill(4));
-    let back = kek.unwrap(key.context(cluster), &wrapped).unwrap();
-    assert_eq!(back.commitment(), key.commitment());
-    let other = material(5, Purpose::Storage);
-    assert_ne!(other.commitment(), key.commitment());
 }

@@ -1,56 +1,14 @@
 //! Every bit of an envelope and of its context is authenticated. Flipping any bit gives an error, which names
 //! the cause as far as possible.
 
-use bytes::BytesMut;
-use elastickv_types::{ClusterId, WrappedKey};
-
 use super::*;
 
-/// All input for decrypting a row.
-#[derive(Clone)]
-struct StoredRow {
-    header: [u8; ROW_HEADER_BYTES],
-    row_key: Vec<u8>,
-    envelope: Vec<u8>,
-}
+const CONTEXT_BYTES: usize = ROW_HEADER_BYTES + ROW.row_key.len();
 
-impl StoredRow {
-    fn new(key: &TestKey<Storage>, value: &[u8]) -> Self {
-        Self { header: HEADER, row_key: ROW.row_key.to_vec(), envelope: key.sealed(value).to_vec() }
-    }
-
-    fn bits(&self) -> usize {
-        8 * (self.header.len() + self.row_key.len() + self.envelope.len())
-    }
-
-    /// Flips one bit, and returns the part and the byte it is in.
-    fn flip(&mut self, bit: usize) -> (Part, usize) {
-        let mut at = bit / 8;
-        let parts: [(Part, &mut [u8]); 3] = [
-            (Part::RowHeader, &mut self.header),
-            (Part::RowKey, &mut self.row_key),
-            (Part::Envelope, &mut self.envelope),
-        ];
-        for (part, bytes) in parts {
-            if at < bytes.len() {
-                bytes[at] ^= 1 << (bit % 8);
-                return (part, at);
-            }
-            at -= bytes.len();
-        }
-        panic!("there is no bit {bit}");
-    }
-
-    fn context(&self) -> RowContext<'_> {
-        RowContext { header: &self.header, row_key: &self.row_key }
-    }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Part {
-    RowHeader,
-    RowKey,
-    Envelope,
+fn flip(bytes: &[u8], bit: usize) -> Vec<u8> {
+    let mut flipped = bytes.to_vec();
+    flipped[bit / 8] ^= 1 << (bit % 8);
+    flipped
 }
 
 /// The expected error for a flipped bit in this byte of an envelope.
@@ -66,50 +24,43 @@ fn expected_error(at: usize, flipped: &[u8], key: KeyId, flags: u8) -> CryptoErr
     }
 }
 
-/// Flips each bit in turn and decrypts. Returns the flips that went unnoticed.
-fn undetected_flips(
-    key: &TestKey<Storage>,
-    value: &[u8],
-    open: impl Fn(&StoredRow, &mut BytesMut) -> Result<()>,
-) -> Vec<(Part, usize)> {
-    let intact = StoredRow::new(key, value);
-    let mut passed = Vec::new();
-    for bit in 0..intact.bits() {
-        let mut row = intact.clone();
-        let (part, at) = row.flip(bit);
+/// Flips each bit of a row's header, key and envelope in turn, and decrypts. Returns the flips that went unnoticed.
+/// If `bound` is false, decryption gets the original header and key.
+fn undetected_flips(value: &[u8], bound: bool) -> Vec<usize> {
+    let key = TestKey::<Storage>::new(1);
+    let intact = [&HEADER[..], ROW.row_key, &key.sealed(value)].concat();
+    let mut undetected = Vec::new();
+    for bit in 0..8 * intact.len() {
+        let row = flip(&intact, bit);
+        let (context, envelope) = row.split_at(CONTEXT_BYTES);
+        let (header, row_key) = context.split_first_chunk().unwrap();
+        let context = if bound { RowContext { header, row_key } } else { ROW };
         let mut out = BytesMut::from(&b"before"[..]);
-        match open(&row, &mut out) {
-            Ok(()) => passed.push((part, at)),
-            Err(error) => {
-                let expected = match part {
-                    Part::Envelope => expected_error(at, &row.envelope, key.dek.id(), 1),
-                    Part::RowHeader | Part::RowKey => CryptoError::Integrity { key: key.dek.id() },
-                };
-                assert_eq!(error, expected, "{part:?} byte {at} of {} bytes", value.len());
-                assert_eq!(out, &b"before"[..], "a refused envelope produced output");
-            }
-        }
+        let Err(error) = key.dek.open(context, envelope, &mut out) else {
+            undetected.push(bit);
+            continue;
+        };
+        let expected = match (bit / 8).checked_sub(CONTEXT_BYTES) {
+            Some(at) => expected_error(at, envelope, key.dek.id(), 1),
+            None => CryptoError::Integrity { key: key.dek.id() },
+        };
+        assert_eq!(error, expected, "bit {bit} of a row with a value of {} bytes", value.len());
+        assert_eq!(out, &b"before"[..], "a refused envelope produced output");
     }
-    passed
+    undetected
 }
 
 #[test]
 fn every_flipped_bit_of_a_row_is_detected() {
-    let key = TestKey::<Storage>::new(1);
     for value in [&b""[..], b"v", b"thirty-two bytes of some value..", &[b'a'; 200]] {
-        let undetected =
-            undetected_flips(&key, value, |row, out| key.dek.open(row.context(), &row.envelope, out));
-        assert_eq!(undetected, []);
+        assert_eq!(undetected_flips(value, true), [0_usize; 0]);
     }
 }
 
 /// Control test: without the binding to the row, the same procedure must find undetected flips.
 #[test]
 fn control_without_the_row_binding_flips_are_undetected() {
-    let key = TestKey::<Storage>::new(1);
-    let passed = undetected_flips(&key, b"v", |row, out| key.dek.open(ROW, &row.envelope, out));
-    assert_eq!(passed.len(), 8 * (HEADER.len() + ROW.row_key.len()));
-    assert!(passed.iter().all(|(part, _)| *part != Part::Envelope));
+    assert_eq!(undetected_flips(b"v", false), Vec::from_iter(0..8 * CONTEXT_BYTES));
 }
 
 #[test]
@@ -118,8 +69,7 @@ fn every_flipped_bit_of_an_entry_is_detected() {
     for command in [&b""[..], b"a command of some length"] {
         let intact = key.sealed(command);
         for bit in 0..8 * intact.len() {
-            let mut flipped = intact.clone();
-            flipped[bit / 8] ^= 1 << (bit % 8);
+            let flipped = flip(&intact, bit);
             let expected = expected_error(bit / 8, &flipped, key.dek.id(), 0);
             let mut out = BytesMut::new();
             assert_eq!(key.dek.open(ENTRY, &flipped, &mut out), Err(expected));
@@ -180,17 +130,12 @@ fn every_change_of_a_wrapped_key_or_its_context_is_detected() {
         let WrapContext { key, purpose, .. } = context;
         assert_eq!(kek.unwrap(context, &wrapped).err(), Some(CryptoError::Wrapping { key, purpose }));
     };
-    for bit in 0..8 * bytes.len() {
-        let mut flipped = bytes.to_vec();
-        flipped[bit / 8] ^= 1 << (bit % 8);
-        refused(context, &flipped);
-    }
+    (0..8 * bytes.len()).for_each(|bit| refused(context, &flip(bytes, bit)));
     (1..bytes.len()).for_each(|len| refused(context, &bytes[..len]));
     refused(context, &[bytes, &[0][..]].concat());
     for bit in 0..128 {
-        let mut cluster = *context.cluster.as_bytes();
-        cluster[bit / 8] ^= 1 << (bit % 8);
-        refused(WrapContext { cluster: ClusterId::from_bytes(cluster), ..context }, bytes);
+        let cluster = ClusterId::from_slice(&flip(context.cluster.as_bytes(), bit)).unwrap();
+        refused(WrapContext { cluster, ..context }, bytes);
     }
     for bit in 0..32 {
         refused(WrapContext { key: key_id(context.key.get() ^ 1 << bit), ..context }, bytes);

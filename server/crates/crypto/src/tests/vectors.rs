@@ -21,38 +21,23 @@ struct Case {
     forged: bool,
 }
 
-fn opens<C: Cipher>(case: &Case) -> Option<Vec<u8>> {
-    let (aead, nonce, tag) = case.ready::<C>();
-    let mut text = case.ciphertext.clone();
-    aead.open(&nonce, &case.aad, &mut text, &tag).ok().map(|()| text)
-}
-
-fn seals<C: Cipher>(case: &Case) -> (Vec<u8>, [u8; TAG_BYTES]) {
-    let (aead, nonce, _) = case.ready::<C>();
-    let mut text = case.text.clone();
-    let tag = aead.seal(&nonce, &case.aad, &mut text).unwrap();
-    (text, tag)
-}
-
 impl Case {
-    fn ready<C: Cipher>(&self) -> (Aead<C>, [u8; NONCE_BYTES], [u8; TAG_BYTES]) {
-        let key: [u8; KEY_BYTES] = self.key[..].try_into().unwrap();
-        (Aead::new(&key), self.nonce[..].try_into().unwrap(), self.tag[..].try_into().unwrap())
-    }
-
     fn check(&self) {
         self.check_with::<AwsLc>();
         self.check_with::<RustCrypto>();
     }
 
     fn check_with<C: Cipher>(&self) {
-        if self.forged {
-            assert_eq!(opens::<C>(self), None, "opened although forged: {self:?}");
-            return;
+        let aead = Aead::<C>::new(self.key[..].try_into().unwrap());
+        let nonce: [u8; NONCE_BYTES] = self.nonce[..].try_into().unwrap();
+        let tag: [u8; TAG_BYTES] = self.tag[..].try_into().unwrap();
+        let mut buffer = self.ciphertext.clone();
+        assert_eq!(aead.open(&nonce, &self.aad, &mut buffer, &tag).is_err(), self.forged, "{self:?}");
+        if !self.forged {
+            assert_eq!(buffer, self.text, "{self:?}");
+            assert_eq!(aead.seal(&nonce, &self.aad, &mut buffer).unwrap(), tag, "{self:?}");
+            assert_eq!(buffer, self.ciphertext, "{self:?}");
         }
-        assert_eq!(opens::<C>(self).as_ref(), Some(&self.text), "{self:?}");
-        let (ciphertext, tag) = seals::<C>(self);
-        assert_eq!((&ciphertext, &tag[..]), (&self.ciphertext, &self.tag[..]), "{self:?}");
     }
 }
 
@@ -88,7 +73,6 @@ fn nist_test_vectors_pass() {
     let opening = published(include_str!("vectors/gcmDecrypt256.rsp"));
     let sealing = published(include_str!("vectors/gcmEncryptExtIV256.rsp"));
     let forged = opening.iter().filter(|case| case.forged).count();
-    println!("NIST: {} cases to open, {forged} of them forged, {} to seal", opening.len(), sealing.len());
     assert_eq!((opening.len(), sealing.len()), (375, 375));
     assert!(forged > 100 && sealing.iter().all(|case| !case.forged));
     opening.iter().chain(&sealing).for_each(Case::check);
@@ -102,16 +86,9 @@ fn wycheproof_test_vectors_pass() {
     });
     let (mut valid, mut invalid) = (0, 0);
     for test in groups.flat_map(|group| group.tests) {
-        let forged = match test.result {
-            TestResult::Valid => false,
-            TestResult::Invalid => true,
-            TestResult::Acceptable => panic!("neither valid nor invalid: {test:?}"),
-        };
-        if forged {
-            invalid += 1
-        } else {
-            valid += 1
-        }
+        assert!(!matches!(test.result, TestResult::Acceptable), "neither valid nor invalid: {test:?}");
+        let forged = matches!(test.result, TestResult::Invalid);
+        (valid, invalid) = (valid + u32::from(!forged), invalid + u32::from(forged));
         let case = Case {
             key: test.key.to_vec(),
             nonce: test.nonce.to_vec(),
@@ -123,6 +100,5 @@ fn wycheproof_test_vectors_pass() {
         };
         case.check();
     }
-    println!("Wycheproof: {valid} valid cases and {invalid} invalid ones");
     assert!(valid >= 30 && invalid >= 20, "{valid} and {invalid}");
 }

@@ -3,19 +3,13 @@
 use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 
 use elastickv_sys::clock::{Clock, MonotonicTime, SharedClock, SystemClock};
-use elastickv_sys::files::{DiskSpace, File, FileLock, Files, OpenMode, SharedFiles, SystemFiles};
+use elastickv_sys::files::{DiskSpace, File, FileLock, Files, OpenMode, SystemFiles};
 
-use super::name;
-use crate::test_support::open_store;
-use crate::test_support::small_options;
-use crate::{Batch, DiskShortageCounter, Engine, EngineError, FjallEngine, FjallOptions};
+use super::*;
 
 const MIB: u64 = 1024 * 1024;
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -30,10 +24,8 @@ impl SmallFileSystem {
     fn new(bytes: u64) -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
         let size = format!("size={bytes}");
-        let mounted = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", &size, "elastickv-test"])
-            .arg(dir.path())
-            .output();
+        let mut mount = Command::new("mount");
+        let mounted = mount.args(["-t", "tmpfs", "-o", &size, "elastickv-test"]).arg(dir.path()).output();
         let root = std::fs::metadata("/proc/self").unwrap().uid() == 0;
         match mounted {
             Ok(output) if output.status.success() => Some(Self { dir }),
@@ -45,8 +37,12 @@ impl SmallFileSystem {
         }
     }
 
-    fn store(&self) -> PathBuf {
-        self.dir.path().join("store")
+    fn open_store(&self, options: FjallOptions) -> FjallEngine {
+        open_with(&self.dir.path().join("store"), options, &["rows"])
+    }
+
+    fn free_bytes(&self) -> u64 {
+        SystemFiles.space(self.dir.path()).unwrap().free
     }
 
     fn foreign(&self) -> PathBuf {
@@ -56,9 +52,8 @@ impl SmallFileSystem {
     /// Fills the disk with an unrelated file, until only `leave` bytes are free.
     fn fill(&self, leave: u64) {
         let mut file = std::fs::OpenOptions::new().create(true).append(true).open(self.foreign()).unwrap();
-        let left = || SystemFiles.space(self.dir.path()).unwrap().free;
-        while left() > leave {
-            let len = (left() - leave).min(MIB) as usize;
+        while self.free_bytes() > leave {
+            let len = (self.free_bytes() - leave).min(MIB) as usize;
             if file.write_all(&vec![1; len]).is_err() {
                 break;
             }
@@ -69,9 +64,7 @@ impl SmallFileSystem {
     fn free(&self) {
         let foreign = std::fs::metadata(self.foreign()).map_or(0, |metadata| metadata.len());
         let _ = std::fs::remove_file(self.foreign());
-        wait_for("free space", || {
-            (SystemFiles.space(self.dir.path()).unwrap().free >= foreign / 2).then_some(())
-        });
+        wait_for("free space", || (self.free_bytes() >= foreign / 2).then_some(()));
     }
 }
 
@@ -85,10 +78,9 @@ fn options(reserve: u64) -> FjallOptions {
     FjallOptions { memtable_bytes: MIB, reserve_bytes: reserve, ..small_options() }
 }
 
-fn open(dir: &Path, options: FjallOptions) -> FjallEngine {
-    let engine = open_store(dir, options);
-    engine.create_keyspace(&name("rows")).unwrap();
-    engine
+/// Options with which the store does not notice a shortage in advance.
+fn without_space_checks() -> FjallOptions {
+    FjallOptions { files: Arc::new(AlwaysFreeSpace), ..options(0) }
 }
 
 fn write(engine: &FjallEngine, number: u64, bytes: usize) -> crate::Result<()> {
@@ -102,10 +94,10 @@ fn write(engine: &FjallEngine, number: u64, bytes: usize) -> crate::Result<()> {
 fn assert_holds(engine: &FjallEngine, below: u64, bytes: usize) {
     let view = engine.view().unwrap();
     for number in 0..below {
-        let value = view.get(&name("rows"), &number.to_be_bytes()).unwrap().unwrap();
+        let value = get(&*view, "rows", number.to_be_bytes()).unwrap();
         assert!(value.len() == bytes && value.iter().all(|byte| *byte == number as u8), "{number}");
     }
-    assert_eq!(view.get(&name("rows"), &below.to_be_bytes()).unwrap(), None);
+    assert_eq!(get(&*view, "rows", below.to_be_bytes()), None);
     let last = view.get(&name("rows"), b"last").unwrap().unwrap();
     assert_eq!(last, (below - 1).to_be_bytes()[..]);
 }
@@ -137,7 +129,7 @@ fn write_until_full(engine: &FjallEngine, from: u64, bytes: usize) -> u64 {
 #[test]
 fn below_the_reserve_only_writes_are_refused() {
     let Some(small) = SmallFileSystem::new(64 * MIB) else { return };
-    let engine = open(&small.store(), options(24 * MIB));
+    let engine = small.open_store(options(24 * MIB));
     let full = write_until_full(&engine, 0, 100_000);
     assert!(full > 50);
     small.fill(20 * MIB);
@@ -152,25 +144,24 @@ fn below_the_reserve_only_writes_are_refused() {
 #[test]
 fn writes_resume_when_there_is_free_space() {
     let Some(small) = SmallFileSystem::new(64 * MIB) else { return };
-    let engine = open(&small.store(), options(16 * MIB));
+    let engine = small.open_store(options(16 * MIB));
     write(&engine, 0, 1000).unwrap();
     small.fill(17 * MIB);
     let full = write_until_full(&engine, 1, 100_000);
     small.free();
     write(&engine, full, 100_000).unwrap();
     drop(engine);
-    let engine = open(&small.store(), options(16 * MIB));
+    let engine = small.open_store(options(16 * MIB));
     assert!(engine.view().unwrap().get(&name("rows"), &full.to_be_bytes()).unwrap().is_some());
 }
 
 /// Without a reserve, fjall itself finds the disk full, in the journal or in the background.
 fn survives_a_disk_filled_by_another_process(options: FjallOptions, leave: u64, bytes: usize) {
     let Some(small) = SmallFileSystem::new(48 * MIB) else { return };
-    let engine = open(&small.store(), options.clone());
+    let engine = small.open_store(options.clone());
     let mut next = 0;
     for round in 0..3 {
-        let goal = next + MIB * 5 / 2 / bytes as u64;
-        while next < goal {
+        for _ in 0..MIB * 5 / 2 / bytes as u64 {
             write(&engine, next, bytes).unwrap();
             next += 1;
         }
@@ -207,13 +198,13 @@ fn survives_a_disk_filled_by_another_process(options: FjallOptions, leave: u64, 
     }
     engine.persist().unwrap();
     drop(engine);
-    assert_holds(&open(&small.store(), options), next, bytes);
+    assert_holds(&small.open_store(options), next, bytes);
 }
 
 #[test]
 fn a_full_disk_during_a_journal_write_loses_nothing() {
-    // The store does not notice the shortage in advance, and nothing is flushed.
-    let options = FjallOptions { files: Arc::new(AlwaysFreeSpace), memtable_bytes: 64 * MIB, ..options(0) };
+    // Nothing is flushed.
+    let options = FjallOptions { memtable_bytes: 64 * MIB, ..without_space_checks() };
     survives_a_disk_filled_by_another_process(options, 100_000, 30_000);
 }
 
@@ -225,7 +216,7 @@ fn a_full_disk_during_a_flush_loses_nothing() {
 #[test]
 fn on_a_full_disk_persisting_works_but_erasing_does_not() {
     let Some(small) = SmallFileSystem::new(48 * MIB) else { return };
-    let engine = open(&small.store(), options(0));
+    let engine = small.open_store(options(0));
     write(&engine, 0, 1000).unwrap();
     small.fill(0);
     let next = write_until_full(&engine, 1, 30_000);
@@ -248,47 +239,33 @@ fn on_a_full_disk_persisting_works_but_erasing_does_not() {
 #[test]
 fn writes_resume_after_a_full_disk_during_a_compaction() {
     let Some(small) = SmallFileSystem::new(48 * MIB) else { return };
-    let engine =
-        Arc::new(open(&small.store(), FjallOptions { files: Arc::new(AlwaysFreeSpace), ..options(0) }));
+    let engine = Arc::new(small.open_store(without_space_checks()));
     (0..8).for_each(|number| write(&engine, number, 400_000).unwrap());
-    engine.pause_compactions(true, false);
-    let erasing = std::thread::spawn({
-        let engine = engine.clone();
-        move || engine.erase()
-    });
-    wait_for("a compaction", || engine.has_paused_compaction().then_some(()));
+    let erasing = start_paused_erase(&engine, || Cancellation::NotRequested);
     small.fill(0);
     let next = write_until_full(&engine, 8, 400_000);
     small.free();
     wait_for("writes to resume", || write(&engine, next, 400_000).ok());
     assert_holds(&engine, next + 1, 400_000);
-    erasing.join().unwrap().unwrap_err();
+    erasing.recv().unwrap().unwrap_err();
     engine.pause_compactions(false, false);
     engine.erase().unwrap();
     assert_holds(&engine, next + 1, 400_000);
-}
-
-fn assert_holds_some(engine: &FjallEngine, below: u64) {
-    let view = engine.view().unwrap();
-    for number in 0..below {
-        assert!(view.get(&name("rows"), &number.to_be_bytes()).unwrap().is_some(), "{number}");
-    }
-    assert_eq!(view.get(&name("rows"), &below.to_be_bytes()).unwrap(), None);
 }
 
 #[test]
 fn a_refused_batch_does_not_appear_after_a_reopening() {
     let Some(small) = SmallFileSystem::new(48 * MIB) else { return };
     for leave in [0, 4096, 20_000, 29_000] {
-        let engine = open(&small.store(), options(0));
+        let engine = small.open_store(options(0));
         write(&engine, 0, 30_000).unwrap();
         small.fill(leave);
         let refused = write_until_full(&engine, 1, 30_000);
         // After closing, fjall can write its buffered data.
         small.free();
         drop(engine);
-        let engine = open(&small.store(), options(0));
-        assert_holds_some(&engine, refused);
+        let engine = small.open_store(options(0));
+        assert_holds(&engine, refused, 30_000);
         engine.drop_keyspace(&name("rows")).unwrap();
     }
 }
@@ -333,11 +310,8 @@ impl Files for AlwaysFreeSpace {
 #[test]
 fn a_background_failure_without_a_shortage_is_permanent() {
     let Some(small) = SmallFileSystem::new(48 * MIB) else { return };
-    let files: SharedFiles = Arc::new(AlwaysFreeSpace);
-    let engine = open(&small.store(), FjallOptions { files, ..options(0) });
-    for number in 0..10 {
-        write(&engine, number, 100_000).unwrap();
-    }
+    let engine = small.open_store(without_space_checks());
+    (0..10).for_each(|number| write(&engine, number, 100_000).unwrap());
     small.fill(600_000);
     // This write fills the memory. The flush then needs more space than there is.
     write(&engine, 10, 100_000).unwrap();
@@ -355,7 +329,7 @@ fn a_background_failure_without_a_shortage_is_permanent() {
 struct ShortageRecordingClock {
     clock: SharedClock,
     shortages: DiskShortageCounter,
-    watching: Arc<AtomicBool>,
+    watching: AtomicBool,
 }
 
 impl Clock for ShortageRecordingClock {
@@ -375,19 +349,14 @@ impl Clock for ShortageRecordingClock {
 #[test]
 fn a_background_failure_is_not_a_fault_if_a_monitor_saw_a_full_disk() {
     let Some(small) = SmallFileSystem::new(48 * MIB) else { return };
-    let (files, shortages): (SharedFiles, _) = (Arc::new(AlwaysFreeSpace), DiskShortageCounter::default());
-    let watching = Arc::new(AtomicBool::new(false));
-    let clock: SharedClock = Arc::new(ShortageRecordingClock {
-        clock: SystemClock::shared(),
-        shortages: shortages.clone(),
-        watching: watching.clone(),
-    });
-    let engine = open(&small.store(), FjallOptions { files, shortages, clock, ..options(0) });
-    for number in 0..10 {
-        write(&engine, number, 100_000).unwrap();
-    }
+    let (clock, shortages) = (SystemClock::shared(), DiskShortageCounter::default());
+    let monitor =
+        Arc::new(ShortageRecordingClock { clock, shortages: shortages.clone(), watching: false.into() });
+    let engine =
+        small.open_store(FjallOptions { shortages, clock: monitor.clone(), ..without_space_checks() });
+    (0..10).for_each(|number| write(&engine, number, 100_000).unwrap());
     small.fill(600_000);
-    watching.store(true, Ordering::Relaxed);
+    monitor.watching.store(true, Ordering::Relaxed);
     write(&engine, 10, 100_000).unwrap();
     let mut failures = 0;
     wait_for("20 background failures", || {
@@ -400,25 +369,22 @@ fn a_background_failure_is_not_a_fault_if_a_monitor_saw_a_full_disk() {
     small.free();
     wait_for("free space", || write(&engine, 11, 10).ok());
     for number in 0..12_u64 {
-        let found = engine.view().unwrap().get(&name("rows"), &number.to_be_bytes()).unwrap();
-        assert!(found.is_some(), "{number}");
+        assert!(get(&*engine.view().unwrap(), "rows", number.to_be_bytes()).is_some(), "{number}");
     }
 }
 
 #[test]
 fn reads_are_not_affected_by_a_full_disk() {
     let Some(small) = SmallFileSystem::new(48 * MIB) else { return };
-    let engine = open(&small.store(), options(0));
-    for number in 0..10 {
-        write(&engine, number, 50_000).unwrap();
-    }
+    let engine = small.open_store(options(0));
+    (0..10).for_each(|number| write(&engine, number, 50_000).unwrap());
     let stop = AtomicBool::new(false);
     let next = std::thread::scope(|scope| {
         let reader = scope.spawn(|| {
             let mut reads = 0_u64;
             while !stop.load(Ordering::Relaxed) {
                 let view = engine.view().unwrap();
-                assert_eq!(view.get(&name("rows"), &3_u64.to_be_bytes()).unwrap().unwrap().len(), 50_000);
+                assert_eq!(get(&*view, "rows", 3_u64.to_be_bytes()).unwrap().len(), 50_000);
                 reads += 1;
             }
             reads

@@ -1,82 +1,74 @@
 //! Erasing, verified by searching the files for known values.
 
 use std::collections::HashMap;
-use std::path::Path;
-use std::sync::Arc;
+use std::io;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::mpsc::channel;
-use std::time::Duration;
+use std::sync::mpsc::TryRecvError;
 
-use bytes::Bytes;
 use rand::RngExt;
 
-use super::name;
-use crate::test_support::{TempFjallEngine, TestEngine, open_store, small_options, temp_dir};
-use crate::{Batch, Cancellation, Engine, EngineError, FjallEngine, FjallOptions, ValueRewriter};
+use super::*;
 
 type Canary = [u8; 32];
 
 const KEPT: usize = 60;
 const ERASABLE: usize = 240;
-/// Longer than any step takes.
-const TIMEOUT: Duration = Duration::from_secs(300);
+const LARGE_VALUE: usize = 64 << 10;
 
-/// Searches all files below a directory, and returns which canaries were found.
-fn found(dir: &Path, canaries: &[Canary]) -> Vec<bool> {
-    let starts: HashMap<[u8; 8], usize> =
-        canaries.iter().enumerate().map(|(index, canary)| (canary[..8].try_into().unwrap(), index)).collect();
-    let mut found = vec![false; canaries.len()];
-    let mut dirs = vec![dir.to_owned()];
-    while let Some(dir) = dirs.pop() {
-        let entries = match std::fs::read_dir(dir) {
-            Ok(entries) => entries,
-            // A dropped keyspace is removed once its compaction has ended.
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
-            Err(error) => panic!("{error}"),
-        };
-        for entry in entries {
-            let path = entry.unwrap().path();
-            if path.is_dir() {
-                dirs.push(path);
-                continue;
-            }
-            let bytes = match std::fs::read(path) {
-                Ok(bytes) => bytes,
-                // The store removed the file after it was listed.
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
-                Err(error) => panic!("{error}"),
-            };
-            for (at, window) in bytes.windows(8).enumerate() {
-                if window[0] != 0
-                    && let Some(index) = starts.get(window)
-                    && bytes[at..].starts_with(&canaries[*index])
-                {
-                    found[*index] = true;
-                }
+/// The store may remove a file or a dropped keyspace after it was listed.
+fn unless_removed<T>(read: io::Result<T>) -> Option<T> {
+    read.inspect_err(|error| assert_eq!(error.kind(), io::ErrorKind::NotFound, "{error}")).ok()
+}
+
+/// Searches all files below a directory, and returns how many of the canaries were found.
+fn found(dir: &Path, canaries: &[Canary]) -> usize {
+    let mut missing: HashMap<&[u8], &Canary> = canaries.iter().map(|canary| (&canary[..8], canary)).collect();
+    let mut paths = vec![dir.to_owned()];
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            let entries = unless_removed(std::fs::read_dir(path)).into_iter().flatten();
+            paths.extend(entries.map(|entry| entry.unwrap().path()));
+            continue;
+        }
+        let bytes = unless_removed(std::fs::read(path)).unwrap_or_default();
+        for (at, window) in bytes.windows(8).enumerate() {
+            if window[0] != 0
+                && let Some(&canary) = missing.get(window)
+                && bytes[at..].starts_with(canary)
+            {
+                missing.remove(&canary[..8]);
             }
         }
     }
-    found
+    canaries.len() - missing.len()
 }
 
 fn random_canaries(count: usize) -> Vec<Canary> {
-    let mut random = rand::rng();
+    let mut canaries: Vec<Canary> = (0..count).map(|_| rand::rng().random()).collect();
     // No canary begins with zero, so that the search can skip unwritten parts.
-    (0..count)
-        .map(|_| random.random::<Canary>())
-        .map(|mut canary| {
-            canary[0] |= 1;
-            canary
-        })
-        .collect()
+    canaries.iter_mut().for_each(|canary| canary[0] |= 1);
+    canaries
 }
 
 fn write(engine: &dyn Engine, keyspace: &str, first: usize, canaries: &[Canary]) {
     for (index, canary) in canaries.iter().enumerate() {
-        let mut batch = Batch::default();
-        batch.put(&name(keyspace), format!("{:05}", first + index), canary.to_vec());
-        engine.write(batch).unwrap();
+        put(engine, keyspace, format!("{:05}", first + index), canary);
     }
+}
+
+/// Asserts that the first keys of the keyspace `rows` have these values.
+fn assert_holds(engine: &dyn Engine, values: &[impl AsRef<[u8]>]) {
+    let view = engine.view().unwrap();
+    for (index, value) in values.iter().enumerate() {
+        assert_eq!(get(&*view, "rows", format!("{index:05}")).unwrap(), value.as_ref(), "{index}");
+    }
+}
+
+/// Rows of this total size. The keys are in pseudo-random order, because sequential ones would never need compaction.
+fn large_rows(mib: usize) -> impl Iterator<Item = (String, Vec<u8>)> {
+    let rows = (mib << 20) / LARGE_VALUE;
+    (0..rows).map(move |number| (format!("x{:05}", number * 7919 % rows), vec![number as u8; LARGE_VALUE]))
 }
 
 /// Writes canaries. Then overwrites or deletes most of them, or drops their keyspace. Returns the canaries that must
@@ -84,9 +76,7 @@ fn write(engine: &dyn Engine, keyspace: &str, first: usize, canaries: &[Canary])
 fn write_canaries(subject: &mut TempFjallEngine) -> (Vec<Canary>, Vec<Canary>) {
     let (kept, erasable) = (random_canaries(KEPT), random_canaries(ERASABLE));
     let third = ERASABLE / 3;
-    for text in ["rows", "dropped"] {
-        subject.engine().create_keyspace(&name(text)).unwrap();
-    }
+    create(subject.engine(), &["rows", "dropped"]);
     write(subject.engine(), "rows", 0, &erasable[..third]);
     write(subject.engine(), "dropped", 0, &erasable[2 * third..]);
     subject.reopen();
@@ -105,27 +95,23 @@ fn assert_erases_only_old_values(options: FjallOptions) {
     let mut subject = TempFjallEngine::with(options);
     let (kept, erasable) = write_canaries(&mut subject);
     subject.engine().persist().unwrap();
-    let before = found(subject.dir.path(), &erasable).into_iter().filter(|found| *found).count();
+    let before = found(subject.dir.path(), &erasable);
     assert!(before > ERASABLE / 2, "without erasing, only {before} of {ERASABLE} are found");
 
     subject.engine().erase().unwrap();
-    assert_eq!(found(subject.dir.path(), &erasable), vec![false; ERASABLE]);
-    assert_eq!(found(subject.dir.path(), &kept), vec![true; KEPT]);
+    assert_eq!(found(subject.dir.path(), &erasable), 0);
+    assert_eq!(found(subject.dir.path(), &kept), KEPT);
 
     // Erasing also works for later values, and keeps all current ones readable.
     let later = random_canaries(10);
     write(subject.engine(), "rows", 90_000, &later);
     subject.reopen();
     write(subject.engine(), "rows", 90_000, &kept[..10]);
-    assert_ne!(found(subject.dir.path(), &later), vec![false; 10]);
+    assert_ne!(found(subject.dir.path(), &later), 0);
     subject.engine().erase().unwrap();
     subject.reopen();
-    assert_eq!(found(subject.dir.path(), &later), vec![false; 10]);
-    let view = subject.engine().view().unwrap();
-    for (index, canary) in kept.iter().enumerate() {
-        let value = view.get(&name("rows"), format!("{index:05}").as_bytes()).unwrap().unwrap();
-        assert!(&value[..] == canary);
-    }
+    assert_eq!(found(subject.dir.path(), &later), 0);
+    assert_holds(subject.engine(), &kept);
 }
 
 #[test]
@@ -145,15 +131,13 @@ fn compressible_values_are_found_in_tables_until_they_are_erased() {
     // The canary repeats within itself, because otherwise compression would leave one copy intact.
     let canary: Canary = random_canaries(1)[0][..8].repeat(4).try_into().unwrap();
     subject.engine().create_keyspace(&name("rows")).unwrap();
-    let mut batch = Batch::default();
-    batch.put(&name("rows"), "00000", canary.repeat(1000));
-    subject.engine().write(batch).unwrap();
+    put(subject.engine(), "rows", "00000", canary.repeat(1000));
     // After this the value is only in tables, not in a journal.
     subject.engine().erase().unwrap();
-    assert_eq!(found(&subject.dir.path().join("keyspaces"), &[canary]), [true]);
+    assert_eq!(found(&subject.dir.path().join("keyspaces"), &[canary]), 1);
     write(subject.engine(), "rows", 0, &random_canaries(1));
     subject.engine().erase().unwrap();
-    assert_eq!(found(subject.dir.path(), &[canary]), [false]);
+    assert_eq!(found(subject.dir.path(), &[canary]), 0);
 }
 
 #[test]
@@ -166,19 +150,16 @@ fn values_are_erased_after_their_view_is_closed() {
     write(subject.engine(), "rows", 0, &random_canaries(20));
     let error = subject.engine().erase().unwrap_err();
     assert!(matches!(error, EngineError::TimedOut { .. }), "{error}");
-    let value = view.get(&name("rows"), b"00000").unwrap().unwrap();
-    assert!(value[..] == erasable[0]);
+    assert_eq!(get(&*view, "rows", "00000").unwrap(), erasable[0]);
     drop(view);
     subject.engine().erase().unwrap();
-    assert_eq!(found(subject.dir.path(), &erasable), vec![false; 20]);
+    assert_eq!(found(subject.dir.path(), &erasable), 0);
 }
 
 /// Values overwritten before the call are erased, even while other threads read and write.
 #[test]
 fn erasing_does_not_block_readers_and_writers() {
-    let mut options = small_options();
-    options.erase_deadline = TIMEOUT;
-    let mut subject = TempFjallEngine::with(options);
+    let mut subject = TempFjallEngine::with(FjallOptions { erase_deadline: TIMEOUT, ..small_options() });
     let (kept, erasable) = write_canaries(&mut subject);
     subject.engine().create_keyspace(&name("busy")).unwrap();
     let (stop, written) = (AtomicBool::new(false), AtomicUsize::new(0));
@@ -187,17 +168,13 @@ fn erasing_does_not_block_readers_and_writers() {
         scope.spawn(|| {
             while !stop.load(Ordering::Relaxed) {
                 let number = written.load(Ordering::Relaxed);
-                let mut batch = Batch::default();
-                batch.put(&name("busy"), format!("{:03}", number % 100), number.to_be_bytes().to_vec());
-                engine.write(batch).unwrap();
+                put(engine, "busy", format!("{:03}", number % 100), number.to_be_bytes());
                 written.store(number + 1, Ordering::Relaxed);
             }
         });
         scope.spawn(|| {
             while !stop.load(Ordering::Relaxed) {
-                let view = engine.view().unwrap();
-                let value = view.get(&name("rows"), b"00000").unwrap().unwrap();
-                assert!(value[..] == kept[0]);
+                assert_holds(engine, &kept[..1]);
             }
         });
         let more = |than: usize| {
@@ -212,13 +189,12 @@ fn erasing_does_not_block_readers_and_writers() {
         stop.store(true, Ordering::Relaxed);
         erased.unwrap();
     });
-    assert_eq!(found(subject.dir.path(), &erasable), vec![false; ERASABLE]);
-    assert_eq!(found(subject.dir.path(), &kept), vec![true; KEPT]);
+    assert_eq!(found(subject.dir.path(), &erasable), 0);
+    assert_eq!(found(subject.dir.path(), &kept), KEPT);
     subject.reopen();
     let last = written.into_inner() - 1;
     let view = subject.engine().view().unwrap();
-    let value = view.get(&name("busy"), format!("{:03}", last % 100).as_bytes()).unwrap().unwrap();
-    assert_eq!(value[..], last.to_be_bytes());
+    assert_eq!(get(&*view, "busy", format!("{:03}", last % 100)).unwrap(), last.to_be_bytes());
 }
 
 /// Inverts the bits of canaries, once each.
@@ -247,8 +223,7 @@ impl ValueRewriter for BitInverter {
 #[test]
 fn rewritten_values_replace_the_old_ones_everywhere() {
     for _ in 0..5 {
-        let dir = temp_dir();
-        let (engine, erasable) = store_to_erase(dir.path());
+        let (dir, engine, erasable) = store_to_erase();
         let current = random_canaries(ERASABLE);
         write(&*engine, "rows", 0, &current);
         let stop = AtomicBool::new(false);
@@ -256,38 +231,30 @@ fn rewritten_values_replace_the_old_ones_everywhere() {
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 for number in (0..200).cycle().take_while(|_| !stop.load(Ordering::Relaxed)) {
-                    let mut batch = Batch::default();
-                    batch.put(&name("rows"), format!("x{number:05}"), vec![1; 8 << 10]);
-                    engine.write(batch).unwrap();
+                    put(&*engine, "rows", format!("x{number:05}"), [1; 8 << 10]);
                 }
             });
             let rewritten = engine.rewrite_values(&|| Cancellation::NotRequested, inverter.clone());
             stop.store(true, Ordering::Relaxed);
             rewritten.unwrap();
         });
-        assert_eq!(found(dir.path(), &erasable), vec![false; ERASABLE]);
-        assert_eq!(found(dir.path(), &current), vec![false; ERASABLE]);
+        assert_eq!(found(dir.path(), &erasable), 0);
+        assert_eq!(found(dir.path(), &current), 0);
         assert!(inverter.0.load(Ordering::Relaxed) >= ERASABLE);
-        let view = engine.view().unwrap();
-        for (number, canary) in current.iter().enumerate() {
-            let value = view.get(&name("rows"), format!("{number:05}").as_bytes()).unwrap().unwrap();
-            assert_eq!(value[..], inverted(canary));
-        }
+        assert_holds(&*engine, &current.iter().map(|canary| inverted(canary)).collect::<Vec<_>>());
         assert_eq!(Arc::strong_count(&inverter), 1, "a compaction still rewrites values");
     }
 }
 
 /// A store that flushes every 512 KiB, with canaries to erase.
-fn store_to_erase(dir: &Path) -> (Arc<FjallEngine>, Vec<Canary>) {
-    let engine = open_store(
-        dir,
-        FjallOptions { memtable_bytes: 512 << 10, erase_deadline: TIMEOUT, ..small_options() },
-    );
-    engine.create_keyspace(&name("rows")).unwrap();
+fn store_to_erase() -> (tempfile::TempDir, Arc<FjallEngine>, Vec<Canary>) {
+    let dir = temp_dir();
+    let options = FjallOptions { memtable_bytes: 512 << 10, erase_deadline: TIMEOUT, ..small_options() };
+    let engine = open_with(dir.path(), options, &["rows"]);
     let erasable = random_canaries(ERASABLE);
     write(&engine, "rows", 0, &erasable);
     write(&engine, "rows", 0, &random_canaries(ERASABLE));
-    (Arc::new(engine), erasable)
+    (dir, Arc::new(engine), erasable)
 }
 
 fn table_files(dir: &Path) -> usize {
@@ -298,10 +265,13 @@ fn table_files(dir: &Path) -> usize {
     tables.map(|tables| std::fs::read_dir(tables).unwrap().count()).sum()
 }
 
-fn wait_for_paused_compaction(engine: &FjallEngine) {
-    while !engine.has_paused_compaction() {
-        std::thread::yield_now();
-    }
+/// Starts erasing, cancels it during its compaction, and returns its error.
+fn cancel_erase(engine: &Arc<FjallEngine>, how: Cancellation) -> EngineError {
+    let request = Arc::new(OnceLock::new());
+    let seen = request.clone();
+    let erasing = start_paused_erase(engine, move || *seen.get().unwrap_or(&Cancellation::NotRequested));
+    request.set(how).unwrap();
+    erasing.recv_timeout(TIMEOUT).unwrap().unwrap_err()
 }
 
 /// During a very long compaction, newly written data is flushed and compacted, so that writers are not
@@ -309,150 +279,75 @@ fn wait_for_paused_compaction(engine: &FjallEngine) {
 /// `ELASTICKV_SCALE=full` writes 256 MiB, so that the levels above the compaction grow large.
 #[test]
 fn a_long_compaction_does_not_block_writers() {
-    const VALUE: usize = 64 << 10;
     let full = std::env::var("ELASTICKV_SCALE").is_ok_and(|scale| scale == "full");
-    let values: usize = (if full { 256 << 20 } else { 20 << 20 }) / VALUE;
-    // Keys in pseudo-random order, because sequential ones would never need compaction.
-    let key_of = move |number: usize| format!("x{:05}", number * 7919 % values);
-    let dir = temp_dir();
-    let (engine, erasable) = store_to_erase(dir.path());
-    engine.pause_compactions(true, false);
-    let erasing = std::thread::spawn({
-        let engine = engine.clone();
-        move || engine.erase()
-    });
-    wait_for_paused_compaction(&engine);
-    let (written, all_written) = channel();
-    let writing = std::thread::spawn({
-        let engine = engine.clone();
-        move || {
-            for number in 0..values {
-                let key = key_of(number);
-                let mut batch = Batch::default();
-                batch.put(&name("rows"), key.clone(), vec![number as u8; VALUE]);
-                engine.write(batch).unwrap();
-                let value = engine.view().unwrap().get(&name("rows"), key.as_bytes()).unwrap().unwrap();
-                assert_eq!(value[..], vec![number as u8; VALUE]);
-            }
-            written.send(()).unwrap();
+    let mib = if full { 256 } else { 20 };
+    let (dir, engine, erasable) = store_to_erase();
+    let erasing = start_paused_erase(&engine, || Cancellation::NotRequested);
+    let writer = engine.clone();
+    let writing = in_background(move || {
+        for (key, value) in large_rows(mib) {
+            put(&*writer, "rows", &key, &value);
+            assert_eq!(get(&*writer.view().unwrap(), "rows", key), Some(value));
         }
     });
-    let in_time = all_written.recv_timeout(TIMEOUT);
-    assert!(!erasing.is_finished(), "the compaction ended before the writes");
+    let in_time = writing.recv_timeout(TIMEOUT);
+    assert!(matches!(erasing.try_recv(), Err(TryRecvError::Empty)), "the compaction ended before the writes");
     engine.pause_compactions(false, false);
     in_time.expect("the compaction blocks writers");
-    writing.join().unwrap();
-    erasing.join().unwrap().unwrap();
-    assert_eq!(found(dir.path(), &erasable), vec![false; ERASABLE]);
+    erasing.recv().unwrap().unwrap();
+    assert_eq!(found(dir.path(), &erasable), 0);
     let view = engine.view().unwrap();
-    for number in 0..values {
-        let value = view.get(&name("rows"), key_of(number).as_bytes()).unwrap().unwrap();
-        assert_eq!(value[..], vec![number as u8; VALUE]);
+    for (key, value) in large_rows(mib) {
+        assert_eq!(get(&*view, "rows", key), Some(value));
     }
 }
 
 #[test]
 fn cancelled_erasing_aborts_its_compaction() {
-    let dir = temp_dir();
-    let (engine, erasable) = store_to_erase(dir.path());
-    engine.pause_compactions(true, false);
-    let wanted = Arc::new(AtomicBool::new(true));
-    let erasing = std::thread::spawn({
-        let (engine, wanted) = (engine.clone(), wanted.clone());
-        move || {
-            engine.erase_cancellable(&|| match wanted.load(Ordering::Relaxed) {
-                true => Cancellation::NotRequested,
-                false => Cancellation::Requested,
-            })
-        }
-    });
-    wait_for_paused_compaction(&engine);
-    wanted.store(false, Ordering::Relaxed);
-    let error = erasing.join().unwrap().unwrap_err();
+    let (dir, engine, erasable) = store_to_erase();
+    let error = cancel_erase(&engine, Cancellation::Requested);
     assert!(matches!(error, EngineError::Cancelled { .. }), "{error}");
     assert!(!engine.has_paused_compaction(), "the store was not reopened");
     // The input tables still exist and can be compacted again; the output is removed.
     let known = engine.known_tables();
     assert_eq!(table_files(dir.path()), known);
     engine.erase().unwrap();
-    assert_eq!(found(dir.path(), &erasable), vec![false; ERASABLE]);
+    assert_eq!(found(dir.path(), &erasable), 0);
 }
 
 /// An aborted compaction leaves a large level directly above the last level. No part of the large level is small
 /// enough for a background compaction. Writers must not wait for that level to be compacted.
 #[test]
 fn writes_continue_after_erasing_is_cancelled() {
-    const VALUE: usize = 64 << 10;
-    let write = |engine: &FjallEngine, mib: usize| {
-        let values = (mib << 20) / VALUE;
-        for number in 0..values {
-            let mut batch = Batch::default();
-            // In pseudo-random order.
-            batch.put(&name("rows"), format!("x{:05}", number * 7919 % values), vec![number as u8; VALUE]);
-            engine.write(batch).unwrap();
-        }
-    };
-    let dir = temp_dir();
-    let (engine, _) = store_to_erase(dir.path());
+    let write =
+        |engine: &FjallEngine, mib| large_rows(mib).for_each(|(key, value)| put(engine, "rows", key, value));
+    let (_dir, engine, _) = store_to_erase();
     write(&engine, 10);
     engine.erase().unwrap();
     write(&engine, 30);
-    engine.pause_compactions(true, false);
-    std::thread::scope(|scope| {
-        let erasing = scope.spawn(|| {
-            let paused = || engine.has_paused_compaction();
-            engine.erase_cancellable(&|| {
-                if paused() { Cancellation::Requested } else { Cancellation::NotRequested }
-            })
-        });
-        erasing.join().unwrap().unwrap_err();
-    });
-    let (written, all_written) = channel();
-    std::thread::spawn(move || {
-        write(&engine, 60);
-        written.send(()).unwrap();
-    });
-    all_written.recv_timeout(TIMEOUT).expect("writers wait for a compaction that never starts");
+    cancel_erase(&engine, Cancellation::Requested);
+    let writing = in_background(move || write(&engine, 60));
+    writing.recv_timeout(TIMEOUT).expect("writers wait for a compaction that never starts");
 }
 
 /// A stopping node does not reopen the store to clean up, since the next start does this.
 #[test]
 fn erasing_aborted_by_a_shutdown_is_cleaned_up_at_the_next_start() {
-    let dir = temp_dir();
-    let (engine, erasable) = store_to_erase(dir.path());
-    engine.pause_compactions(true, false);
-    let closing = Arc::new(AtomicBool::new(false));
-    let (ended, has_ended) = channel();
-    let erasing = std::thread::spawn({
-        let (engine, closing) = (engine.clone(), closing.clone());
-        move || {
-            let erased = engine.erase_cancellable(&|| match closing.load(Ordering::Relaxed) {
-                true => Cancellation::StoreClosing,
-                false => Cancellation::NotRequested,
-            });
-            ended.send(erased).unwrap();
-        }
-    });
-    wait_for_paused_compaction(&engine);
-    closing.store(true, Ordering::Relaxed);
-    let error = has_ended.recv_timeout(TIMEOUT).unwrap().unwrap_err();
-    erasing.join().unwrap();
+    let (dir, engine, erasable) = store_to_erase();
+    let error = cancel_erase(&engine, Cancellation::StoreClosing);
     assert!(matches!(error, EngineError::Cancelled { .. }), "{error}");
     assert!(engine.has_paused_compaction(), "the store was reopened");
     drop(engine);
     let engine = open_store(dir.path(), small_options());
     assert_eq!(table_files(dir.path()), engine.known_tables());
     engine.erase().unwrap();
-    assert_eq!(found(dir.path(), &erasable), vec![false; ERASABLE]);
+    assert_eq!(found(dir.path(), &erasable), 0);
 }
 
-/// Closing a store does not wait for running compactions.
 #[test]
 fn closing_a_store_cancels_compactions() {
     let dir = temp_dir();
-    let options = FjallOptions { memtable_bytes: 4 << 10, ..small_options() };
-    let engine = open_store(dir.path(), options.clone());
-    engine.create_keyspace(&name("rows")).unwrap();
+    let engine = open_with(dir.path(), small_options(), &["rows"]);
     let canaries = random_canaries(100);
     write(&engine, "rows", 0, &canaries);
     engine.pause_compactions(false, true);
@@ -465,16 +360,6 @@ fn closing_a_store_cancels_compactions() {
             std::thread::yield_now();
         }
     }
-    let (closed, is_closed) = channel();
-    std::thread::spawn(move || {
-        drop(engine);
-        closed.send(()).unwrap();
-    });
-    is_closed.recv_timeout(TIMEOUT).expect("a compaction blocks closing");
-    let engine = open_store(dir.path(), options);
-    let view = engine.view().unwrap();
-    for (index, canary) in canaries.iter().enumerate() {
-        let value = view.get(&name("rows"), format!("{index:05}").as_bytes()).unwrap().unwrap();
-        assert!(value[..] == canary[..]);
-    }
+    in_background(move || drop(engine)).recv_timeout(TIMEOUT).expect("a compaction blocks closing");
+    assert_holds(&open_store(dir.path(), small_options()), &canaries);
 }

@@ -2,13 +2,10 @@
 
 use std::fs;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
 
-use super::damage::copy;
-use super::name;
-use crate::test_support::open_store;
-use crate::test_support::{small_options, temp_dir};
-use crate::{Batch, Engine, EngineError, FjallEngine, FjallOptions};
+use elastickv_sys::dir_tree;
+
+use super::*;
 
 const VALUE: usize = 512 * 1024;
 
@@ -45,9 +42,7 @@ fn assert_holds(engine: &FjallEngine, last: u64) {
 fn two_journals(dir: &Path) -> u64 {
     let mut number = 0;
     for _ in 0..20 {
-        let engine = open_store(dir, options());
-        engine.create_keyspace(&name("rows")).unwrap();
-        engine.create_keyspace(&name("counter")).unwrap();
+        let engine = open_with(dir, options(), &["rows", "counter"]);
         let started = number;
         while journals(dir).len() < 2 {
             number += 1;
@@ -95,8 +90,7 @@ fn an_idle_empty_keyspace_does_not_prevent_journal_removal() {
     let dir = temp_dir();
     // More than a journal holds, so that a new journal starts with each flush.
     let engine = open_store(dir.path(), FjallOptions { memtable_bytes: 66 << 20, ..small_options() });
-    engine.create_keyspace(&name("locks")).unwrap();
-    engine.create_keyspace(&name("rows")).unwrap();
+    create(&engine, &["locks", "rows"]);
     let mut max_journals = 0;
     for flushes in 0..DELETIONS + 5 {
         if flushes < DELETIONS {
@@ -105,16 +99,12 @@ fn an_idle_empty_keyspace_does_not_prevent_journal_removal() {
             engine.write(batch).unwrap();
         }
         for number in 0u64.. {
-            let mut batch = Batch::default();
-            batch.put(&name("rows"), vec![number as u8 % 8], vec![number as u8; VALUE]);
-            engine.write(batch).unwrap();
+            put(&engine, "rows", [number as u8 % 8], vec![number as u8; VALUE]);
             if engine.is_flushing() {
                 break;
             }
         }
-        while engine.is_flushing() {
-            std::thread::sleep(std::time::Duration::from_millis(1));
-        }
+        wait_for_flush(&engine);
         max_journals = max_journals.max(journals(dir.path()).len());
     }
     assert!(max_journals <= 4, "{max_journals} journals");
@@ -127,7 +117,7 @@ fn damage_in_an_older_journal_is_detected() {
     let older = journals(dir.path()).remove(0);
     for at in [20, VALUE as u64 * 3, 60 << 20] {
         let damaged = temp_dir();
-        copy(dir.path(), damaged.path());
+        dir_tree::copy(dir.path(), damaged.path(), &|_| ()).unwrap();
         let journal = damaged.path().join(older.file_name().unwrap());
         let file = fs::File::options().read(true).write(true).open(journal).unwrap();
         let mut byte = [0];
@@ -156,9 +146,7 @@ fn a_missing_older_journal_is_detected() {
 #[test]
 fn a_store_without_a_journal_is_refused() {
     let dir = temp_dir();
-    let engine = open_store(dir.path(), options());
-    engine.create_keyspace(&name("rows")).unwrap();
-    drop(engine);
+    drop(open_with(dir.path(), options(), &["rows"]));
     fs::remove_file(dir.path().join("0.jnl")).unwrap();
     let error = FjallEngine::open(dir.path(), options()).unwrap_err();
     assert!(matches!(error, EngineError::Unopenable { .. }), "{error}");
@@ -174,8 +162,7 @@ fn an_interrupted_creation_can_be_repeated() {
                 None => fs::File::create(dir.path().join(part)).unwrap().set_len(64 << 20).unwrap(),
             }
         }
-        let engine = open_store(dir.path(), options());
-        engine.create_keyspace(&name("rows")).unwrap();
+        open_with(dir.path(), options(), &["rows"]);
     }
     let dir = temp_dir();
     fs::write(dir.path().join("something"), b"unrelated data").unwrap();

@@ -3,19 +3,13 @@
 //! Data passed to the operating system survives a killed process. The store must therefore hold the last
 //! batch that the process reported, or a later one, in all keyspaces.
 
-use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
-use std::path::Path;
 use std::process::{Command, Stdio};
 
-use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::name;
-use crate::test_support::open_store;
-use crate::test_support::{small_options, temp_dir};
-use crate::{Batch, BatchOp, Direction, Engine, FjallEngine, KeyRange};
+use super::*;
 
 /// The variable that passes the store's directory to the child process.
 const STORE: &str = "ELASTICKV_KILLED_STORE";
@@ -23,8 +17,6 @@ const WRITER: &str = "tests::killed_process::writes_until_it_is_killed";
 const ROUNDS: u64 = 12;
 const KEYSPACES: [&str; 2] = ["a", "b"];
 const COUNTER: &str = "counter";
-
-type Rows = BTreeMap<Bytes, Bytes>;
 
 /// The batch with this number. It is deterministic.
 fn batch(number: u64) -> Batch {
@@ -34,40 +26,29 @@ fn batch(number: u64) -> Batch {
         batch.put(&name(keyspace), COUNTER, number.to_be_bytes().to_vec());
         for _ in 0..random.random_range(0..5) {
             let key = random.random_range(0..100_u8);
-            match random.random_ratio(1, 4) {
-                true => batch.delete(&name(keyspace), vec![key]),
-                false => {
-                    batch.put(&name(keyspace), vec![key], vec![random.random(); random.random_range(0..900)])
-                }
+            if random.random_ratio(1, 4) {
+                batch.delete(&name(keyspace), vec![key]);
+            } else {
+                batch.put(&name(keyspace), vec![key], vec![random.random(); random.random_range(0..900)]);
             }
         }
     }
     batch
 }
 
-fn written(engine: &FjallEngine, keyspace: &str) -> Rows {
-    let view = engine.view().unwrap();
-    view.range(&name(keyspace), KeyRange::ALL, Direction::Forward)
-        .unwrap()
-        .map(|pair| pair.unwrap())
-        .collect()
-}
-
-fn last(rows: &Rows) -> u64 {
-    rows.get(COUNTER.as_bytes()).map_or(0, |bytes| u64::from_be_bytes(bytes[..].try_into().unwrap()))
+fn last_batch(engine: &FjallEngine) -> u64 {
+    get(&*engine.view().unwrap(), "a", COUNTER)
+        .map_or(0, |bytes| u64::from_be_bytes(bytes.try_into().unwrap()))
 }
 
 #[test]
 #[ignore = "only the other test starts it"]
 fn writes_until_it_is_killed() {
     let Ok(store) = std::env::var(STORE) else { return };
-    let engine = open_store(Path::new(&store), small_options());
-    for keyspace in KEYSPACES {
-        engine.create_keyspace(&name(keyspace)).unwrap();
-    }
+    let engine = open_with(Path::new(&store), small_options(), &KEYSPACES);
     let mut random = rand::rng();
     let mut out = std::io::stdout().lock();
-    for number in last(&written(&engine, "a")) + 1.. {
+    for number in last_batch(&engine) + 1.. {
         engine.write(batch(number)).unwrap();
         writeln!(out, "wrote {number}").unwrap();
         match random.random_range(0..200) {
@@ -108,25 +89,17 @@ fn kill_after(batches: u64, store: &Path) -> u64 {
 fn a_killed_process_loses_no_writes() {
     let store = temp_dir();
     let mut random = rand::rng();
-    let mut expected = [Rows::new(), Rows::new()];
+    let mut expected = empty_maps(&KEYSPACES);
     let mut applied = 0;
     for _ in 0..ROUNDS {
         let reported = kill_after(random.random_range(1..400), store.path());
         let engine = open_store(store.path(), small_options());
-        let found = KEYSPACES.map(|keyspace| written(&engine, keyspace));
-        let reached = last(&found[0]);
+        let reached = last_batch(&engine);
         assert!(reached >= reported, "{reported} batches were reported, but only {reached} are stored");
         for number in applied + 1..=reached {
-            for op in batch(number).ops().iter().cloned() {
-                let (BatchOp::Put { keyspace, .. } | BatchOp::Delete { keyspace, .. }) = &op;
-                let rows = &mut expected[usize::from(keyspace.as_str() == "b")];
-                match op {
-                    BatchOp::Put { key, value, .. } => rows.insert(key, value),
-                    BatchOp::Delete { key, .. } => rows.remove(&key),
-                };
-            }
+            apply(&mut expected, &batch(number));
         }
         applied = reached;
-        assert!(found == expected, "wrong content after batch {reached}");
+        compare(&*engine.view().unwrap(), &expected);
     }
 }

@@ -10,8 +10,105 @@ mod journals;
 mod killed_process;
 mod random;
 
-use crate::KeyspaceName;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, channel};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use crate::test_support::{TempFjallEngine, TestEngine, open_store, small_options, temp_dir};
+use crate::*;
+
+/// Longer than any step takes.
+const TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The rows of each keyspace.
+type Maps = BTreeMap<KeyspaceName, BTreeMap<Bytes, Bytes>>;
 
 fn name(text: &str) -> KeyspaceName {
     KeyspaceName::new(text).unwrap()
+}
+
+fn create(engine: &dyn Engine, keyspaces: &[&str]) {
+    for keyspace in keyspaces {
+        engine.create_keyspace(&name(keyspace)).unwrap();
+    }
+}
+
+/// Opens a store and creates these keyspaces in it.
+fn open_with(dir: &Path, options: FjallOptions, keyspaces: &[&str]) -> FjallEngine {
+    let engine = open_store(dir, options);
+    create(&engine, keyspaces);
+    engine
+}
+
+fn put(engine: &dyn Engine, keyspace: &str, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
+    let mut batch = Batch::default();
+    batch.put(&name(keyspace), key.as_ref().to_vec(), value.as_ref().to_vec());
+    engine.write(batch).unwrap();
+}
+
+fn get(view: &dyn View, keyspace: &str, key: impl AsRef<[u8]>) -> Option<Vec<u8>> {
+    view.get(&name(keyspace), key.as_ref()).unwrap().map(|value| value.to_vec())
+}
+
+fn pairs(view: &dyn View, keyspace: &str, range: KeyRange, direction: Direction) -> Vec<KeyValue> {
+    view.range(&name(keyspace), range, direction).unwrap().map(Result::unwrap).collect()
+}
+
+fn empty_maps(keyspaces: &[&str]) -> Maps {
+    keyspaces.iter().map(|keyspace| (name(keyspace), BTreeMap::new())).collect()
+}
+
+fn apply(maps: &mut Maps, batch: &Batch) {
+    for op in batch.ops().iter().cloned() {
+        match op {
+            BatchOp::Put { keyspace, key, value } => maps.get_mut(&keyspace).unwrap().insert(key, value),
+            BatchOp::Delete { keyspace, key } => maps.get_mut(&keyspace).unwrap().remove(&key),
+        };
+    }
+}
+
+/// Asserts that the view has exactly these rows, in both directions and for point reads.
+fn compare(view: &dyn View, maps: &Maps) {
+    for (keyspace, map) in maps {
+        let all = |direction| pairs(view, keyspace.as_str(), KeyRange::ALL, direction).into_iter();
+        assert!(all(Direction::Forward).eq(map.clone()), "{keyspace} forward");
+        assert!(all(Direction::Backward).rev().eq(map.clone()), "{keyspace} backward");
+        for (key, value) in map {
+            assert_eq!(view.get(keyspace, key).unwrap().as_ref(), Some(value));
+        }
+        assert_eq!(view.get(keyspace, b"never written").unwrap(), None);
+    }
+}
+
+fn wait_for_flush(engine: &FjallEngine) {
+    while engine.is_flushing() {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+/// Runs work on another thread. The result arrives after the work has dropped everything that it owns.
+fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Receiver<T> {
+    let (sender, result) = channel();
+    std::thread::spawn(move || sender.send(work()).is_ok());
+    result
+}
+
+/// Starts erasing, and waits until its compaction is paused.
+fn start_paused_erase(
+    engine: &Arc<FjallEngine>,
+    cancellation: impl Fn() -> Cancellation + Send + Sync + 'static,
+) -> Receiver<Result<()>> {
+    engine.pause_compactions(true, false);
+    let erased = engine.clone();
+    let erasing = in_background(move || erased.erase_cancellable(&cancellation));
+    let start = Instant::now();
+    while !engine.has_paused_compaction() {
+        assert!(start.elapsed() < TIMEOUT, "no compaction started");
+        std::thread::yield_now();
+    }
+    erasing
 }

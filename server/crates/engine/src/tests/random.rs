@@ -1,18 +1,13 @@
 //! Random operations on an engine and on plain maps, which must always agree.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
-use std::sync::Arc;
+use std::ops::{Bound, RangeBounds};
 
-use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::name;
+use super::*;
 use crate::model::ModelEngine;
-use crate::test_support::{TempFjallEngine, TestEngine};
-use crate::{Batch, BatchOp, Direction, Engine, EngineError, KeyRange, KeyspaceName, View};
 
-type Maps = BTreeMap<KeyspaceName, BTreeMap<Bytes, Bytes>>;
+const KEYSPACES: [&str; 3] = ["a", "b", "c.d-1"];
 
 #[derive(Clone, Debug)]
 enum EngineCall {
@@ -29,14 +24,14 @@ enum EngineCall {
 }
 
 fn keyspace() -> impl Strategy<Value = KeyspaceName> {
-    prop_oneof![6 => Just("a"), 3 => Just("b"), 1 => Just("c")].prop_map(name)
+    prop_oneof![6 => Just(0), 3 => Just(1), 1 => Just(2)].prop_map(|at: usize| name(KEYSPACES[at]))
 }
 
 fn key() -> impl Strategy<Value = Bytes> {
     let short = proptest::collection::vec(prop_oneof![Just(0_u8), Just(1), Just(255)], 1..4);
     prop_oneof![
         9 => short.prop_map(Bytes::from),
-        1 => (0..3_usize).prop_map(|more| Bytes::from(vec![1; crate::MAX_KEY_BYTES - more])),
+        1 => (0..3_usize).prop_map(|more| Bytes::from(vec![1; MAX_KEY_BYTES - more])),
     ]
 }
 
@@ -91,132 +86,80 @@ fn step() -> impl Strategy<Value = EngineCall> {
     ]
 }
 
-struct History<S: TestEngine> {
-    subject: S,
-    maps: Maps,
-    views: Vec<(Arc<dyn View>, Maps)>,
-}
-
-impl<S: TestEngine> History<S> {
-    fn run(steps: Vec<EngineCall>) {
-        let mut history = Self { subject: S::new(), maps: Maps::new(), views: Vec::new() };
-        for step in steps {
-            history.take(step);
-        }
-        for (view, maps) in &history.views {
-            compare(&**view, maps);
-        }
-        history.compare_now();
-    }
-
-    fn engine(&self) -> &dyn Engine {
-        self.subject.engine()
-    }
-
-    fn take(&mut self, step: EngineCall) {
+fn run<S: TestEngine>(steps: Vec<EngineCall>) {
+    let (mut subject, mut maps) = (S::new(), Maps::new());
+    let mut views: Vec<(Arc<dyn View>, Maps)> = Vec::new();
+    for step in steps {
+        let engine = subject.engine();
         match step {
             EngineCall::Create(keyspace) => {
-                self.engine().create_keyspace(&keyspace).unwrap();
-                self.maps.entry(keyspace).or_default();
+                engine.create_keyspace(&keyspace).unwrap();
+                maps.entry(keyspace).or_default();
             }
             EngineCall::Drop(keyspace) => {
-                self.engine().drop_keyspace(&keyspace).unwrap();
-                self.maps.remove(&keyspace);
+                engine.drop_keyspace(&keyspace).unwrap();
+                maps.remove(&keyspace);
             }
-            EngineCall::Write(batch) => self.write(batch),
-            EngineCall::Range(keyspace, range, direction) => self.compare_range(&keyspace, range, direction),
-            EngineCall::Persist => self.engine().persist().unwrap(),
-            EngineCall::OpenView => {
-                let view = self.engine().view().unwrap();
-                self.views.push((view, self.maps.clone()));
+            EngineCall::Write(batch) => write(engine, &mut maps, batch),
+            EngineCall::Range(keyspace, range, direction) => {
+                compare_range(&*engine.view().unwrap(), &maps, &keyspace, range, direction);
             }
+            EngineCall::Persist => engine.persist().unwrap(),
+            EngineCall::OpenView => views.push((engine.view().unwrap(), maps.clone())),
+            EngineCall::CompareView(_) | EngineCall::CloseView(_) if views.is_empty() => {}
             EngineCall::CompareView(which) => {
-                if let Some((view, maps)) = self.views.get(which % self.views.len().max(1)) {
-                    compare(&**view, maps);
-                }
+                let (view, maps) = &views[which % views.len()];
+                compare(&**view, maps);
             }
-            EngineCall::CloseView(which) => {
-                if !self.views.is_empty() {
-                    self.views.swap_remove(which % self.views.len());
-                }
-            }
+            EngineCall::CloseView(which) => drop(views.swap_remove(which % views.len())),
             EngineCall::Erase => {
-                self.views.clear();
-                self.engine().erase().unwrap();
-                self.compare_now();
+                views.clear();
+                engine.erase().unwrap();
+                compare(&*engine.view().unwrap(), &maps);
             }
             EngineCall::Reopen => {
-                self.views.clear();
-                self.subject.reopen();
-                self.compare_now();
+                views.clear();
+                subject.reopen();
+                compare(&*subject.engine().view().unwrap(), &maps);
             }
         }
-        assert!(self.engine().keyspaces().unwrap().iter().eq(self.maps.keys()));
+        assert!(subject.engine().keyspaces().unwrap().iter().eq(maps.keys()));
     }
-
-    fn write(&mut self, batch: Batch) {
-        let known = |op: &BatchOp| match op {
-            BatchOp::Put { keyspace, .. } | BatchOp::Delete { keyspace, .. } => {
-                self.maps.contains_key(keyspace)
-            }
-        };
-        let legal = batch.ops().iter().all(known);
-        match self.engine().write(batch.clone()) {
-            Ok(()) => assert!(legal),
-            Err(EngineError::NoKeyspace { .. }) => return assert!(!legal),
-            Err(error) => panic!("{error}"),
-        }
-        for op in batch.ops().iter().cloned() {
-            match op {
-                BatchOp::Put { keyspace, key, value } => {
-                    self.maps.get_mut(&keyspace).unwrap().insert(key, value)
-                }
-                BatchOp::Delete { keyspace, key } => self.maps.get_mut(&keyspace).unwrap().remove(&key),
-            };
-        }
-    }
-
-    fn compare_range(&self, keyspace: &KeyspaceName, range: KeyRange, direction: Direction) {
-        let view = self.engine().view().unwrap();
-        let Some(map) = self.maps.get(keyspace) else {
-            assert!(matches!(view.get(keyspace, b"k"), Err(EngineError::NoKeyspace { .. })));
-            return;
-        };
-        let expected = match range.is_empty() {
-            true => BTreeMap::new(),
-            false => {
-                let within = map.range((range.start.clone(), range.end.clone()));
-                within.map(|(key, value)| (key.clone(), value.clone())).collect()
-            }
-        };
-        let found: Vec<_> =
-            view.range(keyspace, range, direction).unwrap().map(|pair| pair.unwrap()).collect();
-        match direction {
-            Direction::Forward => assert!(found.into_iter().eq(expected)),
-            Direction::Backward => assert!(found.into_iter().eq(expected.into_iter().rev())),
-        }
-    }
-
-    fn compare_now(&self) {
-        compare(&*self.engine().view().unwrap(), &self.maps);
+    views.push((subject.engine().view().unwrap(), maps));
+    for (view, maps) in &views {
+        compare(&**view, maps);
     }
 }
 
-fn compare(view: &dyn View, maps: &Maps) {
-    for (keyspace, map) in maps {
-        for direction in [Direction::Forward, Direction::Backward] {
-            let mut found: Vec<_> =
-                view.range(keyspace, KeyRange::ALL, direction).unwrap().map(|pair| pair.unwrap()).collect();
-            if direction == Direction::Backward {
-                found.reverse();
-            }
-            assert!(found.iter().map(|(key, value)| (key, value)).eq(map), "{keyspace} {direction:?}");
-        }
-        for (key, value) in map {
-            assert_eq!(view.get(keyspace, key).unwrap().as_ref(), Some(value));
-        }
-        assert_eq!(view.get(keyspace, b"never written").unwrap(), None);
+fn write(engine: &dyn Engine, maps: &mut Maps, batch: Batch) {
+    let legal = batch.ops().iter().all(|op| {
+        let (BatchOp::Put { keyspace, .. } | BatchOp::Delete { keyspace, .. }) = op;
+        maps.contains_key(keyspace)
+    });
+    match engine.write(batch.clone()) {
+        Ok(()) if legal => apply(maps, &batch),
+        Err(EngineError::NoKeyspace { .. }) if !legal => {}
+        other => panic!("legal: {legal}, result: {other:?}"),
     }
+}
+
+fn compare_range(
+    view: &dyn View,
+    maps: &Maps,
+    keyspace: &KeyspaceName,
+    range: KeyRange,
+    direction: Direction,
+) {
+    let Some(map) = maps.get(keyspace) else {
+        assert!(matches!(view.get(keyspace, b"k"), Err(EngineError::NoKeyspace { .. })));
+        return;
+    };
+    let bounds = (range.start.clone(), range.end.clone());
+    let mut expected: Vec<_> = map.clone().into_iter().filter(|(key, _)| bounds.contains(key)).collect();
+    if direction == Direction::Backward {
+        expected.reverse();
+    }
+    assert!(pairs(view, keyspace.as_str(), range, direction) == expected);
 }
 
 /// The number of test cases: `usual`, unless `PROPTEST_CASES` is set.
@@ -231,7 +174,7 @@ proptest! {
 
     #[test]
     fn fjall_matches_plain_maps(steps in proptest::collection::vec(step(), 1..120)) {
-        History::<TempFjallEngine>::run(steps);
+        run::<TempFjallEngine>(steps);
     }
 }
 
@@ -240,7 +183,7 @@ proptest! {
 
     #[test]
     fn the_model_matches_plain_maps(steps in proptest::collection::vec(step(), 1..120)) {
-        History::<ModelEngine>::run(steps);
+        run::<ModelEngine>(steps);
     }
 
     #[test]
@@ -249,34 +192,17 @@ proptest! {
         later in proptest::collection::vec(batch(), 0..8),
         left in 0..10_usize,
     ) {
-        let new = || {
-            let engine = ModelEngine::new();
-            for text in ["a", "b", "c"] {
-                engine.create_keyspace(&name(text)).unwrap();
-            }
-            engine
-        };
-        let (engine, expected) = (new(), new());
-        for batch in &persisted {
-            engine.write(batch.clone()).unwrap();
-        }
+        let (engine, mut expected) = (ModelEngine::new(), empty_maps(&KEYSPACES));
+        create(&engine, &KEYSPACES);
+        persisted.iter().for_each(|batch| engine.write(batch.clone()).unwrap());
         engine.persist().unwrap();
-        for batch in &later {
-            engine.write(batch.clone()).unwrap();
-        }
+        later.iter().for_each(|batch| engine.write(batch.clone()).unwrap());
         prop_assert_eq!(engine.unpersisted(), later.len());
         let after = engine.crash(left);
-        let gone = matches!(engine.view(), Err(EngineError::Fault { .. }));
-        prop_assert!(gone);
-        for batch in persisted.into_iter().chain(later.into_iter().take(left)) {
-            expected.write(batch).unwrap();
+        assert!(matches!(engine.view(), Err(EngineError::Fault { .. })));
+        for batch in persisted.iter().chain(later.iter().take(left)) {
+            apply(&mut expected, batch);
         }
-        for text in ["a", "b", "c"] {
-            let all = |engine: &ModelEngine| -> Vec<_> {
-                let view = engine.view().unwrap();
-                view.range(&name(text), KeyRange::ALL, Direction::Forward).unwrap().map(|pair| pair.unwrap()).collect()
-            };
-            prop_assert!(all(&after) == all(&expected));
-        }
+        compare(&*after.view().unwrap(), &expected);
     }
 }

@@ -5,10 +5,7 @@ use elastickv_test_support::random::SeededRandom;
 
 use super::tests::samples;
 use super::*;
-
-fn below(rng: &SharedRandom, limit: usize) -> usize {
-    (rng.u64() % limit.max(1) as u64) as usize
-}
+use crate::tests::fixtures::below;
 
 fn mutate(bytes: &mut Vec<u8>, rng: &SharedRandom) {
     let at = below(rng, bytes.len());

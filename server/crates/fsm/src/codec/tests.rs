@@ -1,62 +1,12 @@
 use std::collections::BTreeSet;
 
-use elastickv_types::{
-    ByteRate, Commitment, FullNodeId, KekLabel, KeyId, LoadToken, LocalEpoch, LogId, LogIndex, OperationId,
-    Purpose, Term, WrappedKey,
-};
+use elastickv_types::{ByteRate, Commitment, Purpose};
 
 use super::*;
 use crate::command::*;
+use crate::tests::fixtures::*;
 
 mod writes;
-
-const PAGES: [&str; 3] = [
-    include_str!("../../../../../docs/formats/log-entry.md"),
-    include_str!("../../../../../docs/formats/encryption-commands.md"),
-    include_str!("../../../../../docs/formats/jobs.md"),
-];
-
-/// The bytes that the format documentation shows under this name, as a block of hexadecimal digits.
-fn documented(name: &str) -> Bytes {
-    let block = PAGES.iter().flat_map(|page| page.split("```"));
-    let block = block.filter_map(|block| block.strip_prefix(&format!("hex {name}\n"))).next();
-    let digits: String =
-        block.unwrap_or_else(|| panic!("no block called {name}")).split_whitespace().collect();
-    hex::decode(digits).unwrap().into()
-}
-
-fn key(raw: u32) -> KeyId {
-    KeyId::from_u32(raw).unwrap()
-}
-
-fn origin() -> CommandOrigin {
-    CommandOrigin {
-        operation: OperationId::from_bytes(
-            *b"\x01\x91\xf2\xa4\x00\x00\x70\x00\x80\x00\x00\x00\x00\x00\x00\x07",
-        ),
-        actor: ActorName::new("ops").unwrap(),
-        reason: ReasonText::new("why").unwrap(),
-        at: UnixMillis::new(1_700_000_000_000),
-    }
-}
-
-fn membership() -> LogId {
-    LogId::new(Term::new(2), LogIndex::new(7))
-}
-
-fn writer(node: &str, epoch: u16) -> EncryptionWriter {
-    EncryptionWriter {
-        node: FullNodeId::of_name(node),
-        epoch: LocalEpoch::new(epoch),
-        token: LoadToken::new(0x0102_0304_0506_0708),
-    }
-}
-
-fn wrapping(byte: u8) -> KeyWrapping {
-    let part = |text: &str| text.to_owned();
-    let kek = KekLabel { provider: part("file"), key: part("kek.bin"), version: part("1") };
-    KeyWrapping::new(WrappedKey::new(Bytes::from(vec![byte; 4])).unwrap(), kek).unwrap()
-}
 
 fn new_key(id: u32) -> NewKey {
     NewKey {
@@ -68,42 +18,30 @@ fn new_key(id: u32) -> NewKey {
     }
 }
 
-fn step(last: bool, step: OperationStep) -> Command {
-    Command::Step(StepCommand { origin: origin(), last, step })
-}
-
-fn group(change: GroupChange) -> Command {
-    Command::Group(GroupCommand { origin: origin(), change })
-}
-
-fn phase(phase: OperationPhase) -> Command {
-    Command::Operation(OperationCommand { origin: origin(), phase })
-}
-
-fn job(change: JobChange) -> Command {
-    Command::Job(JobCommand { origin: origin(), change })
-}
-
 /// One command of each kind, with the name of its block in the format documentation.
 pub(super) fn samples() -> Vec<(&'static str, Command)> {
+    let step = |last, step| Command::Step(StepCommand { origin: origin(7), last, step });
+    let group = |change| Command::Group(GroupCommand { origin: origin(7), change });
+    let phase = |phase| Command::Operation(OperationCommand { origin: origin(7), phase });
+    let job = |change| Command::Job(JobCommand { origin: origin(7), change });
+    let membership = log_id(2, 7);
     let rewrapped =
         RewrappedKey { key: key(5), commitment: Commitment::new([0xdd; 32]), wrapping: wrapping(0xee) };
-    let done = OperationEnd::Done { changed: true, first: LogIndex::new(300) };
+    let done = OperationEnd::Done { changed: true, first: at(300) };
     let refused = OperationEnd::Refused {
         name: RefusalName::truncated("GateRefused"),
         text: ReasonText::new("n3 does not answer").unwrap(),
     };
-    let bootstrap =
-        BootstrapStep { storage: new_key(0x1122_3344), raft: new_key(0x5566_7788), membership: membership() };
+    let bootstrap = BootstrapStep { storage: new_key(0x1122_3344), raft: new_key(0x5566_7788), membership };
     let install = InstallStep { purpose: Purpose::Raft, key: new_key(6), replaces: key(5) };
-    let retire = RetireStep { key: key(5), closed: LogIndex::new(44), membership: membership() };
+    let retire = RetireStep { key: key(5), closed: at(44), membership };
     let floor = KeyIdSet::new(BTreeSet::from([key(5), key(0xffff_ffff)])).unwrap();
     let begin = OperationPhase::Begin {
         kind: OperationKind::Rotate,
         purpose: Some(Purpose::Storage),
         since: UnixMillis::new(1_700_000_000_000),
         deadline: UnixMillis::new(1_700_000_060_000),
-        membership: membership(),
+        membership,
     };
     vec![
         ("write-batch", writes::full()),
@@ -116,8 +54,8 @@ pub(super) fn samples() -> Vec<(&'static str, Command)> {
         ("05-01", step(false, OperationStep::Install(Box::new(install)))),
         ("05-02", step(true, OperationStep::Rewrap(BoundedList::new(vec![rewrapped]).unwrap()))),
         ("05-03", step(true, OperationStep::Retire(retire))),
-        ("05-04", step(true, OperationStep::EnableStorage { membership: membership() })),
-        ("05-05", group(GroupChange::EnableRaft { membership: membership() })),
+        ("05-04", step(true, OperationStep::EnableStorage { membership })),
+        ("05-05", group(GroupChange::EnableRaft { membership })),
         ("05-06", step(true, OperationStep::Activate { key: key(6), replaces: key(5) })),
         ("05-07", step(true, OperationStep::Close { key: key(5) })),
         ("05-08", group(GroupChange::RaiseFloor { keys: floor })),
@@ -130,7 +68,7 @@ pub(super) fn samples() -> Vec<(&'static str, Command)> {
         ("12-03", job(JobChange::Resume)),
         ("12-04", job(JobChange::SetRate { rate: None })),
         ("12-05", job(JobChange::Cancel)),
-        ("12-06", job(JobChange::Finish { log_sealed: true, membership: membership(), under: key(3) })),
+        ("12-06", job(JobChange::Finish { log_sealed: true, membership, under: key(3) })),
     ]
 }
 
@@ -183,7 +121,7 @@ fn truncated_payloads_are_rejected_unless_they_are_a_valid_shorter_batch() {
 #[test]
 fn unknown_fields_are_rejected() {
     for (name, _) in samples() {
-        let raw = [&documented(name)[..], &[0x98, 0x06, 0x01]].concat();
+        let raw = [&documented(name)[..], &UNKNOWN_FIELD].concat();
         let found = decode_payload(raw.into());
         let opcode = documented(name)[2];
         assert_eq!(found, Err(CodecError::Unknown { opcode }), "{name}");
@@ -192,29 +130,33 @@ fn unknown_fields_are_rejected() {
     assert!(matches!(decode_payload(sub_tag.into()), Err(CodecError::Unknown { opcode: 5 })));
 }
 
-/// Encodes an invalid message of opcode 03 or 05 and returns the error that the decoder reports.
-fn refused(opcode: Opcode, message: &impl Message) -> &'static str {
+/// Encodes a message and returns the reason if the decoder finds it invalid.
+fn decode(opcode: Opcode, message: &impl Message) -> Result<(), &'static str> {
     let mut out = BytesMut::new();
     put(opcode, message, &mut out);
-    match decode_command(out.freeze()) {
-        Err(CodecError::Invalid { reason, .. }) => reason,
+    let raw = out.freeze();
+    decode_command(raw.clone()).map(drop).map_err(|error| match error {
+        CodecError::Invalid { opcode, reason } if opcode == raw[0] => reason,
         other => panic!("{other:?}"),
-    }
+    })
+}
+
+fn decode_change(change: wire::Change, last: bool) -> Result<(), &'static str> {
+    let origin = Some(fields::origin_to_wire(&origin(7)));
+    decode(Opcode::KeyChange, &wire::KeyChange { change: Some(change), last, origin })
 }
 
 #[test]
 fn out_of_range_values_are_rejected_with_a_reason() {
     let writer = |node, epoch| Some(wire::Writer { node, epoch, token: 1 });
-    let register = |key, writer| refused(Opcode::RegisterWriter, &wire::Registration { key, writer });
+    let register =
+        |key, writer| decode(Opcode::RegisterWriter, &wire::Registration { key, writer }).unwrap_err();
     assert_eq!(register(1, writer(1, 0x1_0000)), "the local epoch does not fit into two bytes");
     assert_eq!(register(1, writer(0, 1)), "node id 0 is invalid");
     assert_eq!(register(0, writer(1, 1)), "key id 0 is invalid");
     assert_eq!(register(1, None), "the registration has no writer");
 
-    let change = |change, last| {
-        let origin = Some(fields::origin_to_wire(&origin()));
-        refused(Opcode::KeyChange, &wire::KeyChange { change: Some(change), last, origin })
-    };
+    let change = |change, last| decode_change(change, last).unwrap_err();
     let floor = |keys| wire::Change::RaiseFloor(wire::RaiseFloor { keys });
     assert_eq!(change(floor(vec![]), false), "the key floor has no keys or too many");
     assert_eq!(change(floor((1..=1025).collect()), false), "the key floor has no keys or too many");
@@ -240,33 +182,27 @@ fn debug_output_contains_no_secrets() {
 /// thousands of these elements.
 #[test]
 fn list_limits_are_checked_before_decoding() {
-    let invalid = |opcode, reason| Err(CodecError::Invalid { opcode, reason });
-    let change = |change| {
-        let origin = Some(fields::origin_to_wire(&origin()));
-        let mut out = BytesMut::new();
-        put(Opcode::KeyChange, &wire::KeyChange { change: Some(change), last: false, origin }, &mut out);
-        decode_command(out.freeze())
-    };
     let rewrapped = wire::Rewrapped {
         key: 5,
         commitment: Bytes::from_static(&[0xdd; 32]),
         wrapping: Some(fields::wrapping_to_wire(&wrapping(1))),
     };
-    let rewrap = |keys: Vec<wire::Rewrapped>| change(wire::Change::Rewrap(list_of(1, &keys)));
+    let rewrap = |keys: Vec<wire::Rewrapped>| decode_change(wire::Change::Rewrap(list_of(1, &keys)), false);
     assert!(rewrap(vec![rewrapped.clone(); MAX_KEYS]).is_ok());
-    assert_eq!(rewrap(vec![rewrapped; MAX_KEYS + 1]), invalid(5, "too many keys are rewrapped"));
+    assert_eq!(rewrap(vec![rewrapped; MAX_KEYS + 1]), Err("too many keys are rewrapped"));
     let empty = wire::Rewrapped { key: 0, commitment: Bytes::new(), wrapping: None };
     let short = "a list element is too short or too long";
-    assert_eq!(rewrap(vec![empty]), invalid(5, short));
+    assert_eq!(rewrap(vec![empty]), Err(short));
     let install = |cohort: Vec<wire::Writer>| {
         let without_cohort = NewKey { cohort: Cohort::default(), ..new_key(6) };
         let key = [fields::new_key_to_wire(&without_cohort), list_of(5, &cohort)].concat().into();
-        change(wire::Change::Install(wire::Install { purpose: 1, key: Some(key), replaces: 5 }))
+        let install = wire::Install { purpose: 1, key: Some(key), replaces: 5 };
+        decode_change(wire::Change::Install(install), false)
     };
     let one = fields::writer_to_wire(&writer("n1", 1));
     assert!(install(vec![one.clone(); 1024]).is_ok());
-    assert_eq!(install(vec![one; 1025]), invalid(5, "the cohort is too large"));
-    assert_eq!(install(vec![wire::Writer { node: 0, epoch: 0, token: 0 }]), invalid(5, short));
+    assert_eq!(install(vec![one; 1025]), Err("the cohort is too large"));
+    assert_eq!(install(vec![wire::Writer { node: 0, epoch: 0, token: 0 }]), Err(short));
 }
 
 fn list_of(field: u32, elements: &[impl Message]) -> Bytes {

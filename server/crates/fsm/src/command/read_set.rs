@@ -142,13 +142,11 @@ mod tests {
 
     #[test]
     fn overlapping_ranges_are_merged_and_empty_ones_dropped() {
-        let joined = |given: &[(&'static str, &'static str)]| {
+        let joined = |given: &[(&str, &str)]| {
             let mut reads = ReadSet::builder(Timestamp::from_u64(1)).unwrap();
-            let span = |(start, end): &(&'static str, &'static str)| KeySpan {
-                start: start.as_bytes(),
-                end: end.as_bytes(),
-            };
-            reads.spans(given.iter().map(span).collect());
+            let spans =
+                given.iter().map(|(start, end)| KeySpan { start: start.as_bytes(), end: end.as_bytes() });
+            reads.spans(spans.collect());
             let text = |part: &[u8]| String::from_utf8(part.to_vec()).unwrap();
             reads.build().spans().map(|span| text(span.start) + "-" + &text(span.end)).collect::<Vec<_>>()
         };

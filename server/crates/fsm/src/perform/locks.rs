@@ -86,17 +86,10 @@ fn decode(key: &[u8], value: &[u8]) -> Result<(Timestamp, TransactionOutcome), &
 #[cfg(test)]
 mod tests {
     use elastickv_engine::BatchOp;
-    use elastickv_types::{GroupId, LogIndex};
+    use elastickv_types::GroupId;
 
     use super::*;
-    use crate::state::CommitPosition;
-
-    const PAGE: &str = include_str!("../../../../../docs/formats/state.md");
-
-    fn documented(name: &str) -> Vec<u8> {
-        let block = PAGE.split("```").find_map(|block| block.strip_prefix(&format!("hex {name}\n")));
-        hex::decode(block.unwrap().trim()).unwrap()
-    }
+    use crate::tests::fixtures::{documented, position};
 
     #[test]
     fn locks_and_transactions_have_the_documented_encoding() {
@@ -108,7 +101,7 @@ mod tests {
 
         let keyspaces = GroupKeyspaces::new(GroupId::CONTROL);
         let transactions = StoredTransactions { keyspaces: &keyspaces, generation: Generation::from_u64(3) };
-        let first = CommitPosition { commit_ts: start_ts.next().unwrap(), index: LogIndex::new(9) };
+        let first = position(start_ts.get() + 1, 9);
         let cases =
             [(TransactionOutcome::Committed(first), ""), (TransactionOutcome::RolledBack, " rolled back")];
         for (outcome, name) in cases {

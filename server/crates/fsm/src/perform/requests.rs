@@ -73,23 +73,13 @@ fn decode(key: &[u8], value: &[u8]) -> Result<(RequestId, CommitPosition), Perfo
 mod tests {
     use elastickv_engine::model::ModelEngine;
     use elastickv_engine::{Engine, KeyRange};
-    use elastickv_types::{GroupId, LogIndex, Timestamp};
+    use elastickv_types::GroupId;
 
     use super::*;
-
-    const PAGE: &str = include_str!("../../../../../docs/formats/state.md");
-
-    fn documented(name: &str) -> Vec<u8> {
-        let block = PAGE.split("```").find_map(|block| block.strip_prefix(&format!("hex {name}\n")));
-        hex::decode(block.unwrap().trim()).unwrap()
-    }
-
-    fn request(tail: u8) -> RequestId {
-        RequestId::from_bytes([1, 2, 3, 4, 5, 6, 0x70, 0, 0x80, 0, 0, 0, 0, 0, 0, tail])
-    }
+    use crate::tests::fixtures::{documented, position, request};
 
     fn first() -> CommitPosition {
-        CommitPosition { commit_ts: Timestamp::from_u64(0x4142_4344_4546_4748), index: LogIndex::new(9) }
+        position(0x4142_4344_4546_4748, 9)
     }
 
     #[test]

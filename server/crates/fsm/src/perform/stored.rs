@@ -151,9 +151,8 @@ pub fn read_membership(
 
 #[cfg(test)]
 mod tests {
-    use elastickv_types::{LogId, LogIndex, Term};
-
     use super::*;
+    use crate::tests::fixtures::{UNKNOWN_FIELD, log_id};
 
     /// An unknown field must not be ignored, since the next write of the record would drop it.
     #[test]
@@ -165,17 +164,15 @@ mod tests {
             );
             assert!(error.to_string().starts_with(&text), "{error}");
         };
-        let later = |raw: Vec<u8>| Bytes::from([&raw[..], &[0x98, 0x06, 0x01]].concat());
-        let id = Some(LogId::new(Term::new(3), LogIndex::new(9)));
+        let later = |raw: Vec<u8>| Bytes::from([&raw[..], &UNKNOWN_FIELD].concat());
+        let id = Some(log_id(3, 9));
         let written = AppliedState { last: id, ..AppliedState::new(elastickv_types::GroupId::CONTROL) };
         assert!(read::<wire::Applied>("applied", applied(&written).into()).is_ok());
         unknown(read::<wire::Applied>("applied", later(applied(&written))).err().unwrap(), "applied");
         let written =
             MembershipRecord { id, admitted: [FullNodeId::of_name("n1")].into(), ..Default::default() };
         assert!(read::<wire::StoredMembership>("membership", membership(&written).into()).is_ok());
-        unknown(
-            read::<wire::StoredMembership>("membership", later(membership(&written))).err().unwrap(),
-            "membership",
-        );
+        let error = read::<wire::StoredMembership>("membership", later(membership(&written))).err();
+        unknown(error.unwrap(), "membership");
     }
 }

@@ -79,36 +79,16 @@ impl ControlState {
 
 #[cfg(test)]
 mod tests {
-    use elastickv_types::{Commitment, LoadToken};
-
     use super::*;
-    use crate::command::{ActorName, CommandOrigin, EncryptionWriter, ReasonText, UnixMillis};
-    use crate::state::{KeyRow, KeyState};
+    use crate::state::KeyState;
+    use crate::tests::fixtures::{at, key, key_row, origin, writer};
 
-    fn key(raw: u32) -> KeyId {
-        KeyId::from_u32(raw).unwrap()
-    }
-
-    /// Creates keys 1 to 4 in these states, in this order. Node n1 is registered for all of them with epoch
-    /// 3.
+    /// Creates keys 1 to 4 in these states. Node n1 is registered for all of them with epoch 3.
     fn control(states: [KeyState; 4]) -> ControlState {
         let mut control = ControlState::default();
         for (id, state) in (1..).zip(states) {
-            let row = KeyRow {
-                purpose: Purpose::Storage,
-                state,
-                commitment: Commitment::new([0; 32]),
-                created: LogIndex::new(u64::from(id)),
-                created_at: UnixMillis::default(),
-                wrapping: None,
-            };
-            control.keys.put(key(id), row);
-            let writer = EncryptionWriter {
-                node: n1(),
-                epoch: LocalEpoch::new(3),
-                token: LoadToken::new(u64::from(id)),
-            };
-            control.writers.put(key(id), writer);
+            control.keys.put(key(id), key_row(Purpose::Storage, state, id.into()));
+            control.writers.put(key(id), writer("n1", 3));
         }
         control
     }
@@ -121,31 +101,19 @@ mod tests {
 
     #[test]
     fn a_cluster_is_fully_sealed_after_a_rewrite_that_ended_after_both_cutovers() {
-        let origin = CommandOrigin {
-            operation: OperationId::from_bytes([7; 16]),
-            actor: ActorName::truncated("ops"),
-            reason: ReasonText::truncated("why"),
-            at: UnixMillis::default(),
-        };
-        let index = LogIndex::new;
         let finished = |log_sealed| JobPhase::Finished { log_sealed, under: key(1) };
-        let (storage, raft) = (index(5), index(9));
-        let sealed = EncryptionStage::FullySealed { bootstrap: index(2), storage, raft };
+        let (storage, raft) = (at(5), at(9));
+        let sealed = EncryptionStage::FullySealed { bootstrap: at(2), storage, raft };
+        let storage_sealed = EncryptionStage::StorageSealed { bootstrap: at(2), storage };
         for (stage, phase, changed, name) in [
             (sealed, finished(true), 12, "fully-sealed"),
             (sealed, finished(true), 8, "new-data-sealed"),
             (sealed, finished(false), 12, "new-data-sealed"),
             (sealed, JobPhase::Running, 12, "new-data-sealed"),
             (sealed, JobPhase::Cancelled, 12, "new-data-sealed"),
-            (
-                EncryptionStage::StorageSealed { bootstrap: index(2), storage },
-                finished(true),
-                12,
-                "storage-sealed",
-            ),
+            (storage_sealed, finished(true), 12, "storage-sealed"),
         ] {
-            let (origin, changed) = (origin.clone(), index(changed));
-            let job = RewriteJob { origin, begun: index(6), rate: None, phase, changed };
+            let job = RewriteJob { origin: origin(7), begun: at(6), rate: None, phase, changed: at(changed) };
             let control = ControlState { stage, job: Some(job), ..ControlState::default() };
             assert_eq!(control.stage_name(), name, "{control:?}");
             assert_eq!(control.rewritten().is_some(), name == "fully-sealed");

@@ -110,18 +110,17 @@ impl OperationHistory {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tests::fixtures;
 
     fn record(ms: u64) -> OperationRecord {
         let mut id = [0; 16];
         id[..6].copy_from_slice(&ms.to_be_bytes()[2..]);
         (id[6], id[8]) = (0x70, 0x80);
+        let operation = OperationId::from_bytes(id);
         OperationRecord {
-            operation: OperationId::from_bytes(id),
-            kind: OperationKind::Rewrap,
+            operation,
             at: UnixMillis::new(ms),
-            actor: ActorName::truncated("ops"),
-            reason: ReasonText::truncated("because"),
-            outcome: Ok(ChangeResult { changed: true, first: LogIndex::new(1), key: None }),
+            ..fixtures::record(0, Ok(fixtures::unchanged()))
         }
     }
 
@@ -136,9 +135,7 @@ mod tests {
     fn latest_records_are_kept_at_any_age() {
         let mut history = OperationHistory::default();
         let year = 365 * 24 * 3600 * 1000;
-        let forgotten = (0..MIN_RECORDS as u64 + 5)
-            .map(|position| add(&mut history, position, position * year))
-            .sum::<usize>();
+        let forgotten: usize = (0..MIN_RECORDS as u64 + 5).map(|at| add(&mut history, at, at * year)).sum();
         assert_eq!((forgotten, history.iter().count()), (5, MIN_RECORDS));
         assert_eq!(history.forgotten(), Some(UnixMillis::new(4 * year)));
         assert!(history.may_have_forgotten(UnixMillis::new(4 * year)));
@@ -148,11 +145,10 @@ mod tests {
     #[test]
     fn young_records_are_kept_up_to_the_maximum() {
         let mut history = OperationHistory::default();
-        let forgotten: Vec<_> = (0..MAX_RECORDS as u64 + 3)
-            .map(|position| add(&mut history, position, 1000 + position))
-            .collect();
+        let forgotten: Vec<_> =
+            (0..MAX_RECORDS as u64 + 3).map(|at| add(&mut history, at, 1000 + at)).collect();
         assert!(forgotten.iter().take(MAX_RECORDS).all(|count| *count == 0));
-        assert_eq!(forgotten.iter().skip(MAX_RECORDS).copied().collect::<Vec<_>>(), [1, 1, 1]);
+        assert_eq!(forgotten[MAX_RECORDS..], [1, 1, 1]);
         assert_eq!(history.iter().count(), MAX_RECORDS);
         assert!(history.record(record(1002).operation).is_none());
         assert!(history.record(record(1003).operation).is_some());

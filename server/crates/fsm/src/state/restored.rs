@@ -117,47 +117,18 @@ impl FreshKey {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-    use elastickv_types::{FullNodeId, GroupId, KekLabel, LoadToken, LocalEpoch, Term, WrappedKey};
+    use elastickv_types::{GroupId, LoadToken, LocalEpoch};
 
     use super::*;
     use crate::state::{ControlState, EncryptionStage};
-
-    fn key(raw: u32) -> KeyId {
-        KeyId::from_u32(raw).unwrap()
-    }
-
-    fn index(raw: u64) -> LogIndex {
-        LogIndex::new(raw)
-    }
-
-    fn wrapping(byte: u8) -> KeyWrapping {
-        let kek = KekLabel { provider: "file".into(), key: "kek".into(), version: "1".into() };
-        KeyWrapping::new(WrappedKey::new(Bytes::from(vec![byte; 60])).unwrap(), kek).unwrap()
-    }
-
-    fn row(purpose: Purpose, state: KeyState) -> KeyRow {
-        KeyRow {
-            purpose,
-            state,
-            commitment: Commitment::new([state.as_u8(); 32]),
-            created: index(3),
-            created_at: UnixMillis::new(7),
-            wrapping: (!state.is_retired()).then(|| wrapping(1)),
-        }
-    }
-
-    fn writer() -> EncryptionWriter {
-        let node = FullNodeId::of_name("n1");
-        EncryptionWriter { node, epoch: LocalEpoch::ZERO, token: LoadToken::new(5) }
-    }
+    use crate::tests::fixtures::{at, key, key_row, log_id, wrapping, writer};
 
     /// Storage keys: 1 active, 2 retiring, 3 retired. Raft keys: 4 active, 5 closed.
     fn source() -> GroupState {
-        let stage = EncryptionStage::of(Some(index(1)), Some(index(2)), Some(index(4))).unwrap();
+        let stage = EncryptionStage::of(Some(at(1)), Some(at(2)), Some(at(4))).unwrap();
         let mut control = ControlState { stage, ..ControlState::default() };
-        let closed = KeyState::Closed { at: index(6) };
-        let retired = KeyState::Retired { closed: index(5), at: index(6) };
+        let closed = KeyState::Closed { at: at(6) };
+        let retired = KeyState::Retired { closed: at(5), at: at(6) };
         let rows = [
             (1, Purpose::Storage, KeyState::Active),
             (2, Purpose::Storage, KeyState::Retiring),
@@ -166,30 +137,26 @@ mod tests {
             (5, Purpose::Raft, closed),
         ];
         for (id, purpose, state) in rows {
-            control.keys.put(key(id), row(purpose, state));
-            control.writers.put(key(id), EncryptionWriter { token: LoadToken::new(1), ..writer() });
+            control.keys.put(key(id), key_row(purpose, state, 3));
+            control.writers.put(key(id), EncryptionWriter { token: LoadToken::new(1), ..writer("n1", 0) });
         }
         let mut state = GroupState::new(GroupId::CONTROL);
         let raft = Arc::make_mut(&mut state.raft);
-        raft.cutover = Some(index(4));
-        raft.last_sealed.insert(key(4), index(8));
+        raft.cutover = Some(at(4));
+        raft.last_sealed.insert(key(4), at(8));
         state.control = Some(Arc::new(control));
         state
     }
 
     fn restoring() -> RestoreParameters {
-        let fresh = |id, purpose| FreshKey {
-            id: key(id),
-            purpose,
-            commitment: Commitment::new([9; 32]),
-            wrapping: wrapping(2),
-        };
+        let commitment = Commitment::new([9; 32]);
+        let fresh = |id, purpose| FreshKey { id: key(id), purpose, commitment, wrapping: wrapping(2) };
         RestoreParameters {
-            last: LogId::new(Term::new(2), index(9)),
+            last: log_id(2, 9),
             wrapped: [1, 2, 4, 5].map(|id| (key(id), wrapping(2))).into(),
             fresh: vec![fresh(6, Purpose::Storage), fresh(7, Purpose::Raft)],
             made_at: UnixMillis::new(8),
-            writer: writer(),
+            writer: writer("n1", 0),
         }
     }
 
@@ -199,14 +166,14 @@ mod tests {
         let control = state.control.as_deref().unwrap();
         let sealing: Vec<_> = control.keys.iter().filter(|(_, row)| row.state.seals()).collect();
         assert_eq!(sealing.iter().map(|(id, _)| id.get()).collect::<Vec<_>>(), [6, 7]);
-        assert_eq!(control.keys.get(key(1)).unwrap().state, KeyState::Closed { at: index(9) });
-        assert_eq!(control.keys.get(key(5)).unwrap().state, KeyState::Closed { at: index(6) });
+        assert_eq!(control.keys.get(key(1)).unwrap().state, KeyState::Closed { at: at(9) });
+        assert_eq!(control.keys.get(key(5)).unwrap().state, KeyState::Closed { at: at(6) });
         assert!(control.keys.get(key(3)).unwrap().state.is_retired(), "its id stays reserved");
-        let seal = |purpose| control.seal_key(purpose, writer().node, |_| Some(LocalEpoch::new(1)));
+        let seal = |purpose| control.seal_key(purpose, writer("n1", 0).node, |_| Some(LocalEpoch::new(1)));
         assert_eq!((seal(Purpose::Storage), seal(Purpose::Raft)), (Some(key(6)), Some(key(7))));
         assert_eq!(control.writers.iter().count(), 2, "only the new writer for the new keys");
         assert_eq!(state.raft.floor.keys().map(|id| id.get()).collect::<Vec<_>>(), [4, 5]);
-        assert!(state.raft.last_sealed.is_empty() && state.raft.cutover == Some(index(4)));
+        assert!(state.raft.last_sealed.is_empty() && state.raft.cutover == Some(at(4)));
         assert_eq!(control.stage, source().control.unwrap().stage);
         let records: Vec<_> = state.records().collect();
         let read = GroupState::from_records(GroupId::CONTROL, records).unwrap();

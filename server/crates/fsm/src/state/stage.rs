@@ -126,13 +126,10 @@ impl EncryptionStage {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tests::fixtures::at;
 
     const MILESTONES: [EncryptionMilestone; 3] =
         [EncryptionMilestone::Bootstrap, EncryptionMilestone::SealStorage, EncryptionMilestone::SealRaft];
-
-    fn at(raw: u64) -> LogIndex {
-        LogIndex::new(raw)
-    }
 
     /// Tries every sequence of three milestones and checks each stage.
     #[test]
@@ -150,11 +147,9 @@ mod tests {
             }
         }
         assert_eq!(ends.iter().filter(|end| **end == "fully-sealed").count(), 2);
-        assert!(
-            ["cleartext", "bootstrapped", "storage-sealed", "raft-sealed"]
-                .iter()
-                .all(|end| ends.contains(end))
-        );
+        for end in ["cleartext", "bootstrapped", "storage-sealed", "raft-sealed"] {
+            assert!(ends.contains(&end), "{end}");
+        }
     }
 
     fn step(stage: EncryptionStage, milestone: EncryptionMilestone, index: LogIndex) -> EncryptionStage {

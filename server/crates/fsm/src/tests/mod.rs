@@ -1,1 +1,4 @@
+pub(crate) mod fixtures;
+mod locks;
+mod replica;
 mod validation;

@@ -7,15 +7,16 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 
-use elastickv_engine::Direction;
 use elastickv_engine::model::ModelEngine;
 use elastickv_engine::test_support::{TempFjallEngine, TestEngine};
+use elastickv_engine::{Direction, KeyRange};
 use elastickv_mvcc::gc::{self, GcBudget, GcCursor};
 use elastickv_mvcc::{CleartextSealer, ReadPins, RowLatch};
 use elastickv_sys::random::SharedRandom;
 use elastickv_test_support::random::SeededRandom;
 use elastickv_types::*;
 
+use super::replica::Replica;
 use crate::*;
 
 const ENTRIES: usize = 60;
@@ -77,87 +78,21 @@ impl Model {
     }
 }
 
-/// A replica with its own store.
-struct Replica<S> {
-    subject: S,
-    keyspaces: GroupKeyspaces,
-    applied: AppliedState,
-    tables: GroupTables,
-    next: u64,
-    latch: RowLatch,
-    pins: ReadPins,
-    collecting: Option<GcCursor>,
+/// Runs a step of garbage collection. Returns the number of deleted rows.
+fn collect(replica: &Replica<impl TestEngine>, next: &mut Option<GcCursor>, rows: usize) -> usize {
+    let watermark = ReadPins::new(replica.applied.state.oldest).watermark();
+    let cursor = next.take().unwrap_or(GcCursor::start(watermark));
+    let budget = GcBudget { rows: NonZeroUsize::new(rows).unwrap(), bytes: usize::MAX };
+    let (latch, engine) = (RowLatch::default(), replica.store.engine());
+    let step =
+        gc::step(&latch.hold(), engine, &replica.rows, &CleartextSealer, &cursor, budget, |_, _| {}).unwrap();
+    *next = step.cursor;
+    step.deletions.len()
 }
 
-fn group() -> GroupId {
-    GroupId::from_u64(2).unwrap()
-}
-
-impl<S: TestEngine> Replica<S> {
-    fn new() -> Self {
-        let (subject, keyspaces) = (S::new(), GroupKeyspaces::new(group()));
-        subject.engine().create_keyspace(keyspaces.meta()).unwrap();
-        subject.engine().create_keyspace(&keyspaces.rows(Generation::FIRST)).unwrap();
-        subject.engine().create_keyspace(&keyspaces.locks(Generation::FIRST)).unwrap();
-        let (applied, tables) = (AppliedState::new(group()), GroupTables::default());
-        let (latch, pins) = (RowLatch::default(), ReadPins::new(Timestamp::ZERO));
-        Self { subject, keyspaces, applied, tables, next: 0, latch, pins, collecting: None }
-    }
-
-    /// Applies the entries in one batch.
-    fn apply(&mut self, rules: PlanningRules, entries: &[WriteBatch]) -> Vec<Vec<WriteResult>> {
-        let store = GroupStore {
-            keyspaces: &self.keyspaces,
-            engine: self.subject.engine(),
-            sealer: &CleartextSealer,
-        };
-        let mut batch = ApplyBatch::new(store, self.applied.clone(), self.tables.clone());
-        let mut answers = Vec::new();
-        for entry in entries {
-            let index = LogIndex::new(self.next);
-            let (header, command) =
-                (EntryHeader { index, form: EntryForm::Clear }, Command::WriteBatch(entry.clone()));
-            let decision = plan(batch.state(), &batch, rules, header, command).unwrap();
-            batch.perform(decision.actions).unwrap();
-            batch.mark_applied(LogId::new(Term::new(1), index));
-            self.next += 1;
-            let CommandAnswer::Writes(of_entry) = decision.answer else { panic!("{:?}", decision.answer) };
-            answers.push(of_entry);
-        }
-        let ready = batch.finish();
-        self.subject.engine().write(ready.batch).unwrap();
-        (self.applied, self.tables) = (ready.applied, ready.tables);
-        answers
-    }
-
-    fn restart(&mut self) {
-        self.subject.reopen();
-        let view = self.subject.engine().view().unwrap();
-        let applied = read_applied(&*view, &self.keyspaces).unwrap();
-        let tables = read_tables(&*view, &self.keyspaces, applied.generation).unwrap();
-        assert_eq!((&applied, &tables), (&self.applied, &self.tables));
-        (self.applied, self.tables) = (applied, tables);
-    }
-
-    /// Runs a step of garbage collection.
-    fn collect(&mut self, rows: usize) -> usize {
-        let watermark = self.pins.raise(self.applied.state.oldest);
-        let cursor = self.collecting.take().unwrap_or_else(|| GcCursor::start(watermark));
-        let budget = GcBudget { rows: NonZeroUsize::new(rows).unwrap(), bytes: usize::MAX };
-        let keyspace = self.keyspaces.rows(self.applied.generation);
-        let engine = self.subject.engine();
-        let step =
-            gc::step(&self.latch.hold(), engine, &keyspace, &CleartextSealer, &cursor, budget, |_, _| {});
-        let step = step.unwrap();
-        self.collecting = step.cursor;
-        step.deletions.len()
-    }
-
-    fn rows(&self) -> usize {
-        let view = self.subject.engine().view().unwrap();
-        let keyspace = self.keyspaces.rows(self.applied.generation);
-        view.range(&keyspace, elastickv_engine::KeyRange::ALL, Direction::Forward).unwrap().count()
-    }
+fn count_rows(replica: &Replica<impl TestEngine>) -> usize {
+    let view = replica.store.engine().view().unwrap();
+    view.range(&replica.rows, KeyRange::ALL, Direction::Forward).unwrap().count()
 }
 
 struct WriteGenerator {
@@ -252,37 +187,33 @@ impl Stats {
 /// Runs one seed. Returns the first entry whose answer differs from the model's.
 fn run<S: TestEngine>(seed: u64, rules: PlanningRules, stats: &mut Stats) -> Result<(), String> {
     let mut generator = WriteGenerator { rng: SeededRandom::shared(seed), now: 1, requests: 0 };
-    let (mut model, mut batched, mut other) = (Model::default(), Replica::<S>::new(), Replica::<S>::new());
+    let new_replica = || Replica::<S>::new(GroupId::from_u64(2).unwrap(), rules);
+    let (mut model, mut batched, mut other) = (Model::default(), new_replica(), new_replica());
     let entries: Vec<_> = (0..ENTRIES).map(|_| generator.entry()).collect();
-    let expected: Vec<_> =
-        (0..).map(LogIndex::new).zip(&entries).map(|(at, entry)| model.take(at, entry)).collect();
-    let mut found = Vec::new();
-    let mut rest = &entries[..];
-    while !rest.is_empty() {
-        let (now, later) = rest.split_at(rest.len().min(1 + generator.below(5) as usize));
-        found.extend(batched.apply(rules, now));
-        rest = later;
+    let commands: Vec<_> = entries.iter().cloned().map(Command::WriteBatch).collect();
+    let mut answers = Vec::new();
+    while answers.len() < ENTRIES {
+        let end = ENTRIES.min(answers.len() + 1 + generator.below(5) as usize);
+        answers.extend(batched.apply(&commands[answers.len()..end]));
     }
-    for (index, (expected, found)) in expected.iter().zip(&found).enumerate() {
-        if expected != found {
+    for ((index, entry), found) in (0..).map(LogIndex::new).zip(&entries).zip(&answers) {
+        let expected = model.take(index, entry);
+        if *found != CommandAnswer::Writes(expected.clone()) {
             return Err(format!("entry {index}: expected {expected:?}, found {found:?}"));
         }
-        stats.note(found);
+        stats.note(&expected);
     }
-    for (entry, found) in entries.iter().zip(&found) {
-        assert_eq!(
-            other.apply(rules, std::slice::from_ref(entry)),
-            std::slice::from_ref(found),
-            "seed {seed}"
-        );
+    let mut cursor = None;
+    for (command, answer) in commands.into_iter().zip(answers) {
+        assert_eq!(other.apply(&[command]), [answer], "seed {seed}");
         match generator.below(10) {
             0 => other.restart(),
-            1..=4 => stats.collected += other.collect(1 + generator.below(20) as usize),
+            1..=4 => stats.collected += collect(&other, &mut cursor, 1 + generator.below(20) as usize),
             _ => {}
         }
     }
     assert_eq!((&other.applied, &other.tables), (&batched.applied, &batched.tables), "seed {seed}");
-    assert!(other.rows() <= batched.rows());
+    assert!(count_rows(&other) <= count_rows(&batched));
     Ok(())
 }
 
@@ -292,13 +223,10 @@ fn run_seeds<S: TestEngine>(seeds: u64) {
         run::<S>(seed, PlanningRules::default(), &mut stats)
             .unwrap_or_else(|failure| panic!("seed {seed}, {failure}"));
     }
-    println!("{stats:?}");
     // The test is only meaningful if every kind of answer occurs.
     let runs = seeds as usize;
-    assert!(
-        stats.written > 20 * runs && stats.repeated > 5 * runs && stats.conflicts > 5 * runs,
-        "{stats:?}"
-    );
+    assert!(stats.written > 20 * runs, "{stats:?}");
+    assert!(stats.repeated > 5 * runs && stats.conflicts > 5 * runs, "{stats:?}");
     assert!(stats.compacted > runs && stats.stale > runs && stats.collected > runs, "{stats:?}");
 }
 
@@ -318,7 +246,6 @@ fn disabled_rules_are_detected() {
         let fails =
             |seed| run::<ModelEngine>(seed, PlanningRules::without(rule), &mut Stats::default()).is_err();
         let found = (0..50).filter(|seed| fails(*seed)).count();
-        println!("without {rule:?}: {found} of 50");
         assert!(found > 40, "{found} of 50 runs miss {rule:?}");
     }
 }

@@ -24,7 +24,8 @@ impl Invariants {
     /// Checks a decision and the state after it.
     pub fn check(
         &mut self,
-        (form, command): &(EntryForm, Command),
+        form: EntryForm,
+        command: &Command,
         decision: &Decision,
         state: &GroupState,
     ) -> Result<(), String> {
@@ -32,13 +33,7 @@ impl Invariants {
         let always_clear = match command {
             Command::RegisterWriter(_) => true,
             Command::Group(command) => matches!(command.change, GroupChange::EnableRaft { .. }),
-            Command::WriteBatch(_)
-            | Command::Ceiling(_)
-            | Command::PreWrite(_)
-            | Command::Resolve(_)
-            | Command::Step(_)
-            | Command::Operation(_)
-            | Command::Job(_) => false,
+            _ => false,
         };
         let refused = match &decision.answer {
             CommandAnswer::Registered(Err(_)) | CommandAnswer::Done(Err(_)) => true,
@@ -50,13 +45,7 @@ impl Invariants {
                 (_, []) => true,
                 (_, _) => return Err("an entry in the wrong form changed the state".to_owned()),
             },
-            CommandAnswer::Nothing
-            | CommandAnswer::Writes(_)
-            | CommandAnswer::Ceiling(_)
-            | CommandAnswer::PreWritten(_)
-            | CommandAnswer::Resolved(_)
-            | CommandAnswer::Registered(Ok(_))
-            | CommandAnswer::Done(Ok(_)) => false,
+            _ => false,
         };
         let of_record = |action: &PlannedAction| {
             let ended = matches!(action, PlannedAction::SetRunning(None) | PlannedAction::Forget { .. });
@@ -66,7 +55,7 @@ impl Invariants {
             return Err("a rejected command changed more than the history".to_owned());
         }
         let cut_over = self.milestones.contains_key("cutover");
-        if *form == EntryForm::Clear && cut_over && !always_clear && !decision.actions.is_empty() {
+        if form == EntryForm::Clear && cut_over && !always_clear && !decision.actions.is_empty() {
             return Err("a clear entry took effect above the cutover".to_owned());
         }
         let checked = named_membership(command);
@@ -195,32 +184,12 @@ pub fn named_membership(command: &Command) -> Option<LogId> {
             OperationStep::Bootstrap(bootstrap) => Some(bootstrap.membership),
             OperationStep::Retire(retire) => Some(retire.membership),
             OperationStep::EnableStorage { membership } => Some(*membership),
-            OperationStep::Install(_)
-            | OperationStep::Rewrap(_)
-            | OperationStep::Activate { .. }
-            | OperationStep::Close { .. } => None,
+            _ => None,
         },
-        Command::Group(command) => match &command.change {
-            GroupChange::EnableRaft { membership } => Some(*membership),
-            GroupChange::RaiseFloor { .. } => None,
-        },
-        Command::Operation(command) => match &command.phase {
-            OperationPhase::Begin { membership, .. } => Some(*membership),
-            OperationPhase::End(_) => None,
-        },
-        Command::Job(command) => match command.change {
-            JobChange::Finish { membership, .. } => Some(membership),
-            JobChange::StartRewrite { .. }
-            | JobChange::Pause
-            | JobChange::Resume
-            | JobChange::SetRate { .. }
-            | JobChange::Cancel => None,
-        },
-        Command::WriteBatch(_)
-        | Command::Ceiling(_)
-        | Command::PreWrite(_)
-        | Command::Resolve(_)
-        | Command::RegisterWriter(_) => None,
+        Command::Group(GroupCommand { change: GroupChange::EnableRaft { membership }, .. })
+        | Command::Operation(OperationCommand { phase: OperationPhase::Begin { membership, .. }, .. })
+        | Command::Job(JobCommand { change: JobChange::Finish { membership, .. }, .. }) => Some(*membership),
+        _ => None,
     }
 }
 

@@ -4,15 +4,16 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic fails the test")]
 
 use std::path::Path;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use elastickv_engine::model::ModelEngine;
-use elastickv_engine::{Batch, Direction, Engine, KeyRange};
+use elastickv_engine::{Batch, Direction, Engine, KeyRange, KeyspaceName};
 use elastickv_fsm::*;
-use elastickv_mvcc::{CleartextSealer, LockKey, OpenedRow, RowKey, Sealer as _};
+use elastickv_mvcc::CleartextSealer;
 use elastickv_test_support::memory_files::MemoryFiles;
 use elastickv_types::*;
+
+use random::HiddenState;
 
 pub mod invariants;
 pub mod random;
@@ -33,6 +34,19 @@ pub fn operation(created_ms: u64, tail: u64) -> OperationId {
     OperationId::from_bytes(raw)
 }
 
+pub fn origin(operation: OperationId, at_ms: u64) -> CommandOrigin {
+    let (actor, reason) = (ActorName::truncated("ops"), ReasonText::truncated("because"));
+    CommandOrigin { operation, actor, reason, at: UnixMillis::new(at_ms) }
+}
+
+pub fn new_key(id: KeyId, cohort: Cohort, created: UnixMillis) -> NewKey {
+    NewKey { id, wrapping: wrapping("old"), commitment: commitment(id), created, cohort }
+}
+
+pub fn refused(text: &str) -> OperationEnd {
+    OperationEnd::Refused { name: RefusalName::truncated("GateRefused"), text: ReasonText::truncated(text) }
+}
+
 pub fn commitment(of: KeyId) -> Commitment {
     Commitment::new([of.get() as u8; 32])
 }
@@ -42,105 +56,74 @@ pub fn wrapping(by: &str) -> KeyWrapping {
     KeyWrapping::new(WrappedKey::new(Bytes::from_static(&[0xcc; 60])).unwrap(), kek).unwrap()
 }
 
-/// The result of applying an entry.
-pub struct AppliedEntry {
-    pub index: LogIndex,
-    pub decision: Decision,
-    pub keyring_updates: KeyringUpdates,
-}
-
 /// An entry of the log with its answer.
 #[derive(Clone)]
-enum Logged {
+pub enum Logged {
     Membership,
-    /// Records of past operations, one per second: their number, and the time of the first one. Each record
-    /// counts as one entry.
-    Past(u64, u64),
-    Command(EntryForm, Command, Option<CommandAnswer>),
+    /// Records of past operations, one per second. Each record counts as one entry.
+    Past {
+        operations: u64,
+        from_ms: u64,
+    },
+    Command(EntryForm, Command, CommandAnswer),
 }
 
 pub struct TestReplica {
     log: Vec<Logged>,
     keyspaces: GroupKeyspaces,
-    engine: Arc<ModelEngine>,
+    engine: ModelEngine,
     pub applied: AppliedState,
     pub tables: GroupTables,
-    membership: MembershipRecord,
 }
 
-/// Several entries that are applied in one batch.
-struct PendingBatch<'a> {
-    batch: ApplyBatch<'a>,
-    next: LogIndex,
-    membership: Option<MembershipRecord>,
+fn log_id(index: u64) -> LogId {
+    LogId::new(Term::new(2), LogIndex::new(index))
 }
 
-impl PendingBatch<'_> {
-    fn id(&self) -> LogId {
-        LogId::new(Term::new(2), self.next)
-    }
-
-    fn take(&mut self, entry: &Logged) -> Option<Decision> {
-        match entry {
-            Logged::Membership => {
-                let (id, body) = (Some(self.id()), Bytes::from_static(b"members"));
-                let record = MembershipRecord { id, body, ..MembershipRecord::default() };
-                self.batch.set_membership(&record);
-                self.membership = Some(record);
-                self.end(1);
-                None
-            }
-            Logged::Past(operations, from_ms) => {
-                self.batch.perform(past(self.next.get(), *operations, *from_ms)).unwrap();
-                self.end(*operations);
-                None
-            }
-            Logged::Command(form, command, _) => {
-                Some(self.command(*form, command.clone(), random::HiddenState::Nothing))
-            }
-        }
-    }
-
-    fn command(&mut self, form: EntryForm, command: Command, hidden: random::HiddenState) -> Decision {
-        let visible = hidden.apply_to(self.batch.state(), &command);
-        let header = EntryHeader { index: self.next, form };
-        let decision = plan(&visible, &self.batch, PlanningRules::default(), header, command).unwrap();
-        self.batch.perform(decision.actions.clone()).unwrap();
-        self.end(1);
-        decision
-    }
-
-    fn end(&mut self, entries: u64) {
-        self.next = LogIndex::new(self.next.get() + entries);
-        self.batch.mark_applied(LogId::new(Term::new(2), LogIndex::new(self.next.get() - 1)));
-    }
+fn membership(id: Option<LogId>) -> MembershipRecord {
+    MembershipRecord { id, body: Bytes::from_static(b"members"), ..MembershipRecord::default() }
 }
 
-fn past(first: u64, operations: u64, from_ms: u64) -> Vec<PlannedAction> {
-    let remembered = (0..operations).map(|number| {
-        let (at, ms) = (LogIndex::new(first + number), from_ms + number * 1000);
-        let record = OperationRecord {
-            operation: operation(ms, number),
-            kind: OperationKind::Rewrap,
-            at: UnixMillis::new(ms),
-            actor: ActorName::truncated("ops"),
-            reason: ReasonText::truncated("because"),
-            outcome: Ok(ChangeResult { changed: true, first: at, key: None }),
-        };
-        PlannedAction::Remember { at, record: Box::new(record) }
-    });
-    remembered.collect()
+/// Plans a command and adds its actions to the batch.
+fn perform(
+    batch: &mut ApplyBatch<'_>,
+    header: EntryHeader,
+    command: &Command,
+    hidden: HiddenState,
+) -> Decision {
+    let visible = hidden.apply_to(batch.state(), command);
+    let decision = plan(&visible, batch, PlanningRules::default(), header, command.clone()).unwrap();
+    batch.perform(decision.actions.clone()).unwrap();
+    decision
+}
+
+fn past(index: u64, number: u64, ms: u64) -> PlannedAction {
+    let first = LogIndex::new(index);
+    let CommandOrigin { operation, actor, reason, at } = origin(operation(ms, number), ms);
+    let outcome = Ok(ChangeResult { changed: true, first, key: None });
+    let record = OperationRecord { operation, kind: OperationKind::Rewrap, at, actor, reason, outcome };
+    PlannedAction::Remember { at: first, record: Box::new(record) }
+}
+
+impl Default for TestReplica {
+    fn default() -> Self {
+        Self::new(GroupId::CONTROL)
+    }
 }
 
 impl TestReplica {
+    /// A replica whose first entry is a membership.
     pub fn new(group: GroupId) -> Self {
-        let keyspaces = GroupKeyspaces::new(group);
-        let engine = Arc::new(ModelEngine::new());
-        engine.create_keyspace(keyspaces.meta()).unwrap();
-        engine.create_keyspace(&keyspaces.rows(Generation::FIRST)).unwrap();
-        engine.create_keyspace(&keyspaces.locks(Generation::FIRST)).unwrap();
-        let (log, tables, membership) = Default::default();
-        Self { log, keyspaces, engine, applied: AppliedState::new(group), tables, membership }
+        let (keyspaces, engine) = (GroupKeyspaces::new(group), ModelEngine::new());
+        for keyspace in
+            [keyspaces.meta(), &keyspaces.rows(Generation::FIRST), &keyspaces.locks(Generation::FIRST)]
+        {
+            engine.create_keyspace(keyspace).unwrap();
+        }
+        let (log, tables) = Default::default();
+        let mut replica = Self { log, keyspaces, engine, applied: AppliedState::new(group), tables };
+        replica.append(Logged::Membership);
+        replica
     }
 
     pub fn state(&self) -> &GroupState {
@@ -155,132 +138,95 @@ impl TestReplica {
         self.applied.last.map_or(LogIndex::default(), |id| id.index.next())
     }
 
-    fn pending_batch(&self, tables: GroupTables) -> PendingBatch<'_> {
-        let store =
-            GroupStore { keyspaces: &self.keyspaces, engine: &*self.engine, sealer: &CleartextSealer };
-        let batch = ApplyBatch::new(store, self.applied.clone(), tables);
-        PendingBatch { batch, next: self.next_index(), membership: None }
+    fn store(&self) -> GroupStore<'_> {
+        GroupStore { keyspaces: &self.keyspaces, engine: &self.engine, sealer: &CleartextSealer }
     }
 
-    pub fn set_membership(&mut self) -> LogId {
-        self.log.push(Logged::Membership);
-        self.apply_all(&[Logged::Membership]);
-        self.applied.last.unwrap()
-    }
-
-    /// Adds the records of past operations, one per second, starting at `from_ms`.
-    pub fn add_past(&mut self, operations: u64, from_ms: u64) {
-        self.log.push(Logged::Past(operations, from_ms));
-        self.apply_all(&[Logged::Past(operations, from_ms)]);
-    }
-
-    /// Applies an entry while a part of the state is hidden from planning.
-    pub fn apply_hiding(
-        &mut self,
-        hidden: random::HiddenState,
-        form: EntryForm,
-        command: Command,
-    ) -> AppliedEntry {
-        if hidden == random::HiddenState::Nothing {
-            return self.apply(form, command);
-        }
-        let mut pending = self.pending_batch(self.tables.clone());
-        let index = pending.next;
-        let decision = pending.command(form, command, hidden);
-        let keyring_updates = pending.batch.keyring_updates();
-        let ready = pending.batch.finish();
-        self.write(ready, None);
-        AppliedEntry { index, decision, keyring_updates }
-    }
-
-    /// Applies an entry after encoding and decoding it. The entry is planned and performed twice to check
-    /// that the results are equal.
-    pub fn apply(&mut self, form: EntryForm, command: Command) -> AppliedEntry {
-        let command = decode_command(encode_command(&command)).unwrap();
-        let mut tried = self.pending_batch(self.tables.clone());
-        let decision = tried.command(form, command.clone(), random::HiddenState::Nothing);
-        let tried = tried.batch.finish();
-        let mut again = self.pending_batch(self.tables.clone());
-        let expected = again.command(form, command.clone(), random::HiddenState::Nothing);
-        assert_eq!(decision, expected, "{command:?} has a nondeterministic decision");
-        let keyring_updates = again.batch.keyring_updates();
-        let ready = again.batch.finish();
-        assert_eq!(tried.batch, ready.batch, "{command:?} has a nondeterministic batch");
-        assert_eq!(tried.applied, ready.applied, "{command:?} has a nondeterministic state");
-        assert_eq!(tried.tables, ready.tables, "{command:?} has nondeterministic tables");
-        let index = self.next_index();
-        self.write(ready, None);
-        self.log.push(Logged::Command(form, command, Some(decision.answer.clone())));
-        AppliedEntry { index, decision, keyring_updates }
-    }
-
-    /// Applies an entry whose answer has to be `expected`.
-    pub fn apply_expecting(&mut self, command: Command, expected: CommandAnswer) {
-        let entry = Logged::Command(EntryForm::Clear, command, Some(expected));
+    /// Appends an entry to the log and applies it.
+    pub fn append(&mut self, entry: Logged) {
         self.apply_all(std::slice::from_ref(&entry));
         self.log.push(entry);
     }
 
-    /// Applies entries in one batch. If an entry was answered before, it must get the same answer again.
-    fn apply_all(&mut self, entries: &[Logged]) {
-        let tables = std::mem::take(&mut self.tables);
-        let mut pending = self.pending_batch(tables);
-        for entry in entries {
-            let index = pending.next;
-            let decision = pending.take(entry);
-            if let (Logged::Command(_, _, Some(expected)), Some(decision)) = (entry, decision) {
-                assert_eq!(decision.answer, *expected, "entry {index} has another answer in the replay");
-            }
-        }
-        let membership = pending.membership.take();
-        let ready = pending.batch.finish();
-        self.write(ready, membership);
+    pub fn apply(&mut self, form: EntryForm, command: &Command) -> Decision {
+        self.apply_hiding(HiddenState::Nothing, form, command)
     }
 
-    fn write(&mut self, ready: FinishedBatch, membership: Option<MembershipRecord>) {
+    /// Applies a command after encoding and decoding it, while a part of the state is hidden from planning.
+    /// The command is planned and performed twice to check that the results are equal.
+    pub fn apply_hiding(&mut self, hidden: HiddenState, form: EntryForm, command: &Command) -> Decision {
+        let command = decode_command(encode_command(command)).unwrap();
+        let header = EntryHeader { index: self.next_index(), form };
+        let attempt = || {
+            let mut batch = ApplyBatch::new(self.store(), self.applied.clone(), self.tables.clone());
+            let decision = perform(&mut batch, header, &command, hidden);
+            batch.mark_applied(log_id(header.index.get()));
+            (decision, batch.finish())
+        };
+        let ((expected, tried), (decision, ready)) = (attempt(), attempt());
+        assert_eq!(decision, expected, "{command:?} has a nondeterministic decision");
+        assert_eq!(tried.batch, ready.batch, "{command:?} has a nondeterministic batch");
+        assert_eq!(tried.applied, ready.applied, "{command:?} has a nondeterministic state");
+        assert_eq!(tried.tables, ready.tables, "{command:?} has nondeterministic tables");
+        self.write(ready);
+        self.log.push(Logged::Command(form, command, decision.answer.clone()));
+        decision
+    }
+
+    /// Applies entries in one batch. Each command must get its logged answer.
+    fn apply_all(&mut self, entries: &[Logged]) {
+        let tables = std::mem::take(&mut self.tables);
+        let mut batch = ApplyBatch::new(self.store(), self.applied.clone(), tables);
+        let mut index = self.next_index().get();
+        for entry in entries {
+            match entry {
+                Logged::Membership => batch.set_membership(&membership(Some(log_id(index)))),
+                Logged::Past { operations, from_ms } => {
+                    let record = |number| past(index + number, number, from_ms + number * 1000);
+                    batch.perform((0..*operations).map(record).collect()).unwrap();
+                    index += operations - 1;
+                }
+                Logged::Command(form, command, expected) => {
+                    let header = EntryHeader { index: LogIndex::new(index), form: *form };
+                    let decision = perform(&mut batch, header, command, HiddenState::Nothing);
+                    assert_eq!(decision.answer, *expected, "entry {index} has another answer in the replay");
+                }
+            }
+            batch.mark_applied(log_id(index));
+            index += 1;
+        }
+        let ready = batch.finish();
+        self.write(ready);
+    }
+
+    fn write(&mut self, ready: FinishedBatch) {
         self.engine.write(ready.batch).unwrap();
-        self.applied = ready.applied;
-        self.tables = ready.tables;
-        self.membership = membership.unwrap_or_else(|| self.membership.clone());
+        (self.applied, self.tables) = (ready.applied, ready.tables);
     }
 
     /// Replays the whole log on a new store in batches of this size. Both stores must end up equal.
     pub fn check_replay(&self, batch_size: usize) {
         let mut other = TestReplica::new(self.keyspaces.group());
-        self.log.chunks(batch_size).for_each(|entries| other.apply_all(entries));
+        self.log[1..].chunks(batch_size).for_each(|entries| other.apply_all(entries));
         let generation = self.applied.generation;
-        assert_eq!(
-            AppliedState { generation, ..other.applied.clone() },
-            self.applied,
-            "{batch_size} at once"
-        );
+        let applied = AppliedState { generation, ..other.applied.clone() };
+        assert_eq!(applied, self.applied, "{batch_size} at once");
         assert_eq!(other.tables, self.tables, "{batch_size} at once");
         assert_eq!(other.rows(), self.rows(), "{batch_size} at once");
         assert_eq!(other.locks(), self.locks(), "{batch_size} at once");
     }
 
-    /// All stored locks.
-    pub fn locks(&self) -> Vec<(LockKey, OpenedRow)> {
+    fn pairs(&self, keyspace: &KeyspaceName) -> Vec<(Bytes, Bytes)> {
         let view = self.engine.view().unwrap();
-        let locks = self.keyspaces.locks(self.applied.generation);
-        let pairs = view.range(&locks, KeyRange::ALL, Direction::Forward).unwrap();
-        let locks = pairs.map(|pair| {
-            let (key, value) = pair.unwrap();
-            (LockKey::decode(&key).unwrap(), CleartextSealer.open(&key, value).unwrap())
-        });
-        locks.collect()
+        view.range(keyspace, KeyRange::ALL, Direction::Forward).unwrap().map(Result::unwrap).collect()
     }
 
-    /// All stored rows.
-    pub fn rows(&self) -> Vec<(RowKey, OpenedRow)> {
-        let view = self.engine.view().unwrap();
-        let rows = self.keyspaces.rows(self.applied.generation);
-        let pairs = view.range(&rows, KeyRange::ALL, Direction::Forward).unwrap();
-        let rows = pairs.map(|pair| {
-            let (key, value) = pair.unwrap();
-            (RowKey::decode(&key).unwrap(), CleartextSealer.open(&key, value).unwrap())
-        });
-        rows.collect()
+    pub fn locks(&self) -> Vec<(Bytes, Bytes)> {
+        self.pairs(&self.keyspaces.locks(self.applied.generation))
+    }
+
+    pub fn rows(&self) -> Vec<(Bytes, Bytes)> {
+        self.pairs(&self.keyspaces.rows(self.applied.generation))
     }
 
     /// Reads the state from the store, like at the start of the process.
@@ -304,7 +250,7 @@ impl TestReplica {
     /// replayed from the log.
     pub fn crash(&mut self, share: u64) {
         let left = self.engine.unpersisted() * share as usize / 100;
-        self.engine = Arc::new(self.engine.crash(left));
+        self.engine = self.engine.crash(left);
         self.restart();
         let from = self.next_index().get() as usize;
         let lost: Vec<_> = self.log.iter().skip(from).cloned().collect();
@@ -318,7 +264,7 @@ impl TestReplica {
         let head = SnapshotHead {
             group: self.keyspaces.group(),
             applied: AppliedState { generation: Generation::FIRST, ..self.applied.clone() },
-            membership: self.membership.clone(),
+            membership: membership(self.state().membership),
             keyring_version: self.state().control.as_ref().and_then(|control| control.keyring_version),
         };
         let mut writer = SnapshotWriter::create(&*files, path, &head).unwrap();
@@ -332,16 +278,8 @@ impl TestReplica {
             let (start_ts, outcome) = pair.unwrap();
             writer.transaction(start_ts, outcome).unwrap();
         }
-        let locks = self.keyspaces.locks(generation);
-        for pair in view.range(&locks, KeyRange::ALL, Direction::Forward).unwrap() {
-            let (key, value) = pair.unwrap();
-            writer.lock(&key, &value).unwrap();
-        }
-        let rows = self.keyspaces.rows(self.applied.generation);
-        for pair in view.range(&rows, KeyRange::ALL, Direction::Forward).unwrap() {
-            let (key, value) = pair.unwrap();
-            writer.row(&key, &value).unwrap();
-        }
+        self.locks().iter().for_each(|(key, value)| writer.lock(key, value).unwrap());
+        self.rows().iter().for_each(|(key, value)| writer.row(key, value).unwrap());
         writer.finish().unwrap();
         let mut reader = SnapshotReader::open(&*files, path, self.keyspaces.group()).unwrap();
         assert_eq!(*reader.head(), head);
@@ -361,24 +299,18 @@ impl TestReplica {
                 SnapshotSection::Transactions(found) => {
                     found.iter().for_each(|(start, outcome)| transactions.put(&mut batch, *start, *outcome));
                 }
-                SnapshotSection::Locks(found) => {
-                    found.into_iter().for_each(|(key, value)| batch.put(&locks, key, value));
-                }
-                SnapshotSection::Rows(found) => {
-                    found.into_iter().for_each(|(key, value)| batch.put(&rows, key, value));
-                }
+                SnapshotSection::Locks(found) => found.for_each(|(key, value)| batch.put(&locks, key, value)),
+                SnapshotSection::Rows(found) => found.for_each(|(key, value)| batch.put(&rows, key, value)),
             }
         }
         other.engine.write(batch).unwrap();
         let tables = read_tables(&*other.engine.view().unwrap(), &keyspaces, generation).unwrap();
-        let store = GroupStore { keyspaces: &keyspaces, engine: &*other.engine, sealer: &CleartextSealer };
-        let replaced = other.applied.state.clone();
         let applied = AppliedState { generation, ..head.applied };
-        let mut batch = ApplyBatch::replacing(store, &replaced, applied, tables);
+        let mut batch = ApplyBatch::replacing(other.store(), other.state(), applied, tables);
         batch.set_membership(&head.membership);
         let ready = batch.finish();
-        other.write(ready, Some(head.membership));
-        drop_other_tables(&*other.engine, &keyspaces, generation).unwrap();
+        other.write(ready);
+        drop_other_tables(&other.engine, &keyspaces, generation).unwrap();
         other.log = self.log.clone();
     }
 }

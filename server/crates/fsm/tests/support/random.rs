@@ -8,7 +8,7 @@ use elastickv_test_support::random::SeededRandom;
 use elastickv_types::*;
 
 use super::invariants::named_membership;
-use super::{commitment, key, operation, wrapping};
+use super::{commitment, key, operation, origin, refused, wrapping};
 
 pub struct CommandGenerator {
     rng: SharedRandom,
@@ -49,12 +49,7 @@ impl CommandGenerator {
     }
 
     fn form(&self, state: &GroupState, control: &ControlState, command: &Command) -> EntryForm {
-        let clear = matches!(
-            command,
-            Command::RegisterWriter(_)
-                | Command::Group(GroupCommand { change: GroupChange::EnableRaft { .. }, .. })
-        );
-        let right = match (clear, state.raft.cutover, control.keys.active(Purpose::Raft)) {
+        let right = match (is_always_clear(command), state.raft.cutover, control.keys.active(Purpose::Raft)) {
             (false, Some(_), Some(key)) => EntryForm::Sealed(key),
             _ => EntryForm::Clear,
         };
@@ -110,7 +105,7 @@ impl CommandGenerator {
         };
         let running = control.running.as_ref().map(|running| running.origin.operation);
         let operation = running.filter(|_| !self.one_in(4)).unwrap_or(operation(self.now_ms, 0));
-        Command::Group(GroupCommand { origin: self.origin(operation), change })
+        Command::Group(GroupCommand { origin: origin(operation, self.now_ms), change })
     }
 
     fn job(&mut self, state: &GroupState, control: &ControlState) -> Command {
@@ -129,7 +124,7 @@ impl CommandGenerator {
         };
         let known = control.job.as_ref().map(RewriteJob::id).filter(|_| !self.one_in(5));
         let id = known.unwrap_or(operation(self.now_ms, self.rng.u64() >> 2));
-        Command::Job(JobCommand { origin: self.origin(id), change })
+        Command::Job(JobCommand { origin: origin(id, self.now_ms), change })
     }
 
     fn begin(&mut self, state: &GroupState, control: &ControlState) -> Command {
@@ -146,19 +141,16 @@ impl CommandGenerator {
         let deadline = since.saturating_add(5000);
         let membership = self.membership(state);
         let phase = OperationPhase::Begin { kind: kind.unwrap(), purpose: None, since, deadline, membership };
-        Command::Operation(OperationCommand { origin: self.origin(operation), phase })
+        Command::Operation(OperationCommand { origin: origin(operation, self.now_ms), phase })
     }
 
     fn end(&self, operation: OperationId) -> Command {
         let ending = match self.below(3) {
             0 => OperationEnd::Done { changed: true, first: LogIndex::new(1) },
-            1 => OperationEnd::Refused {
-                name: RefusalName::truncated("GateRefused"),
-                text: ReasonText::truncated("no"),
-            },
+            1 => refused("no"),
             _ => OperationEnd::DeadlinePassed,
         };
-        let origin = self.origin(operation);
+        let origin = origin(operation, self.now_ms);
         Command::Operation(OperationCommand { origin, phase: OperationPhase::End(ending) })
     }
 
@@ -172,7 +164,7 @@ impl CommandGenerator {
         };
         let running = control.running.as_ref().map(|running| running.origin.operation);
         let operation = running.filter(|_| !self.one_in(10)).or(self.pick(&self.operations));
-        let origin = self.origin(operation.unwrap_or(unknown_operation()));
+        let origin = origin(operation.unwrap_or(super::operation(1, 1)), self.now_ms);
         Command::Step(StepCommand { origin, last, step })
     }
 
@@ -230,15 +222,6 @@ impl CommandGenerator {
         let effective = state.membership.unwrap();
         if self.one_in(15) { LogId::new(effective.term, LogIndex::new(self.below(9))) } else { effective }
     }
-
-    fn origin(&self, operation: OperationId) -> CommandOrigin {
-        let (actor, reason) = (ActorName::truncated("ops"), ReasonText::truncated("because"));
-        CommandOrigin { operation, actor, reason, at: UnixMillis::new(self.now_ms) }
-    }
-}
-
-fn unknown_operation() -> OperationId {
-    operation(1, 1)
 }
 
 /// A part of the state that is hidden from planning. Hiding a part disables the rule that depends on that

@@ -44,20 +44,19 @@
 //! same.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::fmt::Write as _;
 
 use elastickv_fsm::*;
 use elastickv_types::*;
 use goldenscript::{ArgumentConsumer, Context};
 
-use super::{TestReplica, commitment, key, operation, show, wrapping, writes};
-
-type Result<T> = std::result::Result<T, Box<dyn Error>>;
+use super::writes::{self, Result};
+use super::{Logged, TestReplica, commitment, key, new_key, operation, origin, refused, show, wrapping};
 
 /// With more stored results than this, expensive checks are skipped.
 const MAX_CHECKED_RESULTS: usize = 50_000;
 
+#[derive(Default)]
 pub struct Script {
     replica: TestReplica,
     operations: BTreeMap<String, OperationId>,
@@ -66,71 +65,43 @@ pub struct Script {
     next_writes: Vec<Write>,
 }
 
-impl Default for Script {
-    fn default() -> Self {
-        let (operations, requests, next_writes) = Default::default();
-        let replica = TestReplica::new(GroupId::CONTROL);
-        let mut script = Self { replica, operations, requests, next_writes };
-        script.replica.set_membership();
-        script
-    }
-}
-
 impl goldenscript::Runner for Script {
     type Command = goldenscript::Command;
 
     fn run(&mut self, command: &goldenscript::Command, _context: &Context) -> Result<String> {
         let mut args = command.consume_args();
-        let output = match command.name.as_str() {
+        let mut output = String::new();
+        match command.name.as_str() {
             "group" => {
-                let group =
-                    GroupId::from_u64(args.next_pos().ok_or("no group")?.parse()?).ok_or("group 0")?;
                 self.check_replays();
-                self.replica = TestReplica::new(group);
-                self.replica.set_membership();
-                String::new()
+                self.replica = TestReplica::new(GroupId::from_u64(take_count(&mut args)?).ok_or("group 0")?);
             }
-            "membership" => format!("membership {}\n", self.replica.set_membership()),
-            "state" => show::state(self.replica.state(), &self.replica.tables),
-            "rows" => show::rows(&self.replica.rows()),
-            "locks" => show::locks(&self.replica.locks()),
-            "ended" => {
-                let count = args.next_pos().ok_or("no count")?.parse()?;
-                self.roll_back(count, &mut args)?;
-                String::new()
+            "membership" => {
+                self.replica.append(Logged::Membership);
+                output = format!("membership {}\n", self.effective_membership());
             }
-            "with" => {
-                let write = writes::write(&mut self.requests, &mut args)?;
-                self.next_writes.push(write);
-                String::new()
-            }
-            "requests" => {
-                let count = args.next_pos().ok_or("no count")?.parse()?;
-                self.remember(count, &mut args)?;
-                String::new()
-            }
-            "history" => self.history(),
+            "state" => output = show::state(self.replica.state(), &self.replica.tables),
+            "rows" => output.extend(self.replica.rows().into_iter().map(show::row)),
+            "locks" => output.extend(self.replica.locks().into_iter().map(show::lock)),
+            "history" => output = show::history(&self.replica.control().history),
+            "ended" => self.roll_back(take_count(&mut args)?, &mut args)?,
+            "with" => self.next_writes.push(writes::write(&mut self.requests, &mut args)?),
+            "requests" => self.remember(take_count(&mut args)?, &mut args)?,
             "past" => {
-                let operations = args.next_pos().ok_or("no count")?.parse()?;
-                self.replica.add_past(operations, args.take_key("from").ok_or("no time")?.parse()?);
-                String::new()
+                let from_ms = args.take_key("from").ok_or("no time")?.parse()?;
+                self.replica.append(Logged::Past { operations: take_count(&mut args)?, from_ms });
             }
             "rotations" => {
-                let purpose = purpose(&mut args)?;
-                let rotations: u32 = args.next_pos().ok_or("no count")?.parse()?;
+                let (purpose, rotations) = (purpose(&mut args)?, take_count(&mut args)? as u32);
                 let first = take_key(&mut args, "from")?.get();
                 (first..first + rotations).for_each(|raw| self.rotate(purpose, key(raw)));
-                String::new()
             }
-            "restart" => {
-                self.replica.restart();
-                String::new()
-            }
+            "restart" => self.replica.restart(),
             name => {
                 let (form, command) = self.entry(name, &mut args)?;
-                self.apply(form, command)
+                output = self.apply(form, &command);
             }
-        };
+        }
         args.reject_next()?;
         Ok(output)
     }
@@ -142,14 +113,15 @@ impl goldenscript::Runner for Script {
 }
 
 impl Script {
-    fn apply(&mut self, form: EntryForm, command: Command) -> String {
-        let applied = self.replica.apply(form, command);
+    fn apply(&mut self, form: EntryForm, command: &Command) -> String {
+        let index = self.replica.next_index();
+        let decision = self.replica.apply(form, command);
         if self.stored_results() < MAX_CHECKED_RESULTS {
             let known = (self.replica.applied.clone(), self.replica.tables.clone());
             assert_eq!(self.replica.stored(), known, "the stored state differs from the state in memory");
         }
-        let mut output = format!("{}: {}\n", applied.index, show::answer(&applied.decision.answer));
-        for action in &applied.decision.actions {
+        let mut output = format!("{index}: {}\n", show::answer(&decision.answer));
+        for action in &decision.actions {
             writeln!(output, "   {action:?}").unwrap();
         }
         output
@@ -168,20 +140,15 @@ impl Script {
             }
             "write" => {
                 let bounds = writes::bounds(args)?;
-                let write = writes::write(&mut self.requests, args)?;
-                let next_writes = std::mem::take(&mut self.next_writes).into_iter().chain([write]);
-                let writes = Writes::of(&next_writes.collect::<Vec<_>>());
+                self.next_writes.push(writes::write(&mut self.requests, args)?);
+                let writes = Writes::of(&std::mem::take(&mut self.next_writes));
                 Command::WriteBatch(WriteBatch { bounds, writes })
             }
             "ceiling" => Command::Ceiling(writes::bounds(args)?),
             "prewrite" => Command::PreWrite(writes::prewrite(args)?),
             "commit" => Command::Resolve(writes::resolve(true, args)?),
             "rollback" => Command::Resolve(writes::resolve(false, args)?),
-            _ => {
-                let origin = self.origin(args)?;
-                let membership = self.membership(args)?;
-                of_operation(name, origin, membership, args)?
-            }
+            _ => of_operation(name, self.origin(args)?, self.membership(args)?, args)?,
         };
         Ok((form, command))
     }
@@ -193,18 +160,16 @@ impl Script {
         };
         let created = args.take_key("issued").map(str::parse).transpose()?.unwrap_or(at);
         let name = args.take_key("op").ok_or("no operation")?;
-        let tail = name.bytes().fold(0, |tail, byte| tail << 8 | u64::from(byte)) & (u64::MAX >> 2);
-        let fresh = match name {
-            "untimed" => OperationId::from_bytes([0x11; 16]),
-            _ => operation(created, tail),
-        };
-        let operation = *self.operations.entry(name.to_owned()).or_insert(fresh);
-        let (actor, reason) = (ActorName::truncated("ops"), ReasonText::truncated("because"));
-        Ok(CommandOrigin { operation, actor, reason, at: UnixMillis::new(at) })
+        let fresh = OperationId::from_bytes(writes::id_of(name, created));
+        Ok(origin(*self.operations.entry(name.to_owned()).or_insert(fresh), at))
+    }
+
+    fn effective_membership(&self) -> LogId {
+        self.replica.state().membership.expect("the first entry is a membership")
     }
 
     fn membership(&self, args: &mut ArgumentConsumer<'_>) -> Result<LogId> {
-        let effective = self.replica.state().membership.expect("the first entry is a membership");
+        let effective = self.effective_membership();
         let named = args.take_key("membership").map(str::parse).transpose()?.map(LogIndex::new);
         Ok(LogId { index: named.unwrap_or(effective.index), ..effective })
     }
@@ -213,14 +178,8 @@ impl Script {
     fn rotate(&mut self, purpose: Purpose, new: KeyId) {
         let replaces = self.replica.control().keys.active(purpose).expect("it is bootstrapped");
         let at = UnixMillis::new(self.replica.next_index().get() * 1000);
-        let id = operation(at.get(), u64::from(new.get()));
-        let origin = CommandOrigin {
-            operation: id,
-            actor: ActorName::truncated("ops"),
-            reason: ReasonText::truncated("because"),
-            at,
-        };
-        let membership = self.replica.state().membership.expect("the first entry is a membership");
+        let origin = origin(operation(at.get(), new.get().into()), at.get());
+        let membership = self.effective_membership();
         let (kind, deadline) = (OperationKind::Rotate, at.saturating_add(60_000));
         let phase = OperationPhase::Begin { kind, purpose: Some(purpose), since: at, deadline, membership };
         let install = InstallStep { purpose, key: new_key(new, Cohort::default(), at), replaces };
@@ -230,7 +189,7 @@ impl Script {
             step(false, OperationStep::Install(Box::new(install))),
             step(true, OperationStep::Activate { key: new, replaces }),
         ] {
-            let decided = self.replica.apply(EntryForm::Clear, command).decision;
+            let decided = self.replica.apply(EntryForm::Clear, &command);
             assert!(matches!(decided.answer, CommandAnswer::Done(Ok(_))), "key {new}: {:?}", decided.answer);
         }
     }
@@ -252,22 +211,18 @@ impl Script {
         let first = writes::timestamp(args.take_key("ts").ok_or("no ts")?)?.get();
         let write = |number: u64| Write {
             commit_ts: Timestamp::from_u64(first + number),
-            request_id: Some(writes::request(from + number, 0)),
+            request_id: Some(RequestId::from_bytes(*operation(from + number, 0).as_bytes())),
             reads: None,
             mutations: Mutations::default(),
         };
         for begin in (0..count).step_by(8192) {
             let writes: Vec<_> = (begin..count.min(begin + 8192)).map(write).collect();
             let batch = WriteBatch { writes: Writes::of(&writes), ..WriteBatch::default() };
-            let expected = writes.iter().map(|write| {
-                Ok(CommittedWrite {
-                    commit_ts: write.commit_ts,
-                    index: self.replica.next_index(),
-                    repeated: false,
-                })
-            });
-            let expected = CommandAnswer::Writes(expected.collect());
-            self.replica.apply_expecting(Command::WriteBatch(batch), expected);
+            let index = self.replica.next_index();
+            let written =
+                |write: &Write| Ok(CommittedWrite { commit_ts: write.commit_ts, index, repeated: false });
+            let expected = CommandAnswer::Writes(writes.iter().map(written).collect());
+            self.replica.append(Logged::Command(EntryForm::Clear, Command::WriteBatch(batch), expected));
         }
         Ok(())
     }
@@ -279,17 +234,9 @@ impl Script {
             let (start_ts, at) = (Timestamp::from_unix_ms(start), Timestamp::from_unix_ms(start + 1));
             let resolve = ResolveCommand { start_ts, at, commit: false, keys: KeyList::default() };
             let expected = CommandAnswer::Resolved(Ok(TransactionResolution::RolledBack { changed: false }));
-            self.replica.apply_expecting(Command::Resolve(resolve), expected);
+            self.replica.append(Logged::Command(EntryForm::Clear, Command::Resolve(resolve), expected));
         }
         Ok(())
-    }
-
-    fn history(&self) -> String {
-        let history = &self.replica.control().history;
-        let oldest = history.iter().next().map_or("none".to_owned(), |(_, record)| record.at.to_string());
-        let forgotten = history.forgotten().map_or("none".to_owned(), |forgotten| forgotten.to_string());
-        let (count, newest) = (history.iter().count(), history.newest());
-        format!("{count} records from {oldest} to {newest}, forgotten up to {forgotten}\n")
     }
 }
 
@@ -313,10 +260,7 @@ fn of_operation(
         "end" => {
             let ending = match args.next_pos().ok_or("no ending")? {
                 "done" => OperationEnd::Done { changed: true, first: LogIndex::new(1) },
-                "refused" => OperationEnd::Refused {
-                    name: RefusalName::truncated("GateRefused"),
-                    text: ReasonText::truncated("n3 does not answer"),
-                },
+                "refused" => refused("n3 does not answer"),
                 "deadline" => OperationEnd::DeadlinePassed,
                 other => return Err(other.into()),
             };
@@ -338,11 +282,8 @@ fn of_operation(
         "install" => {
             let purpose = purpose(args)?;
             let key = new_key(take_key(args, "key")?, cohort(args)?, created(args, origin.at)?);
-            OperationStep::Install(Box::new(InstallStep {
-                purpose,
-                key,
-                replaces: take_key(args, "replaces")?,
-            }))
+            let replaces = take_key(args, "replaces")?;
+            OperationStep::Install(Box::new(InstallStep { purpose, key, replaces }))
         }
         "activate" => {
             OperationStep::Activate { key: take_key(args, "key")?, replaces: take_key(args, "replaces")? }
@@ -394,6 +335,10 @@ fn created(args: &mut ArgumentConsumer<'_>, at: UnixMillis) -> Result<UnixMillis
     Ok(args.take_key("created").map(str::parse).transpose()?.map_or(at, UnixMillis::new))
 }
 
+fn take_count(args: &mut ArgumentConsumer<'_>) -> Result<u64> {
+    Ok(args.next_pos().ok_or("no number")?.parse()?)
+}
+
 fn take_key(args: &mut ArgumentConsumer<'_>, name: &str) -> Result<KeyId> {
     let raw = args.take_key(name).ok_or_else(|| format!("no {name}"))?;
     Ok(key(raw.parse()?))
@@ -402,10 +347,6 @@ fn take_key(args: &mut ArgumentConsumer<'_>, name: &str) -> Result<KeyId> {
 fn take_keys(args: &mut ArgumentConsumer<'_>) -> Result<Vec<KeyId>> {
     let raw = args.take_key("keys").ok_or("no keys")?;
     raw.split('/').map(|raw| Ok(key(raw.parse()?))).collect()
-}
-
-fn new_key(id: KeyId, cohort: Cohort, created: UnixMillis) -> NewKey {
-    NewKey { id, wrapping: wrapping("old"), commitment: commitment(id), created, cohort }
 }
 
 fn cohort(args: &mut ArgumentConsumer<'_>) -> Result<Cohort> {
@@ -422,6 +363,6 @@ fn writer(raw: &str) -> Result<EncryptionWriter> {
         Some(id) => FullNodeId::from_u64(u64::from_str_radix(id, 16)?).ok_or("node 0")?,
         None => FullNodeId::of_name(node),
     };
-    let token = LoadToken::new(token.bytes().fold(0, |token, byte| token << 8 | u64::from(byte)));
+    let token = LoadToken::new(writes::number_of(token));
     Ok(EncryptionWriter { node, epoch: LocalEpoch::new(epoch.parse()?), token })
 }

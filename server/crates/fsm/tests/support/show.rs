@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
+use bytes::Bytes;
 use elastickv_fsm::*;
-use elastickv_mvcc::{LockKey, OpenedRow, RowKey};
+use elastickv_mvcc::{CleartextSealer, LockKey, OpenedRow, RowKey, Sealer as _};
 use elastickv_types::*;
 
 /// Formats a timestamp as MS or MS.COUNT.
@@ -15,27 +16,31 @@ pub fn timestamp(at: Timestamp) -> String {
     }
 }
 
-pub fn rows(rows: &[(RowKey, OpenedRow)]) -> String {
-    let mut out = String::new();
-    for (key, row) in rows {
-        let (name, at) = (String::from_utf8_lossy(&key.user_key), timestamp(key.commit_ts));
-        let what =
-            if row.tombstone { "deleted".to_owned() } else { String::from_utf8_lossy(&row.body).into() };
-        let end = if row.expire_at == 0 { String::new() } else { format!(" until {}", row.expire_at) };
-        writeln!(out, "{name} at {at}: {what}{end}").unwrap();
-    }
-    out
+fn or_none(value: Option<impl ToString>) -> String {
+    value.map_or("none".to_owned(), |value| value.to_string())
 }
 
-pub fn locks(locks: &[(LockKey, OpenedRow)]) -> String {
-    let mut out = String::new();
-    for (key, row) in locks {
-        let (name, start) = (String::from_utf8_lossy(&key.user_key), timestamp(key.start_ts));
-        let what =
-            if row.tombstone { "deleted".to_owned() } else { String::from_utf8_lossy(&row.body).into() };
-        writeln!(out, "{name} by {start} until {}: {what}", key.expires_at).unwrap();
-    }
-    out
+fn body(row: &OpenedRow) -> String {
+    if row.tombstone { "deleted".to_owned() } else { String::from_utf8_lossy(&row.body).into() }
+}
+
+pub fn row((key, value): (Bytes, Bytes)) -> String {
+    let (row, key) = (CleartextSealer.open(&key, value).unwrap(), RowKey::decode(&key).unwrap());
+    let (name, at) = (String::from_utf8_lossy(&key.user_key), timestamp(key.commit_ts));
+    let end = if row.expire_at == 0 { String::new() } else { format!(" until {}", row.expire_at) };
+    format!("{name} at {at}: {}{end}\n", body(&row))
+}
+
+pub fn lock((key, value): (Bytes, Bytes)) -> String {
+    let (row, key) = (CleartextSealer.open(&key, value).unwrap(), LockKey::decode(&key).unwrap());
+    let (name, start) = (String::from_utf8_lossy(&key.user_key), timestamp(key.start_ts));
+    format!("{name} by {start} until {}: {}\n", key.expires_at, body(&row))
+}
+
+pub fn history(history: &OperationHistory) -> String {
+    let oldest = or_none(history.iter().next().map(|(_, record)| record.at));
+    let (count, newest, forgotten) = (history.iter().count(), history.newest(), or_none(history.forgotten()));
+    format!("{count} records from {oldest} to {newest}, forgotten up to {forgotten}\n")
 }
 
 pub fn state(state: &GroupState, tables: &GroupTables) -> String {
@@ -43,22 +48,20 @@ pub fn state(state: &GroupState, tables: &GroupTables) -> String {
     let mut out = String::new();
     let GroupState { last_commit_ts, ceiling, oldest, horizon, .. } = state;
     if *last_commit_ts.max(ceiling).max(oldest) > Timestamp::ZERO {
-        let timestamps = [last_commit_ts, ceiling, oldest].map(|at| timestamp(*at));
-        writeln!(out, "last commit {}, ceiling {}, oldest {}", timestamps[0], timestamps[1], timestamps[2])
-            .unwrap();
+        let [last, ceiling, oldest] = [last_commit_ts, ceiling, oldest].map(|at| timestamp(*at));
+        writeln!(out, "last commit {last}, ceiling {ceiling}, oldest {oldest}").unwrap();
     }
     if requests > 0 {
-        let horizon = horizon.map_or("none".to_owned(), |horizon| horizon.to_string());
-        writeln!(out, "{requests} requests are remembered, horizon {horizon}").unwrap();
+        writeln!(out, "{requests} requests are remembered, horizon {}", or_none(*horizon)).unwrap();
     }
     let ended = tables.locks.outcomes().count();
     if !tables.locks.is_empty() || ended > 0 {
-        let horizon = state.transaction_horizon.map_or("none".to_owned(), timestamp);
+        let horizon = or_none(state.transaction_horizon.map(timestamp));
         let locks = tables.locks.len();
         writeln!(out, "{locks} locks, {ended} transactions are remembered, horizon {horizon}").unwrap();
     }
     let raft = &state.raft;
-    let cutover = raft.cutover.map_or("none".to_owned(), |at| at.to_string());
+    let cutover = or_none(raft.cutover);
     let pairs = |of: &BTreeMap<KeyId, LogIndex>| {
         let pairs = of.iter().map(|(key, at)| format!(" {key}@{at}")).collect::<String>();
         if pairs.is_empty() { " none".to_owned() } else { pairs }
@@ -72,11 +75,6 @@ pub fn state(state: &GroupState, tables: &GroupTables) -> String {
 }
 
 pub fn answer(answer: &CommandAnswer) -> String {
-    let done = |done: &ChangeResult| {
-        let how = if done.changed { "done" } else { "done before" };
-        let key = done.key.map_or(String::new(), |key| format!(", key {key}"));
-        format!("{how}, first at {}{key}", done.first)
-    };
     let rejected = |rejection: &Rejection| format!("REJECTED [{}] {rejection}", rejection.code());
     match answer {
         CommandAnswer::Nothing => "nothing".to_owned(),
@@ -109,7 +107,11 @@ pub fn answer(answer: &CommandAnswer) -> String {
         CommandAnswer::Registered(Ok(registered)) if registered.changed => "registered".to_owned(),
         CommandAnswer::Registered(Ok(_)) => "registered before".to_owned(),
         CommandAnswer::Registered(Err(rejection)) => rejected(rejection),
-        CommandAnswer::Done(Ok(found)) => done(found),
+        CommandAnswer::Done(Ok(done)) => {
+            let how = if done.changed { "done" } else { "done before" };
+            let key = done.key.map_or(String::new(), |key| format!(", key {key}"));
+            format!("{how}, first at {}{key}", done.first)
+        }
         CommandAnswer::Done(Err(rejection)) => rejected(rejection),
     }
 }
@@ -135,18 +137,13 @@ fn write_rejection(rejection: &WriteRejection) -> String {
 }
 
 fn show_control(control: &ControlState, out: &mut String) {
-    let index = |index: Option<LogIndex>| index.map_or("none".to_owned(), |index| index.to_string());
     writeln!(out, "{:?}", control.stage).unwrap();
-    let (control_index, keyring) = (index(control.control_index), index(control.keyring_version));
+    let (control_index, keyring) = (or_none(control.control_index), or_none(control.keyring_version));
     writeln!(out, "control index {control_index}, keyring version {keyring}").unwrap();
     for (key, row) in control.keys.iter() {
         let kek = row.wrapping.as_ref().map_or("gone", |wrapping| wrapping.kek().key.as_str());
-        writeln!(
-            out,
-            "key {key} {} {:?}, created at {}, wrapping {kek}",
-            row.purpose, row.state, row.created
-        )
-        .unwrap();
+        let KeyRow { purpose, state, created, .. } = row;
+        writeln!(out, "key {key} {purpose} {state:?}, created at {created}, wrapping {kek}").unwrap();
     }
     for (key, row) in control.writers.iter() {
         writeln!(out, "writer of {key}: {} epoch {}", row.node, row.epoch).unwrap();
@@ -160,16 +157,11 @@ fn show_control(control: &ControlState, out: &mut String) {
         let rate = rate.map_or("no limit".to_owned(), |rate| rate.to_string());
         writeln!(out, "job {} since {begun}: {phase:?} since {changed}, at {rate}", job.id()).unwrap();
     }
-    for (at, record) in control.history.iter() {
-        let outcome = match &record.outcome {
+    for (at, OperationRecord { operation, kind, actor, outcome, .. }) in control.history.iter() {
+        let outcome = match outcome {
             Ok(done) => answer(&CommandAnswer::Done(Ok(*done))),
             Err(rejection) => format!("refused [{}] {rejection}", rejection.code()),
         };
-        writeln!(
-            out,
-            "history at {at}: {}, {} by {}: {outcome}",
-            record.operation, record.kind, record.actor
-        )
-        .unwrap();
+        writeln!(out, "history at {at}: {operation}, {kind} by {actor}: {outcome}").unwrap();
     }
 }

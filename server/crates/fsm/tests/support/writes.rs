@@ -9,7 +9,7 @@ use goldenscript::ArgumentConsumer;
 
 use super::operation;
 
-type Result<T> = std::result::Result<T, Box<dyn Error>>;
+pub type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 pub fn timestamp(raw: &str) -> Result<Timestamp> {
     let (ms, count) = raw.split_once('.').unwrap_or((raw, "0"));
@@ -20,25 +20,30 @@ fn take_timestamp(args: &mut ArgumentConsumer<'_>, name: &str) -> Result<Option<
     args.take_key(name).map(timestamp).transpose()
 }
 
+/// The bytes of a short name as a number.
+pub fn number_of(name: &str) -> u64 {
+    name.bytes().fold(0, |number, byte| number << 8 | u64::from(byte))
+}
+
+/// The id that the name of an operation or a request stands for.
+pub fn id_of(name: &str, created_ms: u64) -> [u8; 16] {
+    match name {
+        "untimed" => [0x11; 16],
+        _ => *operation(created_ms, number_of(name) & (u64::MAX >> 2)).as_bytes(),
+    }
+}
+
 pub fn bounds(args: &mut ArgumentConsumer<'_>) -> Result<TimestampBounds> {
     let ceiling = take_timestamp(args, "ceiling")?.unwrap_or_default();
     Ok(TimestampBounds { ceiling, oldest: take_timestamp(args, "oldest")?.unwrap_or_default() })
 }
 
-/// A UUIDv7. `tail` distinguishes ids of the same millisecond.
-pub fn request(created_ms: u64, tail: u64) -> RequestId {
-    RequestId::from_bytes(*operation(created_ms, tail).as_bytes())
-}
-
 pub fn write(requests: &mut BTreeMap<String, RequestId>, args: &mut ArgumentConsumer<'_>) -> Result<Write> {
     let commit_ts = take_timestamp(args, "ts")?.ok_or("no ts")?;
     let created = args.take_key("issued").map(str::parse).transpose()?.unwrap_or(commit_ts.unix_ms());
-    let request_id = args.take_key("id").map(|name| {
-        let tail = name.bytes().fold(0, |tail, byte| tail << 8 | u64::from(byte)) & (u64::MAX >> 2);
-        let fresh =
-            if name == "untimed" { RequestId::from_bytes([0x11; 16]) } else { request(created, tail) };
-        *requests.entry(name.to_owned()).or_insert(fresh)
-    });
+    let request_id = args
+        .take_key("id")
+        .map(|name| *requests.entry(name.to_owned()).or_insert(RequestId::from_bytes(id_of(name, created))));
     Ok(Write { commit_ts, request_id, reads: reads(args)?, mutations: mutations(args)? })
 }
 

@@ -19,20 +19,11 @@ fn hex_and_base64_encode_the_same_key() {
     let bytes: [u8; 32] = std::array::from_fn(|at| 0xf0 ^ at as u8);
     let padded = STANDARD.encode(bytes);
     let url = padded.replace('+', "-").replace('/', "_");
-    let encodings = [
-        hex::encode(bytes),
-        hex::encode_upper(bytes),
-        padded.clone(),
-        url,
-        format!(" {}\n", hex::encode(bytes)),
-    ];
-    let fingerprints: Vec<_> =
-        encodings.iter().map(|text| environment::parse(text).map(|key| key.fingerprint()).ok()).collect();
-    assert!(
-        fingerprints[0].is_some() && fingerprints.iter().all(|fingerprint| *fingerprint == fingerprints[0]),
-        "{fingerprints:?}"
-    );
-    assert!(environment::parse(padded.trim_end_matches('=')).is_ok());
+    let fingerprint = |text: &str| environment::parse(text).unwrap().fingerprint();
+    let hex = hex::encode(bytes);
+    for text in [&hex.to_uppercase(), &format!(" {hex}\n"), &padded, &url, padded.trim_end_matches('=')] {
+        assert_eq!(fingerprint(text), fingerprint(&hex), "{text}");
+    }
 }
 
 #[test]

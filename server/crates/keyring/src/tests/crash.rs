@@ -4,90 +4,70 @@
 //! power loss may leave, by the rules of [`elastickv_test_support::simulated_disk`]. A *control run* leaves out one
 //! kind of sync, to show that the test finds the resulting failure.
 
-use elastickv_test_support::failing_files::{FailingFiles, FailureRule};
-use elastickv_test_support::memory_files::MemoryFiles;
-use elastickv_test_support::recording_files::{CallLog, RecordingFiles};
-use elastickv_test_support::simulated_disk::{DiskImage, FileOperation, SimulatedDisk};
+use elastickv_test_support::failing_files::ENOSPC;
+use elastickv_test_support::simulated_disk::{FileOperation, SimulatedDisk};
 use proptest::prelude::*;
 
 use super::*;
-use crate::{KeyringError, Sidecar};
-
-/// Higher than the number of states in any recording here, so that all states are tried.
-const MAX_STATES: u64 = 1 << 20;
-
-fn recorded(base: &DiskImage) -> (Node, Arc<CallLog>) {
-    let (files, call_log) = RecordingFiles::over(base.to_memory(), base.clone()).unwrap();
-    (Node::new(files, 1), call_log)
-}
 
 /// Distinguishable sidecars of different lengths.
 fn sidecar(number: u64) -> Sidecar {
-    let mut table = table(token(number));
-    table.index = index(number);
+    let mut table = table(token(number)).at(number);
     for extra in 0..number % 7 {
-        let id = key(100 + extra as u32);
-        table.keys.insert(id, key_table_entry(id, Purpose::Storage, KeyState::Retiring, 1));
+        table = table.with(100 + extra as u32, Purpose::Storage, KeyState::Retiring, None);
     }
-    Sidecar::with_table(None, &owner().node, settled(number), &table).unwrap()
+    table.to_sidecar(settled(number))
 }
 
 type LoadResult = Result<Option<Sidecar>, KeyringError>;
 
 fn load(files: SharedFiles) -> LoadResult {
-    Ok(Node::new(files, 1).load()?.map(|recorded| recorded.sidecar().clone()))
+    Node::new(files, 1).try_sidecar()
 }
 
-/// All distinct results of loading after a power loss, and the number of states tried.
-fn after_power_loss(disk: &SimulatedDisk) -> (Vec<LoadResult>, u64) {
+fn save(files: SharedFiles, number: u64) -> Result<DurableSidecar> {
+    Node::new(files, 1).file().save(None, sidecar(number))
+}
+
+/// All distinct results of loading after a power loss.
+fn after_power_loss(disk: &SimulatedDisk) -> Vec<LoadResult> {
     assert!(disk.count() <= MAX_STATES, "{} states", disk.count());
-    let (mut found, mut states) = (Vec::new(), 0);
-    for image in disk.states(MAX_STATES, 1) {
-        states += 1;
-        let loaded = load(image.to_memory());
+    let mut found = Vec::new();
+    for loaded in disk.states(MAX_STATES, 1).map(|image| load(image.to_memory())) {
         if !found.contains(&loaded) {
             found.push(loaded);
         }
     }
-    (found, states)
-}
-
-fn only(found: &[LoadResult], allowed: &[Option<u64>]) -> bool {
-    found.iter().all(|one| allowed.iter().any(|number| *one == Ok(number.map(sidecar))))
+    found
 }
 
 #[test]
 fn a_replacement_leaves_the_old_sidecar_or_the_new_one() {
-    let (node, call_log) = recorded(&DiskImage::empty(ROOT));
-    let mut ends = vec![0];
+    let (files, call_log) = recording(&DiskImage::empty(ROOT));
+    let (mut old, mut states) = (Ok(None), 0);
     for number in [3, 12, 5] {
-        node.file().save(None, sidecar(number)).unwrap();
-        ends.push(call_log.len());
-    }
-    let mut states = 0;
-    let generations = [None, Some(3), Some(12), Some(5)];
-    for (saved, span) in ends.windows(2).enumerate() {
-        for calls in span[0]..=span[1] {
-            let (found, tried) = after_power_loss(&call_log.disk_after(calls).unwrap());
-            states += tried;
-            let (old, new) = (generations[saved], generations[saved + 1]);
-            assert!(only(&found, &[old, new]), "after {calls} calls: {found:?}");
-            assert!(calls < span[1] || found == [Ok(new.map(sidecar))], "acknowledged but lost: {found:?}");
-            assert!(
-                calls > span[0] || found == [Ok(old.map(sidecar))],
-                "changed before the first call: {found:?}"
-            );
+        let first = call_log.len();
+        save(files.clone(), number).unwrap();
+        let (last, new) = (call_log.len(), Ok(Some(sidecar(number))));
+        for calls in first..=last {
+            let disk = call_log.disk_after(calls).unwrap();
+            states += disk.states(MAX_STATES, 1).count();
+            // Nothing changes before the first call, and nothing is lost after the last one.
+            for found in after_power_loss(&disk) {
+                let allowed = (found == old && calls < last) || (found == new && calls > first);
+                assert!(allowed, "after {calls} calls: {found:?}");
+            }
         }
+        old = new;
     }
-    println!("{} calls, {states} states", call_log.len());
     assert!(states > 70, "only {states} states");
 }
 
 fn control(missing: fn(&FileOperation) -> bool) -> Vec<LoadResult> {
-    let (node, call_log) = recorded(&DiskImage::empty(ROOT));
-    node.file().save(None, sidecar(3)).unwrap();
-    node.file().save(None, sidecar(12)).unwrap();
-    after_power_loss(&call_log.disk_after_without(call_log.len(), missing).unwrap()).0
+    let (files, call_log) = recording(&DiskImage::empty(ROOT));
+    save(files.clone(), 3).unwrap();
+    save(files, 12).unwrap();
+    after_power_loss(&call_log.disk_after_without(call_log.len(), missing).unwrap())
 }
 
 #[test]
@@ -117,18 +97,15 @@ fn control_without_file_syncs_the_sidecar_is_torn() {
 fn a_sidecar_that_was_read_survives_a_power_loss() {
     let mut ambiguous = 0;
     for calls in 0.. {
-        let (recording, call_log) =
-            RecordingFiles::over(MemoryFiles::shared(), DiskImage::empty(ROOT)).unwrap();
-        Node::new(recording.clone(), 1).file().save(None, sidecar(3)).unwrap();
-        let (failing, failures) = FailingFiles::over(recording.clone());
-        failures.add(FailureRule::crash_after(calls));
-        let saved = Node::new(failing, 1).file().save(None, sidecar(12));
+        let (files, call_log) = recording(&DiskImage::empty(ROOT));
+        save(files.clone(), 3).unwrap();
+        let saved = save(crash_after(calls, files.clone()), 12);
         let killed = call_log.len();
-        let read = load(recording);
-        let (found, _) = after_power_loss(&call_log.disk_after(call_log.len()).unwrap());
+        let read = load(files);
+        let found = after_power_loss(&call_log.disk_after(call_log.len()).unwrap());
         assert_eq!(found, [read], "killed after {calls} calls");
         // Control run: without the sync while reading, the result is not certain.
-        ambiguous += u64::from(after_power_loss(&call_log.disk_after(killed).unwrap()).0.len() > 1);
+        ambiguous += u64::from(after_power_loss(&call_log.disk_after(killed).unwrap()).len() > 1);
         if saved.is_ok() {
             break;
         }
@@ -142,8 +119,7 @@ fn a_sidecar_that_was_read_survives_a_power_loss() {
 fn only_the_owner_can_access_the_sidecar_file() {
     use std::os::unix::fs::PermissionsExt;
     let dir = tempfile::tempdir().unwrap();
-    let mut node = Node::new(elastickv_sys::files::SystemFiles::shared(), 1);
-    node.root = dir.path().to_owned();
+    let node = Node { root: dir.path().into(), ..Node::new(elastickv_sys::files::SystemFiles::shared(), 1) };
     node.file().probe().unwrap();
     let stale = node.sidecar_path().with_added_extension("tmp");
     std::fs::write(&stale, "a stale file that is longer than any sidecar".repeat(100)).unwrap();
@@ -158,7 +134,6 @@ fn only_the_owner_can_access_the_sidecar_file() {
 
 #[test]
 fn a_file_system_without_directory_syncs_is_refused() {
-    use elastickv_test_support::failing_files::{EIO, ENOSPC, FileCall};
     let (files, failures) = FailingFiles::over(MemoryFiles::shared());
     let probe = || Node::new(files.clone(), 1).file().probe();
     probe().unwrap();
@@ -181,10 +156,8 @@ proptest! {
         let mut image = DiskImage::empty(ROOT);
         let mut current = None;
         for (number, (calls, seed)) in (1..).zip(losses) {
-            let (recording, call_log) = RecordingFiles::over(image.to_memory(), image.clone()).unwrap();
-            let (failing, failures) = FailingFiles::over(recording);
-            failures.add(FailureRule::crash_after(calls));
-            let saved = Node::new(failing, 1).file().save(None, sidecar(number)).is_ok();
+            let (files, call_log) = recording(&image);
+            let saved = save(crash_after(calls, files), number).is_ok();
             let disk = call_log.disk_after(call_log.len()).unwrap();
             let states: Vec<_> = disk.states(64, seed).collect();
             image = states[(seed % states.len() as u64) as usize].clone();

@@ -1,14 +1,8 @@
 //! The format matches `docs/formats/sidecar.md`, and invalid files are refused.
 
-use std::collections::BTreeMap;
-
-use elastickv_test_support::memory_files::MemoryFiles;
-use elastickv_types::GroupId;
-
 use super::*;
-use crate::error::SidecarFormatError;
-use crate::sidecar::{ParsedSidecar, decode, encode};
-use crate::{ActiveKeys, KeyringError, Sidecar, SidecarKey};
+
+const PAGE: &str = include_str!("../../../../../docs/formats/sidecar.md");
 
 /// The sidecar in the documentation.
 fn documented() -> Sidecar {
@@ -16,7 +10,7 @@ fn documented() -> Sidecar {
         purpose,
         state: KeyState::Active,
         wrapped: WrappedKey::new(Bytes::from(vec![byte; 60])).unwrap(),
-        commitment: elastickv_types::Commitment::new([byte ^ 0xff; 32]),
+        commitment: Commitment::new([byte ^ 0xff; 32]),
         created: "2026-04-29T10:00:00Z".parse().unwrap(),
         epoch: LocalEpoch::new(epoch),
         token: token(token_raw),
@@ -47,11 +41,7 @@ fn text() -> String {
 fn error_after_change(from: &str, to: &str) -> SidecarFormatError {
     let text = text();
     assert!(text.contains(from), "{from} is not in {text}");
-    let changed = text.replacen(from, to, 1);
-    match decode(changed.as_bytes()) {
-        Err(problem) => problem,
-        Ok(read) => panic!("{to} was read: {read:?}"),
-    }
+    decode(text.replacen(from, to, 1).as_bytes()).expect_err(to)
 }
 
 fn field(problem: SidecarFormatError) -> String {
@@ -66,12 +56,10 @@ fn field(problem: SidecarFormatError) -> String {
 
 #[test]
 fn the_sidecar_matches_the_documentation() {
-    let page = page();
-    let (_, rest) = page.split_once("```json\n").unwrap();
+    let (_, rest) = PAGE.split_once("```json\n").unwrap();
     let (file, _) = rest.split_once("```").unwrap();
     assert_eq!(text(), file, "written:\n{}", text());
-    let ParsedSidecar::Known(read) = decode(file.as_bytes()).unwrap() else { panic!("another version") };
-    assert_eq!(*read, documented());
+    assert_eq!(decoded(file.as_bytes()), Some(documented()));
 }
 
 #[test]
@@ -85,7 +73,7 @@ fn load_marks_match_the_documentation() {
     for (name, mark, reached) in marks {
         let record = LoadRecord { mark, reached: reached.map(LocalEpoch::new) };
         let row = format!("| load mark: {name} | `{}` |", hex::encode(record.encode()));
-        assert!(page().contains(&row), "the page lacks {row}");
+        assert!(PAGE.contains(&row), "the page lacks {row}");
         assert_eq!(LoadRecord::decode(&record.encode()), Ok(record));
     }
 }
@@ -129,13 +117,9 @@ fn duplicate_fields_and_unsupported_json_are_refused() {
     let twice = error_after_change(r#""1": 184201"#, r#""1": 1, "1": 184201"#);
     assert!(matches!(twice, SidecarFormatError::Syntax(_)), "{twice}");
     for other in ["-1", "1.5", "[]", "1e3", "18446744073709551616"] {
-        let problem = error_after_change(
-            r#""raft_applied_index": 184273"#,
-            &format!(r#""raft_applied_index": {other}"#),
-        );
-        assert_eq!(field(problem), "raft_applied_index", "of {other}");
+        assert_eq!(field(error_after_change("184273", other)), "raft_applied_index", "of {other}");
     }
-    let problem = error_after_change(r#""raft_applied_index": 184273"#, r#""raft_applied_index": 184274"#);
+    let problem = error_after_change("184273", "184274");
     assert!(matches!(problem, SidecarFormatError::Checksum { .. }), "{problem}");
 }
 
@@ -143,8 +127,7 @@ fn duplicate_fields_and_unsupported_json_are_refused() {
 fn a_sidecar_of_a_newer_version_is_rejected() {
     let newer = r#"{"version": 2, "whatever": {"it": "says"}}"#;
     assert!(matches!(decode(newer.as_bytes()), Ok(ParsedSidecar::UnsupportedVersion(2))));
-    let files = MemoryFiles::shared();
-    let node = Node::new(files.clone(), 1);
+    let (files, node) = new_node();
     files.put(&node.sidecar_path(), newer.as_bytes().to_vec());
     assert!(matches!(node.load(), Err(KeyringError::Version { found: 2, known: 1, .. })));
 }
@@ -156,39 +139,30 @@ fn an_inconsistent_sidecar_is_not_written() {
         change(&mut sidecar);
         field(encode(&sidecar).unwrap_err())
     };
-    let storage = || key(305_419_896);
     assert_eq!(unwritable(|it| it.active.storage = key(5)), "active.storage");
     assert_eq!(unwritable(|it| it.active.storage = it.active.raft), "active.storage");
-    let state = unwritable(|it| {
-        it.keys.values_mut().for_each(|entry| entry.state = KeyState::Closed);
-    });
-    assert_eq!(state, "active.storage");
-    let two = unwritable(|it| {
-        let entry = it.keys[&key(305_419_896)].clone();
-        it.keys.insert(key(400_000_000), entry);
-    });
-    assert_eq!(two, "keys.400000000.state");
-    let label = unwritable(|it| {
-        it.keys.values_mut().for_each(|entry| entry.kek.version = "x".repeat(2049));
-    });
-    assert_eq!(label, format!("keys.{}.kek.version", storage()));
+    let closed = unwritable(|it| it.keys.values_mut().for_each(|entry| entry.state = KeyState::Closed));
+    assert_eq!(closed, "active.storage");
+    let two_active =
+        unwritable(|it| it.keys.extend([(key(400_000_000), it.keys[&key(305_419_896)].clone())]));
+    assert_eq!(two_active, "keys.400000000.state");
+    let label = unwritable(|it| it.keys.values_mut().for_each(|entry| entry.kek.version = "x".repeat(2049)));
+    assert_eq!(label, "keys.305419896.kek.version");
 }
 
 #[test]
 fn a_sidecar_of_another_node_or_cluster_is_refused_and_not_changed() {
-    let files = MemoryFiles::shared();
-    let node = Node::new(files.clone(), 1);
+    let (files, node) = new_node();
     node.file().save(None, documented()).unwrap();
     let before = files.get(&node.sidecar_path());
-    let other = |name: &str, cluster: Option<ClusterId>| {
+    for (name, cluster) in
+        [("n2", Some(cluster())), ("n1", Some(ClusterId::from_bytes([9; 16]))), ("n1", None)]
+    {
         let owner = SidecarOwner { node: name.parse().unwrap(), cluster };
-        let file = SidecarFile::of(files.clone(), Path::new(ROOT), owner);
-        assert!(matches!(file.load(), Err(KeyringError::Foreign { .. })));
-        assert!(!name.is_empty() && files.get(&node.sidecar_path()) == before);
-    };
-    other("n2", Some(cluster()));
-    other("n1", Some(ClusterId::from_bytes([9; 16])));
-    other("n1", None);
+        let loaded = SidecarFile::of(files.clone(), Path::new(ROOT), owner).load();
+        assert!(matches!(loaded, Err(KeyringError::Foreign { .. })), "{name} of {cluster:?}");
+        assert_eq!(files.get(&node.sidecar_path()), before);
+    }
 }
 
 #[test]
@@ -208,11 +182,8 @@ fn a_key_needs_at_most_512_bytes() {
 
 #[test]
 fn debug_output_contains_no_secrets() {
-    let sidecar = documented();
-    let printed = format!("{sidecar:?}");
-    assert!(
-        !printed.contains("9f3c") && !printed.contains(&0x9f3c_0000_0000_0001_u64.to_string()),
-        "{printed}"
-    );
-    assert!(!printed.contains("17, 17, 17"), "{printed}");
+    let printed = format!("{:?}", documented());
+    for secret in ["9f3c", &0x9f3c_0000_0000_0001_u64.to_string(), "17, 17, 17"] {
+        assert!(!printed.contains(secret), "{printed}");
+    }
 }

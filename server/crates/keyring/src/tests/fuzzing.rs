@@ -4,36 +4,14 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::sidecar::encode;
-use crate::{Sidecar, fuzz};
 
 /// Fragments of JSON that resemble a sidecar.
-const WORDS: [&str; 24] = [
-    "{",
-    "}",
-    "[",
-    "]",
-    ":",
-    ",",
-    "\"",
-    "\"version\":1",
-    "\"keys\":{",
-    "\"1\":",
-    "\"0\":",
-    "0",
-    "-1",
-    "1e9",
-    "null",
-    "true",
-    "\"active\":{\"storage\":1,\"raft\":2}",
-    "\"local_epoch\":65536",
-    "\"load_token\":\"\"",
-    "\\u0000",
-    "\"wrapped\":\"====\"",
-    "\"created\":\"9999-99-99\"",
-    "18446744073709551615",
-    " ",
-];
+fn fragments() -> Vec<&'static str> {
+    let syntax = r#"{ } [ ] : , " \u0000 0 -1 1e9 18446744073709551615 null true"#;
+    let fields = r#""version":1 "keys":{ "1": "0": "active":{"storage":1,"raft":2}"#;
+    let invalid = r#""local_epoch":65536 "load_token":"" "wrapped":"====" "created":"9999-99-99""#;
+    [syntax, fields, invalid].into_iter().flat_map(str::split_whitespace).chain([" "]).collect()
+}
 
 proptest! {
     #![proptest_config(cases(2000, 200_000))]
@@ -45,7 +23,7 @@ proptest! {
     }
 
     #[test]
-    fn json_fragments_never_panic(words in vec(prop::sample::select(&WORDS[..]), 0..40)) {
+    fn json_fragments_never_panic(words in vec(prop::sample::select(fragments()), 0..40)) {
         fuzz::sidecar(words.concat().as_bytes());
     }
 
@@ -65,8 +43,7 @@ proptest! {
     /// A sidecar with a part removed, duplicated or overwritten.
     #[test]
     fn altered_sidecars_never_panic(from in any::<prop::sample::Index>(), len in 0..80_usize, with in vec(any::<u8>(), 0..80), keep in any::<bool>()) {
-        let sidecar = Sidecar::with_table(None, &owner().node, settled(1), &table(token(1))).unwrap();
-        let mut bytes = encode(&sidecar).unwrap();
+        let mut bytes = encode(&table(token(1)).to_sidecar(settled(1))).unwrap();
         let from = from.index(bytes.len());
         let to = (from + len).min(bytes.len());
         let put: Vec<u8> = if keep { [&bytes[from..to], &bytes[from..to]].concat() } else { with };

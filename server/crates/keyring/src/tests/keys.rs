@@ -4,68 +4,10 @@ use std::pin::pin;
 use std::sync::OnceLock;
 use std::task::{Context, Wake};
 
-use elastickv_crypto::{Raft, Storage};
+use elastickv_crypto::KeyMaterial;
 use elastickv_sys::task;
-use elastickv_test_support::failing_files::{EIO, FailingFiles, FailureRule, FileCall};
-use elastickv_test_support::memory_files::MemoryFiles;
-use elastickv_types::GroupId;
 
 use super::*;
-use crate::{KeyLookupError, KeyringError, UnopenedKey};
-
-fn node() -> (Arc<MemoryFiles>, Node) {
-    let files = MemoryFiles::shared();
-    (files.clone(), Node::new(files, 7))
-}
-
-fn bootstrapped() -> (Arc<MemoryFiles>, Node, Arc<Keystore>, KeyTable) {
-    let (files, node) = node();
-    let keystore = node.start().unwrap();
-    let table = table(keystore.load_token());
-    adopt(&keystore, &table);
-    (files, node, keystore, table)
-}
-
-impl KeyTable {
-    fn at(mut self, at: u64) -> Self {
-        self.index = index(at);
-        self
-    }
-
-    fn with(
-        mut self,
-        id: u32,
-        purpose: Purpose,
-        state: KeyState,
-        registered: Option<RegisteredEpoch>,
-    ) -> Self {
-        let created_at = self.index.get();
-        self.keys.insert(
-            key(id),
-            KeyTableEntry { registered, ..key_table_entry(key(id), purpose, state, created_at) },
-        );
-        self
-    }
-
-    fn set(mut self, id: u32, state: KeyState) -> Self {
-        self.keys.get_mut(&key(id)).unwrap().state = state;
-        self
-    }
-
-    fn retire(mut self, id: u32) -> Self {
-        let entry = self.keys.remove(&key(id)).unwrap();
-        self.retired.insert(key(id), entry.purpose);
-        self
-    }
-
-    fn register(mut self, keystore: &Keystore) -> Self {
-        for it in keystore.registrations() {
-            self.keys.get_mut(&it.key).unwrap().registered =
-                Some(RegisteredEpoch { epoch: it.epoch, token: it.token });
-        }
-        self
-    }
-}
 
 fn sealing_under(keystore: &Keystore) -> Option<u32> {
     keystore.key_and_nonce::<Storage>().ok().map(|sealing| sealing.dek.id().get())
@@ -73,7 +15,7 @@ fn sealing_under(keystore: &Keystore) -> Option<u32> {
 
 #[test]
 fn a_new_node_has_no_keys_and_no_sidecar() {
-    let (files, node) = node();
+    let (files, node) = new_node();
     let keystore = node.start().unwrap();
     assert_eq!(keystore.keyring().active(Purpose::Raft), None);
     assert_eq!(keystore.registrations(), []);
@@ -89,7 +31,7 @@ fn a_new_node_has_no_keys_and_no_sidecar() {
 
 #[test]
 fn a_key_is_durable_before_readers_see_it() {
-    let (_, node) = node();
+    let (_, node) = new_node();
     let keystore = node.start().unwrap();
     let change = keystore.record(&table(keystore.load_token())).unwrap();
     assert_eq!(node.sidecar().keys.len(), 2, "recorded");
@@ -99,7 +41,7 @@ fn a_key_is_durable_before_readers_see_it() {
     let not_open = KeyLookupError::NotOpen { key: key(1), purpose: Purpose::Storage };
     assert_eq!(keystore.keyring().key::<Storage>(key(1)).map(|dek| dek.id()).unwrap_err(), not_open);
     assert_eq!(keystore.keyring().active(Purpose::Storage), Some(key(1)));
-    let unopened: Vec<_> = keystore.unopened_keys().iter().map(|it: &UnopenedKey| it.key).collect();
+    let unopened: Vec<_> = keystore.unopened_keys().iter().map(|it| it.key).collect();
     assert_eq!(unopened, [key(1), key(2)]);
     keystore.open(material(key(1), Purpose::Storage)).unwrap();
     keystore.open(material(key(1), Purpose::Storage)).unwrap();
@@ -121,8 +63,7 @@ impl Wake for KeyWaiter {
 
 #[test]
 fn a_key_is_available_when_its_waiter_is_woken() {
-    let (_, node) = node();
-    let keystore = node.start().unwrap();
+    let keystore = new_node().1.start().unwrap();
     keystore.publish(keystore.record(&table(keystore.load_token())).unwrap());
     let waiter = Arc::new(KeyWaiter { keystore: keystore.clone(), found: OnceLock::new() });
     let waker = waiter.clone().into();
@@ -151,8 +92,7 @@ fn failed_lookups_give_a_reason() {
 
 #[test]
 fn a_wrong_unwrapped_key_is_refused() {
-    let (_, node) = node();
-    let keystore = node.start().unwrap();
+    let keystore = new_node().1.start().unwrap();
     keystore.publish(keystore.record(&table(keystore.load_token())).unwrap());
     let other = KeyMaterial::generate(key(1), Purpose::Storage, |bytes| bytes.fill(9));
     assert_eq!(keystore.open(other), Err(KeyringError::KekMismatch { key: key(1) }));
@@ -190,9 +130,8 @@ fn recording_a_table_is_idempotent_and_conflicting_keys_are_refused() {
 #[test]
 fn replaying_old_entries_does_not_roll_back_the_sidecar() {
     let (_, node, keystore, first) = bootstrapped();
-    let load = keystore.load_token();
-    let registered = Some(RegisteredEpoch { epoch: LocalEpoch::ZERO, token: load });
-    let second = first.clone().at(20).with(3, Purpose::Storage, KeyState::Installed, registered);
+    let writer = registered(0, keystore.load_token());
+    let second = first.clone().at(20).with(3, Purpose::Storage, KeyState::Installed, writer);
     let third = second.clone().at(30).set(1, KeyState::Retiring).set(3, KeyState::Active);
     adopt(&keystore, &second);
     adopt(&keystore, &third);
@@ -205,7 +144,7 @@ fn replaying_old_entries_does_not_roll_back_the_sidecar() {
         assert_eq!(node.sidecar(), recorded, "replayed at {}", table.index);
         assert_eq!(sealing_under(&keystore), expected, "the store decides which key encrypts");
     }
-    assert!(recorded.keys.values().all(|entry| entry.epoch == LocalEpoch::new(1)));
+    assert_eq!(node.epochs(), [1, 1, 1]);
 }
 
 #[test]
@@ -227,10 +166,10 @@ fn a_new_key_starts_after_the_registered_epoch() {
     let (mine, other) = (keystore.load_token(), token(99));
     let rows = [
         (3, None, 0, mine),
-        (4, Some(RegisteredEpoch { epoch: LocalEpoch::new(0), token: mine }), 0, mine),
-        (5, Some(RegisteredEpoch { epoch: LocalEpoch::new(0), token: other }), 1, mine),
-        (6, Some(RegisteredEpoch { epoch: LocalEpoch::new(500), token: other }), 501, mine),
-        (7, Some(RegisteredEpoch { epoch: LocalEpoch::new(0xFFFE), token: other }), 0xFFFF, other),
+        (4, registered(0, mine), 0, mine),
+        (5, registered(0, other), 1, mine),
+        (6, registered(500, other), 501, mine),
+        (7, registered(0xFFFE, other), 0xFFFF, other),
     ];
     let mut table = first.at(20);
     for (id, registered, ..) in rows {
@@ -250,36 +189,28 @@ fn a_new_key_starts_after_the_registered_epoch() {
 #[test]
 fn a_node_encrypts_with_the_newest_key_that_is_unwrapped_and_registered() {
     let (_, node, keystore, first) = bootstrapped();
-    let registered = |epoch, load| Some(RegisteredEpoch { epoch: LocalEpoch::new(epoch), token: load });
     let load = keystore.load_token();
-    let install =
-        |registered| first.clone().at(20).with(3, Purpose::Storage, KeyState::Installed, registered);
-    let activated = |table: KeyTable| table.at(30).set(1, KeyState::Retiring).set(3, KeyState::Active);
+    let installed = |writer| first.clone().at(20).with(3, Purpose::Storage, KeyState::Installed, writer);
+    let activated = |writer| installed(writer).at(30).set(1, KeyState::Retiring).set(3, KeyState::Active);
 
-    adopt(&keystore, &install(registered(0, load)));
+    adopt(&keystore, &installed(registered(0, load)));
     assert_eq!(sealing_under(&keystore), Some(1), "installed is not in use");
 
-    adopt(&keystore, &activated(install(None)));
+    adopt(&keystore, &activated(None));
     assert_eq!(sealing_under(&keystore), Some(1), "not registered under the new key: keep using the old one");
-    keystore.publish_table(&activated(install(registered(1, load))));
+    keystore.publish_table(&activated(registered(1, load)));
     assert_eq!(sealing_under(&keystore), Some(1), "a registration with a later epoch does not count");
-    keystore.publish_table(&activated(install(registered(0, load))));
+    keystore.publish_table(&activated(registered(0, load)));
     assert_eq!(sealing_under(&keystore), Some(3), "registered");
-    keystore.publish_table(
-        &activated(install(registered(0, load))).set(3, KeyState::Closed).set(1, KeyState::Closed),
-    );
-    let refused = keystore.key_and_nonce::<Storage>().unwrap_err();
-    assert_eq!(
-        refused,
-        KeyLookupError::NoSealKey { purpose: Purpose::Storage }.into(),
-        "never under a closed key"
-    );
+    keystore.publish_table(&activated(registered(0, load)).set(3, KeyState::Closed).set(1, KeyState::Closed));
+    let no_key = KeyLookupError::NoSealKey { purpose: Purpose::Storage };
+    assert_eq!(keystore.key_and_nonce::<Storage>().unwrap_err(), no_key.into(), "never under a closed key");
     assert!(keystore.keyring().key::<Storage>(key(3)).is_ok(), "a closed key still decrypts");
 
     // After a restart, no key is unwrapped. The old key is unwrapped first, then the new key.
     drop(keystore);
     let keystore = node.start().unwrap();
-    keystore.publish(keystore.record(&activated(install(registered(0, load)))).unwrap());
+    keystore.publish(keystore.record(&activated(registered(0, load))).unwrap());
     for expected in [None, Some(1), Some(3)] {
         assert_eq!(sealing_under(&keystore), expected);
         if let Some(next) = keystore.unopened_keys().iter().find(|it| it.purpose == Purpose::Storage) {
@@ -291,9 +222,8 @@ fn a_node_encrypts_with_the_newest_key_that_is_unwrapped_and_registered() {
 #[test]
 fn a_retired_key_is_removed_from_disk_and_memory() {
     let (files, node, keystore, first) = bootstrapped();
-    let registered = Some(RegisteredEpoch { epoch: LocalEpoch::ZERO, token: keystore.load_token() });
-    let rotated =
-        first.at(20).with(3, Purpose::Storage, KeyState::Active, registered).set(1, KeyState::Retiring);
+    let writer = registered(0, keystore.load_token());
+    let rotated = first.at(20).with(3, Purpose::Storage, KeyState::Active, writer).set(1, KeyState::Retiring);
     adopt(&keystore, &rotated);
     let held = Arc::downgrade(keystore.keyring().key::<Storage>(key(1)).unwrap());
     let closed = rotated.at(30).set(1, KeyState::Closed);
@@ -310,15 +240,13 @@ fn a_retired_key_is_removed_from_disk_and_memory() {
 fn rotations_do_not_grow_the_sidecar() {
     let (files, _, keystore, mut table) = bootstrapped();
     let size = || files.paths().iter().filter_map(|path| files.get(path)).map(|bytes| bytes.len()).max();
-    let registered = Some(RegisteredEpoch { epoch: LocalEpoch::ZERO, token: keystore.load_token() });
+    let writer = registered(0, keystore.load_token());
     let mut sizes = Vec::new();
     for round in 0..1000_u32 {
         let at = 100 + u64::from(round) * 10;
         let (old, new) = (if round == 0 { 1 } else { 1000 + round }, 1001 + round);
-        table = table
-            .at(at)
-            .with(new, Purpose::Storage, KeyState::Active, registered)
-            .set(old, KeyState::Retiring);
+        table = table.at(at).with(new, Purpose::Storage, KeyState::Active, writer);
+        table = table.set(old, KeyState::Retiring);
         adopt(&keystore, &table);
         table = table.at(at + 1).retire(old);
         adopt(&keystore, &table);
@@ -370,21 +298,17 @@ fn exhausted_nonces_start_the_next_epoch() {
     keystore.skip_to(Purpose::Storage, u32::MAX);
     let epoch = || keystore.keyring().seal_key(Purpose::Storage).unwrap().1.get();
     keystore.key_and_nonce::<Storage>().unwrap();
-    assert_eq!((epoch(), node.sidecar().keys[&key(1)].epoch.get()), (0, 0));
+    assert_eq!((epoch(), node.epochs()), (0, vec![0, 0]));
     keystore.key_and_nonce::<Storage>().unwrap();
-    assert_eq!((epoch(), node.sidecar().keys[&key(1)].epoch.get()), (1, 1), "durable, and used");
-    assert_eq!(node.sidecar().keys[&key(2)].epoch.get(), 0, "other keys keep their epoch");
+    assert_eq!((epoch(), node.epochs()), (1, vec![1, 0]), "used and durable; other keys keep their epoch");
     let status = keystore.status();
     assert_eq!((status[0].epoch.get(), status[0].seals, status[1].seals), (1, 1, 0));
 }
 
 #[test]
 fn a_key_without_epochs_cannot_encrypt() {
-    let (_, node, keystore, _) = bootstrapped();
-    drop(keystore);
-    let mut sidecar = node.sidecar();
-    sidecar.keys.values_mut().for_each(|entry| entry.epoch = LocalEpoch::new(0xFFFD));
-    node.file().save(None, sidecar).unwrap();
+    let (_, node, _, _) = bootstrapped();
+    node.set_epochs(0xFFFD);
     let keystore = Node { replaced: [key(1), key(2)].into(), ..node }.start().unwrap();
     adopt(&keystore, &table(keystore.load_token()).register(&keystore));
     assert!(keystore.status().iter().all(|key| key.epoch > LocalEpoch::WARN_ABOVE));
@@ -408,7 +332,6 @@ fn an_exhausted_epoch_is_replaced_only_once() {
     assert_eq!(unknown, KeyLookupError::Unknown { key: key(9), purpose: Purpose::Storage }.into());
 }
 
-/// An epoch belongs to the process that recorded it.
 #[test]
 fn only_the_process_that_recorded_an_epoch_can_use_it() {
     let (_, node, keystore, _) = bootstrapped();
@@ -418,32 +341,25 @@ fn only_the_process_that_recorded_an_epoch_can_use_it() {
         assert!(epoch(keystore.load_token(), exhausted));
         assert!(!epoch(token(4711), exhausted));
     }
-    let mut spent = recorded.sidecar().clone();
-    spent.keys.get_mut(&key(1)).unwrap().epoch = LocalEpoch::EXHAUSTED;
-    let recorded = node.file().save(None, spent).unwrap();
+    node.set_epochs(LocalEpoch::EXHAUSTED.get());
+    let recorded = node.load().unwrap().unwrap();
     let epoch = |load, exhausted| recorded.epoch(key(1), load, exhausted).is_some();
     assert!(!epoch(token(4711), ExhaustedEpochPolicy::Refuse));
     assert!(epoch(token(4711), ExhaustedEpochPolicy::Accept));
 }
 
-/// Several threads exhaust an epoch at the same time; one of them makes the next epoch durable.
 #[test]
 fn concurrent_threads_advance_an_exhausted_epoch_once() {
     let (_, node, keystore, _) = bootstrapped();
     keystore.skip_to(Purpose::Raft, u32::MAX - 500);
-    let encrypt = |keystore: Arc<Keystore>| {
-        move || {
-            let seal = |_| super::nonces::sealed(keystore.key_and_nonce::<Raft>().unwrap());
-            (0..1000).map(seal).collect::<Vec<_>>()
-        }
+    let spawn = |_| {
+        let keystore = Arc::clone(&keystore);
+        let seal = move |_| super::nonces::sealed(keystore.key_and_nonce().unwrap());
+        task::thread("draw", move || (0..1000).map(seal).collect::<Vec<_>>()).unwrap()
     };
-    let threads: Vec<_> =
-        (0..4).map(|_| task::thread("draw", encrypt(Arc::clone(&keystore))).unwrap()).collect();
-    let mut nonces: Vec<_> = threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect();
-    let total = nonces.len();
-    nonces.sort_unstable();
-    nonces.dedup();
-    assert_eq!((total, nonces.len()), (4000, 4000));
+    let threads: Vec<_> = (0..4).map(spawn).collect();
+    let nonces: BTreeSet<_> = threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect();
+    assert_eq!(nonces.len(), 4000);
     assert_eq!(node.sidecar().keys[&key(2)].epoch.get(), 1, "the epoch advances once, not once per thread");
 }
 
@@ -451,18 +367,15 @@ fn concurrent_threads_advance_an_exhausted_epoch_once() {
 /// Their rows are stored in plaintext, as they were originally, and do not wait for keys.
 #[test]
 fn rows_are_plaintext_while_a_rebuilt_store_has_no_keys_yet() {
-    let (_, node, keystore, cut_over) = bootstrapped();
-    let mut cut_over = cut_over.at(20);
-    cut_over.storage_cutover = Some(index(20));
+    let (_, node, keystore, table) = bootstrapped();
+    let cut_over = KeyTable { storage_cutover: Some(index(20)), ..table.at(20) };
     keystore.publish(keystore.record(&cut_over).unwrap());
     let restarted = node.start().unwrap();
     assert!(restarted.seals_rows(), "the sidecar decides until the store has reported");
     restarted.publish_no_keys();
     assert!(!restarted.seals_rows());
-    assert_eq!(
-        (sealing_under(&restarted), restarted.recorded().unwrap().sidecar().applied),
-        (None, index(20))
-    );
+    assert_eq!(sealing_under(&restarted), None);
+    assert_eq!(restarted.recorded().unwrap().sidecar().applied, index(20));
     adopt(&restarted, &cut_over);
     assert!(restarted.seals_rows() && sealing_under(&restarted) == Some(1));
 }
@@ -476,11 +389,7 @@ fn missing_registrations_are_known_once_a_key_table_is_published() {
     restarted.publish_table(&table);
     assert!(changes.has_changed().unwrap());
     changes.mark_unchanged();
-    assert_eq!(
-        restarted.unregistered(),
-        restarted.registrations(),
-        "the registry has only the previous start"
-    );
+    assert_eq!(restarted.unregistered(), restarted.registrations(), "only the previous start is registered");
     restarted.publish_table(&table.register(&restarted));
     assert_eq!(restarted.unregistered(), []);
     assert!(changes.has_changed().unwrap());

@@ -2,20 +2,15 @@
 //!
 //! A table that does not fit would permanently stop all replicas at the same entry.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use elastickv_fsm::{
     ActorName, BootstrapStep, Cohort, Command, CommandAnswer, CommandOrigin, EntryForm, EntryHeader,
     GroupState, InstallStep, KeyWrapping, MAX_KEY_CREATION_TIME, NewKey, NoCommittedData, OperationCommand,
     OperationKind, OperationPhase, OperationStep, PlanningRules, ReasonText, Rejection, StepCommand,
     UnixMillis, plan,
 };
-use elastickv_test_support::memory_files::MemoryFiles;
-use elastickv_types::{GroupId, LogId, OperationId, Term};
 use proptest::prelude::*;
 
 use super::*;
-use crate::{MAX_GROUPS, Sidecar};
 
 /// The state of a control group, and the next index of its log.
 struct Control {
@@ -47,21 +42,10 @@ impl Control {
         let mut id = [0; 16];
         id[..6].copy_from_slice(&at.get().to_be_bytes()[2..]);
         (id[6], id[8]) = (0x70, 0x80);
-        let operation = OperationId::from_bytes(id);
-        let origin = CommandOrigin {
-            operation,
-            actor: ActorName::truncated("ops"),
-            reason: ReasonText::truncated("why"),
-            at,
-        };
-        let membership = self.state.membership.unwrap();
-        let phase = OperationPhase::Begin {
-            kind,
-            purpose: None,
-            since: at,
-            deadline: at.saturating_add(60_000),
-            membership,
-        };
+        let (actor, reason) = (ActorName::truncated("ops"), ReasonText::truncated("why"));
+        let origin = CommandOrigin { operation: OperationId::from_bytes(id), actor, reason, at };
+        let (deadline, membership) = (at.saturating_add(60_000), self.state.membership.unwrap());
+        let phase = OperationPhase::Begin { kind, purpose: None, since: at, deadline, membership };
         self.apply(Command::Operation(OperationCommand { origin: origin.clone(), phase })).unwrap();
         let count = steps.len();
         steps.into_iter().enumerate().try_for_each(|(position, step)| {
@@ -101,31 +85,29 @@ impl Control {
             };
             (id, entry)
         });
-        KeyTable {
-            cluster: cluster(),
-            index: index(u64::MAX),
-            storage_cutover: Some(index(u64::MAX)),
-            keys: keys.collect(),
-            retired: BTreeMap::new(),
-        }
+        let last = index(u64::MAX);
+        KeyTable { index: last, storage_cutover: Some(last), keys: keys.collect(), ..table(token(1)) }
     }
 }
 
 fn new_key(id: u32, wrapping: KeyWrapping, created: UnixMillis) -> NewKey {
-    let commitment = elastickv_types::Commitment::new([0xdd; 32]);
+    let commitment = Commitment::new([0xdd; 32]);
     NewKey { id: key(id), wrapping, commitment, created, cohort: Cohort::default() }
 }
 
 /// A wrapped key of the maximum size, with labels whose JSON form is as long as possible.
 fn largest_wrapping() -> KeyWrapping {
-    let (mut longest, mut wrapped) = (1, None);
-    while let Some(next) = WrappedKey::new(Bytes::from(vec![0xff; longest])) {
-        wrapped = Some(next);
-        longest += 1;
-    }
+    let longest = (1..).map_while(|len| WrappedKey::new(Bytes::from(vec![0xff; len]))).last().unwrap();
     let label = || "\"".repeat(KeyWrapping::MAX_LABEL_LEN);
-    KeyWrapping::new(wrapped.unwrap(), KekLabel { provider: label(), key: label(), version: label() })
-        .unwrap()
+    KeyWrapping::new(longest, KekLabel { provider: label(), key: label(), version: label() }).unwrap()
+}
+
+/// Checks that the sidecar can be saved and loaded. Returns the size of the file.
+fn save_and_load(sidecar: Sidecar) -> usize {
+    let (files, node) = new_node();
+    node.file().save(None, sidecar.clone()).unwrap();
+    assert_eq!(node.sidecar(), sidecar);
+    files.get(&node.sidecar_path()).unwrap().len()
 }
 
 #[test]
@@ -136,18 +118,11 @@ fn the_largest_table_that_is_accepted_can_be_recorded() {
     control.bootstrap(key_of(u32::MAX), key_of(u32::MAX - 1)).unwrap();
     let refused = (2..10_000).find_map(|id| control.rotate(key_of(u32::MAX - id)).err()).unwrap();
     assert!(matches!(refused, Rejection::TooManyKeys { .. }), "{refused}");
-
-    let table = control.table();
     let load = LoadMark::Starting { token: token(u64::MAX), previous: Some(token(u64::MAX)) };
-    let mut sidecar = Sidecar::with_table(None, &owner().node, load, &table).unwrap();
+    let mut sidecar = control.table().to_sidecar(load);
     let groups = (0..MAX_GROUPS as u64).map(|group| GroupId::from_u64(u64::MAX - group).unwrap());
     sidecar.raft_cutovers = groups.map(|group| (group, index(u64::MAX))).collect();
-    let node = Node::new(MemoryFiles::shared(), 7);
-    node.file().save(None, sidecar.clone()).unwrap();
-    assert_eq!(node.sidecar(), sidecar);
-    let bytes =
-        node.files.open(&node.sidecar_path(), elastickv_sys::files::OpenMode::Read).unwrap().len().unwrap();
-    println!("{} keys in {bytes} bytes", table.keys.len());
+    let bytes = save_and_load(sidecar);
     assert!(bytes < 3 << 20, "{bytes} bytes leave no headroom");
 }
 
@@ -168,10 +143,7 @@ proptest! {
         match control.bootstrap(of(1), of(2)) {
             Err(rejection) => prop_assert!(matches!(rejection, Rejection::CreatedTooLate { .. }), "{rejection}"),
             Ok(()) => {
-                let sidecar = Sidecar::with_table(None, &owner().node, settled(1), &control.table()).unwrap();
-                let node = Node::new(MemoryFiles::shared(), 7);
-                node.file().save(None, sidecar.clone()).unwrap();
-                prop_assert_eq!(node.sidecar(), sidecar);
+                save_and_load(control.table().to_sidecar(settled(1)));
             }
         }
     }

@@ -20,19 +20,24 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use elastickv_crypto::KeyMaterial;
+use elastickv_crypto::{Raft, Storage};
 use elastickv_sys::files::SharedFiles;
 use elastickv_sys::random::SharedRandom;
+use elastickv_test_support::failing_files::{EIO, FailingFiles, FailureRule, FileCall};
+use elastickv_test_support::memory_files::MemoryFiles;
 use elastickv_test_support::random::SeededRandom;
-use elastickv_types::{ClusterId, KekLabel, KeyId, LoadToken, LocalEpoch, LogIndex, Purpose, WrappedKey};
+use elastickv_test_support::recording_files::{CallLog, RecordingFiles};
+use elastickv_test_support::simulated_disk::DiskImage;
+use elastickv_test_support::test_keys::material;
+use elastickv_types::*;
 use proptest::prelude::ProptestConfig;
 
-use crate::{
-    DataDirPart, DurableSidecar, ExhaustedEpochPolicy, KeyState, KeyTable, KeyTableEntry, Keystore, LoadMark,
-    LoadMarkFile, LoadRecord, NodeStart, RegisteredEpoch, Result, SidecarFile, SidecarOwner, StoreAndLog,
-};
+use crate::sidecar::{ParsedSidecar, decode, encode};
+use crate::*;
 
 const ROOT: &str = "/data";
+/// Higher than the number of disk states in any recording here, so that all states are tried.
+const MAX_STATES: u64 = 1 << 20;
 
 /// Whether the full-size tests are enabled.
 fn full() -> bool {
@@ -64,38 +69,67 @@ fn owner() -> SidecarOwner {
     SidecarOwner { node: "n1".parse().unwrap(), cluster: Some(cluster()) }
 }
 
-/// Deterministic key bytes for an id.
-fn material(id: KeyId, purpose: Purpose) -> KeyMaterial {
-    KeyMaterial::generate(id, purpose, |bytes| {
-        bytes.iter_mut().zip(id.get().to_be_bytes().iter().cycle()).for_each(|(to, byte)| *to = *byte);
-    })
-}
-
-fn key_table_entry(id: KeyId, purpose: Purpose, state: KeyState, at: u64) -> KeyTableEntry {
-    KeyTableEntry {
-        purpose,
-        state,
-        index: index(at),
-        created: "2026-04-29T10:00:00Z".parse().unwrap(),
-        wrapped: WrappedKey::new(Bytes::from(vec![id.get() as u8; 60])).unwrap(),
-        commitment: material(id, purpose).commitment(),
-        kek: KekLabel { provider: "file".into(), key: "kek.bin".into(), version: "1".into() },
-        registered: None,
-    }
+fn registered(epoch: u16, token: LoadToken) -> Option<RegisteredEpoch> {
+    Some(RegisteredEpoch { epoch: LocalEpoch::new(epoch), token })
 }
 
 /// The key table after bootstrap: storage key 1 and Raft key 2, both registered by this start.
 fn table(load: LoadToken) -> KeyTable {
-    let keys = [(1, Purpose::Storage), (2, Purpose::Raft)].map(|(id, purpose)| {
-        let registered = Some(RegisteredEpoch { epoch: LocalEpoch::ZERO, token: load });
-        (key(id), KeyTableEntry { registered, ..key_table_entry(key(id), purpose, KeyState::Active, 10) })
-    });
-    KeyTable {
-        cluster: cluster(),
-        index: index(10),
-        storage_cutover: None,
-        keys: keys.into(),
-        retired: BTreeMap::new(),
+    let (keys, retired) = Default::default();
+    KeyTable { cluster: cluster(), index: index(10), storage_cutover: None, keys, retired }
+        .with(1, Purpose::Storage, KeyState::Active, registered(0, load))
+        .with(2, Purpose::Raft, KeyState::Active, registered(0, load))
+}
+
+impl KeyTable {
+    fn at(self, at: u64) -> Self {
+        Self { index: index(at), ..self }
+    }
+
+    /// Adds a key that was created at the index of the table.
+    fn with(mut self, id: u32, purpose: Purpose, state: KeyState, writer: Option<RegisteredEpoch>) -> Self {
+        let entry = KeyTableEntry {
+            purpose,
+            state,
+            index: self.index,
+            created: "2026-04-29T10:00:00Z".parse().unwrap(),
+            wrapped: WrappedKey::new(Bytes::from(vec![id as u8; 60])).unwrap(),
+            commitment: material(key(id), purpose).commitment(),
+            kek: KekLabel { provider: "file".into(), key: "kek.bin".into(), version: "1".into() },
+            registered: writer,
+        };
+        self.keys.insert(key(id), entry);
+        self
+    }
+
+    fn set(mut self, id: u32, state: KeyState) -> Self {
+        self.keys.get_mut(&key(id)).unwrap().state = state;
+        self
+    }
+
+    fn retire(mut self, id: u32) -> Self {
+        let entry = self.keys.remove(&key(id)).unwrap();
+        self.retired.insert(key(id), entry.purpose);
+        self
+    }
+
+    /// Registers the current epochs of a keystore.
+    fn register(mut self, keystore: &Keystore) -> Self {
+        for it in keystore.registrations() {
+            self.keys
+                .entry(it.key)
+                .and_modify(|entry| entry.registered = registered(it.epoch.get(), it.token));
+        }
+        self
+    }
+
+    fn register_all(mut self, epoch: u16, token: LoadToken) -> Self {
+        self.keys.values_mut().for_each(|entry| entry.registered = registered(epoch, token));
+        self
+    }
+
+    fn to_sidecar(&self, load: LoadMark) -> Sidecar {
+        Sidecar::with_table(None, &owner().node, load, self).unwrap()
     }
 }
 
@@ -111,14 +145,8 @@ struct Node {
 
 impl Node {
     fn new(files: SharedFiles, seed: u64) -> Self {
-        let random = SeededRandom::shared(seed);
-        Self {
-            files,
-            root: ROOT.into(),
-            random,
-            exhausted: ExhaustedEpochPolicy::Refuse,
-            replaced: BTreeSet::new(),
-        }
+        let (random, exhausted) = (SeededRandom::shared(seed), ExhaustedEpochPolicy::Refuse);
+        Self { files, root: ROOT.into(), random, exhausted, replaced: BTreeSet::new() }
     }
 
     fn file(&self) -> SidecarFile {
@@ -134,22 +162,32 @@ impl Node {
     }
 
     fn start(&self) -> Result<Arc<Keystore>> {
-        let found = self.load()?;
         let (store, log) = (self.load_mark_file("store-load"), self.load_mark_file("log-load"));
         let store_and_log = StoreAndLog { store: &store, log: &log };
-        let (exhausted, replaced) = (self.exhausted, self.replaced.clone());
-        let start = NodeStart {
-            file: self.file(),
-            store_and_log,
-            random: Arc::clone(&self.random),
-            exhausted,
-            replaced,
-        };
-        start.run(found)
+        let Self { random, exhausted, replaced, .. } = self.clone();
+        NodeStart { file: self.file(), store_and_log, random, exhausted, replaced }.run(self.load()?)
     }
 
-    fn sidecar(&self) -> crate::Sidecar {
-        self.load().unwrap().unwrap().sidecar().clone()
+    fn try_sidecar(&self) -> Result<Option<Sidecar>> {
+        Ok(self.load()?.map(|found| found.sidecar().clone()))
+    }
+
+    fn sidecar(&self) -> Sidecar {
+        self.try_sidecar().unwrap().unwrap()
+    }
+
+    fn edit_sidecar(&self, change: impl FnOnce(&mut Sidecar)) {
+        let mut sidecar = self.sidecar();
+        change(&mut sidecar);
+        self.file().save(None, sidecar).unwrap();
+    }
+
+    fn epochs(&self) -> Vec<u16> {
+        self.sidecar().keys.values().map(|entry| entry.epoch.get()).collect()
+    }
+
+    fn set_epochs(&self, epoch: u16) {
+        self.edit_sidecar(|it| it.keys.values_mut().for_each(|entry| entry.epoch = LocalEpoch::new(epoch)));
     }
 
     fn sidecar_path(&self) -> PathBuf {
@@ -157,20 +195,53 @@ impl Node {
     }
 }
 
+fn new_node() -> (Arc<MemoryFiles>, Node) {
+    let files = MemoryFiles::shared();
+    (files.clone(), Node::new(files, 7))
+}
+
+/// A node in its first start, with the keys of [`table`].
+fn bootstrapped() -> (Arc<MemoryFiles>, Node, Arc<Keystore>, KeyTable) {
+    let (files, node) = new_node();
+    let keystore = node.start().unwrap();
+    let table = table(keystore.load_token());
+    adopt(&keystore, &table);
+    (files, node, keystore, table)
+}
+
 /// Records and publishes a key table, and adds its unwrapped keys.
 fn adopt(keystore: &Keystore, table: &KeyTable) {
-    let change = keystore.record(table).unwrap();
-    keystore.publish(change);
+    keystore.publish(keystore.record(table).unwrap());
     for unopened in keystore.unopened_keys() {
         keystore.open(material(unopened.key, unopened.purpose)).unwrap();
     }
 }
 
-fn page() -> String {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/formats/sidecar.md");
-    std::fs::read_to_string(Path::new(path)).unwrap()
-}
-
 fn settled(raw: u64) -> LoadMark {
     LoadMark::Settled { token: token(raw) }
+}
+
+fn recording(base: &DiskImage) -> (Arc<RecordingFiles>, Arc<CallLog>) {
+    RecordingFiles::over(base.to_memory(), base.clone()).unwrap()
+}
+
+/// The files as seen by a process that is killed after `calls` calls.
+fn crash_after(calls: u64, files: SharedFiles) -> SharedFiles {
+    let (failing, failures) = FailingFiles::over(files);
+    failures.add(FailureRule::crash_after(calls));
+    failing
+}
+
+fn image_of(files: &MemoryFiles) -> DiskImage {
+    let mut image = DiskImage::empty(ROOT);
+    files.paths().into_iter().for_each(|path| image.put(&path, files.get(&path).unwrap()));
+    image
+}
+
+/// Decodes a valid sidecar of the current version.
+fn decoded(bytes: &[u8]) -> Option<Sidecar> {
+    match decode(bytes) {
+        Ok(ParsedSidecar::Known(sidecar)) => Some(*sidecar),
+        Ok(ParsedSidecar::UnsupportedVersion(_)) | Err(_) => None,
+    }
 }

@@ -12,19 +12,13 @@
 //! `cargo test -p elastickv-keyring nonces` performs 1e6 encryptions. With `ELASTICKV_SCALE=full` and
 //! `--release` it performs 1e8, in some minutes.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use bytes::BytesMut;
-use elastickv_crypto::{EntryContext, EnvelopeHeader, ROW_HEADER_BYTES, Raft, RowContext, Storage, Usage};
+use elastickv_crypto::{EntryContext, EnvelopeHeader, ROW_HEADER_BYTES, RowContext, Usage};
 use elastickv_sys::random::Random;
-use elastickv_test_support::failing_files::{FailingFiles, FailureRule};
-use elastickv_test_support::memory_files::MemoryFiles;
-use elastickv_test_support::recording_files::{CallLog, RecordingFiles};
-use elastickv_test_support::simulated_disk::DiskImage;
-use elastickv_types::GroupId;
 
 use super::*;
-use crate::{KeyAndNonce, KeyringError};
 
 /// The key id; the node, epoch and salt; and the counter. This combination must be unique.
 pub(super) type RecordedNonce = (u32, u64, u32);
@@ -97,19 +91,19 @@ struct Rules {
 const ALL: Rules = Rules { fresh_salt: true, durable_epochs: true, copies: true, last_epochs: true };
 const PLAIN: Rules = Rules { copies: false, last_epochs: false, ..ALL };
 
-/// A random source whose four-byte values, the salts, can be fixed.
+/// A random source whose four-byte values, the salts, are fixed.
 #[derive(Debug)]
-pub(super) struct FixedSaltRandom {
-    pub seeded: SharedRandom,
-    pub pinned: bool,
+pub(super) struct FixedSaltRandom(SharedRandom);
+
+impl FixedSaltRandom {
+    pub fn shared(seed: u64) -> SharedRandom {
+        Arc::new(Self(SeededRandom::shared(seed)))
+    }
 }
 
 impl Random for FixedSaltRandom {
     fn fill(&self, bytes: &mut [u8]) {
-        match bytes.len() {
-            4 if self.pinned => bytes.fill(7),
-            _ => self.seeded.fill(bytes),
-        }
+        if bytes.len() == 4 { bytes.fill(7) } else { self.0.fill(bytes) }
     }
 }
 
@@ -145,42 +139,27 @@ struct Simulation {
     counts: EventCounts,
 }
 
-fn image_of(memory: &MemoryFiles) -> DiskImage {
-    let mut image = DiskImage::empty(ROOT);
-    memory.paths().into_iter().for_each(|path| image.put(&path, memory.get(&path).unwrap()));
-    image
-}
-
 impl DataDir {
     fn of(image: &DiskImage, table: KeyTable) -> Self {
         let memory = image.to_memory();
         let (recording, call_log) = RecordingFiles::over(memory.clone(), image.clone()).unwrap();
         Self { memory, call_log, recording, keystore: None, table, before: image.clone() }
     }
-
-    fn image(&self) -> DiskImage {
-        image_of(&self.memory)
-    }
 }
 
 impl Simulation {
-    fn new(seed: u64, rules: Rules) -> Self {
+    /// The simulation adds its events to `counts`.
+    fn new(seed: u64, rules: Rules, counts: EventCounts) -> Self {
         let random =
-            Arc::new(FixedSaltRandom { seeded: SeededRandom::shared(seed), pinned: !rules.fresh_salt });
-        let mut simulation = Self {
-            rules,
-            random,
-            dirs: Vec::new(),
-            saved: Vec::new(),
-            recorder: Recorder::default(),
-            counts: EventCounts::default(),
-        };
+            if rules.fresh_salt { SeededRandom::shared(seed) } else { FixedSaltRandom::shared(seed) };
+        let (dirs, saved, recorder) = Default::default();
+        let mut simulation = Self { rules, random, dirs, saved, recorder, counts };
         let mut dir = DataDir::of(&DiskImage::empty(ROOT), table(token(0)));
         let keystore = simulation.node(Arc::clone(&dir.recording)).start().unwrap();
         dir.table = table(keystore.load_token());
         adopt(&keystore, &dir.table);
         // Before the first start with a sidecar there are no epochs to forget.
-        dir.before = dir.image();
+        dir.before = image_of(&dir.memory);
         dir.keystore = Some(keystore);
         simulation.dirs.push(dir);
         simulation
@@ -195,12 +174,8 @@ impl Simulation {
         self.random.u64() % below
     }
 
-    fn pick(&self) -> usize {
-        self.random_below(self.dirs.len() as u64) as usize
-    }
-
     fn step(&mut self) {
-        let dir = self.pick();
+        let dir = self.random_below(self.dirs.len() as u64) as usize;
         match self.random_below(100) {
             0..55 => self.seal(dir),
             55..68 => self.restart(dir),
@@ -236,49 +211,32 @@ impl Simulation {
 
     /// Starts a process on the directory and registers it.
     fn restart(&mut self, dir: usize) {
-        self.stop(dir);
         let directory = &mut self.dirs[dir];
         if !self.rules.durable_epochs {
-            let forgotten = directory.before.clone();
-            *directory = DataDir::of(&forgotten, directory.table.clone());
+            *directory = DataDir::of(&directory.before, directory.table.clone());
         }
-        directory.before = directory.image();
+        directory.before = image_of(&directory.memory);
         self.counts.starts += 1;
         let keystore = self.node(Arc::clone(&self.dirs[dir].recording)).start().unwrap();
         let dir = &mut self.dirs[dir];
-        for it in keystore.registrations() {
-            let registered = dir.table.keys.get_mut(&it.key).map(|entry| &mut entry.registered);
-            registered.into_iter().for_each(|registered| {
-                *registered = Some(RegisteredEpoch { epoch: it.epoch, token: it.token })
-            });
-        }
+        dir.table = dir.table.clone().register(&keystore);
         adopt(&keystore, &dir.table);
         let exhausted = keystore.status().iter().filter(|it| it.epoch == LocalEpoch::EXHAUSTED).count();
         self.counts.epochs_exhausted += exhausted as u64;
         dir.keystore = Some(keystore);
     }
 
-    fn stop(&mut self, dir: usize) {
-        self.dirs[dir].keystore = None;
-    }
-
     /// The node is killed at some call while it starts. Then it starts again successfully.
     fn interrupted_start(&mut self, dir: usize) {
-        self.stop(dir);
-        let calls = self.random_below(40);
-        let (failing, failures) = FailingFiles::over(Arc::clone(&self.dirs[dir].recording));
-        failures.add(FailureRule::crash_after(calls));
-        // If the start succeeded, this simulates a crash between recording the epoch and the first
-        // encryption.
+        let failing = crash_after(self.random_below(40), self.dirs[dir].recording.clone());
+        // If the start succeeded, this simulates a crash between recording the epoch and the first encryption.
         self.counts.interrupted_start += u64::from(self.node(failing).start().is_err());
         self.restart(dir);
     }
 
     /// The node is killed while it starts, and then the power fails.
     fn lose_power(&mut self, dir: usize) {
-        self.stop(dir);
-        let (failing, failures) = FailingFiles::over(Arc::clone(&self.dirs[dir].recording));
-        failures.add(FailureRule::crash_after(self.random_below(40)));
+        let failing = crash_after(self.random_below(40), self.dirs[dir].recording.clone());
         let _ = self.node(failing).start();
         let call_log = &self.dirs[dir].call_log;
         let disk = call_log.disk_after(call_log.len()).unwrap();
@@ -294,13 +252,11 @@ impl Simulation {
     /// new key. The key that the previous rotation replaced is closed, and the key before that is removed.
     fn rotate(&mut self, dir: usize) {
         let purpose = Purpose::ALL[self.random_below(2) as usize];
-        let id = key((self.random_below(u64::from(u32::MAX) - 1) + 1) as u32);
-        let earlier =
-            RegisteredEpoch { epoch: LocalEpoch::new(0xFFF9 + self.random_below(5) as u16), token: token(1) };
-        let nearly_exhausted = self.random_below(3) == 0 && self.rules.last_epochs;
+        let id = (self.random_below(u64::from(u32::MAX) - 1) + 1) as u32;
+        let earlier = registered(0xFFF9 + self.random_below(5) as u16, token(1));
+        let earlier = earlier.filter(|_| self.random_below(3) == 0 && self.rules.last_epochs);
         let dir = &mut self.dirs[dir];
         let Some(keystore) = &dir.keystore else { return };
-        let at = dir.table.index.next();
         dir.table.keys.retain(|_, entry| entry.purpose != purpose || entry.state != KeyState::Closed);
         for entry in dir.table.keys.values_mut().filter(|entry| entry.purpose == purpose) {
             entry.state = match entry.state {
@@ -308,14 +264,11 @@ impl Simulation {
                 KeyState::Retiring | KeyState::Closed => KeyState::Closed,
             };
         }
-        let mut new = key_table_entry(id, purpose, KeyState::Active, at.get());
-        new.registered = nearly_exhausted.then_some(earlier);
-        dir.table.keys.insert(id, new);
-        dir.table.index = at;
+        let at = dir.table.index.get() + 1;
+        dir.table = dir.table.clone().at(at).with(id, purpose, KeyState::Active, earlier);
         let change = keystore.record(&dir.table).unwrap();
-        for it in keystore.registrations().iter().filter(|it| it.key == id) {
-            let registered = Some(RegisteredEpoch { epoch: it.epoch, token: it.token });
-            dir.table.keys.get_mut(&id).unwrap().registered = registered;
+        for it in keystore.registrations().iter().filter(|it| it.key == key(id)) {
+            dir.table.keys.get_mut(&it.key).unwrap().registered = registered(it.epoch.get(), it.token);
         }
         keystore.publish(change);
         adopt(keystore, &dir.table);
@@ -337,17 +290,15 @@ impl Simulation {
         if self.dirs.len() == 6 {
             self.dirs.remove(0);
         }
-        let dir = dir.min(self.dirs.len() - 1);
-        let (image, table) = (self.dirs[dir].image(), self.dirs[dir].table.clone());
-        self.dirs.push(DataDir::of(&image, table));
-        let clone = self.dirs.len() - 1;
-        self.restart(clone);
+        let original = &self.dirs[dir.min(self.dirs.len() - 1)];
+        self.dirs.push(DataDir::of(&image_of(&original.memory), original.table.clone()));
+        self.restart(self.dirs.len() - 1);
         self.counts.clones += 1;
     }
 
     fn save(&mut self, dir: usize) {
         let dir = &self.dirs[dir];
-        self.saved.push((dir.image(), dir.table.clone()));
+        self.saved.push((image_of(&dir.memory), dir.table.clone()));
     }
 
     /// Restores a saved directory.
@@ -363,43 +314,30 @@ impl Simulation {
 }
 
 /// Runs simulations with the seeds 1, 2, 3, … until `seals` encryptions are done. Each simulation does at
-/// most `per_seed` encryptions.
-fn run(seals: u64, per_seed: u64, rules: Rules) -> (u64, u64, EventCounts) {
+/// most `per_seed` encryptions. Returns the number of repeated nonces.
+fn run(seals: u64, per_seed: u64, rules: Rules) -> (u64, EventCounts) {
     let (mut total, mut repeated, mut counts) = (0, 0, EventCounts::default());
     for seed in 1.. {
-        let mut simulation = Simulation::new(seed, rules);
+        let mut simulation = Simulation::new(seed, rules, counts);
         while simulation.recorder.seals < per_seed {
             simulation.step();
         }
         total += simulation.recorder.seals;
         repeated += simulation.recorder.repeated;
         assert!(!(rules.fresh_salt && simulation.recorder.repeated > 0), "seed {seed} repeats a nonce");
-        counts.add(&simulation.counts);
+        counts = simulation.counts;
         if total >= seals {
             break;
         }
     }
     println!("{total} seals, {repeated} repeated; {counts:?}");
-    (total, repeated, counts)
-}
-
-impl EventCounts {
-    fn add(&mut self, other: &EventCounts) {
-        self.starts += other.starts;
-        self.interrupted_start += other.interrupted_start;
-        self.power_losses += other.power_losses;
-        self.rotations += other.rotations;
-        self.clones += other.clones;
-        self.rollback += other.rollback;
-        self.counters_exhausted += other.counters_exhausted;
-        self.epochs_exhausted += other.epochs_exhausted;
-    }
+    (repeated, counts)
 }
 
 #[test]
 fn no_nonce_is_used_twice() {
     let (seals, per_seed) = if full() { (100_000_000, 2_000_000) } else { (1_000_000, 50_000) };
-    let (_, repeated, counts) = run(seals, per_seed, ALL);
+    let (repeated, counts) = run(seals, per_seed, ALL);
     assert_eq!(repeated, 0);
     let minimums = [
         (counts.starts, 2000),
@@ -415,7 +353,7 @@ fn no_nonce_is_used_twice() {
 }
 
 fn repeated(rules: Rules) -> u64 {
-    run(100_000, 50_000, rules).1
+    run(100_000, 50_000, rules).0
 }
 
 /// Fresh salts would hide an epoch that is used twice. Here the salt is fixed, so epochs alone must prevent
@@ -423,7 +361,7 @@ fn repeated(rules: Rules) -> u64 {
 #[test]
 fn epochs_are_sufficient_without_copied_directories() {
     let (seals, per_seed) = if full() { (100_000_000, 20_000) } else { (500_000, 10_000) };
-    assert_eq!(run(seals, per_seed, Rules { fresh_salt: false, ..PLAIN }).1, 0);
+    assert_eq!(run(seals, per_seed, Rules { fresh_salt: false, ..PLAIN }).0, 0);
 }
 
 #[test]

@@ -1,14 +1,9 @@
 //! Sidecars round-trip, and a changed byte never gives another valid sidecar.
 
-use std::collections::BTreeMap;
-
-use elastickv_types::{Commitment, GroupId};
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 
 use super::*;
-use crate::sidecar::{ParsedSidecar, decode, encode};
-use crate::{ActiveKeys, EpochFloor, Sidecar, SidecarKey};
 
 fn load_mark() -> impl Strategy<Value = LoadMark> {
     (any::<u64>(), any::<Option<u64>>(), any::<bool>()).prop_map(|(now, previous, starting)| {
@@ -21,31 +16,19 @@ fn label() -> impl Strategy<Value = String> {
     prop_oneof![4 => "[a-z0-9:/._-]{0,40}", 1 => any::<String>()]
 }
 
-fn entry(purpose: Purpose, state: KeyState) -> impl Strategy<Value = SidecarKey> {
-    let kek = (label(), label(), label());
-    (
-        vec(any::<u8>(), 1..100),
-        any::<[u8; 32]>(),
-        0..253_402_300_799_i64,
-        0..1_000_000_000_i32,
-        any::<u16>(),
-        any::<u64>(),
-        kek,
-    )
-        .prop_map(
-            move |(wrapped, commitment, second, nanosecond, epoch, load, (provider, key, version))| {
-                SidecarKey {
-                    purpose,
-                    state,
-                    wrapped: WrappedKey::new(Bytes::from(wrapped)).unwrap(),
-                    commitment: Commitment::new(commitment),
-                    created: jiff::Timestamp::new(second, nanosecond).unwrap(),
-                    epoch: LocalEpoch::new(epoch),
-                    token: token(load),
-                    kek: KekLabel { provider, key, version },
-                }
-            },
-        )
+prop_compose! {
+    fn entry(purpose: Purpose, state: KeyState)(
+        wrapped in vec(any::<u8>(), 1..100).prop_map(|bytes| WrappedKey::new(bytes.into()).unwrap()),
+        commitment in any::<[u8; 32]>().prop_map(Commitment::new),
+        (second, nanosecond) in (0..253_402_300_799_i64, 0..1_000_000_000_i32),
+        epoch in any::<u16>().prop_map(LocalEpoch::new),
+        token in any::<u64>().prop_map(LoadToken::new),
+        (provider, key, version) in (label(), label(), label()),
+    ) -> SidecarKey {
+        let created = jiff::Timestamp::new(second, nanosecond).unwrap();
+        let kek = KekLabel { provider, key, version };
+        SidecarKey { purpose, state, wrapped, commitment, created, epoch, token, kek }
+    }
 }
 
 fn old_entry() -> impl Strategy<Value = SidecarKey> {
@@ -61,9 +44,7 @@ prop_compose! {
         applied in any::<u64>(),
         storage_cutover in any::<Option<u64>>(),
         cutovers in btree_map(1..u64::MAX, any::<u64>(), 0..4),
-        ids in vec(1..u32::MAX, 8).prop_filter("distinct", |ids| {
-            ids.iter().collect::<std::collections::BTreeSet<_>>().len() == ids.len()
-        }),
+        ids in vec(1..u32::MAX, 8).prop_filter("distinct", |ids| BTreeSet::from_iter(ids).len() == 8),
         storage in entry(Purpose::Storage, KeyState::Active),
         raft in entry(Purpose::Raft, KeyState::Active),
         renewed in any::<Option<(u64, u16)>>(),
@@ -87,20 +68,13 @@ prop_compose! {
     }
 }
 
-fn read(bytes: &[u8]) -> Option<Sidecar> {
-    match decode(bytes) {
-        Ok(ParsedSidecar::Known(sidecar)) => Some(*sidecar),
-        Ok(ParsedSidecar::UnsupportedVersion(_)) | Err(_) => None,
-    }
-}
-
 proptest! {
     #![proptest_config(cases(300, 20_000))]
 
     #[test]
     fn sidecars_round_trip(sidecar in sidecar()) {
         let written = encode(&sidecar).unwrap();
-        prop_assert_eq!(read(&written), Some(sidecar));
+        prop_assert_eq!(decoded(&written), Some(sidecar));
     }
 
     #[test]
@@ -109,7 +83,7 @@ proptest! {
         let at = at.index(bytes.len());
         let before = bytes[at];
         bytes[at] ^= by;
-        if let Some(found) = read(&bytes) {
+        if let Some(found) = decoded(&bytes) {
             prop_assert!(before.is_ascii_whitespace() && bytes[at].is_ascii_whitespace());
             prop_assert_eq!(found, sidecar);
         }
@@ -120,40 +94,36 @@ proptest! {
         let bytes = encode(&sidecar).unwrap();
         // The last byte is only the final newline.
         let len = len.index(bytes.len() - 1);
-        prop_assert_eq!(read(&bytes[..len]), None);
+        prop_assert_eq!(decoded(&bytes[..len]), None);
     }
 }
 
 /// Control run: without the checksum, a changed digit gives another epoch.
 #[test]
 fn control_without_the_checksum_a_changed_epoch_is_undetected() {
-    let mut sidecar = Sidecar::with_table(None, &owner().node, settled(1), &table(token(1))).unwrap();
+    let mut sidecar = table(token(1)).to_sidecar(settled(1));
     sidecar.keys.values_mut().for_each(|entry| entry.epoch = LocalEpoch::new(77));
     let text = String::from_utf8(encode(&sidecar).unwrap()).unwrap();
     let flipped = text.replace("\"local_epoch\": 77", "\"local_epoch\": 37");
-    assert!(read(flipped.as_bytes()).is_none());
+    assert!(decoded(flipped.as_bytes()).is_none());
     let checked = decode(flipped.as_bytes()).unwrap_err();
-    let crate::SidecarFormatError::Checksum { written, computed } = checked else { panic!("{checked}") };
-    let found = read(flipped.replace(&written, &computed).as_bytes()).unwrap();
+    let SidecarFormatError::Checksum { written, computed } = checked else { panic!("{checked}") };
+    let found = decoded(flipped.replace(&written, &computed).as_bytes()).unwrap();
     assert!(found.keys.values().all(|entry| entry.epoch == LocalEpoch::new(37)), "it reads as a lower epoch");
 }
 
-/// Every single-bit change of one file.
 #[test]
 fn every_changed_bit_of_a_sidecar_is_detected() {
-    let sidecar = Sidecar::with_table(None, &owner().node, settled(1), &table(token(1))).unwrap();
+    let sidecar = table(token(1)).to_sidecar(settled(1));
     let good = encode(&sidecar).unwrap();
-    let mut same = 0;
     for at in 0..good.len() {
         for bit in 0..8 {
             let mut bytes = good.clone();
             bytes[at] ^= 1 << bit;
-            if let Some(found) = read(&bytes) {
+            if let Some(found) = decoded(&bytes) {
                 assert_eq!(found, sidecar, "byte {at}, bit {bit}");
                 assert!(bytes[at].is_ascii_whitespace());
-                same += 1;
             }
         }
     }
-    println!("{} bits, {same} of them in whitespace", good.len() * 8);
 }

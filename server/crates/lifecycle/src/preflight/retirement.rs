@@ -163,7 +163,6 @@ mod tests {
     fn only_a_count_that_began_after_the_closing_is_accepted() {
         let mut facts = facts::sample();
         let check = |facts: &MemberCapabilities| rows(facts, key(7), Some(at(20)));
-        facts.counted = None;
         assert_eq!(check(&facts), Some(GateProblem::NotCounted));
         let count = |begun, rows| facts::count(at(begun), [(key(7), rows)]);
         facts.counted = Some(count(19, 0));
@@ -181,10 +180,8 @@ mod tests {
         let mut facts = facts::sample();
         facts.snapshot = Some(at(20));
         let needed = at(20);
-        assert_eq!(
-            snapshot(&facts, Some(needed)),
-            Some(GateProblem::SnapshotFromBefore { snapshot: at(20), needed })
-        );
+        let too_old = GateProblem::SnapshotFromBefore { snapshot: at(20), needed };
+        assert_eq!(snapshot(&facts, Some(needed)), Some(too_old));
         facts.snapshot = Some(at(21));
         assert_eq!(snapshot(&facts, Some(needed)), None);
         facts.snapshot = None;
@@ -206,10 +203,8 @@ mod tests {
         assert_eq!(log(&facts, last), Some(GateProblem::LogFromBefore { first: at(30), last: at(30) }));
         facts.first_log = at(31);
         facts.snapshot = Some(at(30));
-        assert_eq!(
-            log(&facts, last),
-            Some(GateProblem::SnapshotFromBefore { snapshot: at(30), needed: at(30) })
-        );
+        let too_old = GateProblem::SnapshotFromBefore { snapshot: at(30), needed: at(30) };
+        assert_eq!(log(&facts, last), Some(too_old));
         facts.snapshot = Some(at(31));
         assert_eq!(log(&facts, last), None);
     }

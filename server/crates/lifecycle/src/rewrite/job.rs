@@ -71,32 +71,19 @@ fn all_done(job: OperationId, active: KeyId, reports: &[MemberReport]) -> Option
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
 
-    use elastickv_consensus::Member;
     use elastickv_mvcc::rewrite::RowAmount;
-    use elastickv_types::StoreId;
 
     use super::*;
     use crate::member_report::{JobPart, MemberCapabilities};
     use crate::tests::facts;
-
-    fn key(raw: u32) -> KeyId {
-        KeyId::from_u32(raw).unwrap()
-    }
 
     fn job() -> OperationId {
         OperationId::from_bytes([7; 16])
     }
 
     fn report(part: Option<JobPart>) -> MemberReport {
-        let member = Member {
-            name: "n1".parse().unwrap(),
-            address: "10.0.0.1:1".parse().unwrap(),
-            store_id: StoreId::from_bytes([1; 16]),
-        };
-        let answer = Ok(MemberCapabilities { rewrite: part, ..facts::sample() });
-        MemberReport { member, asked_ms: 0, took: Duration::ZERO, answer }
+        facts::report(MemberCapabilities { rewrite: part, ..facts::sample() })
     }
 
     fn done(under: u32) -> JobPart {
@@ -106,7 +93,7 @@ mod tests {
             activity: "done".to_owned(),
             done: true,
             log_sealed: true,
-            under: Some(key(under)),
+            under: KeyId::from_u32(under),
             total: amount,
             finished: amount,
             unopened: 0,
@@ -118,7 +105,8 @@ mod tests {
 
     #[test]
     fn a_job_ends_when_all_members_are_done_under_the_active_key() {
-        let over = |parts: [Option<JobPart>; 2]| all_done(job(), key(3), &parts.map(report));
+        let over =
+            |parts: [Option<JobPart>; 2]| all_done(job(), KeyId::from_u32(3).unwrap(), &parts.map(report));
         assert_eq!(over([Some(done(3)), Some(done(3))]), Some(true));
         let clear = JobPart { log_sealed: false, ..done(3) };
         assert_eq!(over([Some(clear), Some(done(3))]), Some(false));

@@ -120,16 +120,14 @@ impl Throttle {
 
 #[cfg(test)]
 mod tests {
-    use parking_lot::Mutex;
-
     use super::*;
 
-    #[derive(Debug, Default)]
-    struct FakeLatency(Mutex<Option<Duration>>);
+    #[derive(Debug)]
+    struct FakeLatency(Option<Duration>);
 
     impl ClientLatencySource for FakeLatency {
         fn p99(&self) -> Option<Duration> {
-            *self.0.lock()
+            self.0
         }
     }
 
@@ -174,24 +172,19 @@ mod tests {
 
     #[test]
     fn the_speed_is_halved_while_that_lowers_the_latency() {
-        let client_latency = FakeLatency::default();
         let mut now = MonotonicTime::default();
         let mut throttle = Throttle::new(now);
         let mut adjust_to = |p99: Option<u64>, throttle: &mut Throttle| {
-            *client_latency.0.lock() = p99.map(ms);
             now = now.after(INTERVAL);
-            let _ = throttle.adjust(&client_latency, now);
+            let _ = throttle.adjust(&FakeLatency(p99.map(ms)), now);
             throttle.slowdown
         };
         assert_eq!(adjust_to(Some(10), &mut throttle), 1);
         assert_eq!(adjust_to(Some(24), &mut throttle), 1, "longer than usual, but acceptable");
         assert_eq!([(); 4].map(|()| adjust_to(Some(60), &mut throttle)), [2, 4, 8, 16]);
         assert_eq!([(); 5].map(|()| adjust_to(Some(15), &mut throttle)), [8, 4, 2, 1, 1]);
-        assert_eq!(
-            [(); 7].map(|()| adjust_to(Some(60), &mut throttle)),
-            [2, 4, 8, 16, 1, 1, 1],
-            "it does not help"
-        );
+        let without_effect = [(); 7].map(|()| adjust_to(Some(60), &mut throttle));
+        assert_eq!(without_effect, [2, 4, 8, 16, 1, 1, 1]);
         assert_eq!([(); 3].map(|()| adjust_to(Some(15), &mut throttle)), [1, 1, 1]);
         let busy = adjust_to(Some(130), &mut throttle);
         assert_eq!((busy, adjust_to(None, &mut throttle)), (2, 1), "no client waits");
@@ -203,11 +196,10 @@ mod tests {
 
     #[test]
     fn a_disk_that_is_always_slow_does_not_slow_down_the_work() {
-        let client_latency = FakeLatency(Mutex::new(Some(ms(80))));
-        let mut throttle = Throttle::new(MonotonicTime::default());
+        let start = MonotonicTime::default();
+        let mut throttle = Throttle::new(start);
         for second in 1..100 {
-            let _ =
-                throttle.adjust(&client_latency, MonotonicTime::default().after(Duration::from_secs(second)));
+            let _ = throttle.adjust(&FakeLatency(Some(ms(80))), start.after(Duration::from_secs(second)));
             assert!(!throttle.is_throttled());
         }
     }

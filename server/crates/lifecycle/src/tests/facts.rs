@@ -1,14 +1,10 @@
 //! Sample answers of members.
 
-use std::time::Duration;
-
 use elastickv_consensus::Member;
 use elastickv_fsm::Fingerprint;
 use elastickv_types::{KeyId, LocalEpoch, LogIndex, Purpose, StoreId};
 
-use crate::member_report::{
-    DiskHeadroom, KekProbeResult, MemberCapabilities, MemberKey, MemberReport, MemberRowCount,
-};
+use super::*;
 
 pub fn sample() -> MemberCapabilities {
     MemberCapabilities {
@@ -41,8 +37,7 @@ pub fn sample() -> MemberCapabilities {
 }
 
 pub fn report(facts: MemberCapabilities) -> MemberReport {
-    let address = "127.0.0.1:1".parse().unwrap();
-    let member = Member { name: facts.name.clone(), address, store_id: facts.store };
+    let member = Member { name: facts.name.clone(), store_id: facts.store, ..member(0) };
     MemberReport { member, asked_ms: 0, took: Duration::ZERO, answer: Ok(facts) }
 }
 

@@ -1,27 +1,16 @@
 //! Tests of the preflight checks: one test per check, and properties that hold for all checks.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::LazyLock;
 
-use elastickv_consensus::{Member, Membership};
-use elastickv_fsm::{ControlState, OperationKind};
-use elastickv_types::*;
+use elastickv_fsm::Fingerprint;
 use proptest::prelude::*;
 
-use super::sim::{Sim, cluster_id, membership_id};
-use crate::preflight::{ForBootstrap, ForStorage, GateProof, REQUIRED_FORMATS, judge};
-use crate::*;
+use super::*;
+use crate::GateVerdict::{Blocks, NotAsked, Passes, Warns};
+use crate::preflight::{ForBootstrap, ForStorage, GateProof, judge};
 
 const GATES: [Gate; 5] =
     [Gate::Bootstrap, Gate::EnableStorage, Gate::EnableRaft, Gate::Rotate(Purpose::Raft), Gate::Rewrap];
-
-fn member(position: u8) -> Member {
-    Member {
-        name: format!("n{position}").parse().unwrap(),
-        address: format!("10.0.0.{position}:1").parse().unwrap(),
-        store_id: StoreId::from_bytes([position; 16]),
-    }
-}
 
 /// Three voters and a learner without problems, in a bootstrapped cluster.
 #[derive(Clone)]
@@ -31,24 +20,15 @@ struct Case {
 }
 
 impl Case {
-    fn new(control: Arc<ControlState>) -> Self {
-        let members: Vec<_> = (1..=4).map(member).collect();
-        let voters = members.iter().take(3).map(Member::id).collect();
-        let view = ClusterView {
-            me: members[0].id(),
-            cluster: cluster_id(),
-            applied: LogIndex::new(9),
-            membership: Membership {
-                voters: vec![voters],
-                members: members.iter().map(|member| (member.id(), member.clone())).collect(),
-            },
-            membership_id: Some(membership_id()),
-            changing: false,
-            admitted: members.iter().map(Member::id).collect(),
-            groups: Vec::new(),
-            control,
-        };
-        let reports = members.iter().map(|member| report(member, &view.control)).collect();
+    async fn new() -> Self {
+        let sim = Sim::after(OperationKind::Bootstrap, 4).await;
+        let (view, mut reports) = sim.ops[0].ask_all_members().await.unwrap();
+        reports.sort_by_key(|report| report.member.name.clone());
+        for report in &mut reports {
+            (report.asked_ms, report.took) = (1_000_000, Duration::ZERO);
+            let facts = report.answer.as_mut().unwrap();
+            (facts.unix_ms, facts.probe) = (1_000_000, KekProbeResult::Opened);
+        }
         Self { view, reports }
     }
 
@@ -64,72 +44,33 @@ impl Case {
     fn found(&self, gate: Gate, check: GateCheck, position: usize) -> (GateVerdict, Option<GateProblem>) {
         let judgement = self.judge(gate);
         let name = &self.reports[position].member.name;
-        let mut of = judgement
-            .findings
-            .iter()
-            .filter(|found| found.check == check && found.member.as_ref() == Some(name));
+        let mut of =
+            judgement.findings.iter().filter(|it| it.check == check && it.member.as_ref() == Some(name));
         let found = of.next().unwrap();
         assert!(of.next().is_none(), "{check:?} has one finding per member");
         (found.verdict, found.problem.clone())
     }
-}
 
-fn report(member: &Member, control: &ControlState) -> MemberReport {
-    let keys = control.keys.iter().map(|(key, row)| MemberKey {
-        key,
-        purpose: row.purpose,
-        open: true,
-        epoch: LocalEpoch::new(3),
-        seals: 5,
-        seal_key: false,
-    });
-    let facts = MemberCapabilities {
-        rewrite: None,
-        counted: None,
-        older_reads: 0,
-        building: None,
-        last_sealed: Default::default(),
-        leftovers: Vec::new(),
-        name: member.name.clone(),
-        store: member.store_id,
-        cluster: Some(cluster_id()),
-        build: "abc".into(),
-        formats: REQUIRED_FORMATS.iter().map(|(name, version)| ((*name).to_owned(), *version)).collect(),
-        encryption: true,
-        kek: Some(KekLabel { provider: "test".into(), key: "kek".into(), version: "1".into() }),
-        probe: KekProbeResult::Opened,
-        applied: LogIndex::new(9),
-        control_index: control.control_index,
-        fingerprint: control.fingerprint(),
-        load: Some(LoadToken::new(1)),
-        keys: keys.collect(),
-        unix_ms: 1_000_000,
-        disk: DiskHeadroom { free: 100, reserve: 10 },
-        syncs_directories: true,
-        first_log: LogIndex::new(1),
-        snapshot: None,
-        sidecar: true,
-    };
-    MemberReport { member: member.clone(), asked_ms: 1_000_000, took: Duration::ZERO, answer: Ok(facts) }
-}
-
-/// The state of the control group after a bootstrap.
-fn bootstrapped() -> Arc<ControlState> {
-    static ONCE: std::sync::OnceLock<Arc<ControlState>> = std::sync::OnceLock::new();
-    let build = || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-        runtime.unwrap().block_on(async {
-            let sim = Sim::new(3);
-            sim.run();
-            sim.done(OperationKind::Bootstrap, 1).await;
-            sim.control()
-        })
-    };
-    ONCE.get_or_init(|| std::thread::scope(|scope| scope.spawn(build).join().unwrap())).clone()
+    fn blocker(&self, gate: Gate, check: GateCheck, position: usize) -> GateProblem {
+        let (verdict, problem) = self.found(gate, check, position);
+        assert_eq!(verdict, Blocks, "{gate:?}, {check:?}");
+        problem.unwrap()
+    }
 }
 
 fn healthy() -> Case {
-    Case::new(bootstrapped())
+    static HEALTHY: LazyLock<Case> = LazyLock::new(|| {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+        runtime.unwrap().block_on(Case::new())
+    });
+    HEALTHY.clone()
+}
+
+/// A healthy cluster, except for the answer of one member.
+fn with(position: usize, change: impl FnOnce(&mut MemberCapabilities)) -> Case {
+    let mut case = healthy();
+    change(case.facts(position));
+    case
 }
 
 #[test]
@@ -150,65 +91,51 @@ fn a_member_that_does_not_answer_blocks_every_gate_except_rotation() {
     let mut case = healthy();
     case.reports[2].answer = Err(NoAnswer("connection refused".into()));
     for gate in GATES {
-        let expected = if gate.requires_all_members() { GateVerdict::Blocks } else { GateVerdict::Warns };
+        let expected = if gate.requires_all_members() { Blocks } else { Warns };
         let problem = Some(GateProblem::NoAnswer("connection refused".into()));
         assert_eq!(case.found(gate, GateCheck::Reachable, 2), (expected, problem));
-        assert_eq!(case.found(gate, GateCheck::Kek, 2).0, GateVerdict::NotAsked);
+        assert_eq!(case.found(gate, GateCheck::Kek, 2).0, NotAsked);
         assert_eq!(case.judge(gate).cohort.len(), 3);
     }
     assert!(case.judge(Gate::Rotate(Purpose::Storage)).passed());
-    assert!(
-        !case.judge(Gate::Bootstrap).may_pass_soon(false) && case.judge(Gate::Bootstrap).may_pass_soon(true)
-    );
+    let bootstrap = case.judge(Gate::Bootstrap);
+    assert!(!bootstrap.may_pass_soon(false) && bootstrap.may_pass_soon(true));
     case.reports[1].answer = Err(NoAnswer("connection refused".into()));
     assert!(!case.judge(Gate::Rotate(Purpose::Storage)).passed(), "no majority answers");
 }
 
 #[test]
 fn an_answer_from_another_node_blocks() {
-    let mut case = healthy();
-    case.facts(1).name = "n9".parse().unwrap();
+    let case = with(1, |facts| facts.name = "n9".parse().unwrap());
     let problem = GateProblem::WrongNode { found: "n9".parse().unwrap() };
-    assert_eq!(case.found(Gate::Bootstrap, GateCheck::Identity, 1), (GateVerdict::Blocks, Some(problem)));
-    let mut case = healthy();
-    case.facts(1).store = StoreId::from_bytes([9; 16]);
-    assert_eq!(case.found(Gate::Rotate(Purpose::Raft), GateCheck::Identity, 1).0, GateVerdict::Blocks);
-    let mut case = healthy();
-    case.facts(1).cluster = None;
-    assert_eq!(
-        case.found(Gate::Bootstrap, GateCheck::Identity, 1),
-        (GateVerdict::Blocks, Some(GateProblem::WrongCluster))
-    );
+    assert_eq!(case.blocker(Gate::Bootstrap, GateCheck::Identity, 1), problem);
+    let case = with(1, |facts| facts.store = StoreId::from_bytes([9; 16]));
+    assert_eq!(case.found(Gate::Rotate(Purpose::Raft), GateCheck::Identity, 1).0, Blocks);
+    let case = with(1, |facts| facts.cluster = None);
+    assert_eq!(case.blocker(Gate::Bootstrap, GateCheck::Identity, 1), GateProblem::WrongCluster);
     assert_eq!(case.judge(Gate::Bootstrap).cohort.len(), 3, "an unidentified node is not registered");
 }
 
 #[test]
 fn an_older_build_blocks() {
-    let mut case = healthy();
-    case.facts(3).formats.remove("envelopes");
-    let problem = GateProblem::FormatTooOld { build: "abc".into(), format: "envelopes", has: 0, needs: 1 };
-    assert_eq!(case.found(Gate::EnableRaft, GateCheck::Formats, 3), (GateVerdict::Blocks, Some(problem)));
+    let case = with(3, |facts| _ = facts.formats.remove("envelopes"));
+    let problem =
+        GateProblem::FormatTooOld { build: "build-1".into(), format: "envelopes", has: 0, needs: 1 };
+    assert_eq!(case.blocker(Gate::EnableRaft, GateCheck::Formats, 3), problem);
 }
 
 #[test]
 fn a_member_without_encryption_or_kek_blocks() {
-    let mut case = healthy();
-    case.facts(3).encryption = false;
-    let found = case.found(Gate::Bootstrap, GateCheck::Encryption, 3);
-    assert_eq!(found, (GateVerdict::Blocks, Some(GateProblem::EncryptionNotEnabled)));
-    assert_eq!(case.found(Gate::Bootstrap, GateCheck::Kek, 3).0, GateVerdict::NotAsked);
-    let mut case = healthy();
-    case.facts(3).kek = None;
-    assert_eq!(
-        case.found(Gate::Bootstrap, GateCheck::Encryption, 3),
-        (GateVerdict::Blocks, Some(GateProblem::NoKek))
-    );
+    let case = with(3, |facts| facts.encryption = false);
+    assert_eq!(case.blocker(Gate::Bootstrap, GateCheck::Encryption, 3), GateProblem::EncryptionNotEnabled);
+    assert_eq!(case.found(Gate::Bootstrap, GateCheck::Kek, 3).0, NotAsked);
+    let case = with(3, |facts| facts.kek = None);
+    assert_eq!(case.blocker(Gate::Bootstrap, GateCheck::Encryption, 3), GateProblem::NoKek);
 }
 
 #[test]
 fn a_leader_without_a_kek_is_the_only_blocker() {
-    let mut case = healthy();
-    case.facts(0).encryption = false;
+    let mut case = with(0, |facts| facts.encryption = false);
     (0..4).for_each(|position| case.facts(position).probe = KekProbeResult::NotAsked);
     let judgement = case.judge(Gate::Bootstrap);
     let blocking: Vec<_> = judgement.blockers().filter_map(|found| found.member.clone()).collect();
@@ -219,16 +146,15 @@ fn a_leader_without_a_kek_is_the_only_blocker() {
 #[test]
 fn a_member_must_decrypt_a_probe_to_prove_that_it_has_the_kek() {
     let cases = [
-        (KekProbeResult::Mismatch, GateVerdict::Blocks),
-        (KekProbeResult::NotAsked, GateVerdict::Blocks),
-        (KekProbeResult::NoKek, GateVerdict::Blocks),
-        (KekProbeResult::Unavailable("out".into()), GateVerdict::Blocks),
-        (KekProbeResult::OpenedByPrevious, GateVerdict::Warns),
+        (KekProbeResult::Mismatch, Blocks),
+        (KekProbeResult::NotAsked, Blocks),
+        (KekProbeResult::NoKek, Blocks),
+        (KekProbeResult::Unavailable("out".into()), Blocks),
+        (KekProbeResult::OpenedByPrevious, Warns),
     ];
     for (probe, expected) in cases {
         for gate in GATES {
-            let mut case = healthy();
-            case.facts(2).probe = probe.clone();
+            let case = with(2, |facts| facts.probe = probe.clone());
             assert_eq!(case.found(gate, GateCheck::Kek, 2).0, expected, "{probe:?}");
         }
     }
@@ -250,40 +176,30 @@ fn a_kek_outage_on_all_members_is_temporary() {
 
 #[test]
 fn a_different_state_blocks_permanently_and_an_older_state_temporarily() {
-    let mut case = healthy();
-    case.facts(2).fingerprint = elastickv_fsm::Fingerprint::new([0; 32]);
+    let case = with(2, |facts| facts.fingerprint = Fingerprint::new([0; 32]));
     for gate in GATES {
-        assert_eq!(case.found(gate, GateCheck::State, 2).0, GateVerdict::Blocks);
+        assert_eq!(case.found(gate, GateCheck::State, 2).0, Blocks);
         assert!(!case.judge(gate).may_pass_soon(false));
     }
-    let mut case = healthy();
-    case.facts(2).control_index = None;
-    assert_eq!(case.found(Gate::EnableRaft, GateCheck::State, 2).0, GateVerdict::Blocks);
+    let case = with(2, |facts| facts.control_index = None);
+    assert_eq!(case.found(Gate::EnableRaft, GateCheck::State, 2).0, Blocks);
     assert!(case.judge(Gate::EnableRaft).may_pass_soon(false));
-    assert_eq!(case.found(Gate::Rotate(Purpose::Raft), GateCheck::State, 2).0, GateVerdict::Warns);
-    let mut case = healthy();
-    case.facts(2).control_index = Some(LogIndex::new(1000));
-    assert_eq!(
-        case.found(Gate::EnableRaft, GateCheck::State, 2),
-        (GateVerdict::Blocks, Some(GateProblem::StateAhead))
-    );
+    assert_eq!(case.found(Gate::Rotate(Purpose::Raft), GateCheck::State, 2).0, Warns);
+    let case = with(2, |facts| facts.control_index = Some(LogIndex::new(1000)));
+    assert_eq!(case.blocker(Gate::EnableRaft, GateCheck::State, 2), GateProblem::StateAhead);
 }
 
 #[test]
 fn cutovers_require_open_keys_on_all_members() {
-    let mut case = healthy();
-    case.facts(3).keys.iter_mut().for_each(|held| held.open = false);
+    let case = with(3, |facts| facts.keys.iter_mut().for_each(|held| held.open = false));
     for gate in GATES {
-        let expected = if gate.requires_open_keys() { GateVerdict::Blocks } else { GateVerdict::Warns };
+        let expected = if gate.requires_open_keys() { Blocks } else { Warns };
         assert_eq!(case.found(gate, GateCheck::Keys, 3).0, expected, "{gate:?}");
     }
     assert!(case.judge(Gate::EnableStorage).may_pass_soon(false));
-    case.facts(3).keys.clear();
-    assert_eq!(
-        case.found(Gate::EnableStorage, GateCheck::Keys, 3).0,
-        GateVerdict::Blocks,
-        "an unknown key counts as not open"
-    );
+    // An unknown key counts as not open.
+    let case = with(3, |facts| facts.keys.clear());
+    assert_eq!(case.found(Gate::EnableStorage, GateCheck::Keys, 3).0, Blocks);
 }
 
 #[test]
@@ -294,22 +210,19 @@ fn short_ids_are_unique_among_current_and_former_members() {
     case.view.admitted.insert(colliding);
     let problem = Some(GateProblem::NodeIdCollision { with: colliding });
     for gate in GATES {
-        assert_eq!(case.found(gate, GateCheck::ShortId, 1), (GateVerdict::Blocks, problem.clone()));
+        assert_eq!(case.found(gate, GateCheck::ShortId, 1), (Blocks, problem.clone()));
     }
 }
 
 #[test]
 fn exhausted_epochs_block_every_gate_except_rotation() {
-    let set = |epoch| {
-        let mut case = healthy();
-        case.facts(1).keys.iter_mut().for_each(|held| held.epoch = LocalEpoch::new(epoch));
-        case
-    };
+    let set =
+        |epoch| with(1, |facts| facts.keys.iter_mut().for_each(|held| held.epoch = LocalEpoch::new(epoch)));
     for gate in GATES {
-        let expected = if gate.requires_all_members() { GateVerdict::Blocks } else { GateVerdict::Warns };
+        let expected = if gate.requires_all_members() { Blocks } else { Warns };
         assert_eq!(set(0xffff).found(gate, GateCheck::Epochs, 1).0, expected);
-        assert_eq!(set(0xff01).found(gate, GateCheck::Epochs, 1).0, GateVerdict::Warns);
-        assert_eq!(set(0xff00).found(gate, GateCheck::Epochs, 1).0, GateVerdict::Passes);
+        assert_eq!(set(0xff01).found(gate, GateCheck::Epochs, 1).0, Warns);
+        assert_eq!(set(0xff00).found(gate, GateCheck::Epochs, 1).0, Passes);
     }
     assert!(set(0xffff).judge(Gate::Rotate(Purpose::Raft)).passed());
 }
@@ -317,29 +230,26 @@ fn exhausted_epochs_block_every_gate_except_rotation() {
 #[test]
 fn a_large_clock_skew_blocks_but_network_latency_does_not() {
     let of_gate = |gate, unix_ms, took| {
-        let mut case = healthy();
-        case.facts(1).unix_ms = unix_ms;
+        let mut case = with(1, |facts| facts.unix_ms = unix_ms);
         case.reports[1].took = Duration::from_millis(took);
         case.found(gate, GateCheck::Clock, 1).0
     };
     let at = |unix_ms, took| of_gate(Gate::EnableRaft, unix_ms, took);
-    assert_eq!(at(1_000_400, 0), GateVerdict::Passes);
-    assert_eq!(at(1_000_600, 0), GateVerdict::Warns);
-    assert_eq!(at(999_400, 0), GateVerdict::Warns);
-    assert_eq!(at(1_000_600, 400), GateVerdict::Passes);
-    assert_eq!(at(1_011_000, 0), GateVerdict::Blocks);
-    assert_eq!(at(0, 0), GateVerdict::Blocks);
-    assert_eq!(of_gate(Gate::Rotate(Purpose::Storage), 0, 0), GateVerdict::Warns);
+    assert_eq!(at(1_000_400, 0), Passes);
+    assert_eq!(at(1_000_600, 0), Warns);
+    assert_eq!(at(999_400, 0), Warns);
+    assert_eq!(at(1_000_600, 400), Passes);
+    assert_eq!(at(1_011_000, 0), Blocks);
+    assert_eq!(at(0, 0), Blocks);
+    assert_eq!(of_gate(Gate::Rotate(Purpose::Storage), 0, 0), Warns);
 }
 
 #[test]
 fn an_unsupported_file_system_or_a_full_disk_blocks() {
-    let mut case = healthy();
-    case.facts(1).syncs_directories = false;
-    assert_eq!(case.found(Gate::Bootstrap, GateCheck::FileSystem, 1).0, GateVerdict::Blocks);
-    for (free, expected) in [(9, GateVerdict::Blocks), (19, GateVerdict::Warns), (20, GateVerdict::Passes)] {
-        let mut case = healthy();
-        case.facts(1).disk.free = free;
+    let case = with(1, |facts| facts.syncs_directories = false);
+    assert_eq!(case.found(Gate::Bootstrap, GateCheck::FileSystem, 1).0, Blocks);
+    for (free, expected) in [(9, Blocks), (19, Warns), (20, Passes)] {
+        let case = with(1, |facts| facts.disk.free = free);
         assert_eq!(case.found(Gate::Bootstrap, GateCheck::Disk, 1).0, expected);
     }
 }
@@ -362,7 +272,7 @@ fn add_problem(case: &mut Case, position: usize, problem: u8) {
         2 => facts.formats.clear(),
         3 => facts.encryption = false,
         4 => facts.probe = KekProbeResult::Mismatch,
-        5 => facts.fingerprint = elastickv_fsm::Fingerprint::new([1; 32]),
+        5 => facts.fingerprint = Fingerprint::new([1; 32]),
         6 => facts.keys.iter_mut().for_each(|held| held.open = false),
         7 => facts.keys.iter_mut().for_each(|held| held.epoch = LocalEpoch::EXHAUSTED),
         8 => facts.unix_ms = 0,

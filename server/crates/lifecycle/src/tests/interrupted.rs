@@ -1,11 +1,7 @@
 //! Makes each proposal of each operation fail in every possible way, and changes the leader at that moment.
 //! The new leader must continue, and the operation must take effect exactly once.
 
-use elastickv_fsm::{EncryptionStage, KeyState, OperationKind, OperationRecord};
-use elastickv_types::Purpose;
-
-use super::sim::{Fault, Sim};
-use crate::OperationRequest;
+use super::*;
 
 /// More than the number of proposals of any operation.
 const MAX_PROPOSALS: usize = 8;
@@ -16,10 +12,9 @@ async fn lose_each_proposal(
     check: impl Fn(&Sim, &OperationRecord),
 ) {
     let mut injected = 0;
-    for fault in [Fault::AnswerLost, Fault::Discarded, Fault::WrongForm] {
+    for fault in FAULTS {
         for at in 0..MAX_PROPOSALS {
-            let sim = Sim::new(3);
-            sim.run();
+            let sim = Sim::start(3);
             for (seed, kind) in before.iter().enumerate() {
                 sim.done(*kind, 100 + seed as u8).await;
             }

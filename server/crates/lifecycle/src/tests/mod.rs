@@ -10,3 +10,12 @@ mod registering;
 mod retiring;
 mod rotating;
 mod sim;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use elastickv_fsm::{EncryptionStage, KeyState, OperationKind, OperationRecord, Rejection};
+use elastickv_types::*;
+
+use self::sim::*;
+use crate::*;

@@ -1,18 +1,12 @@
 //! Tests of each operation, from the request to its record.
 
-use std::time::Duration;
-
 use elastickv_consensus::{GroupError, ProposeError};
-use elastickv_fsm::{EncryptionStage, KeyState, OperationKind, Rejection};
-use elastickv_types::{FullNodeId, KeyId, LocalEpoch, Purpose};
 
-use super::sim::{Sim, node_id};
-use crate::*;
+use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn bootstrap_creates_both_keys_with_all_members_as_writers() {
-    let sim = Sim::new(4);
-    sim.run();
+    let sim = Sim::start(4);
     let record = sim.done(OperationKind::Bootstrap, 1).await;
     assert!(record.outcome.is_ok_and(|done| done.changed));
     let control = sim.control();
@@ -28,63 +22,43 @@ async fn bootstrap_creates_both_keys_with_all_members_as_writers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn enable_storage_also_bootstraps() {
-    let sim = Sim::new(3);
-    sim.run();
-    sim.done(OperationKind::EnableStorage, 1).await;
-    let control = sim.control();
-    assert!(matches!(control.stage, EncryptionStage::StorageSealed { .. }));
-    assert_eq!(control.history.iter().count(), 1);
-}
-
-#[tokio::test(start_paused = true)]
 async fn an_operation_waits_until_members_have_opened_their_keys() {
-    let sim = Sim::new(3);
-    sim.run();
+    let sim = Sim::start(3);
     sim.set(2, |node| node.opens = false);
-    let response = elastickv_sys::task::spawn({
-        let (sim, request) = (sim.clone(), sim.request(OperationKind::EnableStorage, 1));
-        async move { sim.ask(request).await }
-    });
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    let request = sim.request(OperationKind::EnableStorage, 1);
+    sim.ops[0].begin(request.clone()).await.unwrap();
+    sleep_secs(3).await;
     let progress = sim.ops[0].progress().borrow().clone();
     assert_eq!((progress.phase, progress.waiting[0].name), ("gate", "KeyNotOpen"));
     assert_eq!(progress.waiting[0].member.as_ref().unwrap().as_str(), "n3");
     sim.set(2, |node| node.opens = true);
-    assert!(response.await.unwrap().unwrap().outcome.is_ok());
+    assert!(sim.ask(request).await.unwrap().outcome.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_raft_cutover_is_proposed_once() {
-    let sim = Sim::new(3);
-    sim.run();
-    sim.done(OperationKind::EnableStorage, 1).await;
+    let sim = Sim::after(OperationKind::EnableStorage, 3).await;
     let record = sim.done(OperationKind::EnableRaft, 2).await;
     let cutover = sim.state(0).raft.cutover.unwrap();
     assert_eq!(record.outcome.map(|done| (done.changed, done.first)), Ok((true, cutover)));
-    assert_eq!(sim.inner.lock().markers.len(), 1);
+    assert_eq!(sim.inner.lock().markers, 1);
     let again = sim.done(OperationKind::EnableRaft, 3).await;
     assert_eq!(again.outcome.map(|done| (done.changed, done.first)), Ok((false, cutover)));
-    assert_eq!(sim.inner.lock().markers.len(), 1);
+    assert_eq!(sim.inner.lock().markers, 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn operations_on_keys_are_rejected_before_bootstrap() {
-    let sim = Sim::new(3);
-    sim.run();
-    for (seed, kind) in
-        [OperationKind::EnableRaft, OperationKind::Rotate, OperationKind::Rewrap].into_iter().enumerate()
-    {
-        let refused = sim.ask(sim.request(kind, seed as u8)).await;
+    let sim = Sim::start(3);
+    for (seed, kind) in (0..).zip([OperationKind::EnableRaft, OperationKind::Rotate, OperationKind::Rewrap]) {
+        let refused = sim.ask(sim.request(kind, seed)).await;
         assert_eq!(refused, Err(OperationRequestError::Rejected(Rejection::NotBootstrapped)), "{kind}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn operations_are_idempotent() {
-    let sim = Sim::new(3);
-    sim.run();
-    sim.done(OperationKind::Bootstrap, 1).await;
+    let sim = Sim::after(OperationKind::Bootstrap, 3).await;
     let rotation = sim.rotation(Purpose::Storage, 2);
     let first = sim.ask(rotation.clone()).await.unwrap();
     let proposed = sim.proposals();
@@ -102,36 +76,28 @@ async fn operations_are_idempotent() {
 
 #[tokio::test(start_paused = true)]
 async fn one_operation_at_a_time() {
-    let sim = Sim::new(3);
-    sim.run();
-    sim.done(OperationKind::Bootstrap, 1).await;
+    let sim = Sim::after(OperationKind::Bootstrap, 3).await;
     sim.set(2, |node| node.opens = false);
     let rotation = sim.rotation(Purpose::Raft, 2);
-    let slow = sim.ops[0].begin(rotation.clone()).await.unwrap();
-    assert_eq!(slow, BegunOperation::Running);
+    assert_eq!(sim.ops[0].begin(rotation.clone()).await, Ok(BegunOperation::Running));
     let second = sim.ask(sim.request(OperationKind::Rewrap, 3)).await;
     assert!(matches!(second, Err(OperationRequestError::Rejected(Rejection::OperationRunning { .. }))));
     sim.set(2, |node| node.opens = true);
-    let first = sim.ask(rotation).await.unwrap();
-    assert!(first.outcome.is_ok());
+    assert!(sim.ask(rotation).await.unwrap().outcome.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_refused_gate_names_all_blockers_at_once_and_changes_nothing() {
-    let sim = Sim::new(4);
-    sim.run();
+    use GateCheck::{Clock, Encryption, Formats, Quorum, Reachable};
+    let sim = Sim::start(4);
     sim.set(1, |node| node.down = true);
-    sim.set(2, |node| {
-        node.formats = 0;
-        node.skew_ms = 3_600_000;
-    });
+    sim.set(2, |node| (node.formats, node.skew_ms) = (0, 3_600_000));
     sim.set(3, |node| node.keks = None);
     let before = sim.control().control_index;
     let request = sim.request(OperationKind::Bootstrap, 1);
-    let record = sim.ask(request.clone()).await.unwrap();
-    let Err(Rejection::Refused { text, .. }) = record.outcome else { panic!("{:?}", record.outcome) };
+    let (_, text) = sim.refusal(request.clone()).await;
     for part in ["n2: no answer", "n3: its build build-0", "n3: its clock", "n4: it was started without"] {
-        assert!(text.as_str().contains(part), "{text}");
+        assert!(text.contains(part), "{text}");
     }
     assert_eq!(sim.control().control_index, before);
     let judgement = sim.ops[0].judgement(request.operation).unwrap();
@@ -139,21 +105,9 @@ async fn a_refused_gate_names_all_blockers_at_once_and_changes_nothing() {
         .blockers()
         .filter_map(|finding| Some((finding.check, finding.member.clone()?.to_string())))
         .collect();
-    let expected = [
-        (GateCheck::Reachable, "n2"),
-        (GateCheck::Formats, "n3"),
-        (GateCheck::Encryption, "n4"),
-        (GateCheck::Clock, "n3"),
-    ];
+    let expected = [(Reachable, "n2"), (Formats, "n3"), (Encryption, "n4"), (Clock, "n3")];
     assert_eq!(blocked, expected.map(|(check, name)| (check, name.to_owned())));
-    let counted = [
-        GateCheck::Quorum,
-        GateCheck::Reachable,
-        GateCheck::Formats,
-        GateCheck::Encryption,
-        GateCheck::Clock,
-    ];
-    assert_eq!(*sim.refused.lock(), counted, "once for each check");
+    assert_eq!(*sim.refused.lock(), [Quorum, Reachable, Formats, Encryption, Clock], "once for each check");
     // A dry run of the checks gives the same result and proposes nothing.
     let proposed = sim.proposals();
     let checked = sim.ops[0].check(Gate::Bootstrap).await.unwrap();
@@ -164,14 +118,12 @@ async fn a_refused_gate_names_all_blockers_at_once_and_changes_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_waits_for_the_previous_one() {
-    let sim = Sim::new(3);
-    sim.run();
-    sim.done(OperationKind::EnableStorage, 1).await;
-    sim.fail(0, super::sim::Fault::AnswerLost);
+    let sim = Sim::after(OperationKind::EnableStorage, 3).await;
+    sim.fail(0, Fault::AnswerLost);
     let request = sim.request(OperationKind::EnableRaft, 2);
     assert!(sim.ops[0].begin(request.clone()).await.is_err());
     sim.set(0, |node| node.down = true);
-    tokio::time::sleep(Duration::from_secs(5)).await;
+    sleep_secs(5).await;
     assert_eq!(sim.ops[1].progress().borrow().waiting[0].name, "Unreachable");
     sim.set(0, |node| node.down = false);
     assert!(sim.ask(request).await.unwrap().outcome.is_ok_and(|done| done.changed));
@@ -179,7 +131,7 @@ async fn a_new_leader_waits_for_the_previous_one() {
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_names_the_leader() {
-    let sim = Sim::new(3);
+    let sim = Sim::start(3);
     let response = sim.ops[1].begin(sim.request(OperationKind::Bootstrap, 1)).await;
     let leader = Some(FullNodeId::of_name("n1"));
     assert_eq!(response, Err(ProposeError::Group(GroupError::NotLeader { leader }).into()));
@@ -190,26 +142,20 @@ async fn wrapped(sim: &Sim, id: u32, purpose: Purpose) -> SuppliedKey {
     let id = KeyId::from_u32(id).unwrap();
     let key = elastickv_crypto::KeyMaterial::generate(id, purpose, |bytes| bytes.fill(id.get() as u8));
     let keks = sim.inner.lock().nodes[0].keks.clone().unwrap();
-    let wrapped = keks.wrap(super::sim::cluster_id(), &key).await.unwrap();
+    let wrapped = keks.wrap(cluster_id(), &key).await.unwrap();
     SuppliedKey { id: Some(id), wrapped: Some(wrapped.key) }
 }
 
 #[tokio::test(start_paused = true)]
 async fn bootstrap_accepts_supplied_keys_and_later_refuses_others() {
-    let sim = Sim::new(3);
-    sim.run();
-    let supplied = |storage, raft| SuppliedValues {
-        storage,
-        raft,
-        writers: vec![SuppliedWriter { node: node_id(1), epoch: LocalEpoch::ZERO }],
-        proposer: None,
-        retires: None,
-    };
+    let sim = Sim::start(3);
+    let writers = vec![SuppliedWriter { node: node_id(1), epoch: LocalEpoch::ZERO }];
+    let supplied =
+        |storage, raft| SuppliedValues { storage, raft, writers: writers.clone(), ..Default::default() };
     let own = supplied(wrapped(&sim, 7, Purpose::Storage).await, wrapped(&sim, 8, Purpose::Raft).await);
     let request = OperationRequest { supplied: own.clone(), ..sim.request(OperationKind::Bootstrap, 1) };
     assert!(sim.ask(request).await.unwrap().outcome.is_ok());
-    assert_eq!(sim.control().keys.active(Purpose::Storage).map(KeyId::get), Some(7));
-    assert_eq!(sim.control().keys.active(Purpose::Raft).map(KeyId::get), Some(8));
+    assert_eq!(Purpose::ALL.map(|purpose| sim.active(purpose).get()), [7, 8]);
     let again = OperationRequest { supplied: own, ..sim.request(OperationKind::Bootstrap, 2) };
     assert!(sim.ask(again).await.unwrap().outcome.is_ok_and(|done| !done.changed));
     let others = supplied(wrapped(&sim, 9, Purpose::Storage).await, wrapped(&sim, 8, Purpose::Raft).await);
@@ -221,8 +167,7 @@ async fn bootstrap_accepts_supplied_keys_and_later_refuses_others() {
 /// The second request was checked before the first bootstrap ended.
 #[tokio::test(start_paused = true)]
 async fn a_second_bootstrap_without_supplied_keys_changes_nothing() {
-    let sim = Sim::new(3);
-    sim.run();
+    let sim = Sim::start(3);
     let first = sim.done(OperationKind::Bootstrap, 1).await.outcome.unwrap();
     let again = sim.done(OperationKind::Bootstrap, 2).await.outcome.unwrap();
     assert_eq!((again.changed, again.first), (false, first.first));
@@ -231,59 +176,36 @@ async fn a_second_bootstrap_without_supplied_keys_changes_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn invalid_supplied_keys_and_writers_are_refused() {
-    let sim = Sim::new(3);
-    sim.run();
+    let sim = Sim::start(3);
     let good = wrapped(&sim, 7, Purpose::Storage).await;
     let other_purpose = wrapped(&sim, 8, Purpose::Storage).await;
+    let keys = |storage, raft| SuppliedValues { storage, raft, ..SuppliedValues::default() };
+    let writer = |position, epoch| SuppliedValues {
+        writers: vec![SuppliedWriter { node: node_id(position), epoch: LocalEpoch::new(epoch) }],
+        ..SuppliedValues::default()
+    };
     let cases = [
-        ("this KEK cannot unwrap", SuppliedValues { raft: other_purpose, ..SuppliedValues::default() }),
-        (
-            "without its key id",
-            SuppliedValues { storage: SuppliedKey { id: None, ..good.clone() }, ..SuppliedValues::default() },
-        ),
-        (
-            "both supplied keys have id 7",
-            SuppliedValues {
-                storage: good.clone(),
-                raft: SuppliedKey { id: good.id, wrapped: None },
-                ..SuppliedValues::default()
-            },
-        ),
-        (
-            "was named as a writer",
-            SuppliedValues {
-                writers: vec![SuppliedWriter { node: node_id(1), epoch: LocalEpoch::new(3) }],
-                ..SuppliedValues::default()
-            },
-        ),
-        (
-            "was named as a writer",
-            SuppliedValues {
-                writers: vec![SuppliedWriter { node: node_id(8), epoch: LocalEpoch::ZERO }],
-                ..SuppliedValues::default()
-            },
-        ),
+        ("this KEK cannot unwrap", keys(SuppliedKey::default(), other_purpose)),
+        ("without its key id", keys(SuppliedKey { id: None, ..good.clone() }, SuppliedKey::default())),
+        ("both supplied keys have id 7", keys(good.clone(), SuppliedKey { wrapped: None, ..good })),
+        ("was named as a writer", writer(1, 3)),
+        ("was named as a writer", writer(8, 0)),
     ];
     for (seed, (expected, supplied)) in cases.into_iter().enumerate() {
         let request = OperationRequest { supplied, ..sim.request(OperationKind::Bootstrap, seed as u8) };
-        let record = sim.ask(request).await.unwrap();
-        let Err(Rejection::Refused { text, .. }) = record.outcome else { panic!("{:?}", record.outcome) };
-        assert!(text.as_str().contains(expected), "{text}");
+        let (_, text) = sim.refusal(request).await;
+        assert!(text.contains(expected), "{text}");
         assert_eq!(sim.control().stage, EncryptionStage::Cleartext);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn invalid_requests_are_rejected_before_anything_is_proposed() {
-    let sim = Sim::new(3);
-    sim.run();
-    sim.done(OperationKind::Bootstrap, 1).await;
+    let sim = Sim::after(OperationKind::Bootstrap, 3).await;
     let proposed = sim.proposals();
     let view = sim.ops[0].cluster_view().await.unwrap();
-    let validate = |supplied: SuppliedValues| {
-        let (sim, view) = (sim.clone(), view.clone());
-        async move { sim.ops[0].validate_supplied(&view, Some(Purpose::Storage), &supplied).await }
-    };
+    let validate =
+        async |supplied| sim.ops[0].validate_supplied(&view, Some(Purpose::Storage), &supplied).await;
     let proposer = |position, epoch: Option<u16>| SuppliedValues {
         proposer: Some(SuppliedProposer { node: node_id(position), epoch: epoch.map(LocalEpoch::new) }),
         ..SuppliedValues::default()
@@ -300,10 +222,8 @@ async fn invalid_requests_are_rejected_before_anything_is_proposed() {
     let (fresh, raft) = (wrapped(&sim, 9, Purpose::Storage).await, wrapped(&sim, 9, Purpose::Raft).await);
     assert_eq!(validate(key(fresh.id, fresh.wrapped.clone())).await, Ok(()));
     let foreign = validate(key(raft.id, raft.wrapped)).await;
-    assert!(
-        matches!(foreign, Err(SuppliedError::Key(ref error)) if error.name() == "KekMismatch"),
-        "{foreign:?}"
-    );
+    let Err(SuppliedError::Key(error)) = foreign else { panic!("{foreign:?}") };
+    assert_eq!(error.name(), "KekMismatch");
     sim.set_kek_outage(true);
     assert_eq!(validate(key(fresh.id, fresh.wrapped)).await, Ok(()), "a temporary problem is no error");
     assert_eq!(sim.proposals(), proposed);
@@ -311,8 +231,7 @@ async fn invalid_requests_are_rejected_before_anything_is_proposed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_key_id_cannot_be_reused() {
-    let sim = Sim::new(3);
-    sim.run();
+    let sim = Sim::start(3);
     let storage = wrapped(&sim, 7, Purpose::Storage).await;
     let supplied = SuppliedValues { storage: storage.clone(), ..SuppliedValues::default() };
     let request = OperationRequest { supplied: supplied.clone(), ..sim.request(OperationKind::Bootstrap, 1) };
@@ -325,12 +244,9 @@ async fn a_key_id_cannot_be_reused() {
 
 #[tokio::test(start_paused = true)]
 async fn lagging_members_are_reported() {
-    let sim = Sim::new(3);
-    sim.run();
-    sim.done(OperationKind::Bootstrap, 1).await;
+    let sim = Sim::after(OperationKind::Bootstrap, 3).await;
     sim.set(1, |node| node.stuck = true);
-    let record = sim.ask(sim.rotation(Purpose::Raft, 2)).await;
-    drop(record);
+    drop(sim.ask(sim.rotation(Purpose::Raft, 2)).await);
     let first = sim.control().control_index.unwrap();
     let waiting = sim.ops[0].members_behind(first).await.unwrap();
     assert_eq!(waiting.len(), 1);

@@ -1,17 +1,11 @@
 //! Tests of the registration of writers and the admission of nodes.
 
-use elastickv_fsm::{OperationKind, Rejection};
-use elastickv_types::{LoadToken, LocalEpoch, Purpose};
-
-use super::sim::{Fault, Sim, node_id};
-use crate::*;
+use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn registration_is_idempotent_and_epochs_never_go_back() {
-    let sim = Sim::new(3);
-    sim.run();
-    sim.done(OperationKind::Bootstrap, 1).await;
-    let key = sim.control().keys.active(Purpose::Storage).unwrap();
+    let sim = Sim::after(OperationKind::Bootstrap, 3).await;
+    let key = sim.active(Purpose::Storage);
     let row = |epoch, token| {
         [RequestedRegistration { key, epoch: LocalEpoch::new(epoch), token: LoadToken::new(token) }]
     };
@@ -30,13 +24,11 @@ async fn registration_is_idempotent_and_epochs_never_go_back() {
 
 #[tokio::test(start_paused = true)]
 async fn a_registration_with_a_lost_response_can_be_repeated() {
-    let sim = Sim::new(3);
-    sim.run();
-    sim.done(OperationKind::Bootstrap, 1).await;
-    let key = sim.control().keys.active(Purpose::Raft).unwrap();
+    let sim = Sim::after(OperationKind::Bootstrap, 3).await;
+    let key = sim.active(Purpose::Raft);
     for (epoch, fault) in [(1, Fault::AnswerLost), (2, Fault::Discarded)] {
         let rows = [RequestedRegistration { key, epoch: LocalEpoch::new(epoch), token: LoadToken::new(7) }];
-        sim.inner.lock().leader = Some(0);
+        sim.inner.lock().leader = 0;
         sim.fail(0, fault);
         let lost = sim.ops[0].register(node_id(1), &rows).await;
         assert!(matches!(lost, Err(RegisterError::Propose(_))), "another node leads: {lost:?}");
@@ -47,9 +39,8 @@ async fn a_registration_with_a_lost_response_can_be_repeated() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_node_is_checked_and_registered_before_it_becomes_a_member() {
-    let sim = Sim::new(4);
-    sim.run();
-    let candidate = super::sim::member(&sim.inner.lock().nodes[3]);
+    let sim = Sim::start(4);
+    let candidate = member(3);
     sim.set(3, |node| node.keks = None);
     sim.ops[0].admit(&candidate).await.unwrap();
     assert_eq!(sim.proposals(), 0, "without keys, every node can join");
@@ -59,31 +50,22 @@ async fn a_new_node_is_checked_and_registered_before_it_becomes_a_member() {
     sim.ask(sim.rotation(Purpose::Raft, 2)).await.unwrap().outcome.unwrap();
     // Reset the node, as if it were not a member yet.
     sim.set(3, |node| {
-        node.state = elastickv_fsm::GroupState::new(elastickv_types::GroupId::CONTROL);
+        node.state = elastickv_fsm::GroupState::new(GroupId::CONTROL);
         node.stuck = true;
         node.token = LoadToken::new(77);
     });
-    for (case, problem) in [(0u8, "encryption"), (1, "test key"), (2, "connection refused")] {
-        sim.set(3, |node| match case {
-            0 => node.keks = None,
-            1 => {
-                let current = super::sim::TestKek::open(9, &Default::default());
-                node.keks = Some(Keks::new(current, None));
-            }
-            _ => node.down = true,
-        });
-        let refused = sim.ops[0].admit(&candidate).await;
-        match &refused {
-            Err(AdmitError::NotCapable(_)) if case < 2 => {}
-            Err(AdmitError::NotReady(_)) if case == 2 => {}
-            _ => panic!("{refused:?}"),
-        }
-        assert!(refused.unwrap_err().to_string().contains(problem), "{problem}");
+    let wrong_keks = Some(Keks::new(TestKek::open(9, &Arc::default()), None));
+    for (keks, problem) in [(None, "encryption"), (wrong_keks, "test key")] {
+        sim.set(3, |node| node.keks = keks);
+        let refused = sim.ops[0].admit(&candidate).await.unwrap_err();
+        assert!(matches!(refused, AdmitError::NotCapable(_)), "{refused:?}");
+        assert!(refused.to_string().contains(problem), "{refused}");
     }
-    sim.set(3, |node| {
-        node.keks = keks;
-        node.down = false;
-    });
+    sim.set(3, |node| node.down = true);
+    let refused = sim.ops[0].admit(&candidate).await.unwrap_err();
+    assert!(matches!(refused, AdmitError::NotReady(_)), "{refused:?}");
+    assert!(refused.to_string().contains("connection refused"), "{refused}");
+    sim.set(3, |node| (node.keks, node.down) = (keks, false));
     sim.ops[0].admit(&candidate).await.unwrap();
     let control = sim.control();
     for (key, _) in control.keys.unretired() {
@@ -97,14 +79,9 @@ async fn a_new_node_is_checked_and_registered_before_it_becomes_a_member() {
 
 #[tokio::test(start_paused = true)]
 async fn manual_registration_uses_only_the_answer_of_the_node() {
-    let sim = Sim::new(3);
-    sim.run();
-    sim.done(OperationKind::Bootstrap, 1).await;
-    let key = sim.control().keys.active(Purpose::Storage).unwrap();
-    sim.set(1, |node| {
-        node.epoch = LocalEpoch::new(4);
-        node.token = LoadToken::new(9);
-    });
+    let sim = Sim::after(OperationKind::Bootstrap, 3).await;
+    let key = sim.active(Purpose::Storage);
+    sim.set(1, |node| (node.epoch, node.token) = (LocalEpoch::new(4), LoadToken::new(9)));
     let wrong = sim.ops[0].register_manually(node_id(1), key, Some(LocalEpoch::new(5))).await;
     assert!(matches!(wrong, Err(RegisterError::OtherEpoch { .. })), "{wrong:?}");
     let (epoch, registered) = sim.ops[0].register_manually(node_id(1), key, None).await.unwrap();

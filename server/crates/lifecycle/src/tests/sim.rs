@@ -1,40 +1,31 @@
 //! A simulated cluster in memory, with one log, a state per node, and fault injection.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use elastickv_consensus::{GroupError, Member, Membership, ProposalAnswer, ProposeError};
 use elastickv_crypto::{KeyMaterial, WrapContext, WrappingKey};
 use elastickv_fsm::{
-    ActorName, Command, CommandAnswer, ControlState, Decision, EntryForm, EntryHeader, GroupState, KeyState,
-    NoCommittedData, OperationKind, OperationRecord, PlanningRules, ReasonText, UnixMillis, decode_command,
-    encode_command, plan,
+    ActorName, Command, CommandAnswer, ControlState, Decision, EntryForm, EntryHeader, GroupState,
+    NoCommittedData, PlanningRules, ReasonText, UnixMillis, WrongEntryForm, decode_command, encode_command,
+    plan,
 };
 use elastickv_kek::{Kek, KekError, KekProvider, WrappedDataKey};
 use elastickv_sys::clock::{Clock, MonotonicTime, SharedClock};
 use elastickv_sys::random::SharedRandom;
 use elastickv_test_support::random::SeededRandom;
-use elastickv_types::*;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 
+use super::*;
 use crate::keks::KEK_TIMEOUT;
 use crate::preflight::REQUIRED_FORMATS;
-use crate::*;
 
 pub const START_MS: u64 = 1_700_000_000_000;
 
 /// Follows the paused time of the tokio runtime.
 #[derive(Debug)]
 pub struct TestClock(tokio::time::Instant);
-
-impl TestClock {
-    pub fn shared() -> SharedClock {
-        Arc::new(Self(tokio::time::Instant::now()))
-    }
-}
 
 impl Clock for TestClock {
     fn now(&self) -> MonotonicTime {
@@ -82,11 +73,8 @@ impl KekProvider for TestKek {
         cluster: ClusterId,
         key: &'a KeyMaterial,
     ) -> BoxFuture<'a, Result<WrappedDataKey, KekError>> {
-        let wrapped = self.check_available().map(|()| WrappedDataKey {
-            key: self.key.wrap(cluster, key, |nonce| self.random.fill(nonce)),
-            by: self.label(),
-        });
-        Box::pin(ready(wrapped))
+        let wrap = |()| self.key.wrap(cluster, key, |nonce| self.random.fill(nonce));
+        Box::pin(ready(self.check_available().map(wrap).map(|key| WrappedDataKey { key, by: self.label() })))
     }
 
     fn unwrap<'a>(
@@ -95,9 +83,8 @@ impl KekProvider for TestKek {
         wrapped: &'a WrappedKey,
     ) -> BoxFuture<'a, Result<KeyMaterial, KekError>> {
         let mismatch = |_| KekError::Mismatch { key: context.key, purpose: context.purpose };
-        Box::pin(ready(
-            self.check_available().and_then(|()| self.key.unwrap(context, wrapped).map_err(mismatch)),
-        ))
+        let unwrap = |()| self.key.unwrap(context, wrapped).map_err(mismatch);
+        Box::pin(ready(self.check_available().and_then(unwrap)))
     }
 }
 
@@ -112,9 +99,11 @@ pub enum Fault {
     WrongForm,
 }
 
+pub const FAULTS: [Fault; 3] = [Fault::AnswerLost, Fault::Discarded, Fault::WrongForm];
+
+#[derive(Clone)]
 pub struct SimNode {
-    pub name: NodeName,
-    pub store: StoreId,
+    pub member: Member,
     pub state: GroupState,
     pub applied: LogIndex,
     /// The node neither answers nor applies entries.
@@ -130,11 +119,8 @@ pub struct SimNode {
     pub token: LoadToken,
     pub formats: u32,
     pub skew_ms: i64,
-    pub free: u64,
-    pub syncs: bool,
     pub epoch: LocalEpoch,
     pub seals: u64,
-    pub voter: bool,
     pub first_log: LogIndex,
     pub counted: Option<MemberRowCount>,
     pub snapshot: Option<LogIndex>,
@@ -142,16 +128,16 @@ pub struct SimNode {
     pub rotate_older_than: Option<UnixMillis>,
 }
 
+#[derive(Default)]
 pub struct SimState {
     pub nodes: Vec<SimNode>,
     log: Vec<(EntryForm, Command)>,
-    pub leader: Option<usize>,
-    pub faults: VecDeque<(usize, Fault)>,
+    pub leader: usize,
+    /// The faults to inject, by the number of the proposal.
+    pub faults: BTreeMap<usize, Fault>,
     proposals: usize,
-    pub changing: bool,
-    pub admitted: BTreeSet<FullNodeId>,
-    /// The groups for which a cutover or key floor was proposed.
-    pub markers: Vec<GroupId>,
+    /// The number of cutovers and key floors that were proposed.
+    pub markers: usize,
 }
 
 #[derive(Clone)]
@@ -174,82 +160,69 @@ pub fn cluster_id() -> ClusterId {
     ClusterId::from_bytes([5; 16])
 }
 
-pub fn membership_id() -> LogId {
-    LogId::new(Term::new(1), LogIndex::new(0))
-}
-
 pub fn node_id(position: usize) -> FullNodeId {
     FullNodeId::of_name(&format!("n{}", position + 1))
 }
 
-pub fn member(node: &SimNode) -> Member {
-    let address = format!("127.0.0.1:{}", 1000 + node.store.as_bytes()[0] as u16).parse().unwrap();
-    Member { name: node.name.clone(), address, store_id: node.store }
+pub fn member(position: usize) -> Member {
+    Member {
+        name: format!("n{}", position + 1).parse().unwrap(),
+        address: format!("127.0.0.1:{}", 1001 + position).parse().unwrap(),
+        store_id: StoreId::from_bytes([position as u8 + 1; 16]),
+    }
+}
+
+pub async fn sleep_secs(secs: u64) {
+    tokio::time::sleep(Duration::from_secs(secs)).await;
 }
 
 impl Sim {
-    /// The first node leads. If there are more than three nodes, the last node is a learner.
-    pub fn new(nodes: usize) -> Self {
+    /// Starts a cluster whose first node leads. The first three nodes are voters, and the others are learners.
+    pub fn start(nodes: usize) -> Self {
         let kek_outage = Arc::new(AtomicBool::new(false));
-        let node = |position: usize| {
-            let mut state = GroupState::new(GroupId::CONTROL);
-            state.membership = Some(membership_id());
-            SimNode {
-                name: format!("n{}", position + 1).parse().unwrap(),
-                store: StoreId::from_bytes([position as u8 + 1; 16]),
-                state,
-                applied: LogIndex::new(0),
-                down: false,
-                requests: 0,
-                stuck: false,
-                keks: Some(Keks::new(TestKek::open(1, &kek_outage), None)),
-                opens: true,
-                open: BTreeSet::new(),
-                token: LoadToken::new(100 + position as u64),
-                formats: 1,
-                skew_ms: 0,
-                free: 100,
-                syncs: true,
-                epoch: LocalEpoch::ZERO,
-                seals: 0,
-                voter: position < 3,
-                first_log: LogIndex::new(1),
-                counted: None,
-                snapshot: None,
-                rotate_older_than: None,
-            }
+        let membership = Some(LogId::new(Term::new(1), LogIndex::new(0)));
+        let node = |position: usize| SimNode {
+            member: member(position),
+            state: GroupState { membership, ..GroupState::new(GroupId::CONTROL) },
+            applied: LogIndex::new(0),
+            down: false,
+            requests: 0,
+            stuck: false,
+            keks: Some(Keks::new(TestKek::open(1, &kek_outage), None)),
+            opens: true,
+            open: BTreeSet::new(),
+            token: LoadToken::new(100 + position as u64),
+            formats: 1,
+            skew_ms: 0,
+            epoch: LocalEpoch::ZERO,
+            seals: 0,
+            first_log: LogIndex::new(1),
+            counted: None,
+            snapshot: None,
+            rotate_older_than: None,
         };
-        let nodes: Vec<_> = (0..nodes).map(node).collect();
-        let admitted = nodes.iter().map(|node| node.name.full_id()).collect();
-        let inner = SimState {
-            nodes,
-            log: Vec::new(),
-            leader: Some(0),
-            faults: VecDeque::new(),
-            proposals: 0,
-            changing: false,
-            admitted,
-            markers: Vec::new(),
-        };
-        let count = inner.nodes.len();
-        let mut sim = Self {
-            inner: Arc::new(Mutex::new(inner)),
-            clock: TestClock::shared(),
-            kek_outage,
-            ops: Vec::new(),
-            refused: Arc::default(),
-        };
-        sim.ops = (0..count).map(|position| sim.operations(position)).collect();
+        let inner = SimState { nodes: (0..nodes).map(node).collect(), ..SimState::default() };
+        let clock = Arc::new(TestClock(tokio::time::Instant::now()));
+        let inner = Arc::new(Mutex::new(inner));
+        let mut sim = Self { inner, clock, kek_outage, ops: Vec::new(), refused: Arc::default() };
+        sim.ops = (0..nodes).map(|position| sim.operations(position)).collect();
+        for operations in &sim.ops {
+            elastickv_sys::task::spawn(operations.clone().run());
+        }
+        sim
+    }
+
+    /// Starts a cluster and runs its first operation.
+    pub async fn after(kind: OperationKind, nodes: usize) -> Self {
+        let sim = Self::start(nodes);
+        sim.done(kind, 1).await;
         sim
     }
 
     /// Creates the `Operations` of a node, as the node does when it starts.
     pub fn operations(&self, position: usize) -> Arc<Operations> {
         let handle = Arc::new(NodeHandle { sim: self.clone(), me: position });
-        let (keks, rotate_older_than) = {
-            let node = &self.inner.lock().nodes[position];
-            (node.keks.clone(), node.rotate_older_than)
-        };
+        let SimNode { keks, rotate_older_than, .. } = self.inner.lock().nodes[position].clone();
         Operations::new(OperationsParts {
             cluster: handle.clone(),
             members: handle,
@@ -261,23 +234,20 @@ impl Sim {
         })
     }
 
-    /// Starts the operations task of each node.
-    pub fn run(&self) {
-        for operations in &self.ops {
-            elastickv_sys::task::spawn(operations.clone().run());
-        }
-    }
-
     pub fn set(&self, position: usize, change: impl FnOnce(&mut SimNode)) {
         change(&mut self.inner.lock().nodes[position]);
-        self.catch_up();
+        self.inner.lock().catch_up();
+    }
+
+    pub fn set_voters(&self, change: impl Fn(&mut SimNode)) {
+        (0..3).for_each(|position| self.set(position, &change));
     }
 
     /// Makes the n-th proposal from now on fail, counted from 0.
     pub fn fail(&self, after: usize, fault: Fault) {
         let mut inner = self.inner.lock();
         let at = inner.proposals + after;
-        inner.faults.push_back((at, fault));
+        inner.faults.insert(at, fault);
     }
 
     pub fn proposals(&self) -> usize {
@@ -290,15 +260,15 @@ impl Sim {
 
     pub fn control(&self) -> Arc<ControlState> {
         let inner = self.inner.lock();
-        inner.nodes[inner.leader.unwrap_or(0)].state.control.clone().unwrap()
+        inner.nodes[inner.leader].state.control.clone().unwrap()
     }
 
     pub fn state(&self, position: usize) -> GroupState {
         self.inner.lock().nodes[position].state.clone()
     }
 
-    fn catch_up(&self) {
-        self.inner.lock().catch_up();
+    pub fn active(&self, purpose: Purpose) -> KeyId {
+        self.control().keys.active(purpose).unwrap()
     }
 
     /// Requests an operation from the current leader and waits for its end. Repeats the request if the leader
@@ -306,10 +276,6 @@ impl Sim {
     pub async fn ask(&self, request: OperationRequest) -> Result<OperationRecord, OperationRequestError> {
         loop {
             let leader = self.inner.lock().leader;
-            let Some(leader) = leader else {
-                tokio::time::sleep(Duration::from_millis(50)).await;
-                continue;
-            };
             match self.ops[leader].begin(request.clone()).await {
                 Ok(BegunOperation::Ended(_, record)) => return Ok(record),
                 Ok(BegunOperation::Running) | Err(OperationRequestError::Propose(_)) => {
@@ -317,6 +283,14 @@ impl Sim {
                 }
                 Err(error) => return Err(error),
             }
+        }
+    }
+
+    /// Requests an operation that must be refused. Returns the name and the text of the refusal.
+    pub async fn refusal(&self, request: OperationRequest) -> (String, String) {
+        match self.ask(request).await.unwrap().outcome {
+            Err(Rejection::Refused { name, text }) => (name.as_str().to_owned(), text.as_str().to_owned()),
+            other => panic!("{other:?}"),
         }
     }
 
@@ -347,35 +321,27 @@ impl Sim {
 }
 
 impl SimState {
-    fn leader_control(&self) -> Option<&ControlState> {
-        self.nodes[self.leader?].state.control.as_deref()
-    }
-
     fn append(&mut self, command: Command) -> (LogIndex, CommandAnswer) {
-        let leader = self.leader.unwrap();
-        let state = &self.nodes[leader].state;
+        let state = &self.nodes[self.leader].state;
         let clear = elastickv_fsm::is_always_clear(&command);
-        let key = self.leader_control().and_then(|control| control.keys.active(Purpose::Raft));
+        let key = state.control.as_ref().and_then(|control| control.keys.active(Purpose::Raft));
         let form = match (state.raft.cutover, key) {
             (Some(_), Some(key)) if !clear => EntryForm::Sealed(key),
             _ => EntryForm::Clear,
         };
         self.log.push((form, decode_command(encode_command(&command)).unwrap()));
         let index = LogIndex::new(self.log.len() as u64);
-        let header = EntryHeader { index, form };
-        let answer = decided(&self.nodes[leader].state, header, command).answer;
+        let answer = decided(state, EntryHeader { index, form }, command).answer;
         self.catch_up();
         (index, answer)
     }
 
     fn catch_up(&mut self) {
-        let log = self.log.clone();
         for node in self.nodes.iter_mut().filter(|node| !node.down && !node.stuck) {
-            for (position, (form, command)) in log.iter().enumerate().skip(node.applied.get() as usize) {
+            for (position, (form, command)) in self.log.iter().enumerate().skip(node.applied.get() as usize) {
                 let index = LogIndex::new(position as u64 + 1);
                 let decision = decided(&node.state, EntryHeader { index, form: *form }, command.clone());
-                let mut touched = BTreeSet::new();
-                decision.actions.iter().for_each(|action| node.state.perform(action, &mut touched));
+                decision.actions.iter().for_each(|action| node.state.perform(action, &mut BTreeSet::new()));
                 node.applied = index;
             }
             if node.opens {
@@ -386,57 +352,43 @@ impl SimState {
     }
 
     fn cluster_view(&self, me: usize) -> Result<ClusterView, ProposeError> {
-        let leader = self.leader.map(|leader| self.nodes[leader].name.full_id());
-        if self.leader != Some(me) || self.nodes[me].down {
-            return Err(GroupError::NotLeader { leader }.into());
+        let SimNode { state, applied, down, .. } = &self.nodes[me];
+        if self.leader != me || *down {
+            return Err(GroupError::NotLeader { leader: Some(node_id(self.leader)) }.into());
         }
-        let members: BTreeMap<_, _> =
-            self.nodes.iter().map(|node| (node.name.full_id(), member(node))).collect();
-        let voters = self.nodes.iter().filter(|node| node.voter).map(|node| node.name.full_id());
-        let node = &self.nodes[me];
+        let (cutover, floor, membership) = (state.raft.cutover, state.raft.floor.clone(), state.membership);
+        let members: BTreeMap<_, _> = (0..self.nodes.len()).map(|at| (node_id(at), member(at))).collect();
         Ok(ClusterView {
-            me: node.name.full_id(),
+            me: node_id(me),
             cluster: cluster_id(),
-            control: node.state.control.clone().unwrap(),
-            applied: node.applied,
-            membership: Membership { voters: vec![voters.collect()], members },
-            membership_id: node.state.membership,
-            changing: self.changing,
-            admitted: self.admitted.clone(),
-            groups: vec![GroupEncryptionState {
-                group: GroupId::CONTROL,
-                cutover: node.state.raft.cutover,
-                floor: node.state.raft.floor.clone(),
-                membership: node.state.membership,
-            }],
+            control: state.control.clone().unwrap(),
+            applied: *applied,
+            admitted: members.keys().copied().collect(),
+            membership: Membership { voters: vec![(0..3).map(node_id).collect()], members },
+            membership_id: membership,
+            changing: false,
+            groups: vec![GroupEncryptionState { group: GroupId::CONTROL, cutover, floor, membership }],
         })
     }
 
     fn propose(&mut self, me: usize, command: Command) -> Result<ProposalAnswer, ProposeError> {
         self.cluster_view(me)?;
-        let number = self.proposals;
+        let fault = self.faults.remove(&self.proposals);
         self.proposals += 1;
-        let fault = self.faults.iter().position(|(at, _)| *at == number);
-        let fault = fault.and_then(|position| self.faults.remove(position)).map(|(_, fault)| fault);
-        match fault {
+        let (index, result) = match fault {
+            None => self.append(command),
             Some(Fault::WrongForm) => {
-                let result = CommandAnswer::WrongForm(elastickv_fsm::WrongEntryForm::SealedBeforeCutover);
-                Ok(ProposalAnswer { id: LogId::new(Term::new(1), LogIndex::new(0)), result })
+                (LogIndex::new(0), CommandAnswer::WrongForm(WrongEntryForm::SealedBeforeCutover))
             }
-            Some(Fault::Discarded) => {
-                self.leader = Some((me + 1) % 3);
-                Err(ProposeError::OutcomeUnknown)
+            Some(Fault::AnswerLost | Fault::Discarded) => {
+                if fault == Some(Fault::AnswerLost) {
+                    self.append(command);
+                }
+                self.leader = (me + 1) % 3;
+                return Err(ProposeError::OutcomeUnknown);
             }
-            Some(Fault::AnswerLost) => {
-                self.append(command);
-                self.leader = Some((me + 1) % 3);
-                Err(ProposeError::OutcomeUnknown)
-            }
-            None => {
-                let (index, result) = self.append(command);
-                Ok(ProposalAnswer { id: LogId::new(Term::new(1), index), result })
-            }
-        }
+        };
+        Ok(ProposalAnswer { id: LogId::new(Term::new(1), index), result })
     }
 }
 
@@ -470,10 +422,10 @@ impl ClusterGroups for NodeHandle {
 
     fn propose_to(
         &self,
-        group: GroupId,
+        _: GroupId,
         command: Command,
     ) -> BoxFuture<'_, Result<ProposalAnswer, ProposeError>> {
-        self.sim.inner.lock().markers.push(group);
+        self.sim.inner.lock().markers += 1;
         self.propose(command)
     }
 }
@@ -486,18 +438,14 @@ impl ClusterMembers for NodeHandle {
     ) -> BoxFuture<'a, Result<MemberCapabilities, NoAnswer>> {
         Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(2)).await;
-            let keks = {
-                let mut inner = self.sim.inner.lock();
-                let node = inner.nodes.iter_mut().find(|node| node.name == member.name).unwrap();
-                node.requests += 1;
-                node.keks.clone()
-            };
+            let position = (0..).find(|position| node_id(*position) == member.id()).unwrap();
+            self.sim.inner.lock().nodes[position].requests += 1;
+            let keks = self.sim.inner.lock().nodes[position].keks.clone();
             let probe = probe(keks.as_ref(), request).await;
-            let inner = self.sim.inner.lock();
-            let node = inner.nodes.iter().find(|node| node.name == member.name).unwrap();
+            let node = &self.sim.inner.lock().nodes[position];
             match node.down {
                 true => Err(NoAnswer("connection refused".into())),
-                false => Ok(facts(node, probe, self.sim.clock.unix_ms())),
+                false => Ok(capabilities(node, probe, self.sim.clock.unix_ms())),
             }
         })
     }
@@ -515,7 +463,7 @@ async fn probe(keks: Option<&Keks>, request: &CapabilityRequest) -> KekProbeResu
     }
 }
 
-fn facts(node: &SimNode, probe: KekProbeResult, now_ms: u64) -> MemberCapabilities {
+fn capabilities(node: &SimNode, probe: KekProbeResult, now_ms: u64) -> MemberCapabilities {
     let control = node.state.control.as_deref().unwrap();
     let keys = control.keys.unretired().map(|(key, row)| MemberKey {
         key,
@@ -526,8 +474,8 @@ fn facts(node: &SimNode, probe: KekProbeResult, now_ms: u64) -> MemberCapabiliti
         seal_key: row.state == KeyState::Active,
     });
     MemberCapabilities {
-        name: node.name.clone(),
-        store: node.store,
+        name: node.member.name.clone(),
+        store: node.member.store_id,
         cluster: Some(cluster_id()),
         build: format!("build-{}", node.formats),
         formats: REQUIRED_FORMATS.iter().map(|(name, _)| ((*name).to_owned(), node.formats)).collect(),
@@ -540,17 +488,12 @@ fn facts(node: &SimNode, probe: KekProbeResult, now_ms: u64) -> MemberCapabiliti
         load: node.keks.is_some().then_some(node.token),
         keys: keys.collect(),
         unix_ms: now_ms.saturating_add_signed(node.skew_ms),
-        disk: DiskHeadroom { free: node.free, reserve: 10 },
-        syncs_directories: node.syncs,
         first_log: node.first_log,
         snapshot: node.snapshot,
         sidecar: control.control_index.is_some(),
-        rewrite: None,
         counted: node.counted.clone(),
-        older_reads: 0,
-        building: None,
         last_sealed: node.state.raft.last_sealed.clone(),
-        leftovers: Vec::new(),
+        ..facts::sample()
     }
 }
 

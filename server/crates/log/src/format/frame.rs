@@ -136,17 +136,15 @@ impl Frame {
 mod tests {
     use super::*;
 
+    fn frame(kind: RecordKind) -> Frame {
+        let segment = SegmentId::from_random(3);
+        Frame { kind, segment, offset: 64, synced: 64, body_bytes: 24, body_checksum: 9 }
+    }
+
     #[test]
     fn a_frame_is_valid_only_at_its_own_segment_and_offset() {
-        let segment = SegmentId::from_random(3);
-        let frame = Frame {
-            kind: RecordKind::Vote,
-            segment,
-            offset: 64,
-            synced: 64,
-            body_bytes: 24,
-            body_checksum: 9,
-        };
+        let frame = frame(RecordKind::Vote);
+        let segment = frame.segment;
         let good = frame.encode();
         assert_eq!(Frame::decode(&good, segment, 64), Ok(frame));
         assert_eq!(Frame::decode(&good, segment, 72), Err(BadFrame::Misplaced));
@@ -161,24 +159,14 @@ mod tests {
 
     #[test]
     fn an_unknown_kind_or_version_is_reported() {
-        let segment = SegmentId::from_random(3);
-        let frame = Frame {
-            kind: RecordKind::Mark,
-            segment,
-            offset: 64,
-            synced: 64,
-            body_bytes: 0,
-            body_checksum: 0,
-        };
+        let frame = frame(RecordKind::Mark);
         for (at, value, kind, version) in [(4, 9, 9, 1), (5, 2, 6, 2)] {
             let mut other = frame.encode();
             other[at] = value;
             let checksum = crc32c::crc32c(&other[4..]).to_be_bytes();
             other[..4].copy_from_slice(&checksum);
-            assert_eq!(
-                Frame::decode(&other, segment, 64),
-                Err(BadFrame::Unknown { kind, version, synced: 64 })
-            );
+            let expected = BadFrame::Unknown { kind, version, synced: 64 };
+            assert_eq!(Frame::decode(&other, frame.segment, 64), Err(expected));
         }
     }
 }

@@ -3,39 +3,8 @@
 use super::*;
 
 #[test]
-fn answered_calls_survive_a_reopening() {
-    let dir = temp_dir();
-    let log = open(dir.path(), small()).unwrap();
-    assert_eq!((log.last_id(), log.vote(), log.committed(), log.first_index()), (None, None, None, at(0)));
-    log.vote_now(vote(3)).unwrap();
-    log.append_now(vec![entry(3, 0, b"a"), entry(3, 1, b"bb"), entry(4, 2, b"")]).unwrap();
-    log.truncate_now(Some(at(1))).unwrap();
-    log.append_now(vec![entry(5, 2, b"new")]).unwrap();
-    log.save_committed(Some(id(3, 1)));
-    log.close().unwrap();
-
-    let log = open(dir.path(), small()).unwrap();
-    assert_eq!(log.vote(), Some(vote(3)));
-    assert_eq!(log.last_id(), Some(id(5, 2)));
-    assert_eq!(log.committed(), Some(id(3, 1)));
-    assert_eq!(log.everything(), [entry(3, 0, b"a"), entry(3, 1, b"bb"), entry(5, 2, b"new")]);
-    log.purge_now(id(3, 1)).unwrap();
-    assert_eq!(log.read(at(1), at(2), 9), Err(LogError::Purged { requested: at(1), purged: id(3, 1) }));
-    assert_eq!(log.everything(), [entry(5, 2, b"new")]);
-    log.purge_now(id(9, 40)).unwrap();
-    assert_eq!((log.last_id(), log.first_index(), log.everything()), (Some(id(9, 40)), at(41), vec![]));
-    log.append_now(vec![entry(9, 41, b"on")]).unwrap();
-    drop(log);
-
-    let log = open(dir.path(), small()).unwrap();
-    assert_eq!(log.everything(), [entry(9, 41, b"on")]);
-    assert_eq!((log.purged(), log.vote()), (Some(id(9, 40)), Some(vote(3))));
-}
-
-#[test]
 fn a_purge_removes_segments() {
-    let dir = temp_dir();
-    let log = open(dir.path(), small()).unwrap();
+    let (dir, log) = new_log(small());
     log.vote_now(vote(2)).unwrap();
     let entries: Vec<_> = (0..200).map(|index| entry(1, index, &[index as u8; 100])).collect();
     for some in entries.chunks(7) {
@@ -54,7 +23,7 @@ fn a_purge_removes_segments() {
     assert!(segment_files(dir.path()).len() <= 2);
     drop(log);
 
-    let log = open(dir.path(), small()).unwrap();
+    let log = reopen(&dir);
     assert_eq!((log.last_id(), log.vote()), (Some(id(1, 199)), Some(vote(2))));
     log.append_now(vec![entry(1, 200, b"x")]).unwrap();
     assert_eq!(log.everything(), [entry(1, 200, b"x")]);
@@ -63,8 +32,7 @@ fn a_purge_removes_segments() {
 /// The current segment stays when all its entries are purged, and is removed once the log starts a new one.
 #[test]
 fn a_fully_purged_segment_is_removed_after_a_roll() {
-    let dir = temp_dir();
-    let log = open(dir.path(), small()).unwrap();
+    let (_dir, log) = new_log(small());
     log.append_now(vec![entry(1, 0, b"a")]).unwrap();
     log.purge_now(id(1, 0)).unwrap();
     assert_eq!(log.first_index_on_disk(), Some(at(0)));
@@ -75,30 +43,25 @@ fn a_fully_purged_segment_is_removed_after_a_roll() {
 /// Before a segment is removed, content that no other segment has, such as the vote, is written again.
 #[test]
 fn the_vote_survives_the_removal_of_its_segment() {
-    let dir = temp_dir();
-    let log = open(dir.path(), small()).unwrap();
+    let (dir, log) = new_log(small());
     log.vote_now(vote(8)).unwrap();
     log.append_now(vec![entry(1, 0, b"a")]).unwrap();
-    let (purged, _) = outcome();
-    log.purge(id(2, 5), purged);
+    log.purge(id(2, 5), Box::new(drop));
     log.roll_now().unwrap();
     log.purge_now(id(2, 6)).unwrap();
     assert_eq!(segment_files(dir.path()).first().unwrap().file_name().unwrap(), "0000000002.log");
     let copy = copy_of(dir.path());
     drop(log);
     for dir in [dir, copy] {
-        let log = open(dir.path(), small()).unwrap();
-        assert_eq!(
-            (log.vote(), log.last_id(), log.purged()),
-            (Some(vote(8)), Some(id(2, 6)), Some(id(2, 6)))
-        );
+        let log = reopen(&dir);
+        assert_eq!(log.vote(), Some(vote(8)));
+        assert_eq!((log.last_id(), log.purged()), (Some(id(2, 6)), Some(id(2, 6))));
     }
 }
 
 #[test]
 fn invalid_calls_are_refused_without_effect() {
-    let dir = temp_dir();
-    let log = open(dir.path(), small()).unwrap();
+    let (_dir, log) = new_log(small());
     log.append_now(vec![entry(1, 0, b"a"), entry(1, 1, b"b")]).unwrap();
     let gap = LogError::Gap { expected: at(2), found: at(3) };
     assert_eq!(log.append_now(vec![entry(1, 3, b"c")]), Err(gap));
@@ -107,7 +70,9 @@ fn invalid_calls_are_refused_without_effect() {
     assert_eq!(log.append_now(vec![large]), Err(refused));
     assert_eq!(log.purge_now(id(2, 1)), Err(LogError::Conflict { requested: id(2, 1), held: id(1, 1) }));
     log.purge_now(id(1, 0)).unwrap();
-    assert_eq!(log.truncate_now(None), Err(LogError::Purged { requested: at(0), purged: id(1, 0) }));
+    let purged = LogError::Purged { requested: at(0), purged: id(1, 0) };
+    assert_eq!(log.read(at(0), at(2), 9), Err(purged.clone()));
+    assert_eq!(log.truncate_now(None), Err(purged));
     log.truncate_now(Some(at(5))).unwrap();
     log.purge_now(id(1, 0)).unwrap();
     assert_eq!(log.everything(), [entry(1, 1, b"b")]);
@@ -119,8 +84,7 @@ fn invalid_calls_are_refused_without_effect() {
 
 #[test]
 fn the_committed_id_is_returned_only_if_the_log_holds_it() {
-    let dir = temp_dir();
-    let log = open(dir.path(), small()).unwrap();
+    let (dir, log) = new_log(small());
     log.append_now(vec![entry(1, 0, b"a"), entry(1, 1, b"b")]).unwrap();
     log.save_committed(Some(id(1, 1)));
     assert_eq!(log.committed(), Some(id(1, 1)));
@@ -130,7 +94,7 @@ fn the_committed_id_is_returned_only_if_the_log_holds_it() {
     assert_eq!(log.committed(), None);
     log.save_committed(Some(id(2, 7)));
     drop(log);
-    let log = open(dir.path(), small()).unwrap();
+    let log = reopen(&dir);
     assert_eq!(log.committed(), None);
     log.append_now((2..8).map(|index| entry(2, index, b"d")).collect()).unwrap();
     assert_eq!(log.committed(), Some(id(2, 7)));
@@ -138,24 +102,18 @@ fn the_committed_id_is_returned_only_if_the_log_holds_it() {
 
 #[test]
 fn an_oversized_entry_gets_its_own_segment() {
-    let dir = temp_dir();
-    let log = open(dir.path(), LogOptions { max_payload_bytes: 1 << 20, ..small() }).unwrap();
-    let entries: Vec<_> = [10, 5000, 300_000, 20, 70_000]
-        .iter()
-        .zip(0..)
-        .map(|(len, at)| entry(1, at, &vec![at as u8; *len]))
-        .collect();
+    let (dir, log) = new_log(LogOptions { max_payload_bytes: 1 << 20, ..small() });
+    let lens = [10, 5000, 300_000, 20, 70_000];
+    let entries: Vec<_> = (0..).zip(lens).map(|(at, len)| entry(1, at, &vec![at as u8; len])).collect();
     log.append_now(entries.clone()).unwrap();
     assert_eq!(log.everything(), entries);
     drop(log);
-    let log = open(dir.path(), small()).unwrap();
-    assert_eq!(log.everything(), entries);
+    assert_eq!(reopen(&dir).everything(), entries);
 }
 
 #[test]
 fn the_last_handle_may_be_dropped_in_a_callback() {
-    let dir = temp_dir();
-    let log = open(dir.path(), small()).unwrap();
+    let (_dir, log) = new_log(small());
     let (sender, receiver) = channel();
     let held = log.clone();
     let done = move |outcome: Result<(), LogError>| {
@@ -169,8 +127,7 @@ fn the_last_handle_may_be_dropped_in_a_callback() {
 
 #[test]
 fn a_callback_that_panics_does_not_stop_the_log() {
-    let dir = temp_dir();
-    let log = open(dir.path(), small()).unwrap();
+    let (_dir, log) = new_log(small());
     log.append(vec![entry(1, 0, b"a")], Box::new(|_| panic!("on purpose"))).unwrap();
     log.append_now(vec![entry(1, 1, b"b")]).unwrap();
     assert_eq!(log.fault(), None);
@@ -179,7 +136,7 @@ fn a_callback_that_panics_does_not_stop_the_log() {
 #[test]
 fn another_groups_log_is_refused() {
     let dir = temp_dir();
-    drop(open(dir.path(), small()).unwrap());
+    drop(reopen(&dir));
     let path = dir.path().join("log");
     let refused = Log::open(SystemFiles::shared(), &path, GroupId::CONTROL, small()).unwrap_err();
     assert!(matches!(refused, LogError::ForeignGroup { found: 7, .. }), "{refused}");

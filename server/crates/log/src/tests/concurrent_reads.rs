@@ -2,33 +2,23 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::model::payload;
 use super::*;
-
-/// The entry that these tests write at an index.
-fn written(term: u64, index: u64) -> LogEntry {
-    entry(term, index, &payload(term, index, (index * 37 % 400) as usize))
-}
 
 /// Three readers run while the log grows, is purged at the front and truncated at the back. The cache holds only a
 /// small part of the log, so that the readers also read from disk.
 #[test]
 fn concurrent_readers_see_contiguous_entries() {
-    let dir = temp_dir();
-    let log = open(dir.path(), LogOptions { cache_bytes: 500, ..small() }).unwrap();
+    let (_dir, log) = new_log(LogOptions { cache_bytes: 500, ..small() });
     let stop = Arc::new(AtomicBool::new(false));
-    let readers: Vec<_> = (0..3)
-        .map(|_| {
-            let (log, stop) = (log.clone(), Arc::clone(&stop));
-            std::thread::Builder::new().spawn(move || read_until(&log, &stop)).unwrap()
-        })
-        .collect();
+    let readers = [(); 3].map(|()| {
+        let (log, stop) = (log.clone(), Arc::clone(&stop));
+        std::thread::spawn(move || read_until(&log, &stop))
+    });
     let (mut next, mut term) = (0, 1);
     for round in 0..400_u64 {
         let entries = (next..next + 1 + round % 4).map(|index| written(term, index)).collect::<Vec<_>>();
         next += entries.len() as u64;
-        let (done, outcome) = outcome();
-        log.append(entries, done).unwrap();
+        let outcome = start(|done| log.append(entries, done).unwrap());
         if round % 5 == 0 {
             outcome.wait().unwrap();
         }
@@ -68,8 +58,7 @@ fn read_until(log: &Log, stop: &AtomicBool) -> usize {
 
 #[test]
 fn the_cache_stays_within_its_limit_and_misses_are_read_from_disk() {
-    let dir = temp_dir();
-    let log = open(dir.path(), LogOptions { cache_bytes: 1000, ..small() }).unwrap();
+    let (_dir, log) = new_log(LogOptions { cache_bytes: 1000, ..small() });
     for index in 0..50 {
         log.append_now(vec![written(1, index)]).unwrap();
         assert!(log.stats().cached_bytes <= 1000);
@@ -81,16 +70,10 @@ fn the_cache_stays_within_its_limit_and_misses_are_read_from_disk() {
 /// calls.
 #[test]
 fn queued_calls_share_one_sync() {
-    let dir = temp_dir();
-    let log = open(dir.path(), LogOptions { first_segment_bytes: 1 << 20, ..small() }).unwrap();
+    let (_dir, log) = new_log(LogOptions { first_segment_bytes: 1 << 20, ..small() });
     let go = block_writer(&log);
-    let outcomes: Vec<_> = (0..100)
-        .map(|index| {
-            let (done, outcome) = outcome();
-            log.append(vec![written(1, index)], done).unwrap();
-            outcome
-        })
-        .collect();
+    let append = |index| start(|done| log.append(vec![written(1, index)], done).unwrap());
+    let outcomes: Vec<_> = (0..100).map(append).collect();
     go.send(()).unwrap();
     outcomes.into_iter().for_each(|outcome| outcome.wait().unwrap());
     let stats = log.stats();

@@ -4,18 +4,18 @@
 //! The remaining files must open. They must match a state that the log had at or after the last answered call: no
 //! answered entry is missing, no truncated entry reappears, and the order is unchanged.
 
-use std::io::Write;
+use std::io::{BufRead, BufReader};
 use std::os::unix::fs::FileExt;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
-use elastickv_test_support::failing_files::{ENOSPC, FailingFiles, FailureRule, FailureRules, FileCall};
-use elastickv_test_support::lossy_files::{LossyFiles, SyncBehavior, UnsyncedRange};
 use proptest::prelude::*;
 
-use super::model::{CallGenerator, LogCall, Model, RandomCall, random_call};
+use super::model::{CallGenerator, LogCall, RandomCall, random_call};
 use super::*;
 
 const SECTOR: u64 = 512;
+
+type Steps = [(RandomCall, bool)];
 
 /// All states the log went through, and how many of them precede the last answer.
 struct CrashRun {
@@ -24,7 +24,7 @@ struct CrashRun {
 }
 
 /// Runs the steps, then drops the log. `failures` decides when the file system fails.
-fn run(files: SharedFiles, failures: &FailureRules, dir: &Path, steps: &[(RandomCall, bool)]) -> CrashRun {
+fn run(files: SharedFiles, failures: &FailureRules, dir: &Path, steps: &Steps) -> CrashRun {
     let mut run = CrashRun { states: vec![Model::default()], answered: 0 };
     let Ok(log) = open_on(files, dir, small()) else { return run };
     let (mut model, mut generator) = (Model::of(&log), CallGenerator::new());
@@ -36,10 +36,10 @@ fn run(files: SharedFiles, failures: &FailureRules, dir: &Path, steps: &[(Random
         let Ok(outcome) = request.submit(&log) else { break };
         run.states.extend(request.apply(&mut model));
         let Some(outcome) = outcome else { continue };
-        if *wait && outcome.0.recv_timeout(TIMEOUT).unwrap().is_ok() {
-            run.answered = run.states.len() - 1;
-        } else if !*wait {
+        if !*wait {
             pending.push((run.states.len() - 1, outcome));
+        } else if outcome.wait().is_ok() {
+            run.answered = run.states.len() - 1;
         }
     }
     // Interrupts the calls that are still in flight.
@@ -55,12 +55,7 @@ fn run(files: SharedFiles, failures: &FailureRules, dir: &Path, steps: &[(Random
 
 /// Like `run`, with a disk that is sometimes full. It waits for every answer, because refused calls must have
 /// no effect.
-fn run_when_full(
-    files: SharedFiles,
-    failures: &FailureRules,
-    dir: &Path,
-    steps: &[(RandomCall, bool)],
-) -> CrashRun {
+fn run_when_full(files: SharedFiles, failures: &FailureRules, dir: &Path, steps: &Steps) -> CrashRun {
     let mut run = CrashRun { states: vec![Model::default()], answered: 0 };
     let Ok(log) = open_on(files, dir, small()) else { return run };
     let (mut model, mut generator) = (Model::of(&log), CallGenerator::new());
@@ -91,16 +86,21 @@ fn run_when_full(
     run
 }
 
-/// Writes some of the unsynced sectors to the disk, as a real power loss may.
-fn write_some_sectors(lost: &[UnsyncedRange], kept: impl Fn(u64) -> bool) {
+/// Runs `work` on files that crash after `calls` calls. Then writes the unsynced sectors that `mask` selects, as a
+/// real power loss may.
+fn with_power_loss<T>(calls: u64, mask: u64, work: impl FnOnce(SharedFiles, &FailureRules) -> T) -> T {
+    let lossy = lossy_files();
+    let (files, failures) = FailingFiles::over(lossy.clone());
+    failures.add(FailureRule::crash_after(calls));
+    let result = work(files, &failures);
     let mut sector = 0;
-    for range in lost {
+    for range in lossy.unsynced() {
         let Ok(file) = std::fs::OpenOptions::new().write(true).open(&range.path) else { continue };
         let end = range.offset + range.bytes.len() as u64;
         let mut from = range.offset;
         while from < end {
             let to = (from / SECTOR * SECTOR + SECTOR).min(end);
-            if kept(sector) {
+            if mask.rotate_left(sector % 61) & 1 == 1 {
                 let bytes = (from - range.offset) as usize..(to - range.offset) as usize;
                 file.write_all_at(&range.bytes[bytes], from).unwrap();
             }
@@ -108,23 +108,12 @@ fn write_some_sectors(lost: &[UnsyncedRange], kept: impl Fn(u64) -> bool) {
             from = to;
         }
     }
-}
-
-/// The committed id is only a hint; the newest one may be missing after a crash.
-fn without_committed(mut model: Model) -> Model {
-    model.committed = None;
-    model
+    result
 }
 
 /// Whether the log found after a crash matches one of its allowed states.
 fn is_allowed(found: &Model, run: &CrashRun) -> bool {
-    run.states[run.answered..]
-        .iter()
-        .any(|state| without_committed(state.clone()) == without_committed(found.clone()))
-}
-
-fn kept(mask: u64) -> impl Fn(u64) -> bool {
-    move |sector| mask.rotate_left((sector % 61) as u32) & 1 == 1
+    run.states[run.answered..].iter().any(|state| state.without_committed() == found.without_committed())
 }
 
 proptest! {
@@ -138,28 +127,18 @@ proptest! {
         again in 0..12_u64,
     ) {
         let dir = temp_dir();
-        let lossy = LossyFiles::over(SystemFiles::shared(), SyncBehavior::Honoured).unwrap();
-        let (files, failures) = FailingFiles::over(lossy.clone());
-        failures.add(FailureRule::crash_after(calls));
-        let run = run(files, &failures, dir.path(), &steps);
-        write_some_sectors(&lossy.unsynced(), kept(mask));
-
+        let run = with_power_loss(calls, mask, |files, failures| run(files, failures, dir.path(), &steps));
         // A second crash during recovery.
-        let lossy = LossyFiles::over(SystemFiles::shared(), SyncBehavior::Honoured).unwrap();
-        let (files, failures) = FailingFiles::over(lossy.clone());
-        failures.add(FailureRule::crash_after(again));
-        drop(open_on(files, dir.path(), small()));
-        write_some_sectors(&lossy.unsynced(), kept(mask.rotate_left(7)));
+        with_power_loss(again, mask.rotate_left(7), |files, _| drop(open_on(files, dir.path(), small())));
 
-        let log = open(dir.path(), small()).unwrap();
+        let log = reopen(&dir);
         let found = Model::of(&log);
         prop_assert!(is_allowed(&found, &run), "found {found:#?}\nof {:#?}", &run.states[run.answered..]);
         // The log accepts new entries after recovery.
         let next = entry(u64::MAX, found.next(), b"on");
         log.append_now(vec![next.clone()]).unwrap();
         drop(log);
-        let log = open(dir.path(), small()).unwrap();
-        prop_assert_eq!(log.everything().pop(), Some(next));
+        prop_assert_eq!(reopen(&dir).everything().pop(), Some(next));
     }
 }
 
@@ -173,12 +152,10 @@ proptest! {
         mask in prop_oneof![Just(0), Just(u64::MAX), any::<u64>()],
     ) {
         let dir = temp_dir();
-        let lossy = LossyFiles::over(SystemFiles::shared(), SyncBehavior::Honoured).unwrap();
-        let (files, failures) = FailingFiles::over(lossy.clone());
-        failures.add(FailureRule::crash_after(calls));
-        let run = run_when_full(files, &failures, dir.path(), &steps);
-        write_some_sectors(&lossy.unsynced(), kept(mask));
-        let found = open(dir.path(), small()).map(|log| Model::of(&log)).unwrap();
+        let run = with_power_loss(calls, mask, |files, failures| {
+            run_when_full(files, failures, dir.path(), &steps)
+        });
+        let found = Model::of(&reopen(&dir));
         prop_assert!(is_allowed(&found, &run), "found {found:#?}\nof {:#?}", &run.states[run.answered..]);
     }
 }
@@ -189,8 +166,7 @@ fn without_syncs_answered_entries_are_lost() {
     let (mut answered, mut missed) = (0, 0);
     for round in 0..20 {
         let dir = temp_dir();
-        let lossy = LossyFiles::over(SystemFiles::shared(), SyncBehavior::Honoured).unwrap();
-        drop(open_on(lossy, dir.path(), small()).unwrap());
+        drop(open_on(lossy_files(), dir.path(), small()).unwrap());
         let lossy = LossyFiles::over(SystemFiles::shared(), SyncBehavior::Ignored).unwrap();
         let (files, failures) = FailingFiles::over(lossy);
         let steps = vec![(RandomCall::Append { lens: vec![10 + round], new_term: false }, true); 5];
@@ -212,37 +188,24 @@ const CHILD: &str = "ELASTICKV_LOG_CHILD";
 fn child_that_appends_until_it_is_killed() {
     let Some(dir) = std::env::var_os(CHILD) else { return };
     let dir = PathBuf::from(dir);
-    let lossy = dir.join("lossy").exists();
-    let files: SharedFiles = match lossy {
-        true => LossyFiles::over(SystemFiles::shared(), SyncBehavior::Honoured).unwrap(),
-        false => SystemFiles::shared(),
-    };
+    let files: SharedFiles = if dir.join("lossy").exists() { lossy_files() } else { SystemFiles::shared() };
     let log = open_on(files, &dir, small()).unwrap();
     loop {
-        let next = log.last_id().map_or(0, |last| last.index.get() + 1);
-        let entries = (next..next + 1 + next % 5)
-            .map(|index| entry(1, index, &super::model::payload(1, index, (index % 300) as usize)));
-        log.append_now(entries.collect()).unwrap();
+        let next = log.next_index();
+        log.append_now((next..next + 1 + next % 5).map(|index| written(1, index)).collect()).unwrap();
         let last = log.last_id().unwrap();
-        let mut out = std::io::stdout().lock();
-        writeln!(out, "answered {last}").unwrap();
-        out.flush().unwrap();
+        println!("answered {last}");
         if last.index.get() % 40 < 4 && last.index.get() > 60 {
             log.purge_now(id(1, last.index.get() - 50)).unwrap();
         }
     }
 }
 
-fn spawn_child(dir: &Path) -> Child {
-    let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", "tests::crash::child_that_appends_until_it_is_killed", "--nocapture"]);
-    command.env(CHILD, dir).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap()
-}
-
 /// Starts a child, kills it after `answers` answers, and returns the last answered index.
 fn answered_before_the_kill(dir: &Path, answers: usize) -> u64 {
-    use std::io::{BufRead, BufReader};
-    let mut child = spawn_child(dir);
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args(["--exact", "tests::crash::child_that_appends_until_it_is_killed", "--nocapture"]);
+    let mut child = command.env(CHILD, dir).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
     let index = |line: String| -> Option<u64> { line.split_once("answered 1.")?.1.parse().ok() };
     let last = lines.by_ref().filter_map(index).nth(answers).expect("the child answers until it is killed");
@@ -261,12 +224,11 @@ fn answered_entries_survive_a_killed_process() {
         }
         for round in 0..12 {
             let answered = answered_before_the_kill(dir.path(), round * round);
-            let log = open(dir.path(), small()).unwrap();
+            let log = reopen(&dir);
             let last = log.last_id().unwrap().index.get();
             assert!(last >= answered, "{answered} was answered, {last} is the last one left");
             for found in log.everything() {
-                let index = found.id.index.get();
-                assert_eq!(found, entry(1, index, &super::model::payload(1, index, (index % 300) as usize)));
+                assert_eq!(found, written(1, found.id.index.get()));
             }
         }
     }
@@ -275,22 +237,17 @@ fn answered_entries_survive_a_killed_process() {
 /// Crashes at every file-system call while a log is created and its first vote is saved.
 #[test]
 fn an_interrupted_creation_can_be_repeated() {
-    let mut points = 0;
     for calls in 0.. {
         let dir = temp_dir();
-        let lossy = LossyFiles::over(SystemFiles::shared(), SyncBehavior::Honoured).unwrap();
-        let (files, failures) = FailingFiles::over(lossy);
-        failures.add(FailureRule::crash_after(calls));
-        let created = open_on(files, dir.path(), small());
-        let opened = created.is_ok();
-        let answered = created.is_ok_and(|log| log.vote_now(vote(1)).is_ok());
+        let answered = with_power_loss(calls, 0, |files, _| {
+            open_on(files, dir.path(), small()).is_ok_and(|log| log.vote_now(vote(1)).is_ok())
+        });
         let log = open(dir.path(), small()).unwrap_or_else(|error| panic!("after {calls} calls: {error}"));
-        assert!(!answered || log.vote() == Some(vote(1)), "after {calls} calls");
         assert_eq!(log.everything(), []);
-        points += 1;
-        if opened && answered {
+        if answered {
+            assert_eq!(log.vote(), Some(vote(1)), "after {calls} calls");
+            assert!(calls >= 10, "only {calls} calls");
             break;
         }
     }
-    assert!(points > 10, "only {points} points");
 }

@@ -1,12 +1,8 @@
 //! Files that are modified outside of the log. Every relevant change is detected and located. No change leads
 //! to different entries or a panic.
 
-use std::ops::Range;
-
 use elastickv_sys::files::{Files, OpenMode};
-use elastickv_test_support::memory_files::MemoryFiles;
 
-use super::model::Model;
 use super::*;
 use crate::format::LogRecord;
 use crate::scan::{ScanResult, ScannedRecord, SegmentScanner};
@@ -20,11 +16,29 @@ struct Example {
     holds: Model,
 }
 
+fn open_in_memory(files: &Arc<MemoryFiles>, options: LogOptions) -> Log {
+    Log::open(files.clone(), Path::new(DIR), group(), options).unwrap()
+}
+
+fn read(files: Arc<MemoryFiles>) -> Result<Model, LogError> {
+    Model::read(files, Path::new(DIR), group())
+}
+
 impl Example {
+    /// Fills several segments with votes, terms, a truncation, a purge and a committed id.
     fn new(options: LogOptions) -> (Self, Log) {
         let files = MemoryFiles::shared();
-        let log = Log::open(files.clone(), Path::new(DIR), group(), options).unwrap();
-        fill(&log);
+        let log = open_in_memory(&files, options);
+        log.vote_now(vote(1)).unwrap();
+        for index in 0..20 {
+            log.append_now(vec![entry(1, index, &[index as u8; 201])]).unwrap();
+        }
+        log.truncate_now(Some(at(17))).unwrap();
+        log.vote_now(vote(2)).unwrap();
+        log.append_now(vec![entry(2, 18, b"eighteen"), entry(2, 19, b"")]).unwrap();
+        log.purge_now(id(1, 3)).unwrap();
+        log.save_committed(Some(id(1, 10)));
+        log.append_now(vec![entry(2, 20, &[20; 33])]).unwrap();
         (Self { files, holds: Model::of(&log) }, log)
     }
 
@@ -35,11 +49,8 @@ impl Example {
 
     /// The paths of the segments, in order.
     fn segments(&self) -> Vec<PathBuf> {
-        self.files
-            .paths()
-            .into_iter()
-            .filter(|path| path.extension().is_some_and(|end| end == "log"))
-            .collect()
+        let paths = self.files.paths().into_iter();
+        paths.filter(|path| path.extension().is_some_and(|end| end == "log")).collect()
     }
 
     fn bytes(&self, path: &Path) -> Vec<u8> {
@@ -63,42 +74,14 @@ impl Example {
     fn opened_with(&self, path: &Path, bytes: &[u8]) -> Result<Model, LogError> {
         let copy = self.files.copy();
         copy.put(path, bytes.to_vec());
-        Model::read(copy, Path::new(DIR), group())
+        read(copy)
     }
-}
-
-/// Fills several segments with votes, terms, a truncation, a purge and a committed id.
-fn fill(log: &Log) {
-    log.vote_now(vote(1)).unwrap();
-    for index in 0..20 {
-        log.append_now(vec![entry(1, index, &[index as u8; 201])]).unwrap();
-    }
-    log.truncate_now(Some(at(17))).unwrap();
-    log.vote_now(vote(2)).unwrap();
-    log.append_now(vec![entry(2, 18, b"eighteen"), entry(2, 19, b"")]).unwrap();
-    log.purge_now(id(1, 3)).unwrap();
-    log.save_committed(Some(id(1, 10)));
-    log.append_now(vec![entry(2, 20, &[20; 33])]).unwrap();
 }
 
 fn closed() -> Example {
     let (example, log) = Example::new(small());
     log.close().unwrap();
     example
-}
-
-/// The files that a crash leaves if a mark was written after the last answer.
-fn marked() -> Example {
-    let (example, _log) = Example::new(LogOptions { mark_after_idle: Duration::from_millis(1), ..small() });
-    let ends_with_mark = |path: &PathBuf| example.records(path).last().is_some_and(is_mark);
-    wait_until(|| example.segments().iter().any(ends_with_mark));
-    example.frozen()
-}
-
-/// The files that a crash leaves if no mark was written after the last answer.
-fn unmarked() -> Example {
-    let (example, _log) = Example::new(small());
-    example.frozen()
 }
 
 fn is_mark(found: &ScannedRecord) -> bool {
@@ -115,29 +98,26 @@ fn names_file(error: &LogError, path: &Path) -> bool {
     let expected = path.file_name();
     match error {
         LogError::Damaged { path, offset, .. } => path.file_name() == expected && *offset < 1 << 20,
-        LogError::UnknownRecord { path, .. } | LogError::UnknownFormat { path, .. } => {
-            path.file_name() == expected
-        }
-        LogError::ForeignGroup { path, .. } => path.file_name() == expected,
+        LogError::UnknownRecord { path, .. }
+        | LogError::UnknownFormat { path, .. }
+        | LogError::ForeignGroup { path, .. } => path.file_name() == expected,
         _ => false,
     }
 }
 
-/// Changes every byte of every file in several ways. Opening must fail and name the file, unless `may_pass` allows the
-/// change to go unnoticed. After an unnoticed change, the log must have the same content, except for the committed id.
-fn flip_everything(example: &Example, may_pass: impl Fn(&Path, usize) -> bool) {
+/// Changes every byte of every file in several ways. Opening must fail and name the file, unless the byte is unused.
+/// After an unnoticed change, the log must have the same content, except for the committed id.
+fn flip_everything(example: &Example) {
+    let may_pass = is_unused_byte(example);
     let mut files = example.segments();
     files.push(Path::new(DIR).join("identity"));
     let (mut refused, mut passed) = (0, 0);
     for path in files {
         let good = example.bytes(&path);
         for at in 0..good.len() {
-            for change in [0x01, 0x80, 0xff, good[at]] {
+            for change in [0x01, 0x80, 0xff, good[at]].into_iter().filter(|change| *change != 0) {
                 let mut bad = good.clone();
                 bad[at] ^= change;
-                if bad == good {
-                    continue;
-                }
                 match example.opened_with(&path, &bad) {
                     Err(error) => {
                         assert!(names_file(&error, &path), "{path:?} byte {at} ^ {change:#x}: {error}");
@@ -174,22 +154,27 @@ fn is_unused_byte(example: &Example) -> impl Fn(&Path, usize) -> bool {
 fn every_changed_byte_of_a_closed_log_is_detected() {
     let example = closed();
     assert!(example.segments().len() >= 3);
-    flip_everything(&example, is_unused_byte(&example));
+    flip_everything(&example);
 }
 
 #[test]
 fn every_changed_byte_of_an_idle_log_is_detected() {
-    let example = marked();
-    flip_everything(&example, is_unused_byte(&example));
+    let (example, _log) = Example::new(LogOptions { mark_after_idle: Duration::from_millis(1), ..small() });
+    let ends_with_mark = |path: &PathBuf| example.records(path).last().is_some_and(is_mark);
+    wait_until(|| example.segments().iter().any(ends_with_mark));
+    let example = example.frozen();
+    flip_everything(&example);
 }
 
 /// In the last batch a change looks like a torn write: some of its entries may be missing, but nothing else
 /// differs. A change anywhere before the last batch is detected.
 #[test]
 fn a_changed_byte_in_the_last_batch_looks_like_a_torn_write() {
-    let example = unmarked();
+    let (example, _log) = Example::new(small());
+    let example = example.frozen();
     let path = example.segments().into_iter().rfind(|path| !example.records(path).is_empty()).unwrap();
-    let batch = last_batch(&example.records(&path));
+    let records = example.records(&path);
+    let batch = records.iter().map(|found| found.synced as usize).max().unwrap()..end_of(&records);
     let good = example.bytes(&path);
     for at in 0..good.len() {
         let mut bad = good.clone();
@@ -213,24 +198,17 @@ fn a_changed_byte_in_the_last_batch_looks_like_a_torn_write() {
 #[test]
 fn an_entry_after_a_torn_one_does_not_reappear() {
     let files = MemoryFiles::shared();
-    let log = Log::open(files.clone(), Path::new(DIR), group(), small()).unwrap();
+    let log = open_in_memory(&files, small());
     log.append_now(vec![entry(1, 0, &[1; 40]), entry(1, 1, &[1; 40])]).unwrap();
     let killed = files.copy();
     let path = Path::new(DIR).join("0000000001.log");
     let mut bytes = killed.get(&path).unwrap();
     bytes[64 + 112 + 60] ^= 1;
     killed.put(&path, bytes);
-    let log = Log::open(killed.clone(), Path::new(DIR), group(), small()).unwrap();
+    let log = open_in_memory(&killed, small());
     assert_eq!(log.everything(), []);
     log.append_now(vec![entry(1, 0, &[2; 40])]).unwrap();
-    let found = Model::read(killed.copy(), Path::new(DIR), group()).unwrap();
-    assert_eq!(found.entries, [entry(1, 0, &[2; 40])]);
-}
-
-/// The byte range of the last batch.
-fn last_batch(records: &[ScannedRecord]) -> Range<usize> {
-    let synced = records.iter().map(|found| found.synced).max().unwrap();
-    synced as usize..end_of(records)
+    assert_eq!(read(killed.copy()).unwrap().entries, [entry(1, 0, &[2; 40])]);
 }
 
 #[test]
@@ -240,11 +218,8 @@ fn a_truncated_segment_is_detected() {
         let good = example.bytes(&path);
         for len in 0..good.len() {
             let error = example.opened_with(&path, &good[..len]).unwrap_err();
-            assert!(
-                matches!(&error, LogError::Damaged { offset, .. } if *offset == len as u64)
-                    && names_file(&error, &path),
-                "{path:?} cut to {len}: {error}"
-            );
+            let at_the_cut = matches!(&error, LogError::Damaged { offset, .. } if *offset == len as u64);
+            assert!(at_the_cut && names_file(&error, &path), "{path:?} cut to {len}: {error}");
         }
         let longer = [good.as_slice(), &[0; 8]].concat();
         assert!(names_file(&example.opened_with(&path, &longer).unwrap_err(), &path));
@@ -285,7 +260,7 @@ fn missing_and_swapped_segments_are_detected() {
     for (position, path) in files.iter().enumerate() {
         let copy = example.files.copy();
         copy.remove(path).unwrap();
-        match Model::read(copy, Path::new(DIR), group()) {
+        match read(copy) {
             Ok(found) => assert!(position >= in_use && found == example.holds, "{path:?}"),
             Err(LogError::SegmentMissing { path: missing }) => assert_eq!(&missing, path),
             Err(other) => panic!("{path:?}: {other}"),
@@ -296,15 +271,14 @@ fn missing_and_swapped_segments_are_detected() {
     }
     let copy = example.files.copy();
     files.iter().for_each(|path| copy.remove(path).unwrap());
-    let nothing = Model::read(copy, Path::new(DIR), group());
-    assert!(matches!(nothing, Err(LogError::SegmentMissing { .. })));
+    assert!(matches!(read(copy), Err(LogError::SegmentMissing { .. })));
 }
 
 /// A segment restored from an earlier time, when the log was shorter.
 #[test]
 fn a_restored_old_segment_is_detected() {
     let files = MemoryFiles::shared();
-    let log = Log::open(files.clone(), Path::new(DIR), group(), small()).unwrap();
+    let log = open_in_memory(&files, small());
     log.append_now(vec![entry(1, 0, b"old")]).unwrap();
     let first = Path::new(DIR).join("0000000001.log");
     let old = files.get(&first).unwrap();
@@ -314,8 +288,7 @@ fn a_restored_old_segment_is_detected() {
     let holds = Model::of(&log);
     log.close().unwrap();
     let error = Example { files, holds }.opened_with(&first, &old).unwrap_err();
-    let reason = crate::LogDamage::NotClosed;
-    assert!(matches!(&error, LogError::Damaged { reason: found, .. } if *found == reason), "{error}");
+    assert!(matches!(error, LogError::Damaged { reason: crate::LogDamage::NotClosed, .. }), "{error}");
 }
 
 #[test]
@@ -337,12 +310,10 @@ fn swapped_records_are_detected() {
 #[test]
 fn reads_detect_damage_in_an_open_log() {
     let files = MemoryFiles::shared();
-    let log =
-        Log::open(files.clone(), Path::new(DIR), group(), LogOptions { cache_bytes: 0, ..small() }).unwrap();
+    let log = open_in_memory(&files, LogOptions { cache_bytes: 0, ..small() });
     log.append_now(vec![entry(1, 0, &[7; 300]), entry(1, 1, &[8; 300])]).unwrap();
     let path = Path::new(DIR).join("0000000001.log");
-    let holds = Model::of(&log);
-    let example = Example { files, holds };
+    let example = Example { files, holds: Model::of(&log) };
     let second = example.records(&path)[2].at;
     let file = example.files.open(&path, OpenMode::Write).unwrap();
     for (location, what) in [(second + 5, "frame"), (second + 40, "log id"), (second + 200, "payload")] {
@@ -357,9 +328,6 @@ fn reads_detect_damage_in_an_open_log() {
 
 #[test]
 fn a_malformed_segment_name_is_an_error() {
-    let example = closed();
-    let malformed = Path::new(DIR).join("1.log");
-    example.files.put(&malformed, vec![]);
-    let found = Model::read(example.files, Path::new(DIR), group());
-    assert_eq!(found, Err(LogError::UnknownFile { path: malformed }));
+    let path = Path::new(DIR).join("1.log");
+    assert_eq!(closed().opened_with(&path, &[]), Err(LogError::UnknownFile { path }));
 }

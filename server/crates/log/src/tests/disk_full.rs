@@ -1,15 +1,27 @@
 //! A full disk: calls are refused as a whole, leave no trace, and succeed again as soon as there is free
-//! space.
+//! space. With `wait_when_full`, calls wait instead.
 
-use elastickv_test_support::failing_files::{ENOSPC, FailingFiles, FailureRule, FailureRules, FileCall};
 use proptest::prelude::*;
 
-use super::model::{CallGenerator, LogCall, Model, random_call};
+use super::model::{CallGenerator, LogCall, random_call};
 use super::*;
-use crate::LogSpace;
 
-fn files() -> (SharedFiles, FailureRules) {
-    FailingFiles::over(SystemFiles::shared())
+fn failing_log(options: LogOptions) -> (TempDir, Log, FailureRules) {
+    failing_log_on(SystemFiles::shared(), options)
+}
+
+fn retrying() -> LogOptions {
+    LogOptions { retry_allocation_after: Duration::from_millis(1), ..small() }
+}
+
+/// A log with six entries that has noticed a full disk. Half of its first segment is still free.
+fn log_on_a_full_disk(options: LogOptions) -> (TempDir, Log, FailureRules) {
+    let (dir, log, failures) = failing_log(options);
+    assert_eq!(log.space(), LogSpace::Available);
+    failures.add(no_space());
+    (0..6).for_each(|index| log.append_now(vec![entry(1, index, &[3; 90])]).unwrap());
+    wait_until(|| matches!(log.space(), LogSpace::Full { .. }));
+    (dir, log, failures)
 }
 
 fn no_space() -> FailureRule {
@@ -18,27 +30,18 @@ fn no_space() -> FailureRule {
 
 /// Appends until the disk is full, and returns the index of the first refused entry.
 fn fill_up(log: &Log) -> u64 {
-    let next = log.last_id().map_or(0, |last| last.index.get() + 1);
-    let refused = (next..).find_map(|index| {
-        let refusal = log.append_now(vec![entry(1, index, &[3; 90])]).err()?;
-        assert!(refusal.is_full(), "{refusal}");
-        Some(index)
-    });
-    refused.unwrap()
+    loop {
+        let next = log.next_index();
+        if let Err(refusal) = log.append_now(vec![entry(1, next, &[3; 90])]) {
+            assert!(refusal.is_full(), "{refusal}");
+            return next;
+        }
+    }
 }
 
 #[test]
 fn a_full_disk_is_reported_early_and_recovers_without_a_restart() {
-    let dir = temp_dir();
-    let (files, failures) = files();
-    let options = || LogOptions { retry_allocation_after: Duration::from_millis(1), ..small() };
-    let log = open_on(files, dir.path(), options()).unwrap();
-    assert_eq!(log.space(), LogSpace::Available);
-    failures.add(no_space());
-    // Half of the first segment is still free when the log notices the full disk.
-    let entries = (0..6).map(|index| entry(1, index, &[3; 90]));
-    entries.for_each(|entry| log.append_now(vec![entry]).unwrap());
-    wait_until(|| matches!(log.space(), LogSpace::Full { .. }));
+    let (dir, log, failures) = log_on_a_full_disk(retrying());
     let LogSpace::Full { left } = log.space() else { panic!("the disk is full") };
     assert!(left > 100 && left < 1000, "{left}");
 
@@ -61,7 +64,7 @@ fn a_full_disk_is_reported_early_and_recovers_without_a_restart() {
     log.append_now(vec![entry(2, held - 1, b"again"), entry(2, held, &[5; 900])]).unwrap();
     let holds = Model::of(&log);
     log.close().unwrap();
-    let log = open(dir.path(), small()).unwrap();
+    let log = reopen(&dir);
     assert_eq!(Model::of(&log), holds);
     assert_eq!(log.vote(), Some(vote(9)));
 }
@@ -69,12 +72,7 @@ fn a_full_disk_is_reported_early_and_recovers_without_a_restart() {
 /// On a full disk, the log retries the allocation now and then, not with every call.
 #[test]
 fn allocation_on_a_full_disk_is_retried_rarely() {
-    let dir = temp_dir();
-    let (files, failures) = files();
-    let log = open_on(files, dir.path(), small()).unwrap();
-    failures.add(no_space());
-    (0..6).for_each(|index| log.append_now(vec![entry(1, index, &[3; 90])]).unwrap());
-    wait_until(|| matches!(log.space(), LogSpace::Full { .. }));
+    let (_dir, log, failures) = log_on_a_full_disk(small());
     (1..4).for_each(|term| log.vote_now(vote(term)).unwrap());
     assert_eq!(failures.failed_calls(), 1);
     // Only an entry that does not fit without a new segment triggers a retry at once.
@@ -82,70 +80,50 @@ fn allocation_on_a_full_disk_is_retried_rarely() {
     assert_eq!(failures.failed_calls(), 2);
 }
 
-/// Calls after a refused append: later appends are refused too, but other calls still take effect.
 #[test]
 fn a_refused_append_also_refuses_later_appends_but_no_other_calls() {
-    let dir = temp_dir();
-    let (files, failures) = files();
-    let log = open_on(files, dir.path(), small()).unwrap();
+    let (_dir, log, failures) = failing_log(small());
     failures.add(no_space());
     let held = fill_up(&log);
     let go = block_writer(&log);
-    let outcomes: Vec<_> = (0..6)
-        .map(|number| {
-            let (done, outcome) = outcome();
-            match number {
-                0 => log.append(vec![entry(1, held, &[0; 500]), entry(1, held + 1, b"b")], done).unwrap(),
-                1 => log.append(vec![entry(1, held + 2, b"c")], done).unwrap(),
-                2 => log.save_vote(vote(2), done),
-                3 => log.truncate_after(Some(at(held)), done),
-                4 => log.append(vec![entry(2, held + 1, b"d")], done).unwrap(),
-                _ => log.purge(id(1, 0), done),
-            }
-            outcome
-        })
-        .collect();
+    let outcomes = [
+        start(|done| log.append(vec![entry(1, held, &[0; 500]), entry(1, held + 1, b"b")], done).unwrap()),
+        start(|done| log.append(vec![entry(1, held + 2, b"c")], done).unwrap()),
+        start(|done| log.save_vote(vote(2), done)),
+        start(|done| log.truncate_after(Some(at(held)), done)),
+        start(|done| log.append(vec![entry(2, held + 1, b"d")], done).unwrap()),
+        start(|done| log.purge(id(1, 0), done)),
+    ];
     assert_eq!(log.last_id(), Some(id(2, held + 1)));
     go.send(()).unwrap();
-    let full: Vec<bool> =
-        outcomes.into_iter().map(|outcome| outcome.wait().is_err_and(|e| e.is_full())).collect();
+    let full = outcomes.map(|outcome| outcome.wait().is_err_and(|error| error.is_full()));
     assert_eq!(full, [true, true, false, false, true, false]);
-    assert_eq!(
-        (log.last_id(), log.purged(), log.vote()),
-        (Some(id(1, held - 1)), Some(id(1, 0)), Some(vote(2)))
-    );
+    assert_eq!((log.last_id(), log.purged()), (Some(id(1, held - 1)), Some(id(1, 0))));
+    assert_eq!(log.vote(), Some(vote(2)));
     assert_eq!((log.everything().len() as u64, log.stats().queued_bytes), (held - 1, 0));
 }
 
 #[test]
 fn votes_leave_space_for_a_truncation() {
-    let dir = temp_dir();
-    let (files, failures) = files();
-    let log = open_on(files, dir.path(), small()).unwrap();
+    let (dir, log, failures) = failing_log(small());
     failures.add(no_space());
     let held = fill_up(&log);
     let votes = (1..).find(|term| log.vote_now(vote(*term)).is_err()).unwrap();
     assert!(votes > 3, "{votes}");
     assert_eq!(log.vote(), Some(vote(votes - 1)), "a refused vote must have no effect");
     log.roll_now().unwrap_err();
-    let mut purges = 0;
-    while log.purge_now(id(1, purges)).is_ok() {
-        purges += 1;
-    }
+    let purges = (0..).find(|upto| log.purge_now(id(1, *upto)).is_err()).unwrap();
     assert!(purges > 1, "{purges}");
     log.truncate_now(Some(at(held - 2))).unwrap();
     assert_eq!(log.fault(), None);
     drop(log);
-    let log = open(dir.path(), small()).unwrap();
+    let log = reopen(&dir);
     assert_eq!((log.vote(), log.last_id()), (Some(vote(votes - 1)), Some(id(1, held - 2))));
 }
 
-/// A purge removes a segment, which frees the space that is needed.
 #[test]
 fn a_purge_frees_space() {
-    let dir = temp_dir();
-    let (files, failures) = files();
-    let log = open_on(files, dir.path(), small()).unwrap();
+    let (dir, log, failures) = failing_log(small());
     failures.add(no_space().after(2));
     let held = fill_up(&log);
     assert!(segment_files(dir.path()).len() >= 3);
@@ -159,10 +137,7 @@ fn a_purge_frees_space() {
 /// reports this.
 #[test]
 fn an_unrecorded_purge_leaves_entries_in_files() {
-    let dir = temp_dir();
-    let (files, failures) = files();
-    let options = || LogOptions { retry_allocation_after: Duration::from_millis(1), ..small() };
-    let log = open_on(files, dir.path(), options()).unwrap();
+    let (dir, log, failures) = failing_log(retrying());
     assert_eq!(log.first_index_on_disk(), None);
     (0..30).for_each(|index| log.append_now(vec![entry(1, index, &[3; 90])]).unwrap());
     assert_eq!(log.first_index_on_disk(), Some(at(0)));
@@ -182,18 +157,49 @@ fn an_unrecorded_purge_leaves_entries_in_files() {
     assert_eq!(log.first_index_on_disk(), None);
     log.append_now(vec![entry(1, held + 1, b"last")]).unwrap();
     log.close().unwrap();
-    let log = open(dir.path(), small()).unwrap();
-    assert_eq!(log.first_index_on_disk(), Some(at(held + 1)));
+    assert_eq!(reopen(&dir).first_index_on_disk(), Some(at(held + 1)));
 }
 
 #[test]
 fn creating_a_log_on_a_full_disk_fails() {
     let dir = temp_dir();
-    let (files, failures) = files();
+    let (files, failures) = FailingFiles::over(SystemFiles::shared());
     failures.add(no_space());
     assert!(open_on(Arc::clone(&files), dir.path(), small()).unwrap_err().is_full());
     failures.clear();
     open_on(files, dir.path(), small()).unwrap();
+}
+
+#[test]
+fn waiting_entries_are_readable_and_answered_once_there_is_space() {
+    let (dir, log, failures) = log_on_a_full_disk(LogOptions { wait_when_full: true, ..retrying() });
+    let outcomes = [
+        start(|done| log.append(vec![entry(1, 6, &[4; 2000])], done).unwrap()),
+        start(|done| log.save_vote(vote(5), done)),
+        start(|done| log.append(vec![entry(1, 7, b"behind")], done).unwrap()),
+    ];
+    let failed_before = failures.failed_calls();
+    wait_until(|| failures.failed_calls() > failed_before);
+    assert_eq!(log.everything().len(), 8);
+
+    failures.clear();
+    assert_eq!(outcomes.map(Outcome::wait), [Ok(()), Ok(()), Ok(())]);
+    let holds = Model::of(&log);
+    log.close().unwrap();
+    let log = reopen(&dir);
+    assert_eq!((Model::of(&log), log.vote(), log.everything().len()), (holds, Some(vote(5)), 8));
+}
+
+#[test]
+fn closing_refuses_only_the_waiting_entries() {
+    let (dir, log, _failures) = log_on_a_full_disk(LogOptions { wait_when_full: true, ..retrying() });
+    let appended = start(|done| log.append(vec![entry(1, 6, &[4; 2000])], done).unwrap());
+    let voted = start(|done| log.save_vote(vote(5), done));
+    log.close().unwrap();
+    assert!(appended.wait().unwrap_err().is_full());
+    voted.wait().unwrap();
+    let log = reopen(&dir);
+    assert_eq!((log.everything().len(), log.vote()), (6, Some(vote(5))));
 }
 
 proptest! {
@@ -205,12 +211,11 @@ proptest! {
     fn refused_calls_have_no_effect(
         steps in prop::collection::vec((random_call(), prop::bool::weighted(0.3), prop::option::weighted(0.15, any::<bool>())), 1..50),
     ) {
-        let dir = temp_dir();
-        let (files, failures) = files();
-        let log = open_on(files, dir.path(), small()).unwrap();
+        let (dir, log, failures) = failing_log(small());
         let mut generator = CallGenerator::new();
-        let mut pending: Vec<(LogCall, Option<Outcome>)> = Vec::new();
-        let mut outcomes = Vec::new();
+        let wait_for =
+            |(call, outcome): (LogCall, Option<Outcome>)| (call, outcome.map_or(Ok(()), Outcome::wait));
+        let (mut pending, mut outcomes) = (Vec::new(), Vec::new());
         for (step, wait, has_space) in &steps {
             match has_space {
                 Some(true) => failures.clear(),
@@ -225,39 +230,32 @@ proptest! {
                 Err(other) => prop_assert!(false, "{}", other),
             }
             if *wait {
-                outcomes.extend(wait_for_all(&mut pending)?);
+                outcomes.extend(pending.drain(..).map(wait_for));
             }
         }
-        outcomes.extend(wait_for_all(&mut pending)?);
+        outcomes.extend(pending.into_iter().map(wait_for));
         let (seen, kept) = expected_states(&outcomes);
-        prop_assert_eq!(without_committed(Model::of(&log)), without_committed(seen.clone()));
+        prop_assert_eq!(Model::of(&log).without_committed(), seen.clone());
         log.close().unwrap();
-        let log = open(dir.path(), small()).unwrap();
-        let found = without_committed(Model::of(&log));
-        prop_assert!(found == without_committed(seen) || found == without_committed(kept), "{:?}", found);
+        let found = Model::of(&reopen(&dir)).without_committed();
+        prop_assert!(found == seen || found == kept, "{:?}", found);
     }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum CallOutcome {
-    Applied,
-    Full,
-    Refused,
 }
 
 /// Two states after these calls: the state that readers see, and the state that is guaranteed on disk. They differ
 /// if a purge found no space and no later call completed that purge.
-fn expected_states(outcomes: &[(LogCall, CallOutcome)]) -> (Model, Model) {
+fn expected_states(outcomes: &[(LogCall, Result<(), LogError>)]) -> (Model, Model) {
     let (mut seen, mut kept) = (Model::default(), Model::default());
     let mut unrecorded_purges: Vec<&LogCall> = Vec::new();
     for (request, outcome) in outcomes {
         match (request, outcome) {
-            (LogCall::Purge(_), CallOutcome::Full) => {
+            (LogCall::Purge(_), Err(LogError::Full { .. })) => {
                 request.apply(&mut seen);
                 unrecorded_purges.push(request);
             }
-            (_, CallOutcome::Full | CallOutcome::Refused) => {}
-            (_, CallOutcome::Applied) => {
+            (_, Err(LogError::Full { .. } | LogError::Conflict { .. } | LogError::Purged { .. })) => {}
+            (_, Err(other)) => panic!("{other}"),
+            (_, Ok(())) => {
                 let records_purges = match request {
                     LogCall::Append(entries) => !entries.is_empty(),
                     other => matches!(other, LogCall::Purge(_)),
@@ -270,30 +268,13 @@ fn expected_states(outcomes: &[(LogCall, CallOutcome)]) -> (Model, Model) {
             }
         }
     }
-    (seen, kept)
-}
-
-fn without_committed(model: Model) -> Model {
-    Model { committed: None, ..model }
+    (seen.without_committed(), kept.without_committed())
 }
 
 /// The ids in the log, without payloads.
 fn seen(log: &Log) -> Model {
-    let (first, next) = (log.first_index().get(), log.last_id().map_or(0, |last| last.index.get() + 1));
+    let (first, next) = (log.first_index().get(), log.next_index());
     let ids = (first..next).filter_map(|index| log.id_at(at(index)));
     let entries = ids.map(|id| LogEntry::new(id, vec![])).collect();
     Model { entries, purged: log.purged(), last: log.last_id(), ..Model::default() }
-}
-
-/// Waits for every call and returns its outcome.
-fn wait_for_all(
-    pending: &mut Vec<(LogCall, Option<Outcome>)>,
-) -> Result<Vec<(LogCall, CallOutcome)>, TestCaseError> {
-    let outcomes = pending.drain(..).map(|(request, outcome)| match outcome.map_or(Ok(()), Outcome::wait) {
-        Ok(()) => Ok((request, CallOutcome::Applied)),
-        Err(LogError::Full { .. }) => Ok((request, CallOutcome::Full)),
-        Err(LogError::Conflict { .. } | LogError::Purged { .. }) => Ok((request, CallOutcome::Refused)),
-        Err(other) => Err(TestCaseError::fail(other.to_string())),
-    });
-    outcomes.collect()
 }

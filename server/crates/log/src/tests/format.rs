@@ -2,6 +2,16 @@
 
 use super::*;
 
+/// Makes segments reproducible.
+#[derive(Debug)]
+struct ConstantRandom;
+
+impl elastickv_sys::random::Random for ConstantRandom {
+    fn fill(&self, bytes: &mut [u8]) {
+        bytes.fill(0x5e);
+    }
+}
+
 /// The bytes of a named hex block in the documentation. Comments at the end of a line are ignored.
 fn documented_bytes(name: &str) -> Vec<u8> {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/formats/raft-log.md");
@@ -13,26 +23,20 @@ fn documented_bytes(name: &str) -> Vec<u8> {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    bytes
-        .chunks(16)
-        .map(|line| line.iter().map(|byte| format!("{byte:02x} ")).collect::<String>() + "\n")
-        .collect()
+    let line = |line: &[u8]| format!("{line:02x?}\n");
+    bytes.chunks(16).map(line).collect()
 }
 
-fn write_the_example(dir: &Path) {
-    let log = open(dir, LogOptions { random: ConstantRandom::shared(0x5e), ..small() }).unwrap();
+#[test]
+fn the_bytes_match_the_documented_example() {
+    let (dir, log) = new_log(LogOptions { random: Arc::new(ConstantRandom), ..small() });
     log.vote_now(vote(3)).unwrap();
     log.append_now(vec![entry(3, 0, b"first"), entry(3, 1, b"second")]).unwrap();
     log.save_committed(Some(id(3, 0)));
     log.truncate_now(Some(at(0))).unwrap();
     log.purge_now(id(3, 0)).unwrap();
     log.close().unwrap();
-}
 
-#[test]
-fn the_bytes_match_the_documented_example() {
-    let dir = temp_dir();
-    write_the_example(dir.path());
     let path = dir.path().join("log");
     assert_eq!(hex(&std::fs::read(path.join("identity")).unwrap()), hex(&documented_bytes("identity")));
     let mut segment = std::fs::read(path.join("0000000001.log")).unwrap();
@@ -51,11 +55,8 @@ fn the_documented_example_can_be_opened() {
     let mut segment = documented_bytes("segment");
     segment.resize(2048, 0);
     std::fs::write(path.join("0000000001.log"), segment).unwrap();
-    let log = open(dir.path(), small()).unwrap();
+    let log = reopen(&dir);
     assert_eq!(log.vote(), Some(vote(3)));
-    assert_eq!(
-        (log.purged(), log.last_id(), log.committed()),
-        (Some(id(3, 0)), Some(id(3, 0)), Some(id(3, 0)))
-    );
+    assert_eq!([log.purged(), log.last_id(), log.committed()], [Some(id(3, 0)); 3]);
     log.append_now(vec![entry(3, 1, b"on")]).unwrap();
 }

@@ -1,7 +1,6 @@
 //! Opens 20,000 slightly modified segments and some segments that consist of random bytes.
 
 use elastickv_sys::random::SharedRandom;
-use elastickv_test_support::memory_files::MemoryFiles;
 
 use super::*;
 use crate::format::{FRAME_BYTES, HEADER_BYTES};
@@ -95,8 +94,7 @@ fn opening_arbitrary_segments_never_panics() {
         for _ in 0..=random.below(4) {
             mutate(&mut bytes, &random);
         }
-        let outcome = std::panic::catch_unwind(|| crate::fuzz::segment(&bytes));
-        assert!(outcome.is_ok(), "round {round}");
+        assert!(std::panic::catch_unwind(|| crate::fuzz::segment(&bytes)).is_ok(), "round {round}");
     }
     for round in 0..500 {
         let random = FuzzRandom(SeededRandom::shared(round));

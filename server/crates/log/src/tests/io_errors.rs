@@ -1,14 +1,10 @@
 //! File-system calls that fail: the log stops permanently and every caller gets the error.
 
-use elastickv_test_support::failing_files::{EIO, ENOSPC, FailingFiles, FailureRule, FailureRules, FileCall};
-use elastickv_test_support::lossy_files::{LossyFiles, SyncBehavior};
-
-use super::model::Model;
 use super::*;
 
-/// Files that fail on demand and lose unsynced data.
-fn files() -> (SharedFiles, FailureRules) {
-    FailingFiles::over(LossyFiles::over(SystemFiles::shared(), SyncBehavior::Honoured).unwrap())
+/// The files of this log also lose unsynced data.
+fn failing_log(options: LogOptions) -> (TempDir, Log, FailureRules) {
+    failing_log_on(lossy_files(), options)
 }
 
 fn is_io(error: &LogError) -> bool {
@@ -25,9 +21,7 @@ fn one_failed_write_or_sync_stops_the_log_permanently() {
         FailureRule::once(FileCall::Write, ENOSPC),
         FailureRule::once(FileCall::Sync, ENOSPC),
     ] {
-        let dir = temp_dir();
-        let (files, failures) = files();
-        let log = open_on(files, dir.path(), small()).unwrap();
+        let (dir, log, failures) = failing_log(small());
         log.vote_now(vote(1)).unwrap();
         log.append_now(vec![entry(1, 0, b"kept")]).unwrap();
         let holds = Model::of(&log);
@@ -43,29 +37,24 @@ fn one_failed_write_or_sync_stops_the_log_permanently() {
         assert_eq!(log.roll_now(), Err(fault.clone()));
         assert_eq!(log.read(at(0), at(1), 100), Err(fault.clone()));
         assert_eq!(log.close(), Err(fault));
-        let log = open(dir.path(), small()).unwrap();
-        assert_eq!(Model::of(&log), holds, "{rule:?}");
+        assert_eq!(Model::of(&reopen(&dir)), holds, "{rule:?}");
     }
 }
 
 #[test]
 fn all_queued_calls_get_the_failure_in_order() {
-    let dir = temp_dir();
-    let (files, failures) = files();
-    let log = open_on(files, dir.path(), small()).unwrap();
+    let (_dir, log, failures) = failing_log(small());
     let (sender, receiver) = channel();
     let go = block_writer(&log);
     log.append(vec![entry(1, 0, b"a")], Box::new(|_| ())).unwrap();
-    for number in 1..=4_u64 {
+    let done = |number: u64| -> LogCallback {
         let sender = sender.clone();
-        let done: LogCallback = Box::new(move |outcome| sender.send((number, outcome.is_ok())).unwrap());
-        match number {
-            1 => log.save_vote(vote(1), done),
-            2 => log.append(vec![entry(1, 1, b"b")], done).unwrap(),
-            3 => log.truncate_after(Some(at(0)), done),
-            _ => log.purge(id(1, 0), done),
-        }
-    }
+        Box::new(move |outcome| sender.send((number, outcome.is_ok())).unwrap())
+    };
+    log.save_vote(vote(1), done(1));
+    log.append(vec![entry(1, 1, b"b")], done(2)).unwrap();
+    log.truncate_after(Some(at(0)), done(3));
+    log.purge(id(1, 0), done(4));
     failures.add(FailureRule::every(FileCall::Sync, EIO));
     go.send(()).unwrap();
     let results: Vec<_> = (0..4).map(|_| receiver.recv_timeout(TIMEOUT).unwrap()).collect();
@@ -75,9 +64,7 @@ fn all_queued_calls_get_the_failure_in_order() {
 #[test]
 fn failing_to_remove_purged_files_stops_the_log() {
     for call in [FileCall::Remove, FileCall::SyncDir] {
-        let dir = temp_dir();
-        let (files, failures) = files();
-        let log = open_on(files, dir.path(), small()).unwrap();
+        let (dir, log, failures) = failing_log(small());
         log.append_now(vec![entry(1, 0, b"a")]).unwrap();
         log.roll_now().unwrap();
         failures.add(FailureRule::once(call, EIO));
@@ -85,7 +72,7 @@ fn failing_to_remove_purged_files_stops_the_log() {
         assert!(log.fault().is_some());
         drop(log);
         // The purge itself is durable. Reopening the log removes the files.
-        let log = open(dir.path(), small()).unwrap();
+        let log = reopen(&dir);
         assert_eq!(log.purged(), Some(id(1, 0)));
         let left = segment_files(dir.path());
         assert!(!left.contains(&dir.path().join("log").join("0000000001.log")), "{left:?}");
@@ -95,28 +82,24 @@ fn failing_to_remove_purged_files_stops_the_log() {
 /// The next segment is created in the background, but its failure still stops the log.
 #[test]
 fn a_failed_preallocation_stops_the_log_unless_the_disk_is_full() {
-    let dir = temp_dir();
-    let (files, failures) = files();
-    let log = open_on(files, dir.path(), small()).unwrap();
+    let (dir, log, failures) = failing_log(small());
     failures.add(FailureRule::every(FileCall::Rename, EIO));
     let fault = (0..).find_map(|index| log.append_now(vec![entry(1, index, &[1; 100])]).err()).unwrap();
     assert!(is_io(&fault), "{fault}");
-    let kept = log.fault();
+    assert_eq!(log.fault(), Some(fault));
     drop(log);
-    assert_eq!(kept, Some(fault));
-    open(dir.path(), small()).unwrap();
+    reopen(&dir);
 }
 
 /// After a failed sync, data may exist only in the page cache, although the kernel treats it as written. The data
 /// can be read, but the log must write it again before relying on it.
 #[test]
 fn opening_rewrites_records_that_may_not_be_durable() {
-    let dir = temp_dir();
-    let log = open(dir.path(), small()).unwrap();
+    let (dir, log) = new_log(small());
     log.append_now(vec![entry(1, 0, b"synced")]).unwrap();
     log.append_now(vec![entry(1, 1, b"uncertain")]).unwrap();
     let copy = copy_of(dir.path());
-    let lossy = LossyFiles::over(SystemFiles::shared(), SyncBehavior::Honoured).unwrap();
+    let lossy = lossy_files();
     let (files, failures) = FailingFiles::over(lossy.clone());
     failures.add(FailureRule::every(FileCall::Sync, EIO));
     assert!(open_on(files, copy.path(), small()).is_err());
@@ -127,9 +110,7 @@ fn opening_rewrites_records_that_may_not_be_durable() {
 
 #[test]
 fn a_failed_read_returns_an_error_and_can_be_retried() {
-    let dir = temp_dir();
-    let (files, failures) = files();
-    let log = open_on(files, dir.path(), LogOptions { cache_bytes: 0, ..small() }).unwrap();
+    let (_dir, log, failures) = failing_log(LogOptions { cache_bytes: 0, ..small() });
     log.append_now(vec![entry(1, 0, b"a")]).unwrap();
     failures.add(FailureRule::once(FileCall::Read, EIO));
     assert!(is_io(&log.read(at(0), at(1), 10).unwrap_err()));

@@ -11,21 +11,24 @@ mod format;
 mod fuzzing;
 mod io_errors;
 mod model;
-mod waiting_for_space;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use elastickv_sys::files::{SharedFiles, SystemFiles};
 use elastickv_sys::latency::Stopwatch;
-use elastickv_sys::random::{Random, SharedRandom};
+use elastickv_test_support::failing_files::{EIO, ENOSPC, FailingFiles, FailureRule, FailureRules, FileCall};
+use elastickv_test_support::lossy_files::{LossyFiles, SyncBehavior};
+use elastickv_test_support::memory_files::MemoryFiles;
 use elastickv_test_support::random::SeededRandom;
 use elastickv_types::{FullNodeId, GroupId, LogId, LogIndex, Term};
 use proptest::prelude::ProptestConfig;
+use tempfile::TempDir;
 
-use crate::{Log, LogCallback, LogEntry, LogError, LogOptions, Vote};
+use crate::{Log, LogCallback, LogEntry, LogError, LogOptions, LogSpace, Vote};
+use model::{Model, payload};
 
 /// Longer than any step takes. A test that waits this long has failed.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -73,24 +76,8 @@ fn cases(usual: u32) -> ProptestConfig {
     ProptestConfig { cases: cases.unwrap_or(usual), ..ProptestConfig::default() }
 }
 
-/// Returns the same byte forever, so that segments are reproducible.
-#[derive(Debug)]
-struct ConstantRandom(u8);
-
-impl ConstantRandom {
-    fn shared(byte: u8) -> SharedRandom {
-        Arc::new(Self(byte))
-    }
-}
-
-impl Random for ConstantRandom {
-    fn fill(&self, bytes: &mut [u8]) {
-        bytes.fill(self.0);
-    }
-}
-
 /// A temporary directory, in memory if possible, for tests that sync often.
-fn temp_dir() -> tempfile::TempDir {
+fn temp_dir() -> TempDir {
     let memory = Path::new("/dev/shm");
     let created = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
     created.unwrap()
@@ -104,24 +91,43 @@ fn open_on(files: SharedFiles, dir: &Path, options: LogOptions) -> Result<Log, L
     Log::open(files, &dir.join("log"), group(), options)
 }
 
+fn new_log(options: LogOptions) -> (TempDir, Log) {
+    let dir = temp_dir();
+    let log = open(dir.path(), options).unwrap();
+    (dir, log)
+}
+
+fn reopen(dir: &TempDir) -> Log {
+    open(dir.path(), small()).unwrap()
+}
+
+/// A new log on files that fail on request.
+fn failing_log_on(files: SharedFiles, options: LogOptions) -> (TempDir, Log, FailureRules) {
+    let (dir, (files, failures)) = (temp_dir(), FailingFiles::over(files));
+    let log = open_on(files, dir.path(), options).unwrap();
+    (dir, log, failures)
+}
+
+fn lossy_files() -> Arc<LossyFiles> {
+    LossyFiles::over(SystemFiles::shared(), SyncBehavior::Honoured).unwrap()
+}
+
+/// The entry that a test writes at an index, if it only needs to recognize the entry later.
+fn written(term: u64, index: u64) -> LogEntry {
+    entry(term, index, &payload(term, index, (index * 37 % 400) as usize))
+}
+
 /// A callback, and a receiver for its outcome.
 fn outcome() -> (LogCallback, Outcome) {
     let (sender, receiver) = channel();
-    let done = move |outcome| {
-        let _ = sender.send(outcome);
-    };
-    (Box::new(done), Outcome(receiver))
+    (Box::new(move |outcome| drop(sender.send(outcome))), Outcome(receiver))
 }
 
 struct Outcome(Receiver<Result<(), LogError>>);
 
 impl Outcome {
     fn wait(self) -> Result<(), LogError> {
-        match self.0.recv_timeout(TIMEOUT) {
-            Ok(outcome) => outcome,
-            Err(RecvTimeoutError::Timeout) => panic!("no answer"),
-            Err(RecvTimeoutError::Disconnected) => panic!("the callback was dropped"),
-        }
+        self.0.recv_timeout(TIMEOUT).expect("the callback was not called")
     }
 }
 
@@ -141,27 +147,24 @@ fn block_writer(log: &Log) -> std::sync::mpsc::Sender<()> {
 
 /// Polls a condition every millisecond.
 fn wait_until(mut holds: impl FnMut() -> bool) {
-    let (_never, clock) = channel::<()>();
     for _ in 0..TIMEOUT.as_millis() {
         if holds() {
             return;
         }
-        let _ = clock.recv_timeout(Duration::from_millis(1));
+        std::thread::sleep(Duration::from_millis(1));
     }
     panic!("the condition did not become true in time");
 }
 
-/// Calls that wait for their outcome.
-trait BlockingCalls {
-    fn append_now(&self, entries: Vec<LogEntry>) -> Result<(), LogError>;
-    fn truncate_now(&self, last_kept: Option<LogIndex>) -> Result<(), LogError>;
-    fn purge_now(&self, upto: LogId) -> Result<(), LogError>;
-    fn vote_now(&self, vote: Vote) -> Result<(), LogError>;
-    fn roll_now(&self) -> Result<(), LogError>;
-    fn everything(&self) -> Vec<LogEntry>;
+/// Makes a call, and returns the receiver for its outcome.
+fn start(call: impl FnOnce(LogCallback)) -> Outcome {
+    let (done, outcome) = outcome();
+    call(done);
+    outcome
 }
 
-impl BlockingCalls for Log {
+/// The methods named `_now` wait for their outcome.
+impl Log {
     fn append_now(&self, entries: Vec<LogEntry>) -> Result<(), LogError> {
         let (done, outcome) = outcome();
         self.append(entries, done)?;
@@ -169,31 +172,27 @@ impl BlockingCalls for Log {
     }
 
     fn truncate_now(&self, last_kept: Option<LogIndex>) -> Result<(), LogError> {
-        let (done, outcome) = outcome();
-        self.truncate_after(last_kept, done);
-        outcome.wait()
+        start(|done| self.truncate_after(last_kept, done)).wait()
     }
 
     fn purge_now(&self, upto: LogId) -> Result<(), LogError> {
-        let (done, outcome) = outcome();
-        self.purge(upto, done);
-        outcome.wait()
+        start(|done| self.purge(upto, done)).wait()
     }
 
     fn vote_now(&self, vote: Vote) -> Result<(), LogError> {
-        let (done, outcome) = outcome();
-        self.save_vote(vote, done);
-        outcome.wait()
+        start(|done| self.save_vote(vote, done)).wait()
     }
 
     fn roll_now(&self) -> Result<(), LogError> {
-        let (done, outcome) = outcome();
-        self.roll(done);
-        outcome.wait()
+        start(|done| self.roll(done)).wait()
     }
 
     fn everything(&self) -> Vec<LogEntry> {
         self.read(self.first_index(), at(u64::MAX), usize::MAX).unwrap()
+    }
+
+    fn next_index(&self) -> u64 {
+        self.last_id().map_or(0, |last| last.index.get() + 1)
     }
 }
 
@@ -207,12 +206,8 @@ fn segment_files(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Copies the log's directory as it is now.
-fn copy_of(dir: &Path) -> tempfile::TempDir {
+fn copy_of(dir: &Path) -> TempDir {
     let copy = temp_dir();
-    std::fs::create_dir(copy.path().join("log")).unwrap();
-    for file in std::fs::read_dir(dir.join("log")).unwrap() {
-        let file = file.unwrap();
-        std::fs::copy(file.path(), copy.path().join("log").join(file.file_name())).unwrap();
-    }
+    elastickv_sys::dir_tree::copy(dir, copy.path(), &|_| ()).unwrap();
     copy
 }

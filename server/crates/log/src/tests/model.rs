@@ -23,12 +23,7 @@ impl Model {
         self.last.map_or(0, |last| last.index.get() + 1)
     }
 
-    pub(super) fn push(&mut self, entry: LogEntry) {
-        self.last = Some(entry.id);
-        self.entries.push(entry);
-    }
-
-    pub(super) fn truncate(&mut self, last_kept: Option<LogIndex>) {
+    fn truncate(&mut self, last_kept: Option<LogIndex>) {
         let next = last_kept.map_or(0, |kept| kept.get() + 1);
         if next >= self.next() {
             return;
@@ -37,7 +32,7 @@ impl Model {
         self.last = self.entries.last().map(|entry| entry.id).or(self.purged);
     }
 
-    pub(super) fn purge(&mut self, upto: LogId) {
+    fn purge(&mut self, upto: LogId) {
         if self.purged.is_some_and(|purged| upto.index <= purged.index) {
             return;
         }
@@ -48,13 +43,16 @@ impl Model {
         }
     }
 
-    pub(super) fn holds(&self, id: LogId) -> bool {
-        self.purged == Some(id) || self.entries.iter().any(|entry| entry.id == id)
+    /// The model with the committed id as the log reports it.
+    fn seen(&self) -> Self {
+        let is_held =
+            |id: &LogId| self.purged == Some(*id) || self.entries.iter().any(|entry| entry.id == *id);
+        Self { committed: self.committed.filter(is_held), ..self.clone() }
     }
 
-    /// The model with the committed id as the log reports it.
-    pub(super) fn seen(&self) -> Self {
-        Self { committed: self.committed.filter(|id| self.holds(*id)), ..self.clone() }
+    /// The committed id is only a hint; the newest one may be missing after a crash.
+    pub(super) fn without_committed(&self) -> Self {
+        Self { committed: None, ..self.clone() }
     }
 }
 
@@ -112,9 +110,9 @@ impl CallGenerator {
         match step {
             RandomCall::Append { lens, new_term } => {
                 self.term += u64::from(*new_term);
-                let indexes = model.next()..;
-                let entries = lens.iter().zip(indexes).map(|(len, at)| self.entry(at, *len));
-                LogCall::Append(entries.collect())
+                let new_entry =
+                    |(len, index): (&usize, u64)| entry(self.term, index, &payload(self.term, index, *len));
+                LogCall::Append(lens.iter().zip(model.next()..).map(new_entry).collect())
             }
             RandomCall::Truncate(which) => {
                 let first = model.purged.map_or(0, |purged| purged.index.get() + 1);
@@ -123,10 +121,7 @@ impl CallGenerator {
                 self.term += 1;
                 LogCall::Truncate(next.checked_sub(1).map(at))
             }
-            RandomCall::Purge(which) if model.entries.is_empty() => {
-                let _ = which;
-                LogCall::Nothing
-            }
+            RandomCall::Purge(_) if model.entries.is_empty() => LogCall::Nothing,
             RandomCall::Purge(which) => LogCall::Purge(which.get(&model.entries).id),
             RandomCall::PurgeBeyond(by) => {
                 self.term += 1;
@@ -137,17 +132,11 @@ impl CallGenerator {
                 LogCall::Vote(Vote { committed: self.votes.is_multiple_of(3), ..vote(self.votes) })
             }
             RandomCall::Committed(which) => {
-                let known =
-                    model.entries.iter().map(|entry| entry.id).chain(model.purged).collect::<Vec<_>>();
-                let some = (!known.is_empty()).then(|| *which.get(&known));
-                LogCall::Committed(some)
+                let known: Vec<_> = model.entries.iter().map(|entry| entry.id).chain(model.purged).collect();
+                LogCall::Committed((!known.is_empty()).then(|| *which.get(&known)))
             }
             RandomCall::Roll => LogCall::Roll,
         }
-    }
-
-    fn entry(&self, index: u64, len: usize) -> LogEntry {
-        entry(self.term, index, &payload(self.term, index, len))
     }
 }
 
@@ -182,7 +171,8 @@ impl LogCall {
         match self {
             Self::Append(entries) => {
                 for entry in entries {
-                    model.push(entry.clone());
+                    model.last = Some(entry.id);
+                    model.entries.push(entry.clone());
                     passed.push(model.clone());
                 }
             }
@@ -218,6 +208,8 @@ proptest! {
             outcomes.extend(request.submit(&log).unwrap());
             request.apply(&mut model);
             prop_assert_eq!((log.last_id(), log.purged()), (model.last, model.purged));
+            let ids = (0..model.next() + 5).filter_map(|index| log.id_at(at(index)));
+            prop_assert!(ids.eq(model.purged.into_iter().chain(model.entries.iter().map(|entry| entry.id))));
             if *wait {
                 outcomes.drain(..).for_each(|outcome: Outcome| outcome.wait().unwrap());
             }
@@ -236,8 +228,7 @@ proptest! {
         outcomes.into_iter().for_each(|outcome| outcome.wait().unwrap());
         prop_assert_eq!(Model::of(&log), model.seen());
         log.close().unwrap();
-        let log = open(dir.path(), options()).unwrap();
-        prop_assert_eq!(Model::of(&log), model.seen());
+        prop_assert_eq!(Model::of(&reopen(&dir)), model.seen());
     }
 }
 

@@ -5,10 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use elastickv_engine::{Direction, Engine, KeyRange, KeyValueIter, KeyspaceName, View};
-use elastickv_types::Timestamp;
 
-use super::support::{TaggingSealer, count, engine, name, put, ts};
-use crate::{DeleteRangeLimit, PageLimit, RowReader, ScanRequest};
+use super::support::*;
+use crate::{DeleteRangeLimit, PageLimit, ScanRequest};
 
 /// Counts the rows read from a view.
 #[derive(Debug)]
@@ -44,34 +43,22 @@ fn counting(engine: &dyn Engine) -> CountingView {
     CountingView { view: engine.view().unwrap(), rows: AtomicUsize::new(0) }
 }
 
-fn rows<'a>(view: &'a CountingView, keyspace: &'a KeyspaceName) -> RowReader<'a> {
-    RowReader { view, keyspace, sealer: &TaggingSealer, oldest: Timestamp::ZERO }
-}
-
-fn request(at: Timestamp, direction: Direction) -> ScanRequest {
-    ScanRequest { start: Bytes::new(), end: Bytes::new(), at, direction, keys_only: true }
-}
-
 #[test]
 fn a_page_visits_a_bounded_number_of_rows() {
     let engine = engine();
-    for at in 1..=3_000 {
-        put(&engine, b"busy", ts(at), Some(b"value"), 0);
-    }
+    (1..=3_000).for_each(|at| put(&engine, b"busy", ts(at), Some(b"value"), 0));
     for number in 0..1_000u32 {
         put(&engine, &number.to_be_bytes(), ts(1), None, 0);
     }
     put(&engine, b"\xff", ts(1), Some(b"last"), 0);
     let limit = PageLimit { pairs: count(10), bytes: 1_000, visited: 100 };
-    for (at, direction) in [1, 1_500, 3_000]
-        .into_iter()
-        .flat_map(|at| [(ts(at), Direction::Forward), (ts(at), Direction::Backward)])
-    {
+    let directions = [Direction::Forward, Direction::Backward];
+    for (at, direction) in [1, 1_500, 3_000].into_iter().flat_map(|at| directions.map(|way| (ts(at), way))) {
+        let request = ScanRequest { keys_only: true, ..request("", "", at, direction) };
         let (mut token, mut keys, mut pages) = (None, Vec::new(), 0);
         loop {
             let view = counting(&engine);
-            let page =
-                rows(&view, &name("rows")).scan(&request(at, direction), token.as_ref(), limit).unwrap();
+            let page = reader(&view).scan(&request, token.as_ref(), limit).unwrap();
             let visited = view.rows.load(Ordering::Relaxed);
             assert!(visited <= limit.visited + MAX_ROWS_PER_KEY, "{visited} rows at {at} {direction:?}");
             keys.extend(page.pairs.into_iter().map(|pair| pair.key));
@@ -94,11 +81,9 @@ fn a_page_visits_a_bounded_number_of_rows() {
 #[test]
 fn a_point_read_visits_one_row() {
     let engine = engine();
-    for at in 1..=1_000 {
-        put(&engine, b"busy", ts(at), Some(b"value"), 0);
-    }
+    (1..=1_000).for_each(|at| put(&engine, b"busy", ts(at), Some(b"value"), 0));
     let view = counting(&engine);
-    assert_eq!(rows(&view, &name("rows")).get(b"busy", ts(500)).unwrap().unwrap().commit_ts, ts(500));
+    assert_eq!(reader(&view).get(b"busy", ts(500)).unwrap().unwrap().commit_ts, ts(500));
     assert_eq!(view.rows.load(Ordering::Relaxed), 1);
 }
 
@@ -112,7 +97,7 @@ fn a_page_of_a_delete_range_visits_a_bounded_number_of_rows() {
     let (mut from, mut keys) = (Some(Bytes::new()), 0);
     while let Some(start) = from {
         let view = counting(&engine);
-        let page = rows(&view, &name("rows")).deletable_keys(&start, b"", limit).unwrap();
+        let page = reader(&view).deletable_keys(&start, b"", limit).unwrap();
         assert!(view.rows.load(Ordering::Relaxed) <= limit.visited + MAX_ROWS_PER_KEY);
         keys += page.keys.len();
         from = page.next;

@@ -5,10 +5,8 @@ use std::collections::BTreeMap;
 use elastickv_engine::{Batch, Engine};
 use proptest::prelude::*;
 
-use super::support::{TaggingSealer, engine, name, put, ts};
-use crate::{
-    AddedRows, ChangeFeed, ChangedVersion, FeedLimits, RecentChanges, Result, RowError, RowKey, RowReader,
-};
+use super::support::*;
+use crate::*;
 
 /// Commit timestamp, key, and the value unless it is a deletion.
 type Change = (u64, u8, Option<u8>);
@@ -53,8 +51,7 @@ fn step(
     now: u64,
 ) -> Result<Vec<Change>> {
     let view = engine.view().unwrap();
-    let rows =
-        RowReader { view: &*view, keyspace: &name("rows"), sealer: &TaggingSealer, oldest: ts(oldest) };
+    let rows = RowReader { oldest: ts(oldest), ..reader(&*view) };
     let plain =
         |ChangedVersion { key, version }| (version.commit_ts.get(), key[0], version.value.first().copied());
     Ok(feed.step(&rows, recent, ts(now))?.into_iter().map(plain).collect())
@@ -78,11 +75,11 @@ proptest! {
                     let mut batch = Batch::default();
                     for (&key, &value) in transaction.iter().rev() {
                         put(&engine, &[key], ts(now), value.as_ref().map(std::slice::from_ref), 0);
-                        batch.put(&name("rows"), RowKey::encode(&[key], ts(now)), "");
+                        batch.put(&ROWS, RowKey::encode(&[key], ts(now)), "");
                     }
                     committed.extend(transaction.range(2..7).map(|(&key, &value)| (now, key, value)));
                     match event {
-                        Event::Commit(_) => recent.record(AddedRows::of(&batch, &name("rows"))),
+                        Event::Commit(_) => recent.record(AddedRows::of(&batch, &ROWS)),
                         _ => recent.skip_to(ts(now)),
                     }
                 }

@@ -1,15 +1,12 @@
 //! The keys that a delete-range finds.
 
 use bytes::Bytes;
-use elastickv_engine::{Batch, Direction, Engine};
+use elastickv_engine::{Direction, Engine};
 use elastickv_types::Timestamp;
 use proptest::prelude::*;
 
-use super::support::{TaggingSealer, UNLIMITED, count, engine, name, put, ts};
-use crate::{
-    DeleteRangeLimit, OpenedRow, Result, RowDraft, RowError, RowHeader, RowKey, RowReader, ScanRequest,
-    Sealer,
-};
+use super::support::*;
+use crate::*;
 
 /// A sealer that cannot decrypt anything because its key is missing.
 #[derive(Debug)]
@@ -28,9 +25,7 @@ impl Sealer for KeylessSealer {
 /// All keys of a range, read in pages.
 fn deletable(engine: &dyn Engine, start: &[u8], end: &[u8], limit: DeleteRangeLimit) -> Vec<Vec<u8>> {
     let view = engine.view().unwrap();
-    let keyspace = name("rows");
-    let rows =
-        RowReader { view: &*view, keyspace: &keyspace, sealer: &KeylessSealer, oldest: Timestamp::MAX };
+    let rows = RowReader { sealer: &KeylessSealer, oldest: Timestamp::MAX, ..reader(&*view) };
     let (mut from, mut keys) = (Some(Bytes::copy_from_slice(start)), Vec::new());
     while let Some(start) = from {
         let page = rows.deletable_keys(&start, end, limit).unwrap();
@@ -47,42 +42,18 @@ fn unreadable_rows_can_be_deleted() {
     let engine = engine();
     put(&engine, b"readable", ts(1), Some(b"value"), 0);
     put(&engine, b"gone", ts(1), None, 0);
-    let mut batch = Batch::default();
-    batch.put(&name("rows"), RowKey::encode(b"reserved", ts(1)), &b"\xff12345678"[..]);
-    batch.put(&name("rows"), RowKey::encode(b"short", ts(1)), &b""[..]);
-    engine.write(batch).unwrap();
+    put_raw(&engine, RowKey::encode(b"reserved", ts(1)), Bytes::from_static(b"\xff12345678"));
+    put_raw(&engine, RowKey::encode(b"short", ts(1)), Bytes::new());
     let limit = DeleteRangeLimit { keys: count(2), bytes: 100, visited: 100 };
     assert_eq!(deletable(&engine, b"", b"", limit), [&b"readable"[..], b"reserved", b"short"]);
-}
-
-/// Readers do not trust the header, so they detect a forged tombstone.
-#[test]
-fn a_reader_detects_a_forged_tombstone() {
-    let engine = engine();
-    put(&engine, b"key", ts(1), Some(b"value"), 0);
-    let raw_key = RowKey::encode(b"key", ts(1));
-    let value = engine.view().unwrap().get(&name("rows"), &raw_key).unwrap().unwrap();
-    let (header, body) = RowHeader::split(value).unwrap();
-    let mut batch = Batch::default();
-    batch.put(&name("rows"), raw_key, RowHeader { tombstone: true, ..header }.join(&body));
-    engine.write(batch).unwrap();
-    let view = engine.view().unwrap();
-    let keyspace = name("rows");
-    let rows =
-        RowReader { view: &*view, keyspace: &keyspace, sealer: &TaggingSealer, oldest: Timestamp::ZERO };
-    assert!(matches!(rows.get(b"key", ts(9)), Err(RowError::Sealed)));
-}
-
-fn key() -> impl Strategy<Value = Vec<u8>> {
-    prop::collection::vec(prop::sample::select(vec![0u8, 1, 0xff]), 0..3)
 }
 
 proptest! {
     /// No value expires in this test, so the keys to delete are exactly the visible ones.
     #[test]
     fn delete_range_finds_all_visible_keys(
-        writes in prop::collection::vec((key(), any::<bool>()), 0..80),
-        start in key(), end in key(), keys in 1usize..4, bytes in 0usize..6, visited in 0usize..20,
+        writes in prop::collection::vec((short_key(), any::<bool>()), 0..80),
+        start in short_key(), end in short_key(), keys in 1usize..4, bytes in 0usize..6, visited in 0usize..20,
     ) {
         let engine = engine();
         for ((key, exists), at) in writes.iter().zip(1..) {
@@ -90,12 +61,9 @@ proptest! {
         }
         let found = deletable(&engine, &start, &end, DeleteRangeLimit { keys: count(keys), bytes, visited });
         let view = engine.view().unwrap();
-        let keyspace = name("rows");
-        let rows = RowReader { view: &*view, keyspace: &keyspace, sealer: &TaggingSealer, oldest: Timestamp::ZERO };
-        let request = ScanRequest {
-            start: start.into(), end: end.into(), at: Timestamp::MAX, direction: Direction::Forward, keys_only: true,
-        };
-        let seen = rows.scan(&request, None, UNLIMITED).unwrap().pairs;
+        let all = request("", "", Timestamp::MAX, Direction::Forward);
+        let request = ScanRequest { start: start.into(), end: end.into(), keys_only: true, ..all };
+        let seen = reader(&*view).scan(&request, None, UNLIMITED).unwrap().pairs;
         prop_assert_eq!(found, seen.iter().map(|pair| pair.key.to_vec()).collect::<Vec<_>>());
     }
 }

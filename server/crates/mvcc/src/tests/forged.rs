@@ -2,77 +2,62 @@
 
 use elastickv_engine::model::ModelEngine;
 use elastickv_engine::{Batch, Direction, Engine};
-use elastickv_types::Timestamp;
 
-use super::support::{TaggingSealer, count, engine, name, put, ts};
+use super::support::*;
 use crate::gc::{self, GcBudget, GcCursor, SafetyRules};
-use crate::{RowError, RowHeader, RowKey, RowReader, ScanRequest, Watermark};
+use crate::{RowError, RowHeader, ScanRequest};
 
 const BUDGET: GcBudget = GcBudget { rows: std::num::NonZeroUsize::MAX, bytes: usize::MAX };
 
 /// Forgeries that hide a value or bring one back.
-fn forgeries() -> [fn(&mut RowHeader); 3] {
-    [|header| header.tombstone = true, |header| header.expire_at = 1, |header| header.expire_at = u64::MAX]
-}
+const FORGERIES: [fn(&mut RowHeader); 3] =
+    [|header| header.tombstone = true, |header| header.expire_at = 1, |header| header.expire_at = u64::MAX];
 
 /// Key `k` with two versions: an intact one at timestamp 1, and one with a forged header at timestamp 2.
 fn forged(forge: fn(&mut RowHeader)) -> ModelEngine {
     let engine = engine();
     put(&engine, b"k", ts(1 << 16), Some(b"first"), 0);
     put(&engine, b"k", ts(2 << 16), Some(b"second"), 0);
-    let raw_key = RowKey::encode(b"k", ts(2 << 16));
-    let value = engine.view().unwrap().get(&name("rows"), &raw_key).unwrap().unwrap();
+    let (raw_key, value) = stored(&engine).remove(0);
     let (mut header, body) = RowHeader::split(value).unwrap();
     forge(&mut header);
-    let mut batch = Batch::default();
-    batch.put(&name("rows"), raw_key, header.join(&body));
-    engine.write(batch).unwrap();
+    put_raw(&engine, raw_key, header.join(&body));
     engine
 }
 
 fn get(engine: &ModelEngine) -> Result<Option<crate::ReadValue>, RowError> {
-    let view = engine.view().unwrap();
-    let keyspace = name("rows");
-    RowReader { view: &*view, keyspace: &keyspace, sealer: &TaggingSealer, oldest: Timestamp::ZERO }
-        .get(b"k", ts(9 << 16))
+    reader(&*engine.view().unwrap()).get(b"k", ts(9 << 16))
 }
 
 /// Runs a whole round with watermark 5, and returns how many rows could not be decrypted.
 fn collect(engine: &ModelEngine, rules: SafetyRules) -> usize {
     let view = engine.view().unwrap();
-    let keyspace = name("rows");
-    let rows =
-        RowReader { view: &*view, keyspace: &keyspace, sealer: &TaggingSealer, oldest: Timestamp::ZERO };
-    let cursor = GcCursor::start(Watermark::unchecked(ts(5 << 16)));
-    let step = gc::collect_with_rules(&rows, &cursor, BUDGET, rules).unwrap();
+    let step = gc::collect_with_rules(&reader(&*view), &GcCursor::round(ts(5 << 16)), BUDGET, rules).unwrap();
     let mut batch = Batch::default();
-    step.deletions.iter().for_each(|key| batch.delete(&keyspace, key.clone()));
+    step.deletions.iter().for_each(|key| batch.delete(&ROWS, key.clone()));
     engine.write(batch).unwrap();
     step.unopened
 }
 
 #[test]
 fn every_read_fails_on_a_forged_header() {
-    for forge in forgeries() {
+    for forge in FORGERIES {
         let engine = forged(forge);
         assert!(matches!(get(&engine), Err(RowError::Sealed)));
         let view = engine.view().unwrap();
-        let keyspace = name("rows");
-        let rows =
-            RowReader { view: &*view, keyspace: &keyspace, sealer: &TaggingSealer, oldest: Timestamp::ZERO };
+        let rows = reader(&*view);
         for (direction, keys_only) in [(Direction::Forward, false), (Direction::Backward, true)] {
-            let request =
-                ScanRequest { start: "".into(), end: "".into(), at: ts(9 << 16), direction, keys_only };
-            assert!(matches!(rows.scan(&request, None, super::support::UNLIMITED), Err(RowError::Sealed)));
+            let request = ScanRequest { keys_only, ..request("", "", ts(9 << 16), direction) };
+            assert!(matches!(rows.scan(&request, None, UNLIMITED), Err(RowError::Sealed)));
         }
-        let limit = crate::PageLimit { pairs: count(9), ..super::support::UNLIMITED };
+        let limit = crate::PageLimit { pairs: count(9), ..UNLIMITED };
         assert!(matches!(rows.history(b"k", ts(9 << 16), limit), Err(RowError::Sealed)));
     }
 }
 
 #[test]
 fn garbage_collection_keeps_rows_with_forged_headers() {
-    for (forge, unopened) in forgeries().into_iter().zip([1, 1, 0]) {
+    for (forge, unopened) in FORGERIES.into_iter().zip([1, 1, 0]) {
         let engine = forged(forge);
         assert_eq!(collect(&engine, SafetyRules::default()), unopened);
         assert!(matches!(get(&engine), Err(RowError::Sealed)));
@@ -81,7 +66,7 @@ fn garbage_collection_keeps_rows_with_forged_headers() {
 
 #[test]
 fn control_trusting_headers_loses_values_silently() {
-    for forge in &forgeries()[..2] {
+    for forge in &FORGERIES[..2] {
         let engine = forged(*forge);
         collect(&engine, SafetyRules { authenticate_headers: false, ..SafetyRules::default() });
         assert!(matches!(get(&engine), Ok(None)));

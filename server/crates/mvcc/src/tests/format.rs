@@ -2,9 +2,9 @@
 
 use elastickv_engine::Direction;
 
-use super::support::ts;
+use super::support::{request, ts};
 use crate::gc::GcCursor;
-use crate::{RowHeader, RowKey, RowState, ScanRequest, ScanToken, Watermark};
+use crate::{RowHeader, RowKey, RowState, ScanToken, Watermark};
 
 const TOKENS: &str = include_str!("../../../../../docs/formats/scan-token.md");
 const ROWS: &str = include_str!("../../../../../docs/formats/row.md");
@@ -20,19 +20,17 @@ fn assert_documented(page: &str, name: &str, bytes: &[u8]) {
     assert_eq!(hex::encode(bytes), hex::encode(documented_bytes(page, name)), "{name}");
 }
 
-fn request(direction: Direction) -> ScanRequest {
-    let (start, end) = ("a".into(), "m\0".into());
-    ScanRequest { start, end, at: ts(0x0102_0304_0506_0708), direction, keys_only: false }
-}
-
 #[test]
 fn tokens_match_the_documented_bytes() {
-    let forward = ScanToken::new(&request(Direction::Forward), "b".into());
-    assert_documented(TOKENS, "token, forward at `b`", &forward.encode());
-    assert_eq!(ScanToken::decode(&forward.encode()).unwrap(), forward);
-    let backward = ScanToken::new(&request(Direction::Backward), "b\0".into());
-    assert_documented(TOKENS, "token, backward at `b\\0`", &backward.encode());
-    assert_eq!(ScanToken::decode(&backward.encode()).unwrap(), backward);
+    for (name, direction, position) in [
+        ("token, forward at `b`", Direction::Forward, "b"),
+        ("token, backward at `b\\0`", Direction::Backward, "b\0"),
+    ] {
+        let token =
+            ScanToken::new(&request("a", "m\0", ts(0x0102_0304_0506_0708), direction), position.into());
+        assert_documented(TOKENS, name, &token.encode());
+        assert_eq!(ScanToken::decode(&token.encode()).unwrap(), token);
+    }
 }
 
 #[test]
@@ -48,11 +46,8 @@ fn cursors_match_the_documented_bytes() {
 
 #[test]
 fn rows_match_the_documented_bytes() {
-    assert_documented(
-        ROWS,
-        "key `a\\0b` at 0x0102030405060708",
-        &RowKey::encode(b"a\0b", ts(0x0102_0304_0506_0708)),
-    );
+    let key = RowKey::encode(b"a\0b", ts(0x0102_0304_0506_0708));
+    assert_documented(ROWS, "key `a\\0b` at 0x0102030405060708", &key);
     let header = |tombstone, state, expire_at| RowHeader { tombstone, state, expire_at };
     let clear = header(false, RowState::Clear, 0x0102).join(b"v");
     assert_documented(ROWS, "clear value `v`, expiring at 0x0102", &clear);

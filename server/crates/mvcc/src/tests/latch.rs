@@ -1,12 +1,12 @@
 //! Re-encryption and garbage collection at the same time.
 
 use bytes::Bytes;
+use elastickv_engine::Batch;
 use elastickv_engine::model::ModelEngine;
-use elastickv_engine::{Batch, Direction, Engine, KeyRange};
 
-use super::support::{TaggingSealer, count, engine, name, put, ts};
-use crate::gc::{self, GcBudget, GcCursor};
-use crate::{ReadPins, ReplaceResult, RowKey, RowLatch, RowReplacement};
+use super::support::*;
+use crate::gc::GcCursor;
+use crate::{ReplaceResult, RowLatch, RowReplacement};
 
 /// A deleted key with three versions below its tombstone, and an existing key.
 fn deleted() -> ModelEngine {
@@ -20,26 +20,20 @@ fn deleted() -> ModelEngine {
 /// The replacements that a rewrite would prepare. In this test, the new value of each row equals its old
 /// value.
 fn rewritten(engine: &ModelEngine) -> Vec<RowReplacement> {
-    let view = engine.view().unwrap();
-    let pairs = view.range(&name("rows"), KeyRange::ALL, Direction::Forward).unwrap();
-    let rewrite = |(raw_key, old_value): (Bytes, Bytes)| RowReplacement {
+    let rewrite = |(raw_key, value): (Bytes, Bytes)| RowReplacement {
         raw_key,
-        new_value: old_value.clone(),
-        old_value,
+        new_value: value.clone(),
+        old_value: value,
     };
-    pairs.map(|pair| rewrite(pair.unwrap())).collect()
+    stored(engine).into_iter().map(rewrite).collect()
 }
 
 fn collect(engine: &ModelEngine, latch: &RowLatch) {
-    let round = GcCursor::start(ReadPins::new(ts(9)).watermark());
-    let budget = GcBudget { rows: count(100), bytes: usize::MAX };
-    gc::step(&latch.hold(), engine, &name("rows"), &TaggingSealer, &round, budget, |_, _| {}).unwrap();
+    gc_step(engine, latch, &GcCursor::round(ts(9)), 100);
 }
 
 fn is_resurrected(engine: &ModelEngine) -> bool {
-    let view = engine.view().unwrap();
-    let versions = view.range(&name("rows"), RowKey::range(b"gone", b"gonf"), Direction::Forward);
-    versions.unwrap().next().is_some()
+    stored_keys(engine).iter().any(|key| key.user_key == "gone")
 }
 
 #[test]
@@ -47,7 +41,7 @@ fn a_rewrite_does_not_restore_collected_rows() {
     let (engine, latch) = (deleted(), RowLatch::default());
     let rows = rewritten(&engine);
     collect(&engine, &latch);
-    let replaced = latch.hold().replace(&engine, &name("rows"), rows, Batch::default()).unwrap();
+    let replaced = latch.hold().replace(&engine, &ROWS, rows, Batch::default()).unwrap();
     assert_eq!(replaced, ReplaceResult { written: 1, outdated: 4 });
     assert!(!is_resurrected(&engine));
 }
@@ -58,13 +52,11 @@ fn rows_are_compared_if_the_latch_was_taken_in_between() {
     let version = latch.version();
     let rows = rewritten(&engine);
     collect(&engine, &latch);
-    let replaced =
-        latch.hold().replace_since(version, &engine, &name("rows"), rows, Batch::default()).unwrap();
+    let replaced = latch.hold().replace_since(version, &engine, &ROWS, rows, Batch::default()).unwrap();
     assert_eq!(replaced, ReplaceResult { written: 1, outdated: 4 });
     assert!(!is_resurrected(&engine));
     let (version, rows) = (latch.version(), rewritten(&engine));
-    let replaced =
-        latch.hold().replace_since(version, &engine, &name("rows"), rows, Batch::default()).unwrap();
+    let replaced = latch.hold().replace_since(version, &engine, &ROWS, rows, Batch::default()).unwrap();
     assert_eq!(replaced, ReplaceResult { written: 1, outdated: 0 });
 }
 
@@ -73,13 +65,10 @@ fn control_without_the_comparison_deleted_rows_come_back() {
     let (engine, latch) = (deleted(), RowLatch::default());
     let rows = rewritten(&engine);
     collect(&engine, &latch);
-    let mut batch = Batch::default();
-    rows.into_iter().for_each(|row| batch.put(&name("rows"), row.raw_key, row.new_value));
-    engine.write(batch).unwrap();
+    rows.into_iter().for_each(|row| put_raw(&engine, row.raw_key, row.new_value));
     assert!(is_resurrected(&engine));
 }
 
-/// Re-encryption and garbage collection run concurrently and repeatedly; the deleted key must stay deleted.
 #[test]
 fn concurrent_rewriting_and_collecting_resurrects_nothing() {
     for _ in 0..50 {
@@ -89,7 +78,7 @@ fn concurrent_rewriting_and_collecting_resurrects_nothing() {
                 for _ in 0..20 {
                     let (version, rows) = (latch.version(), rewritten(&engine));
                     let held = latch.hold();
-                    held.replace_since(version, &engine, &name("rows"), rows, Batch::default()).unwrap();
+                    held.replace_since(version, &engine, &ROWS, rows, Batch::default()).unwrap();
                 }
             });
             scope.spawn(|| collect(&engine, &latch));

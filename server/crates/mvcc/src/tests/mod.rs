@@ -1,7 +1,5 @@
 //! Rows compared with a model, on both storage engines.
 
-#![allow(clippy::disallowed_methods, reason = "tests look at the disk themselves")]
-
 mod bounds;
 mod changes;
 mod delete_range;

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use elastickv_engine::Direction;
 use elastickv_types::Timestamp;
+
+use crate::{ScanRequest, ScannedPair};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct ModelVersion {
@@ -26,18 +29,24 @@ impl Model {
         self.0.entry(key.to_vec()).or_default().insert(at, written);
     }
 
-    pub(super) fn get(&self, key: &[u8], at: Timestamp) -> Option<(Timestamp, &Vec<u8>)> {
-        let (commit_ts, newest) = self.0.get(key)?.range(..=at).next_back()?;
-        Some((*commit_ts, newest.visible_value(at)?))
+    /// The version that a reader sees.
+    pub(super) fn get(&self, key: &[u8], at: Timestamp) -> Option<ScannedPair> {
+        let (&commit_ts, newest) = self.0.get(key)?.range(..=at).next_back()?;
+        let value = newest.visible_value(at)?.clone().into();
+        Some(ScannedPair { key: key.to_vec().into(), value, commit_ts, expire_at: newest.expire_at })
     }
 
-    /// The expiry time of the version that `get` returns.
-    pub(super) fn expire_at(&self, key: &[u8], at: Timestamp) -> u64 {
-        self.0[key].range(..=at).next_back().unwrap().1.expire_at
-    }
-
-    pub(super) fn all(&self, at: Timestamp) -> Vec<(Vec<u8>, Vec<u8>)> {
-        self.0.keys().filter_map(|key| Some((key.clone(), self.get(key, at)?.1.clone()))).collect()
+    pub(super) fn scan(&self, request: &ScanRequest) -> Vec<ScannedPair> {
+        let ScanRequest { start, end, at, .. } = request;
+        let keys = self.0.keys().filter(|key| start[..] <= key[..] && (end.is_empty() || key[..] < end[..]));
+        let mut pairs: Vec<_> = keys.filter_map(|key| self.get(key, *at)).collect();
+        if request.direction == Direction::Backward {
+            pairs.reverse();
+        }
+        if request.keys_only {
+            pairs.iter_mut().for_each(|pair| pair.value.clear());
+        }
+        pairs
     }
 
     /// The versions that must remain after collecting up to a watermark, in row order.

@@ -8,8 +8,8 @@ use elastickv_types::Timestamp;
 use proptest::prelude::*;
 
 use super::model::{Model, ModelVersion};
-use super::support::{TaggingSealer, UNLIMITED, count, name, put, ts};
-use crate::{PageLimit, RowReader, ScanRequest, ScanToken, ScannedPair};
+use super::support::*;
+use crate::{PageLimit, ScanRequest, ScanToken, ScannedPair};
 
 /// A key, its value or `None` for a deletion, and the expiry time.
 type Change = (Vec<u8>, Option<Vec<u8>>, u64);
@@ -48,26 +48,11 @@ fn timestamp(number: u64) -> Timestamp {
     ts(number << 12)
 }
 
-fn build<S: TestEngine>(changes: &[Change]) -> (S, Model) {
-    let (subject, mut model) = (S::new(), Model::default());
-    subject.engine().create_keyspace(&name("rows")).unwrap();
-    for ((key, value, expire_at), number) in changes.iter().zip(0..) {
-        put(subject.engine(), key, timestamp(number / 2), value.as_deref(), *expire_at);
-        model.put(key, timestamp(number / 2), ModelVersion { value: value.clone(), expire_at: *expire_at });
-    }
-    (subject, model)
-}
-
 fn page_by_page(engine: &dyn Engine, scan: &PagedScan) -> Vec<ScannedPair> {
     let (mut pairs, mut token) = (Vec::new(), None::<ScanToken>);
-    // There are at most seven keys, and every page must advance by at least one key. So eight pages are
-    // enough.
+    // There are at most seven keys, and every page must advance by at least one key.
     for _ in 0..=7 {
-        let view = engine.view().unwrap();
-        let keyspace = name("rows");
-        let rows =
-            RowReader { view: &*view, keyspace: &keyspace, sealer: &TaggingSealer, oldest: Timestamp::ZERO };
-        let page = rows.scan(&scan.request, token.as_ref(), scan.limit).unwrap();
+        let page = reader(&*engine.view().unwrap()).scan(&scan.request, token.as_ref(), scan.limit).unwrap();
         let bytes: usize = page.pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
         assert!(page.pairs.len() <= scan.limit.pairs.get());
         assert!(page.pairs.len() <= 1 || bytes <= scan.limit.bytes);
@@ -79,26 +64,16 @@ fn page_by_page(engine: &dyn Engine, scan: &PagedScan) -> Vec<ScannedPair> {
 }
 
 fn compare<S: TestEngine>(changes: &[Change], scans: &[PagedScan]) -> Result<(), TestCaseError> {
-    let (mut subject, model) = build::<S>(changes);
+    let (mut subject, mut model) = (S::new(), Model::default());
+    subject.engine().create_keyspace(&ROWS).unwrap();
+    for ((key, value, expire_at), number) in changes.iter().zip(0..) {
+        put(subject.engine(), key, timestamp(number / 2), value.as_deref(), *expire_at);
+        model.put(key, timestamp(number / 2), ModelVersion { value: value.clone(), expire_at: *expire_at });
+    }
     subject.reopen();
     for scan in scans {
-        let request = &scan.request;
-        let inside = |key: &Vec<u8>| {
-            request.start[..] <= key[..] && (request.end.is_empty() || key[..] < request.end[..])
-        };
-        let mut expected = model.all(request.at);
-        expected.retain(|(key, _)| inside(key));
-        if request.direction == Direction::Backward {
-            expected.reverse();
-        }
-        let expected = expected.into_iter().map(|(key, value)| {
-            let (commit_ts, expire_at) =
-                (model.get(&key, request.at).unwrap().0, model.expire_at(&key, request.at));
-            let value = if request.keys_only { Vec::new() } else { value };
-            ScannedPair { key: key.into(), value: value.into(), commit_ts, expire_at }
-        });
-        let expected: Vec<_> = expected.collect();
-        let whole = PagedScan { request: request.clone(), limit: UNLIMITED };
+        let expected = model.scan(&scan.request);
+        let whole = PagedScan { request: scan.request.clone(), limit: UNLIMITED };
         prop_assert_eq!(&page_by_page(subject.engine(), &whole), &expected);
         prop_assert_eq!(&page_by_page(subject.engine(), scan), &expected);
     }

@@ -1,66 +1,43 @@
 //! Random writes, collections, pins and restarts on both engines, compared with the model.
 
-use bytes::Bytes;
-use elastickv_engine::Batch;
-use elastickv_engine::Direction;
 use elastickv_engine::model::ModelEngine;
 use elastickv_engine::test_support::{TempFjallEngine, TestEngine};
+use elastickv_engine::{Batch, Direction, Engine, View};
 use elastickv_types::Timestamp;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
 use super::model::{Model, ModelVersion};
-use super::support::{TaggingSealer, UNLIMITED, count, name, put, ts};
+use super::support::*;
 use crate::gc::{self, GcBudget, GcCursor, SafetyRules};
-use crate::{ReadPin, ReadPins, RowLatch, RowReader, ScanRequest, Watermark};
+use crate::{ReadPin, ReadPins, RowReader, Watermark};
 
 /// Half a millisecond: two timestamps share a millisecond, so that values expire between them.
 const TICK: u64 = 1 << 15;
 
 #[derive(Clone, Debug)]
-pub(super) enum StoreOperation {
-    Put {
-        key: Vec<u8>,
-        value: Vec<u8>,
-        ttl_ms: Option<u64>,
-    },
-    Delete {
-        key: Vec<u8>,
-    },
-    /// Time passes without a write.
-    Wait {
-        ticks: u64,
-    },
-    /// Raises the oldest timestamp to this many ticks before now.
-    Raise {
-        back: u64,
-    },
-    Collect {
-        rows: usize,
-    },
-    Pin {
-        back: u64,
-    },
+enum StoreOperation {
+    Put { key: Vec<u8>, value: Vec<u8>, ttl_ms: Option<u64> },
+    Delete { key: Vec<u8> },
+    Wait { ticks: u64 },
+    RaiseOldest { ticks_ago: u64 },
+    Collect { rows: usize },
+    Pin { ticks_ago: u64 },
     Unpin,
     Reopen,
-}
-
-fn key() -> impl Strategy<Value = Vec<u8>> {
-    // Few distinct bytes, so that keys have many versions and are often prefixes of each other.
-    prop::collection::vec(prop::sample::select(vec![0u8, 1, 0xff]), 0..3)
 }
 
 fn operation() -> impl Strategy<Value = StoreOperation> {
     let value = prop::collection::vec(any::<u8>(), 0..40);
     prop_oneof![
-        8 => (key(), value, prop::option::of(0u64..20))
+        8 => (short_key(), value, prop::option::of(0u64..20))
             .prop_map(|(key, value, ttl_ms)| StoreOperation::Put { key, value, ttl_ms }),
-        3 => key().prop_map(|key| StoreOperation::Delete { key }),
+        3 => short_key().prop_map(|key| StoreOperation::Delete { key }),
         1 => (1u64..10).prop_map(|ticks| StoreOperation::Wait { ticks }),
-        3 => (0u64..12).prop_map(|back| StoreOperation::Raise { back }),
+        3 => (0u64..12).prop_map(|ticks_ago| StoreOperation::RaiseOldest { ticks_ago }),
         6 => (1usize..9).prop_map(|rows| StoreOperation::Collect { rows }),
-        1 => (0u64..12).prop_map(|back| StoreOperation::Pin { back }),
+        1 => (0u64..12).prop_map(|ticks_ago| StoreOperation::Pin { ticks_ago }),
         1 => Just(StoreOperation::Unpin),
         1 => Just(StoreOperation::Reopen),
     ]
@@ -77,7 +54,6 @@ struct TestStore<S> {
     pins: ReadPins,
     pinned: Vec<ReadPin>,
     cursor: Option<GcCursor>,
-    latch: RowLatch,
     rules: SafetyRules,
     respect_pins: bool,
     collected: usize,
@@ -86,22 +62,11 @@ struct TestStore<S> {
 impl<S: TestEngine> TestStore<S> {
     fn new(rules: SafetyRules, respect_pins: bool) -> Self {
         let subject = S::new();
-        subject.engine().create_keyspace(&name("rows")).unwrap();
+        subject.engine().create_keyspace(&ROWS).unwrap();
         subject.engine().create_keyspace(&name("meta")).unwrap();
-        let (model, now) = (Model::default(), ts(1000 << 16));
-        let (pins, latch) = (ReadPins::new(Timestamp::ZERO), RowLatch::default());
-        Self {
-            subject,
-            model,
-            now,
-            pins,
-            pinned: vec![],
-            cursor: None,
-            latch,
-            rules,
-            respect_pins,
-            collected: 0,
-        }
+        let (now, pins) = (ts(1000 << 16), ReadPins::new(Timestamp::ZERO));
+        let (model, pinned) = Default::default();
+        Self { subject, model, now, pins, pinned, cursor: None, rules, respect_pins, collected: 0 }
     }
 
     fn back(&self, ticks: u64) -> Timestamp {
@@ -126,8 +91,8 @@ impl<S: TestEngine> TestStore<S> {
             StoreOperation::Put { key, value, ttl_ms } => self.write(key, Some(value.clone()), *ttl_ms),
             StoreOperation::Delete { key } => self.write(key, None, None),
             StoreOperation::Wait { ticks } => drop(self.tick(*ticks)),
-            StoreOperation::Raise { back } => {
-                let to = self.back(*back);
+            StoreOperation::RaiseOldest { ticks_ago } => {
+                let to = self.back(*ticks_ago);
                 self.pins.raise(to);
                 // A round in progress keeps its watermark.
                 let watermark =
@@ -135,7 +100,7 @@ impl<S: TestEngine> TestStore<S> {
                 self.cursor.get_or_insert(GcCursor::start(watermark));
             }
             StoreOperation::Collect { rows } => self.collect(*rows),
-            StoreOperation::Pin { back } => self.pinned.extend(self.pins.pin(self.back(*back))),
+            StoreOperation::Pin { ticks_ago } => self.pinned.extend(self.pins.pin(self.back(*ticks_ago))),
             StoreOperation::Unpin => drop(self.pinned.pop()),
             StoreOperation::Reopen => self.reopen(),
         }
@@ -143,14 +108,13 @@ impl<S: TestEngine> TestStore<S> {
 
     fn collect(&mut self, rows: usize) {
         let Some(cursor) = self.cursor.take() else { return };
-        let _latch = self.latch.hold();
         let view = self.subject.engine().view().unwrap();
         let seen = self.rows(&*view);
         let budget = GcBudget { rows: count(rows), bytes: 100 };
         let step = gc::collect_with_rules(&seen, &cursor, budget, self.rules).unwrap();
         drop(view);
         let mut batch = Batch::default();
-        step.deletions.iter().for_each(|key| batch.delete(&name("rows"), key.clone()));
+        step.deletions.iter().for_each(|key| batch.delete(&ROWS, key.clone()));
         batch.put(&name("meta"), &b"oldest"[..], self.pins.oldest().get().to_be_bytes().to_vec());
         match &step.cursor {
             Some(cursor) => batch.put(&name("meta"), &b"cursor"[..], cursor.encode()),
@@ -164,14 +128,12 @@ impl<S: TestEngine> TestStore<S> {
 
     /// Completes the current round and runs another one.
     fn collect_all(&mut self) -> Timestamp {
-        self.cursor.get_or_insert(GcCursor::start(self.pins.watermark()));
-        while self.cursor.is_some() {
-            self.collect(7);
-        }
         let watermark = self.pins.watermark();
-        self.cursor = Some(GcCursor::start(watermark));
-        while self.cursor.is_some() {
-            self.collect(5);
+        for rows in [7, 5] {
+            self.cursor.get_or_insert(GcCursor::start(watermark));
+            while self.cursor.is_some() {
+                self.collect(rows);
+            }
         }
         watermark.get()
     }
@@ -190,10 +152,8 @@ impl<S: TestEngine> TestStore<S> {
         self.cursor = cursor.map(|raw| GcCursor::decode(&raw, allowed).unwrap());
     }
 
-    fn rows<'a>(&'a self, view: &'a dyn elastickv_engine::View) -> RowReader<'a> {
-        static ROWS: std::sync::LazyLock<elastickv_engine::KeyspaceName> =
-            std::sync::LazyLock::new(|| name("rows"));
-        RowReader { view, keyspace: &ROWS, sealer: &TaggingSealer, oldest: self.pins.oldest() }
+    fn rows<'a>(&self, view: &'a dyn View) -> RowReader<'a> {
+        RowReader { oldest: self.pins.oldest(), ..reader(view) }
     }
 
     /// Compares all reads with the model.
@@ -213,23 +173,18 @@ impl<S: TestEngine> TestStore<S> {
         let rows = self.rows(&*view);
         for key in self.model.0.keys() {
             let found = rows.get(key, at).map_err(|error| error.to_string())?;
-            let found = found.map(|found| (found.commit_ts, found.value.to_vec()));
-            let expected = self.model.get(key, at).map(|(commit_ts, value)| (commit_ts, value.clone()));
+            let found = found.map(|found| (found.commit_ts, found.value));
+            let expected = self.model.get(key, at).map(|pair| (pair.commit_ts, pair.value));
             if found != expected {
                 return Err(format!("{key:?} is {found:?} and not {expected:?}"));
             }
         }
         for direction in [Direction::Forward, Direction::Backward] {
-            let request =
-                ScanRequest { start: Bytes::new(), end: Bytes::new(), at, direction, keys_only: false };
-            let page = rows.scan(&request, None, UNLIMITED).map_err(|error| error.to_string())?;
-            let found = page.pairs.iter().map(|pair| (pair.key.to_vec(), pair.value.to_vec()));
-            let mut expected = self.model.all(at);
-            if direction == Direction::Backward {
-                expected.reverse();
-            }
-            if !found.eq(expected.iter().cloned()) {
-                return Err(format!("{direction:?} it is {:?} and not {expected:?}", page.pairs));
+            let request = request("", "", at, direction);
+            let found = rows.scan(&request, None, UNLIMITED).map_err(|error| error.to_string())?.pairs;
+            let expected = self.model.scan(&request);
+            if found != expected {
+                return Err(format!("{direction:?} it is {found:?} and not {expected:?}"));
             }
         }
         Ok(())
@@ -257,25 +212,16 @@ impl<S: TestEngine> TestStore<S> {
 
     /// The digest equals the digest of a store from which nothing was ever collected.
     fn check_digest(&self) {
-        let whole = super::support::engine();
+        let whole = engine();
         for (key, versions) in &self.model.0 {
             for (at, written) in versions {
                 put(&whole, key, *at, written.value.as_deref(), written.expire_at);
             }
         }
-        use elastickv_engine::Engine as _;
         let (view, other) = (self.subject.engine().view().unwrap(), whole.view().unwrap());
         let digest = self.rows(&*view).digest(self.now).unwrap();
         assert_eq!(digest, self.rows(&*other).digest(self.now).unwrap());
         assert_eq!(digest.rows as usize, self.model.retained(self.pins.oldest()).len());
-    }
-
-    fn stored(&self) -> Vec<(Vec<u8>, Timestamp)> {
-        let view = self.subject.engine().view().unwrap();
-        let all = elastickv_engine::KeyRange::ALL;
-        let pairs = view.range(&name("rows"), all, Direction::Forward).unwrap();
-        let keys = pairs.map(|pair| crate::RowKey::decode(&pair.unwrap().0).unwrap());
-        keys.map(|key| (key.user_key.to_vec(), key.commit_ts)).collect()
     }
 }
 
@@ -298,7 +244,9 @@ fn run<S: TestEngine>(
     store.check_digest();
     let watermark = store.collect_all();
     let expected = store.model.retained(watermark).into_iter().map(|(key, at, _)| (key, at));
-    let (expected, stored) = (expected.collect::<Vec<_>>(), store.stored());
+    let stored =
+        stored_keys(store.subject.engine()).into_iter().map(|key| (key.user_key.to_vec(), key.commit_ts));
+    let (expected, stored): (Vec<_>, Vec<_>) = (expected.collect(), stored.collect());
     if stored != expected {
         return Err(format!("stored is {stored:?} and not {expected:?}"));
     }

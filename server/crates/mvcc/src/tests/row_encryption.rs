@@ -8,12 +8,10 @@ use elastickv_keyring::{KeyLookupError, Keystore};
 use elastickv_test_support::test_keys;
 use elastickv_types::{LogIndex, Timestamp};
 
-use crate::{
-    EncryptingSealer, OpenedRow, ROW_HEADER_BYTES, RowDraft, RowError, RowHeader, RowKey, RowState,
-    SealedOnly, Sealer,
-};
+use crate::*;
 
 const VALUE: &[u8] = b"canary";
+const OVERHEAD: usize = ROW_HEADER_BYTES + ENVELOPE_OVERHEAD_BYTES;
 
 fn row_key(user_key: &[u8], at: u64) -> Bytes {
     RowKey::encode(user_key, Timestamp::from_u64(at))
@@ -49,10 +47,7 @@ fn rows_are_encrypted_after_the_cutover_and_old_ones_stay_readable() {
     table.index = LogIndex::new(11);
     test_keys::adopt(&keys, &table);
     let sealed = rows.seal(&key, draft(VALUE)).unwrap();
-    assert_eq!(
-        (state_of(&sealed), sealed.len()),
-        (RowState::Sealed, ROW_HEADER_BYTES + ENVELOPE_OVERHEAD_BYTES + VALUE.len())
-    );
+    assert_eq!((state_of(&sealed), sealed.len()), (RowState::Sealed, OVERHEAD + VALUE.len()));
     assert!(!sealed.windows(VALUE.len()).any(|part| part == VALUE));
     let opened = OpenedRow { tombstone: false, expire_at: 7, body: Bytes::from_static(VALUE) };
     for row in [clear, sealed] {
@@ -66,10 +61,7 @@ fn encrypted_tombstones_differ_from_encrypted_empty_values() {
     let key = row_key(b"k", 1);
     for tombstone in [false, true] {
         let row = rows.seal(&key, RowDraft { tombstone, expire_at: 0, body: &[] }).unwrap();
-        assert_eq!(
-            (state_of(&row), row.len()),
-            (RowState::Sealed, ROW_HEADER_BYTES + ENVELOPE_OVERHEAD_BYTES)
-        );
+        assert_eq!((state_of(&row), row.len()), (RowState::Sealed, OVERHEAD));
         assert_eq!(rows.open(&key, row).unwrap(), OpenedRow { tombstone, expire_at: 0, body: Bytes::new() });
     }
 }
@@ -82,14 +74,11 @@ fn an_altered_or_moved_row_cannot_be_decrypted() {
     for other in [row_key(b"k", 2), row_key(b"l", 1)] {
         assert!(matches!(rows.open(&other, row.clone()), Err(RowError::Envelope(_))));
     }
-    for bit in 0..row.len() * 8 {
+    // Bit 1 says that the row is encrypted. If it is cleared, the envelope is read as a plaintext value. The
+    // reader can detect this change only if all rows are known to be encrypted.
+    for bit in (0..row.len() * 8).filter(|bit| *bit != 1) {
         let mut altered = row.to_vec();
         altered[bit / 8] ^= 1 << (bit % 8);
-        // This bit says that the row is encrypted. If the bit is cleared, the envelope is read as a plaintext
-        // value. The reader can detect this change only if all rows are known to be encrypted.
-        if bit == 1 {
-            continue;
-        }
         assert!(rows.open(&key, altered.into()).is_err(), "bit {bit}");
     }
 }

@@ -1,18 +1,17 @@
-//! Test helpers: a [`Sealer`] that detects every change of a row, and functions that write rows.
+//! Test helpers: a [`Sealer`] that detects every change of a row, and functions that write and read rows.
 
 use std::num::NonZeroUsize;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use elastickv_engine::model::ModelEngine;
-use elastickv_engine::{Engine, KeyspaceName};
+use elastickv_engine::{Batch, Direction, Engine, KeyRange, KeyspaceName, View};
 use elastickv_types::Timestamp;
+use proptest::prelude::*;
 use sha2::{Digest as _, Sha256};
 
-use crate::gc::GcCursor;
-use crate::{
-    OpenedRow, PageLimit, ReadPins, Result, RowDraft, RowError, RowHeader, RowKey, RowState, Sealer,
-    Watermark,
-};
+use crate::gc::{self, GcBudget, GcCursor, GcStep};
+use crate::*;
 
 /// Authenticates key, header and body with a tag, like an envelope, but does not encrypt.
 #[derive(Debug)]
@@ -61,6 +60,11 @@ impl Watermark {
 }
 
 impl GcCursor {
+    /// The start of a round with this watermark.
+    pub(super) fn round(watermark: Timestamp) -> Self {
+        Self::start(Watermark::unchecked(watermark))
+    }
+
     pub(super) fn at(watermark: Watermark, position: Bytes) -> Self {
         Self { watermark, position: Some(position) }
     }
@@ -69,6 +73,8 @@ impl GcCursor {
 pub(super) fn name(text: &str) -> KeyspaceName {
     KeyspaceName::new(text).unwrap()
 }
+
+pub(super) static ROWS: LazyLock<KeyspaceName> = LazyLock::new(|| name("rows"));
 
 /// A page without limits.
 pub(super) const UNLIMITED: PageLimit =
@@ -82,14 +88,52 @@ pub(super) fn count(n: usize) -> NonZeroUsize {
 pub(super) fn put(engine: &dyn Engine, key: &[u8], at: Timestamp, value: Option<&[u8]>, expire_at: u64) {
     let raw_key = RowKey::encode(key, at);
     let draft = RowDraft { tombstone: value.is_none(), expire_at, body: value.unwrap_or_default() };
-    let mut batch = elastickv_engine::Batch::default();
-    batch.put(&name("rows"), raw_key.clone(), TaggingSealer.seal(&raw_key, draft).unwrap());
+    put_raw(engine, raw_key.clone(), TaggingSealer.seal(&raw_key, draft).unwrap());
+}
+
+pub(super) fn put_raw(engine: &dyn Engine, raw_key: Bytes, value: Bytes) {
+    let mut batch = Batch::default();
+    batch.put(&ROWS, raw_key, value);
     engine.write(batch).unwrap();
+}
+
+/// All keys and values in the keyspace of the rows.
+pub(super) fn stored(engine: &dyn Engine) -> Vec<(Bytes, Bytes)> {
+    let view = engine.view().unwrap();
+    view.range(&ROWS, KeyRange::ALL, Direction::Forward).unwrap().map(Result::unwrap).collect()
+}
+
+pub(super) fn stored_keys(engine: &dyn Engine) -> Vec<RowKey> {
+    stored(engine).iter().map(|(raw_key, _)| RowKey::decode(raw_key).unwrap()).collect()
+}
+
+pub(super) fn reader(view: &dyn View) -> RowReader<'_> {
+    RowReader { view, keyspace: &ROWS, sealer: &TaggingSealer, oldest: Timestamp::ZERO }
+}
+
+pub(super) fn request(
+    start: &'static str,
+    end: &'static str,
+    at: Timestamp,
+    direction: Direction,
+) -> ScanRequest {
+    ScanRequest { start: start.into(), end: end.into(), at, direction, keys_only: false }
+}
+
+/// Few distinct bytes, so that keys have many versions and are often prefixes of each other.
+pub(super) fn short_key() -> impl Strategy<Value = Vec<u8>> {
+    prop::collection::vec(prop::sample::select(vec![0u8, 1, 0xff]), 0..3)
 }
 
 /// An in-memory engine with a keyspace for rows.
 pub(super) fn engine() -> ModelEngine {
     let engine = ModelEngine::new();
-    engine.create_keyspace(&name("rows")).unwrap();
+    engine.create_keyspace(&ROWS).unwrap();
     engine
+}
+
+/// Runs a step of garbage collection that visits at most this many rows.
+pub(super) fn gc_step(engine: &dyn Engine, latch: &RowLatch, cursor: &GcCursor, rows: usize) -> GcStep {
+    let budget = GcBudget { rows: count(rows), bytes: usize::MAX };
+    gc::step(&latch.hold(), engine, &ROWS, &TaggingSealer, cursor, budget, |_, _| {}).unwrap()
 }

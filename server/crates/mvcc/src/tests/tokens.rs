@@ -2,15 +2,10 @@
 
 use bytes::Bytes;
 use elastickv_engine::{Direction, Engine};
-use elastickv_types::Timestamp;
 
-use super::support::{TaggingSealer, UNLIMITED, count, engine, name, put, ts};
+use super::support::*;
 use crate::gc::GcCursor;
-use crate::{PageLimit, RowError, RowKey, RowReader, ScanRequest, ScanToken, Watermark};
-
-fn request(start: &'static str, end: &'static str, at: u64, direction: Direction) -> ScanRequest {
-    ScanRequest { start: start.into(), end: end.into(), at: ts(at), direction, keys_only: false }
-}
+use crate::{PageLimit, RowError, RowKey, ScanRequest, ScanToken, Watermark};
 
 /// The token after the first page over the keys a, b, c and d.
 fn token(request: &ScanRequest) -> ScanToken {
@@ -18,27 +13,23 @@ fn token(request: &ScanRequest) -> ScanToken {
     for key in [b"a", b"b", b"c", b"d"] {
         put(&engine, key, ts(1), Some(b""), 0);
     }
-    let view = engine.view().unwrap();
-    let keyspace = name("rows");
-    let rows =
-        RowReader { view: &*view, keyspace: &keyspace, sealer: &TaggingSealer, oldest: Timestamp::ZERO };
-    let page = rows.scan(request, None, PageLimit { pairs: count(1), ..UNLIMITED }).unwrap();
-    page.next.unwrap()
+    let limit = PageLimit { pairs: count(1), ..UNLIMITED };
+    reader(&*engine.view().unwrap()).scan(request, None, limit).unwrap().next.unwrap()
 }
 
 #[test]
 fn a_token_is_refused_for_another_request() {
-    let original = request("a", "d", 5, Direction::Forward);
+    let original = request("a", "d", ts(5), Direction::Forward);
     let token = token(&original);
     assert_eq!(token.at(), ts(5));
     assert!(token.resume(&original).is_ok());
     assert!(token.resume(&ScanRequest { keys_only: true, ..original }).is_ok());
     let others = [
-        (request("a", "d", 6, Direction::Forward), "timestamp"),
-        (request("a", "d", 5, Direction::Backward), "direction"),
-        (request("a", "c", 5, Direction::Forward), "range"),
-        (request("", "d", 5, Direction::Forward), "range"),
-        (request("ad", "", 5, Direction::Forward), "range"),
+        (request("a", "d", ts(6), Direction::Forward), "timestamp"),
+        (request("a", "d", ts(5), Direction::Backward), "direction"),
+        (request("a", "c", ts(5), Direction::Forward), "range"),
+        (request("", "d", ts(5), Direction::Forward), "range"),
+        (request("ad", "", ts(5), Direction::Forward), "range"),
     ];
     for (other, what) in others {
         let refused = token.resume(&other).unwrap_err();
@@ -49,13 +40,13 @@ fn a_token_is_refused_for_another_request() {
 #[test]
 fn a_token_cannot_leave_its_range() {
     for direction in [Direction::Forward, Direction::Backward] {
-        let original = request("b", "d", 5, direction);
+        let original = request("b", "d", ts(5), direction);
         for (position, inside) in [("a", false), ("b", true), ("c", true), ("d", false), ("e", false)] {
             let forged = ScanToken::new(&original, Bytes::from_static(position.as_bytes()));
             assert_eq!(forged.resume(&original).is_ok(), inside, "{position} {direction:?}");
         }
     }
-    let all = request("", "", 5, Direction::Backward);
+    let all = request("", "", ts(5), Direction::Backward);
     let before_everything = ScanToken::new(&all, Bytes::new());
     assert!(matches!(before_everything.resume(&all), Err(RowError::MalformedToken { .. })));
 }
@@ -72,17 +63,14 @@ fn changed(whole: &[u8]) -> Vec<Vec<u8>> {
 }
 
 /// The same bytes with a valid checksum, as an attacker would create them.
-fn with_valid_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
-    let body = bytes.len().saturating_sub(4);
-    bytes.truncate(body);
-    let sum = crc32c::crc32c(&bytes);
-    bytes.extend(sum.to_be_bytes());
-    bytes
+fn with_valid_checksum(bytes: Vec<u8>) -> Vec<u8> {
+    let body = &bytes[..bytes.len().saturating_sub(4)];
+    [body, &crc32c::crc32c(body).to_be_bytes()].concat()
 }
 
 #[test]
 fn an_altered_token_is_refused() {
-    let whole = token(&request("a", "d", 5, Direction::Backward)).encode();
+    let whole = token(&request("a", "d", ts(5), Direction::Backward)).encode();
     for bytes in changed(&whole) {
         let refused = ScanToken::decode(&bytes).unwrap_err();
         assert!(matches!(refused, RowError::MalformedToken { .. }));
@@ -111,7 +99,7 @@ fn an_altered_cursor_is_refused() {
 
 #[test]
 fn a_cursor_above_the_watermark_is_refused() {
-    let whole = GcCursor::start(Watermark::unchecked(ts(7))).encode();
+    let whole = GcCursor::round(ts(7)).encode();
     let refused = GcCursor::decode(&whole, Watermark::unchecked(ts(6))).unwrap_err();
     let expected = (ts(7), ts(6));
     assert!(matches!(refused, RowError::CursorAhead { cursor, oldest } if (cursor, oldest) == expected));
@@ -120,7 +108,7 @@ fn a_cursor_above_the_watermark_is_refused() {
 
 #[test]
 fn debug_output_contains_no_user_data() {
-    let original = request("secret", "secreu", 5, Direction::Forward);
+    let original = request("secret", "secreu", ts(5), Direction::Forward);
     let token = ScanToken::new(&original, "secret".into());
     let cursor = GcCursor::at(Watermark::unchecked(ts(7)), RowKey::encode(b"secret", ts(3)));
     for text in [format!("{original:?}"), format!("{token:?}"), format!("{cursor:?}")] {

@@ -10,14 +10,18 @@ fn ms(ms: u64) -> Timestamp {
     Timestamp::from_unix_ms(ms)
 }
 
+fn clocks() -> (Arc<ManualClock>, HybridClock) {
+    let manual = ManualClock::at_unix_ms(START);
+    (manual.clone(), HybridClock::new(manual))
+}
+
 fn next_timestamp(clock: &HybridClock) -> Timestamp {
     clock.allocate(1, Timestamp::MAX).unwrap().first
 }
 
 #[test]
 fn timestamps_increase_despite_wall_clock_jumps() {
-    let manual = ManualClock::at_unix_ms(START);
-    let clock = HybridClock::new(manual.clone());
+    let (manual, clock) = clocks();
     let first = next_timestamp(&clock);
     assert_eq!(first, ms(START));
     manual.jump_to_unix_ms(START - 3_600_000);
@@ -31,8 +35,7 @@ fn timestamps_increase_despite_wall_clock_jumps() {
 
 #[test]
 fn skew_has_the_sign_of_the_wall_clock_jump() {
-    let manual = ManualClock::at_unix_ms(START);
-    let clock = HybridClock::new(manual.clone());
+    let (manual, clock) = clocks();
     manual.advance(Duration::from_secs(100));
     assert_eq!(clock.skew_ms(), 0);
     manual.jump_to_unix_ms(START + 100_000 - 3_600_000);
@@ -43,8 +46,7 @@ fn skew_has_the_sign_of_the_wall_clock_jump() {
 
 #[test]
 fn an_advanced_clock_runs_at_half_speed_until_wall_time_catches_up() {
-    let manual = ManualClock::at_unix_ms(START);
-    let clock = HybridClock::new(manual.clone());
+    let (manual, clock) = clocks();
     clock.advance_to(ms(START + 10_000));
     assert!(next_timestamp(&clock) > ms(START + 10_000));
     manual.advance(Duration::from_secs(4));
@@ -57,8 +59,7 @@ fn an_advanced_clock_runs_at_half_speed_until_wall_time_catches_up() {
 
 #[test]
 fn advancing_to_a_past_time_changes_nothing() {
-    let manual = ManualClock::at_unix_ms(START);
-    let clock = HybridClock::new(manual.clone());
+    let (manual, clock) = clocks();
     clock.advance_to(ms(START + 10_000));
     manual.advance(Duration::from_secs(2));
     clock.advance_to(ms(START + 10_500));
@@ -68,14 +69,11 @@ fn advancing_to_a_past_time_changes_nothing() {
 /// If the clock stood still until wall time catches up, it would soon run out of timestamps.
 #[test]
 fn an_advanced_clock_does_not_run_out_of_timestamps() {
-    let manual = ManualClock::at_unix_ms(START);
-    let clock = HybridClock::new(manual.clone());
+    let (manual, clock) = clocks();
     clock.advance_to(ms(START + 10_000));
     for _ in 0..1_000 {
         manual.advance(Duration::from_millis(1));
-        clock
-            .allocate(10_000, ms(START + 10_500).saturating_add_ms(1))
-            .expect("half a second, ten million timestamps");
+        clock.allocate(10_000, ms(START + 10_501)).expect("half a second, ten million timestamps");
     }
 }
 
@@ -121,8 +119,7 @@ fn near(wall: Timestamp, ms: i64) -> Timestamp {
 proptest! {
     #[test]
     fn timestamps_always_increase_within_their_limits(events in prop::collection::vec(event(), 1..200)) {
-        let manual = ManualClock::at_unix_ms(START);
-        let clock = HybridClock::new(manual.clone());
+        let (manual, clock) = clocks();
         let mut above = Timestamp::ZERO;
         // The highest time that the clock may have reached. The clock gets ahead when it is raised, or when
         // it assigns more timestamps than one millisecond has.
@@ -164,8 +161,7 @@ proptest! {
 
     #[test]
     fn wall_time_catches_up_after_twice_the_difference(lead in 2u64..100_000, part in 0.0f64..1.0) {
-        let manual = ManualClock::at_unix_ms(START);
-        let clock = HybridClock::new(manual.clone());
+        let (manual, clock) = clocks();
         clock.advance_to(ms(START + lead));
         let run = (2.0 * lead as f64 * part) as u64;
         manual.advance(Duration::from_millis(run));

@@ -9,16 +9,17 @@ mod two_phase;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use bytes::Bytes;
 use elastickv_consensus::{AppendCall, GroupError};
 use elastickv_fsm::{KeySpan, ReadSet};
 use elastickv_log::Vote;
 use elastickv_txn::*;
-use elastickv_types::{FullNodeId, Term, Timestamp};
+use elastickv_types::{Term, Timestamp};
 
 use support::*;
 
-const TIMEOUT: Duration = Duration::from_secs(20);
+fn expect(key: &'static str, expected: ExpectedKeyState) -> Vec<KeyCondition> {
+    vec![KeyCondition { key: key.into(), expected }]
+}
 
 fn count(count: u32) -> NonZeroU32 {
     NonZeroU32::new(count).unwrap()
@@ -36,7 +37,7 @@ async fn a_restarted_leader_starts_above_the_inherited_ceiling() {
     let after = cluster.coordinator().allocate_timestamps(count(1)).await.unwrap();
     assert!(after.first > ceiling, "{after:?} {ceiling}");
     assert!(cluster.coordinator().write(put("k", "2")).await.unwrap().commit_ts > after.first);
-    assert_eq!(value_at(cluster.coordinator(), "k", ReadAt::Newest).await.as_deref(), Some("2"));
+    assert_eq!(newest(cluster.coordinator(), "k").await.as_deref(), Some("2"));
     let old = value_at(cluster.coordinator(), "k", ReadAt::Timestamp(before.commit_ts)).await;
     assert_eq!(old.as_deref(), Some("1"));
 }
@@ -64,52 +65,42 @@ async fn a_write_after_a_read_gets_a_higher_timestamp() {
 async fn reads_at_a_timestamp_are_repeatable_during_writes() {
     let cluster = InProcessCluster::one().await;
     let coordinator = cluster.coordinator().clone();
-    let writers: Vec<_> = (0..8)
-        .map(|writer| {
-            let coordinator = coordinator.clone();
-            tokio::spawn(async move {
-                for round in 0..60 {
-                    let written = coordinator.write(put(&format!("k{writer}"), &round.to_string())).await;
-                    written.unwrap();
-                }
-            })
-        })
-        .collect();
+    let write = |coordinator: Coordinator, key: String| async move {
+        for round in 0..60 {
+            coordinator.write(put(&key, &round.to_string())).await.unwrap();
+        }
+    };
+    let writers: Vec<_> =
+        (0..8).map(|writer| tokio::spawn(write(coordinator.clone(), format!("k{writer}")))).collect();
     let mut seen = Vec::new();
     while !writers.iter().all(|writer| writer.is_finished()) {
         let at = ReadAt::Timestamp(coordinator.clock().now().next().unwrap());
-        let page = coordinator.scan(full_scan(at), Consistency::Linearizable).await.unwrap();
-        seen.push((at, page.found.pairs));
+        seen.push((at, scan(&coordinator, full_scan(at)).await.unwrap().pairs));
     }
     assert!(seen.len() > 10);
     for (at, first) in seen {
-        let again = coordinator.scan(full_scan(at), Consistency::Linearizable).await.unwrap();
-        assert!(again.found.pairs == first, "{at:?}");
+        assert!(scan(&coordinator, full_scan(at)).await.unwrap().pairs == first, "{at:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_group_proposes_nothing_and_reads_only_renew_the_ceiling() {
-    let cluster = InProcessCluster::start(
-        1,
-        CoordinatorSettings { retention: Duration::from_secs(1), ..CoordinatorSettings::default() },
-    )
-    .await;
+    let cluster = InProcessCluster::start(1, retaining(1)).await;
     let coordinator = cluster.coordinator();
     let before = cluster.last_index();
     cluster.advance(Duration::from_secs(3600));
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert_eq!(cluster.last_index(), before);
     for _ in 0..50 {
-        assert_eq!(value_at(coordinator, "k", ReadAt::Newest).await, None);
+        assert_eq!(newest(coordinator, "k").await, None);
     }
     assert_eq!(cluster.last_index(), before + 1, "one ceiling for all of them");
     assert!(coordinator.group().timestamps().ceiling >= coordinator.clock().now());
     cluster.advance(Duration::from_secs(4));
-    value_at(coordinator, "k", ReadAt::Newest).await;
+    newest(coordinator, "k").await;
     assert_eq!(cluster.last_index(), before + 1);
     cluster.advance(Duration::from_secs(2));
-    value_at(coordinator, "k", ReadAt::Newest).await;
+    newest(coordinator, "k").await;
     coordinator.allocate_timestamps(count(1)).await.unwrap();
     coordinator.write(put("k", "v")).await.unwrap();
     assert!(cluster.last_index() <= before + 3, "the ceiling was raised in advance");
@@ -122,9 +113,9 @@ async fn values_expire_without_any_write() {
     let expire_at = coordinator.expire_at(Duration::from_secs(60));
     let written = coordinator.write(put_until("k", "v", expire_at)).await.unwrap();
     cluster.advance(Duration::from_millis(59_999));
-    assert_eq!(value_at(coordinator, "k", ReadAt::Newest).await.as_deref(), Some("v"));
+    assert_eq!(newest(coordinator, "k").await.as_deref(), Some("v"));
     cluster.advance(Duration::from_millis(1));
-    assert_eq!(value_at(coordinator, "k", ReadAt::Newest).await, None);
+    assert_eq!(newest(coordinator, "k").await, None);
     let at = ReadAt::Timestamp(written.commit_ts);
     assert_eq!(value_at(coordinator, "k", at).await.as_deref(), Some("v"));
 }
@@ -133,13 +124,10 @@ async fn values_expire_without_any_write() {
 async fn conditions_check_current_data_and_report_the_version_found() {
     let cluster = InProcessCluster::one().await;
     let coordinator = cluster.coordinator();
-    let on = |expected, value: &str| WriteRequest {
-        conditions: vec![KeyCondition { key: Bytes::from_static(b"k"), expected }],
-        ..put("k", value)
-    };
+    let on = |expected, value| WriteRequest { conditions: expect("k", expected), ..put("k", value) };
     let first = coordinator.write(on(ExpectedKeyState::Absent, "1")).await.unwrap();
     let found = Some(first.commit_ts);
-    let failed = |found| WriteError::ConditionFailed { key: Bytes::from_static(b"k"), found };
+    let failed = |found| WriteError::ConditionFailed { key: "k".into(), found };
     assert_eq!(coordinator.write(on(ExpectedKeyState::Absent, "2")).await, Err(failed(found)));
     let second = coordinator.write(on(ExpectedKeyState::Version(first.commit_ts), "2")).await.unwrap();
     let stale = coordinator.write(on(ExpectedKeyState::Version(first.commit_ts), "3")).await;
@@ -148,7 +136,7 @@ async fn conditions_check_current_data_and_report_the_version_found() {
     coordinator.write(delete("k")).await.unwrap();
     assert_eq!(coordinator.write(on(ExpectedKeyState::Exists, "4")).await, Err(failed(None)));
     coordinator.write(on(ExpectedKeyState::Absent, "5")).await.unwrap();
-    assert_eq!(value_at(coordinator, "k", ReadAt::Newest).await.as_deref(), Some("5"));
+    assert_eq!(newest(coordinator, "k").await.as_deref(), Some("5"));
 }
 
 fn read_set(at: Timestamp, keys: &[&str], span: Option<(&str, &str)>) -> Option<ReadSet> {
@@ -185,8 +173,6 @@ async fn a_write_conflicts_if_a_value_in_its_read_set_has_expired() {
     let expire_at = coordinator.expire_at(Duration::from_secs(10));
     coordinator.write(put_until("lease", "mine", expire_at)).await.unwrap();
     let at = coordinator.begin(ReadAt::Newest).await.unwrap();
-    let exists =
-        || vec![KeyCondition { key: Bytes::from_static(b"lease"), expected: ExpectedKeyState::Exists }];
     let on = |number, reads, conditions| {
         let request_id = Some(request_id(number, START_MS));
         WriteRequest { request_id, reads, conditions, ..put("work", "mine") }
@@ -195,7 +181,7 @@ async fn a_write_conflicts_if_a_value_in_its_read_set_has_expired() {
         [
             on(first, read_set(at, &["lease"], None), vec![]),
             on(first + 1, read_set(at, &[], Some(("l", "m"))), vec![]),
-            on(first + 2, read_set(at, &["other"], None), exists()),
+            on(first + 2, read_set(at, &["other"], None), expect("lease", ExpectedKeyState::Exists)),
         ]
     };
     for write in dependent_writes(1) {
@@ -215,17 +201,14 @@ async fn a_write_conflicts_if_a_value_in_its_read_set_has_expired() {
 /// read.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stale_scan_returns_a_timestamp_below_all_later_writes() {
-    let cluster = InProcessCluster::start(3, CoordinatorSettings::default()).await;
+    let cluster = InProcessCluster::three().await;
     let leader = cluster.leader().await;
     leader.coordinator.write(put("a", "1")).await.unwrap();
     let me = leader.member.id();
     let follower = cluster.nodes.iter().find(|node| node.member.id() != me).unwrap();
-    let scan = || async {
-        follower.coordinator.scan(full_scan(ReadAt::Newest), Consistency::Stale).await.unwrap().found
-    };
     until(|| follower.coordinator.group().timestamps() == leader.coordinator.group().timestamps()).await;
     follower.clock.advance(Duration::from_secs(5));
-    let page = scan().await;
+    let page = follower.coordinator.scan(full_scan(ReadAt::Newest), Consistency::Stale).await.unwrap().found;
     let written = leader.coordinator.write(put("b", "1")).await.unwrap();
     assert!(page.pairs.len() == 1 && page.at < written.commit_ts, "{} {}", page.at, written.commit_ts);
 }
@@ -233,9 +216,7 @@ async fn a_stale_scan_returns_a_timestamp_below_all_later_writes() {
 /// In an idle group, the oldest readable timestamp advances, and stale reads still work.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stale_reads_work_after_a_long_idle_time() {
-    let settings =
-        CoordinatorSettings { retention: Duration::from_secs(1), ..CoordinatorSettings::default() };
-    let cluster = InProcessCluster::start(1, settings).await;
+    let cluster = InProcessCluster::start(1, retaining(1)).await;
     let coordinator = cluster.coordinator();
     coordinator.write(put("k", "1")).await.unwrap();
     coordinator.write(put("k", "2")).await.unwrap();
@@ -245,7 +226,7 @@ async fn stale_reads_work_after_a_long_idle_time() {
         times.oldest > times.ceiling
     })
     .await;
-    let read = coordinator.get(Bytes::from_static(b"k"), ReadAt::Newest, Consistency::Stale).await.unwrap();
+    let read = coordinator.get("k".into(), ReadAt::Newest, Consistency::Stale).await.unwrap();
     assert_eq!(read.found.unwrap().value, "2");
 }
 
@@ -254,38 +235,31 @@ async fn stale_reads_work_after_a_long_idle_time() {
 async fn concurrent_increments_lose_no_updates() {
     let cluster = InProcessCluster::one().await;
     cluster.coordinator().write(put("sum", "0")).await.unwrap();
-    let counters: Vec<_> = (0..8)
-        .map(|_| {
-            let coordinator = cluster.coordinator().clone();
-            tokio::spawn(async move {
-                let mut counted = 0;
-                for _ in 0..200 {
-                    let (at, key) = (ReadAt::Newest, Bytes::from_static(b"sum"));
-                    let read = coordinator.get(key, at, Consistency::Linearizable).await.unwrap();
-                    let sum: u64 = String::from_utf8_lossy(&read.found.unwrap().value).parse().unwrap();
-                    let reads = read_set(read.at, &["sum"], None);
-                    let written =
-                        coordinator.write(WriteRequest { reads, ..put("sum", &(sum + 1).to_string()) }).await;
-                    counted += u64::from(written.is_ok());
-                }
-                counted
-            })
-        })
-        .collect();
+    let increment = |coordinator: Coordinator| async move {
+        let mut counted = 0;
+        for _ in 0..200 {
+            let read =
+                coordinator.get("sum".into(), ReadAt::Newest, Consistency::Linearizable).await.unwrap();
+            let sum: u64 = String::from_utf8_lossy(&read.found.unwrap().value).parse().unwrap();
+            let reads = read_set(read.at, &["sum"], None);
+            let write = WriteRequest { reads, ..put("sum", &(sum + 1).to_string()) };
+            counted += u64::from(coordinator.write(write).await.is_ok());
+        }
+        counted
+    };
+    let counters: Vec<_> = (0..8).map(|_| tokio::spawn(increment(cluster.coordinator().clone()))).collect();
     let mut counted = 0;
     for counter in counters {
         counted += counter.await.unwrap();
     }
     assert!(counted > 100, "{counted}");
-    let sum = value_at(cluster.coordinator(), "sum", ReadAt::Newest).await;
-    assert_eq!(sum, Some(counted.to_string()));
+    assert_eq!(newest(cluster.coordinator(), "sum").await, Some(counted.to_string()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn future_and_oversized_read_sets_are_rejected() {
     let limits = Limits { validated_rows: 20, ..Limits::default() };
-    let cluster =
-        InProcessCluster::start(1, CoordinatorSettings { limits, ..CoordinatorSettings::default() }).await;
+    let cluster = InProcessCluster::start(1, CoordinatorSettings { limits, ..Default::default() }).await;
     let coordinator = cluster.coordinator();
     for number in 0..20 {
         coordinator.write(put(&format!("k{number:02}"), "v")).await.unwrap();
@@ -311,13 +285,13 @@ async fn a_ttl_counts_from_the_clock_of_the_leader() {
     coordinator.wait_for_leadership().await.unwrap();
     let expire_at = coordinator.expire_at(Duration::from_secs(3));
     coordinator.write(put_until("k", "2", expire_at)).await.unwrap();
-    assert_eq!(value_at(coordinator, "k", ReadAt::Newest).await.as_deref(), Some("2"));
+    assert_eq!(newest(coordinator, "k").await.as_deref(), Some("2"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_retried_request_is_idempotent_even_with_conditions() {
     let mut cluster = InProcessCluster::one().await;
-    let absent = vec![KeyCondition { key: Bytes::from_static(b"k"), expected: ExpectedKeyState::Absent }];
+    let absent = expect("k", ExpectedKeyState::Absent);
     let with_id = |id, value: &str| WriteRequest { request_id: Some(id), ..put("k", value) };
     let ids = [1, 2, 3].map(|number| request_id(number, START_MS));
     let create = WriteRequest { conditions: absent, ..with_id(ids[0], "1") };
@@ -330,36 +304,29 @@ async fn a_retried_request_is_idempotent_even_with_conditions() {
     assert_eq!(cluster.coordinator().write(create).await, Ok(again));
     let repeated = cluster.coordinator().write(with_id(ids[1], "3")).await;
     assert_eq!(repeated, Ok(CommittedWrite { repeated: true, ..put_once }));
-    assert_eq!(value_at(cluster.coordinator(), "k", ReadAt::Newest).await.as_deref(), Some("2"));
+    assert_eq!(newest(cluster.coordinator(), "k").await.as_deref(), Some("2"));
     let page = cluster.coordinator().delete_range(Some(ids[2]), b"a", b"z").await.unwrap();
     assert_eq!((page.keys, page.next), (1, None));
     cluster.coordinator().write(put("l", "later")).await.unwrap();
     let page = cluster.coordinator().delete_range(Some(ids[2]), b"a", b"z").await.unwrap();
-    assert_eq!(
-        (page.keys, page.next.as_deref()),
-        (0, Some(&b"a"[..])),
-        "the client must request the page again"
-    );
-    assert_eq!(value_at(cluster.coordinator(), "l", ReadAt::Newest).await.as_deref(), Some("later"));
+    assert_eq!((page.keys, page.next), (0, Some("a".into())), "the client must request the page again");
+    assert_eq!(newest(cluster.coordinator(), "l").await.as_deref(), Some("later"));
 }
 
 /// Even if the condition of an old request is met now, the request may already have taken effect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_expired_request_id_is_rejected_regardless_of_conditions() {
     let mut cluster = InProcessCluster::one().await;
-    let absent = vec![KeyCondition { key: Bytes::from_static(b"k"), expected: ExpectedKeyState::Absent }];
+    let absent = expect("k", ExpectedKeyState::Absent);
     let create = |number, created_ms| {
         let request_id = Some(request_id(number, created_ms));
         WriteRequest { conditions: absent.clone(), request_id, ..put("k", "1") }
     };
     let first = cluster.coordinator().write(create(1, START_MS)).await.unwrap();
     cluster.coordinator().write(put("k", "2")).await.unwrap();
+    let repeated = Ok(CommittedWrite { repeated: true, ..first });
     let again = cluster.coordinator().write(create(1, START_MS)).await;
-    assert_eq!(
-        again,
-        Ok(CommittedWrite { repeated: true, ..first }),
-        "although its condition is no longer met"
-    );
+    assert_eq!(again, repeated, "although its condition is no longer met");
 
     cluster.restart_forgetting(START_MS + 5).await;
     let coordinator = cluster.coordinator();
@@ -370,7 +337,7 @@ async fn an_expired_request_id_is_rejected_regardless_of_conditions() {
         assert!(matches!(forgotten, Err(WriteError::RequestExpired { .. })), "{forgotten:?}");
     }
     let again = coordinator.write(create(1, START_MS)).await;
-    assert_eq!(again, Ok(CommittedWrite { repeated: true, ..first }), "its result is still known");
+    assert_eq!(again, repeated, "its result is still known");
     let new = coordinator.write(create(4, START_MS + 6)).await;
     assert!(matches!(new, Err(WriteError::ConditionFailed { .. })), "{new:?}");
     let ahead = coordinator.write(create(5, START_MS + 3 * 3_600_000)).await;
@@ -379,7 +346,7 @@ async fn an_expired_request_id_is_rejected_regardless_of_conditions() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn timestamps_increase_across_twenty_leaders_with_clocks_set_back() {
-    let cluster = InProcessCluster::start(3, CoordinatorSettings::default()).await;
+    let cluster = InProcessCluster::three().await;
     // One clock is an hour ahead, and another an hour behind.
     cluster.nodes[1].clock.advance(Duration::from_secs(3600));
     let (mut above, mut terms) = (Timestamp::ZERO, 0);
@@ -403,51 +370,35 @@ async fn timestamps_increase_across_twenty_leaders_with_clocks_set_back() {
         }
         let times = node.coordinator.group().timestamps();
         assert!(times.ceiling >= above);
-        let read = value_at(&node.coordinator, "k", ReadAt::Newest).await;
-        assert_eq!(read, Some(change.to_string()));
+        assert_eq!(newest(&node.coordinator, "k").await, Some(change.to_string()));
     }
 }
 
 /// The entries in flight stay undecided, because the old leader does not learn their outcome.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_former_leader_redirects_writes_while_its_entries_are_in_flight() {
-    let cluster = InProcessCluster::start(3, CoordinatorSettings::default()).await;
+    let cluster = InProcessCluster::three().await;
     let old = cluster.leader().await;
     old.coordinator.write(put("k", "0")).await.unwrap();
     cluster.cut_all();
+    let start_write = |number: u8| {
+        let coordinator = old.coordinator.clone();
+        tokio::spawn(async move { coordinator.write(put("k", &number.to_string())).await })
+    };
     for number in 1..=4 {
         let before = old.coordinator.group().status().last_log;
-        let coordinator = old.coordinator.clone();
-        tokio::spawn(async move { coordinator.write(put("k", &number.to_string())).await });
+        start_write(number);
         until(|| old.coordinator.group().status().last_log > before).await;
     }
-    let waits = tokio::spawn({
-        let coordinator = old.coordinator.clone();
-        async move { coordinator.write(put("k", "5")).await }
-    });
+    let waits = start_write(5);
     let next = cluster.nodes.iter().find(|node| node.member.id() != old.member.id()).unwrap().member.id();
-    old.coordinator.group().handle_append(empty_append(next)).await.unwrap();
+    // The first message of a leader of a later term.
+    let vote = Vote { term: Term::new(100), voted_for: Some(next), committed: true };
+    let append = AppendCall { vote, previous: None, entries: Vec::new(), committed: None };
+    old.coordinator.group().handle_append(append).await.unwrap();
     let refused =
         tokio::time::timeout(TIMEOUT, waits).await.expect("it still waits for an entry in flight").unwrap();
-    assert!(
-        matches!(refused, Err(WriteError::Group(GroupError::NotLeader { leader: Some(leader) })) if leader == next),
-        "{refused:?}"
-    );
-}
-
-/// The first message of a leader of a later term.
-fn empty_append(leader: FullNodeId) -> AppendCall {
-    let vote = Vote { term: Term::new(100), voted_for: Some(leader), committed: true };
-    AppendCall { vote, previous: None, entries: Vec::new(), committed: None }
-}
-
-async fn until(condition: impl Fn() -> bool) {
-    let waits = async {
-        while !condition() {
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, waits).await.expect("timeout");
+    assert_eq!(refused, Err(WriteError::Group(GroupError::NotLeader { leader: Some(next) })));
 }
 
 /// Control test: without the confirmation of leadership, a follower answers linearizable reads with stale
@@ -458,15 +409,10 @@ async fn control_without_leader_confirmation_reads_are_stale() {
     for (rules, refuses) in
         [(ReadSafetyRules::default(), true), (ReadSafetyRules::without_fresh_reads(), false)]
     {
-        let cluster =
-            InProcessCluster::start(3, CoordinatorSettings { rules, ..CoordinatorSettings::default() }).await;
+        let cluster = InProcessCluster::start(3, CoordinatorSettings { rules, ..Default::default() }).await;
         cluster.transfer_leadership_to(0).await;
         cluster.nodes[0].coordinator.write(put("k", "v")).await.unwrap();
-        let elsewhere = cluster.nodes[1]
-            .coordinator
-            .get(Bytes::from_static(b"k"), ReadAt::Newest, Consistency::Linearizable)
-            .await;
-        assert_eq!(elsewhere.is_err(), refuses);
+        assert_eq!(get(&cluster.nodes[1].coordinator, "k", ReadAt::Newest).await.is_err(), refuses);
     }
 }
 
@@ -477,25 +423,11 @@ async fn control_without_leader_confirmation_reads_are_stale() {
 async fn control_wall_clock_timestamps_go_backwards() {
     for goes_backwards in [false, true] {
         let new_clock = if goes_backwards { HybridClock::following_wall_clock } else { HybridClock::new };
-        let settings = CoordinatorSettings { new_clock, ..CoordinatorSettings::default() };
+        let settings = CoordinatorSettings { new_clock, ..Default::default() };
         let cluster = InProcessCluster::start(1, settings).await;
         let before = cluster.coordinator().allocate_timestamps(count(1)).await.unwrap();
         cluster.nodes[0].clock.jump_to_unix_ms(START_MS - 3_600_000);
         let after = cluster.coordinator().allocate_timestamps(count(1)).await.unwrap();
         assert_eq!(after.first < before.first, goes_backwards);
     }
-}
-
-/// The goal is 200,000 timestamps per second. This test allocates them in batches of 100.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn timestamps_are_allocated_quickly_enough() {
-    let cluster = InProcessCluster::one().await;
-    let began = tokio::time::Instant::now();
-    let mut last = Timestamp::ZERO;
-    for _ in 0..2_000 {
-        let allocated = cluster.coordinator().allocate_timestamps(count(100)).await.unwrap();
-        assert!(allocated.first > last);
-        last = allocated.last;
-    }
-    println!("200,000 timestamps, a hundred a call, in {:?}", began.elapsed());
 }

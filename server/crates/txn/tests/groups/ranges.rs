@@ -3,7 +3,6 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use bytes::Bytes;
 use elastickv_engine::Direction;
 use elastickv_mvcc::gc::GcBudget;
 use elastickv_mvcc::{ReadPins, RowError};
@@ -24,40 +23,37 @@ async fn an_oversized_scan_fails_for_clients_without_paging() {
         coordinator.write(put(&format!("k{key}"), &large)).await.unwrap();
     }
     let request = |limit, resumes| RangeScan { limit, resumes, ..full_scan(ReadAt::Newest) };
-    let scan = |request| coordinator.scan(request, Consistency::Linearizable);
     for limit in [None, Some(5), Some(usize::MAX)] {
-        let refused = scan(request(limit, false)).await;
+        let refused = scan(coordinator, request(limit, false)).await;
         assert!(matches!(refused, Err(ReadFailure::ScanTooLarge { pairs: 3 })), "{refused:?}");
-        let page = scan(request(limit, true)).await.unwrap().found;
+        let page = scan(coordinator, request(limit, true)).await.unwrap();
         assert!(page.pairs.len() == 3 && page.truncated && page.next.is_some());
     }
-    assert_eq!(scan(request(Some(3), false)).await.unwrap().found.pairs.len(), 3);
+    assert_eq!(scan(coordinator, request(Some(3), false)).await.unwrap().pairs.len(), 3);
     let keys_only = RangeScan { keys_only: true, ..request(Some(usize::MAX), false) };
-    assert_eq!(scan(keys_only).await.unwrap().found.pairs.len(), 5, "all keys");
+    assert_eq!(scan(coordinator, keys_only).await.unwrap().pairs.len(), 5, "all keys");
 }
 
 /// A scan in many pages that takes longer than the retention.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hold_survives_leader_changes_until_the_last_page() {
-    let retention = Duration::from_secs(10);
-    let cluster =
-        InProcessCluster::start(3, CoordinatorSettings { retention, ..CoordinatorSettings::default() }).await;
+    let cluster = InProcessCluster::start(3, retaining(10)).await;
     cluster.transfer_leadership_to(0).await;
     let first = &cluster.nodes[0].coordinator;
     for key in 0..8 {
         first.write(put(&format!("k{key}"), "old")).await.unwrap();
     }
     let hold = HoldId::from_slice(&[7; 16]);
-    let mut scan = RangeScan { limit: Some(1), hold, ..full_scan(ReadAt::Newest) };
+    let mut request = RangeScan { limit: Some(1), hold, ..full_scan(ReadAt::Newest) };
     let mut pairs_read = 0;
     for page in 0.. {
         let leader = cluster.leader().await;
         let coordinator = &leader.coordinator;
-        let found = coordinator.scan(scan.clone(), Consistency::Linearizable).await.unwrap().found;
+        let found = scan(coordinator, request.clone()).await.unwrap();
         assert!(found.pairs.iter().all(|pair| pair.value == "old"), "page {page}");
         pairs_read += found.pairs.len();
-        (scan.at, scan.token) = (ReadAt::Timestamp(found.at), found.next);
-        if scan.token.is_none() {
+        (request.at, request.token) = (ReadAt::Timestamp(found.at), found.next);
+        if request.token.is_none() {
             break;
         }
         assert!(found.held_until.is_some());
@@ -74,12 +70,10 @@ async fn a_hold_survives_leader_changes_until_the_last_page() {
     assert_eq!(leader.hold_stats(), HoldStats::default(), "the last page releases the hold");
 
     // Without a hold, the read is rejected.
-    cluster.advance(retention);
+    cluster.advance(Duration::from_secs(10));
     leader.write(put("k", "newest")).await.unwrap();
-    let refused =
-        leader.get(Bytes::from_static(b"k0"), scan.at, Consistency::Linearizable).await.unwrap_err();
-    let compacted = matches!(refused, ReadFailure::Rows(RowError::ReadTimestampCompacted { .. }));
-    assert!(compacted, "{refused}");
+    let refused = get(leader, "k0", request.at).await.unwrap_err();
+    assert!(matches!(refused, ReadFailure::Rows(RowError::ReadTimestampCompacted { .. })), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -90,31 +84,26 @@ async fn all_pages_of_a_scan_use_the_first_timestamp() {
         coordinator.write(put(&format!("k{key}"), "v")).await.unwrap();
     }
     for direction in [Direction::Forward, Direction::Backward] {
-        let mut scan = RangeScan { limit: Some(3), direction, ..full_scan(ReadAt::Newest) };
+        let mut request = RangeScan { limit: Some(3), direction, ..full_scan(ReadAt::Newest) };
         let (mut keys, mut at) = (Vec::new(), None);
         loop {
-            let page = coordinator.scan(scan.clone(), Consistency::Linearizable).await.unwrap().found;
+            let page = scan(coordinator, request.clone()).await.unwrap();
             assert_eq!(*at.get_or_insert(page.at), page.at);
             keys.extend(page.pairs.into_iter().map(|pair| pair.key));
             coordinator.write(put(&format!("k{}x", keys.len()), "too late")).await.unwrap();
             match page.next {
-                Some(next) => scan.token = Some(next),
+                Some(next) => request.token = Some(next),
                 None => break,
             }
         }
         assert!(keys.iter().filter(|key| key.len() == 2).count() == 10);
         let late = keys.iter().filter(|key| key.ends_with(b"x")).count();
-        assert!(
-            late == 0 || direction == Direction::Backward,
-            "keys that were written during the first scan"
-        );
+        assert!(late == 0 || direction == Direction::Backward, "keys written during the first scan");
     }
-    let page = coordinator
-        .scan(RangeScan { limit: Some(1), ..full_scan(ReadAt::Newest) }, Consistency::Linearizable)
-        .await;
-    let token = page.unwrap().found.next;
-    let foreign = RangeScan { token, end: Bytes::from_static(b"z"), ..full_scan(ReadAt::Newest) };
-    let refused = coordinator.scan(foreign, Consistency::Linearizable).await.unwrap_err();
+    let first_page = RangeScan { limit: Some(1), ..full_scan(ReadAt::Newest) };
+    let token = scan(coordinator, first_page).await.unwrap().next;
+    let foreign = RangeScan { token, end: "z".into(), ..full_scan(ReadAt::Newest) };
+    let refused = scan(coordinator, foreign).await.unwrap_err();
     assert!(matches!(refused, ReadFailure::Rows(RowError::ForeignToken { .. })), "{refused}");
 }
 
@@ -127,8 +116,7 @@ async fn a_range_is_deleted_page_by_page() {
     }
     let page = coordinator.delete_range(None, b"b", b"c").await.unwrap();
     assert_eq!((page.keys, page.next, page.done.is_some()), (2, None, true));
-    let left =
-        coordinator.scan(full_scan(ReadAt::Newest), Consistency::Linearizable).await.unwrap().found.pairs;
+    let left = scan(coordinator, full_scan(ReadAt::Newest)).await.unwrap().pairs;
     assert_eq!(left.into_iter().map(|pair| pair.key).collect::<Vec<_>>(), ["a", "c"]);
     let page = coordinator.delete_range(None, b"b", b"c").await.unwrap();
     assert_eq!((page.keys, page.next, page.done), (0, None, None));
@@ -136,9 +124,7 @@ async fn a_range_is_deleted_page_by_page() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn versions_older_than_the_retention_are_unreadable_and_collected() {
-    let settings =
-        CoordinatorSettings { retention: Duration::from_secs(1), ..CoordinatorSettings::default() };
-    let cluster = InProcessCluster::start(1, settings).await;
+    let cluster = InProcessCluster::start(1, retaining(1)).await;
     let coordinator = cluster.coordinator();
     let mut timestamps = Vec::new();
     for value in 0..5 {
@@ -149,22 +135,13 @@ async fn versions_older_than_the_retention_are_unreadable_and_collected() {
     assert_eq!(history.found.versions.len(), 5);
     cluster.advance(Duration::from_secs(10));
     // The next check advances the oldest readable timestamp, and garbage collection removes older versions.
-    let collected = async {
-        while coordinator.gc_stats().deleted < 4 {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+    until(|| coordinator.gc_stats().deleted >= 4).await;
+    let refused = get(coordinator, "k", ReadAt::Timestamp(timestamps[0])).await.unwrap_err();
+    let ReadFailure::Rows(RowError::ReadTimestampCompacted { asked, oldest }) = refused else {
+        panic!("{refused}")
     };
-    tokio::time::timeout(Duration::from_secs(20), collected).await.expect("nothing is collected");
-    let refused = coordinator
-        .get(Bytes::from_static(b"k"), ReadAt::Timestamp(timestamps[0]), Consistency::Linearizable)
-        .await;
-    let oldest = coordinator.group().timestamps().oldest;
-    assert!(matches!(
-        refused.unwrap_err(),
-        ReadFailure::Rows(RowError::ReadTimestampCompacted { asked, oldest: reported })
-            if (asked, reported) == (timestamps[0], oldest)
-    ));
-    assert_eq!(value_at(coordinator, "k", ReadAt::Newest).await.as_deref(), Some("4"));
+    assert_eq!((asked, oldest), (timestamps[0], coordinator.group().timestamps().oldest));
+    assert_eq!(newest(coordinator, "k").await.as_deref(), Some("4"));
     let settled = cluster.last_index();
     cluster.advance(Duration::from_secs(100));
     tokio::time::sleep(Duration::from_millis(500)).await;
@@ -174,12 +151,7 @@ async fn versions_older_than_the_retention_are_unreadable_and_collected() {
 /// Only one replica collects garbage, and the oldest readable timestamp advances between the two digests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn digests_are_equal_despite_different_garbage_collection() {
-    let settings = CoordinatorSettings {
-        retention: Duration::from_secs(1),
-        gc_rate: None,
-        ..CoordinatorSettings::default()
-    };
-    let cluster = InProcessCluster::start(2, settings).await;
+    let cluster = InProcessCluster::start(2, CoordinatorSettings { gc_rate: None, ..retaining(1) }).await;
     let leader = &cluster.leader().await.coordinator;
     let write = async |value: u64| {
         leader.write(put("k", &value.to_string())).await.unwrap();

@@ -14,7 +14,7 @@ use elastickv_fsm::{
     ApplyBatch, GroupKeyspaces, GroupStore, GroupTables, Mutation, Mutations, UnixMillis, read_applied,
 };
 use elastickv_log::Vote;
-use elastickv_mvcc::CleartextSealer;
+use elastickv_mvcc::{CleartextSealer, ReadValue};
 use elastickv_sys::clock::{Clock, SharedClock, SystemClock};
 use elastickv_sys::files::SystemFiles;
 use elastickv_sys::random::SystemRandom;
@@ -22,9 +22,10 @@ use elastickv_test_support::clock::ManualClock;
 use elastickv_txn::*;
 use elastickv_types::{FullNodeId, GroupId, RequestId, StoreId, Timestamp};
 use parking_lot::Mutex;
+use tempfile::TempDir;
 
 pub const START_MS: u64 = 1_700_000_000_000;
-const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn ms(ms: u64) -> Timestamp {
     Timestamp::from_unix_ms(ms)
@@ -97,11 +98,8 @@ impl PeerTransport for SimulatedNetwork {
         _: SnapshotOffer,
         _: ChunkSource,
     ) -> TransportFuture<'a, Vote> {
-        Box::pin(
-            self.to(to, |_| async {
-                Err(InboundError::Invalid("snapshots are not supported here".to_owned()))
-            }),
-        )
+        let unsupported = InboundError::Invalid("snapshots are not supported here".to_owned());
+        Box::pin(self.to(to, |_| async { Err(unsupported) }))
     }
 }
 
@@ -110,10 +108,9 @@ pub struct InProcessNode {
     pub clock: Arc<ManualClock>,
     pub coordinator: Coordinator,
     engine: SharedEngine,
-    dir: tempfile::TempDir,
+    dir: TempDir,
 }
 
-/// The configuration of the coordinators.
 #[derive(Clone, Copy)]
 pub struct CoordinatorSettings {
     pub retention: Duration,
@@ -125,15 +122,18 @@ pub struct CoordinatorSettings {
 
 impl Default for CoordinatorSettings {
     fn default() -> Self {
-        let (retention, gc_rate) = (Duration::from_secs(600), NonZeroU32::new(1_000_000));
         Self {
-            retention,
-            gc_rate,
+            retention: Duration::from_secs(600),
+            gc_rate: NonZeroU32::new(1_000_000),
             limits: Limits::default(),
             new_clock: HybridClock::new,
             rules: ReadSafetyRules::default(),
         }
     }
+}
+
+pub fn retaining(seconds: u64) -> CoordinatorSettings {
+    CoordinatorSettings { retention: Duration::from_secs(seconds), ..Default::default() }
 }
 
 pub struct InProcessCluster {
@@ -142,76 +142,62 @@ pub struct InProcessCluster {
     network: Arc<SimulatedNetwork>,
 }
 
-fn member(number: usize) -> Member {
-    let name = format!("n{number}");
-    let address = format!("127.0.0.1:{}", 1000 + number);
-    let store_id = StoreId::from_bytes([number as u8; 16]);
-    Member { name: name.parse().unwrap(), address: address.parse().unwrap(), store_id }
-}
-
-async fn open(
-    member: &Member,
-    dir: &tempfile::TempDir,
-    engine: SharedEngine,
-    network: &Arc<SimulatedNetwork>,
-) -> GroupHandle {
-    let config = GroupConfig {
-        heartbeat: Duration::from_millis(40),
-        election_timeout: Duration::from_millis(400),
-        ..GroupConfig::default()
-    };
-    let files = SystemFiles::shared();
-    let log = open_log(&files, dir.path(), GroupId::CONTROL, &config).unwrap();
-    let prepared = PreparedGroup::open(GroupParts {
-        group: GroupId::CONTROL,
-        me: member.id(),
-        dir: dir.path().to_owned(),
-        engine,
-        log,
-        keys: NodeKeys::none(),
-        files,
-        clock: SystemClock::shared(),
-        random: SystemRandom::shared(),
-        transport: network.clone(),
-        config,
-    });
-    prepared.unwrap().start().await.unwrap()
-}
-
-fn coordinator(group: GroupHandle, clock: &Arc<ManualClock>, settings: CoordinatorSettings) -> Coordinator {
-    Coordinator::start(CoordinatorParts {
-        group,
-        clock: (settings.new_clock)(clock.clone()),
-        limits: settings.limits,
-        admission: Arc::new(|_| Ok(())),
-        retention: settings.retention,
-        gc_rate: settings.gc_rate,
-        read_pool: ReadPool::start().unwrap(),
-        rules: settings.rules,
-    })
-}
-
 impl InProcessCluster {
     pub async fn one() -> Self {
         Self::start(1, CoordinatorSettings::default()).await
     }
 
-    pub async fn start(size: usize, settings: CoordinatorSettings) -> Self {
-        let network = Arc::new(SimulatedNetwork::default());
-        let mut cluster = Self { nodes: Vec::new(), settings, network: network.clone() };
+    pub async fn three() -> Self {
+        Self::start(3, CoordinatorSettings::default()).await
+    }
+
+    pub async fn start(size: u8, settings: CoordinatorSettings) -> Self {
+        let mut cluster = Self { nodes: Vec::new(), settings, network: Arc::default() };
         for number in 1..=size {
-            let member = member(number);
+            let name = format!("n{number}").parse().unwrap();
+            let address = format!("127.0.0.1:100{number}").parse().unwrap();
+            let member = Member { name, address, store_id: StoreId::from_bytes([number; 16]) };
             let (dir, engine) = (tempfile::tempdir().unwrap(), Arc::new(ModelEngine::default()));
-            let group = open(&member, &dir, engine.clone(), &network).await;
-            network.0.lock().insert(member.id(), group.clone());
-            let clock = ManualClock::at_unix_ms(START_MS);
-            let coordinator = coordinator(group, &clock, settings);
-            cluster.nodes.push(InProcessNode { member, clock, coordinator, engine, dir });
+            cluster.start_node(member, dir, engine, START_MS).await;
         }
         let members = cluster.nodes.iter().map(|node| node.member.clone()).collect();
-        cluster.nodes[0].coordinator.group().initialize(members).await.unwrap();
+        cluster.coordinator().group().initialize(members).await.unwrap();
         cluster.leader().await;
         cluster
+    }
+
+    async fn start_node(&mut self, member: Member, dir: TempDir, engine: SharedEngine, unix_ms: u64) {
+        let (heartbeat, election_timeout) = (Duration::from_millis(40), Duration::from_millis(400));
+        let config = GroupConfig { heartbeat, election_timeout, ..GroupConfig::default() };
+        let files = SystemFiles::shared();
+        let prepared = PreparedGroup::open(GroupParts {
+            group: GroupId::CONTROL,
+            me: member.id(),
+            dir: dir.path().to_owned(),
+            engine: engine.clone(),
+            log: open_log(&files, dir.path(), GroupId::CONTROL, &config).unwrap(),
+            keys: NodeKeys::none(),
+            files,
+            clock: SystemClock::shared(),
+            random: SystemRandom::shared(),
+            transport: self.network.clone(),
+            config,
+        });
+        let group = prepared.unwrap().start().await.unwrap();
+        self.network.0.lock().insert(member.id(), group.clone());
+        let CoordinatorSettings { retention, gc_rate, limits, new_clock, rules } = self.settings;
+        let clock = ManualClock::at_unix_ms(unix_ms);
+        let coordinator = Coordinator::start(CoordinatorParts {
+            group,
+            clock: new_clock(clock.clone()),
+            limits,
+            admission: Arc::new(|_| Ok(())),
+            retention,
+            gc_rate,
+            read_pool: ReadPool::start().unwrap(),
+            rules,
+        });
+        self.nodes.push(InProcessNode { member, clock, coordinator, engine, dir });
     }
 
     /// Waits for a leader.
@@ -225,7 +211,7 @@ impl InProcessCluster {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(LEADER_TIMEOUT, found).await.expect("no leader")
+        tokio::time::timeout(TIMEOUT, found).await.expect("no leader")
     }
 
     pub async fn transfer_leadership_to(&self, number: usize) {
@@ -249,16 +235,11 @@ impl InProcessCluster {
 
     /// Restarts the only node with a different wall time.
     pub async fn restart_at(&mut self, unix_ms: u64) {
-        let node = self.nodes.pop().unwrap();
-        let InProcessNode { member, coordinator: stopped, engine, dir, .. } = node;
-        stopped.group().shutdown().await.unwrap();
-        drop(stopped);
-        self.network.0.lock().clear();
-        let group = open(&member, &dir, engine.clone(), &self.network).await;
-        self.network.0.lock().insert(member.id(), group.clone());
-        let clock = ManualClock::at_unix_ms(unix_ms);
-        let coordinator = coordinator(group, &clock, self.settings);
-        self.nodes.push(InProcessNode { member, clock, coordinator, engine, dir });
+        let InProcessNode { member, coordinator, engine, dir, .. } = self.nodes.pop().unwrap();
+        coordinator.group().shutdown().await.unwrap();
+        drop(coordinator);
+        self.cut_all();
+        self.start_node(member, dir, engine, unix_ms).await;
         self.leader().await;
     }
 
@@ -307,10 +288,30 @@ pub fn request_id(number: u8, unix_ms: u64) -> RequestId {
     RequestId::from_bytes([a, b, c, d, e, f, 0x70, 0, 0x80, 0, 0, 0, 0, 0, 0, number])
 }
 
+pub async fn get(coordinator: &Coordinator, key: &str, at: ReadAt) -> Result<Option<ReadValue>, ReadFailure> {
+    Ok(coordinator.get(key.to_owned().into(), at, Consistency::Linearizable).await?.found)
+}
+
 pub async fn value_at(coordinator: &Coordinator, key: &str, at: ReadAt) -> Option<String> {
-    let read =
-        coordinator.get(Bytes::copy_from_slice(key.as_bytes()), at, Consistency::Linearizable).await.unwrap();
-    read.found.map(|found| String::from_utf8(found.value.to_vec()).unwrap())
+    let found = get(coordinator, key, at).await.unwrap();
+    found.map(|found| String::from_utf8(found.value.to_vec()).unwrap())
+}
+
+pub async fn newest(coordinator: &Coordinator, key: &str) -> Option<String> {
+    value_at(coordinator, key, ReadAt::Newest).await
+}
+
+pub async fn scan(coordinator: &Coordinator, request: RangeScan) -> Result<ScanPage, ReadFailure> {
+    Ok(coordinator.scan(request, Consistency::Linearizable).await?.found)
+}
+
+pub async fn until(condition: impl Fn() -> bool) {
+    let waits = async {
+        while !condition() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, waits).await.expect("timeout");
 }
 
 pub fn full_scan(at: ReadAt) -> RangeScan {

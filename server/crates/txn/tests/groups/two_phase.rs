@@ -10,15 +10,10 @@ use elastickv_types::Timestamp;
 
 use crate::support::*;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
-
-fn puts(pairs: &[(&'static str, &'static str)]) -> Mutations {
-    let put = |(key, value): &(&'static str, &'static str)| Mutation::Put {
-        key: key.as_bytes(),
-        value: value.as_bytes(),
-        expire_at: 0,
-    };
-    Mutations::of(pairs.iter().map(put)).unwrap()
+/// Puts the same value for all keys.
+fn puts(keys: &[&str], value: &str) -> Mutations {
+    let value = value.as_bytes();
+    Mutations::of(keys.iter().map(|key| Mutation::Put { key: key.as_bytes(), value, expire_at: 0 })).unwrap()
 }
 
 fn keys(keys: &[&str]) -> KeyList {
@@ -29,24 +24,11 @@ async fn begin(coordinator: &Coordinator) -> Timestamp {
     coordinator.allocate_timestamps(NonZeroU32::MIN).await.unwrap().first
 }
 
-async fn newest(coordinator: &Coordinator, key: &str) -> Option<String> {
-    value_at(coordinator, key, ReadAt::Newest).await
-}
-
 fn rejections<T: std::fmt::Debug>(result: Result<T, TransactionStepError>) -> Vec<LockRejection> {
     match result {
         Err(TransactionStepError::Rejected(rejections)) => rejections,
         other => panic!("{other:?}"),
     }
-}
-
-async fn until_nothing_is_locked(coordinator: &Coordinator) {
-    let free = async {
-        while coordinator.locked().keys > 0 {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, free).await.expect("the locks are not removed");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -55,7 +37,7 @@ async fn a_commit_is_atomic_and_locks_do_not_block_reads() {
     let coordinator = cluster.coordinator();
     coordinator.write(put("a", "0")).await.unwrap();
     let start = begin(coordinator).await;
-    coordinator.prewrite(start, None, puts(&[("a", "1"), ("b", "1")])).await.unwrap();
+    coordinator.prewrite(start, None, puts(&["a", "b"], "1")).await.unwrap();
     assert_eq!(coordinator.locked().keys, 2);
     assert_eq!(newest(coordinator, "a").await.as_deref(), Some("0"));
     let before = coordinator.begin(ReadAt::Newest).await.unwrap();
@@ -65,8 +47,7 @@ async fn a_commit_is_atomic_and_locks_do_not_block_reads() {
     coordinator.write(put("c", "2")).await.unwrap();
 
     let other = begin(coordinator).await;
-    let rejected =
-        rejections(coordinator.prewrite(other, None, puts(&[("b", "3"), ("d", "3"), ("a", "3")])).await);
+    let rejected = rejections(coordinator.prewrite(other, None, puts(&["b", "d", "a"], "3")).await);
     let locked = |rejection: &LockRejection| matches!(rejection, LockRejection::Write(WriteRejection::KeyLocked { start_ts, .. }) if *start_ts == start);
     assert!(rejected.len() == 2 && rejected.iter().all(locked), "{rejected:?}");
 
@@ -81,9 +62,8 @@ async fn a_commit_is_atomic_and_locks_do_not_block_reads() {
     assert_eq!(again, CommittedWrite { repeated: true, ..done });
     let ended = LockRejection::AlreadyEnded { start_ts: start, committed: Some(done.commit_ts) };
     assert_eq!(rejections(coordinator.roll_back(start).await), std::slice::from_ref(&ended));
-    assert_eq!(rejections(coordinator.prewrite(start, None, puts(&[("z", "1")])).await), [ended]);
-    let rejected =
-        rejections(coordinator.prewrite(other, None, puts(&[("b", "3"), ("d", "3"), ("a", "3")])).await);
+    assert_eq!(rejections(coordinator.prewrite(start, None, puts(&["z"], "1")).await), [ended]);
+    let rejected = rejections(coordinator.prewrite(other, None, puts(&["b", "d", "a"], "3")).await);
     let changed = |rejection: &LockRejection| matches!(rejection, LockRejection::Write(WriteRejection::Conflict { commit_ts, .. }) if *commit_ts == done.commit_ts);
     assert!(rejected.len() == 2 && rejected.iter().all(changed), "{rejected:?}");
 }
@@ -94,10 +74,10 @@ async fn expired_locks_are_removed_by_a_write_or_by_the_cleanup() {
     let coordinator = cluster.coordinator();
     let ttl = Some(Duration::from_secs(5));
     let start = begin(coordinator).await;
-    coordinator.prewrite(start, ttl, puts(&[("a", "1"), ("b", "1")])).await.unwrap();
+    coordinator.prewrite(start, ttl, puts(&["a", "b"], "1")).await.unwrap();
     cluster.advance(Duration::from_millis(4_900));
     assert!(matches!(coordinator.write(put("a", "2")).await, Err(WriteError::KeyLocked { .. })));
-    coordinator.prewrite(start, ttl, puts(&[("a", "1"), ("b", "1")])).await.unwrap();
+    coordinator.prewrite(start, ttl, puts(&["a", "b"], "1")).await.unwrap();
     cluster.advance(Duration::from_millis(4_900));
     assert_eq!(coordinator.locked().keys, 2, "their lifetime was extended");
     cluster.advance(Duration::from_millis(101));
@@ -107,18 +87,13 @@ async fn expired_locks_are_removed_by_a_write_or_by_the_cleanup() {
     assert_eq!((newest(coordinator, "b").await, coordinator.locked().keys), (None, 0));
 
     let start = begin(coordinator).await;
-    coordinator.prewrite(start, ttl, puts(&[("a", "3")])).await.unwrap();
+    coordinator.prewrite(start, ttl, puts(&["a"], "3")).await.unwrap();
     let long_lived = begin(coordinator).await;
-    coordinator.prewrite(long_lived, None, puts(&[("b", "3")])).await.unwrap();
+    coordinator.prewrite(long_lived, None, puts(&["b"], "3")).await.unwrap();
     cluster.advance(Duration::from_secs(5));
-    let one_is_left = async {
-        while coordinator.locked().keys > 1 {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, one_is_left).await.expect("the lock is not removed");
+    until(|| coordinator.locked().keys <= 1).await;
     coordinator.commit(long_lived, keys(&["b"])).await.unwrap();
-    until_nothing_is_locked(coordinator).await;
+    until(|| coordinator.locked().keys == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -133,19 +108,19 @@ async fn steps_in_the_wrong_order_get_specific_rejections() {
     coordinator.roll_back(start).await.unwrap();
     coordinator.roll_back(start).await.unwrap();
     let ended = LockRejection::AlreadyEnded { start_ts: start, committed: None };
-    assert_eq!(rejections(coordinator.prewrite(start, None, puts(&[("a", "1")])).await), [ended]);
+    assert_eq!(rejections(coordinator.prewrite(start, None, puts(&["a"], "1")).await), [ended]);
     let ahead = ms(START_MS + 3_600_000);
-    let rejected = rejections(coordinator.prewrite(ahead, None, puts(&[("a", "1")])).await);
+    let rejected = rejections(coordinator.prewrite(ahead, None, puts(&["a"], "1")).await);
     assert!(matches!(rejected[..], [LockRejection::StartsAhead { .. }]), "{rejected:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_survives_leader_changes() {
-    let cluster = InProcessCluster::start(3, CoordinatorSettings::default()).await;
+    let cluster = InProcessCluster::three().await;
     cluster.transfer_leadership_to(0).await;
     let first = &cluster.nodes[0].coordinator;
     let start = begin(first).await;
-    first.prewrite(start, Some(Duration::from_secs(600)), puts(&[("a", "1"), ("b", "1")])).await.unwrap();
+    first.prewrite(start, Some(Duration::from_secs(600)), puts(&["a", "b"], "1")).await.unwrap();
     cluster.transfer_leadership_to(1).await;
     let second = &cluster.nodes[1].coordinator;
     let read_ts = second.begin(ReadAt::Newest).await.unwrap();

@@ -11,7 +11,7 @@ use elastickv_log::{LogEntry, Vote};
 use elastickv_sys::clock::SystemClock;
 use elastickv_sys::random::SystemRandom;
 use elastickv_test_support::memory_files::MemoryFiles;
-use elastickv_types::{StoreId, Term};
+use elastickv_types::Term;
 
 use super::*;
 use crate::group::{GroupReplay, ReplayParts};
@@ -21,6 +21,7 @@ use crate::peer_transport::{
     VoteAnswer, VoteCall,
 };
 use crate::seed::single_member_record;
+use crate::tests::{log_id, member, open_replica};
 
 const GROUP: GroupId = GroupId::CONTROL;
 const DIR: &str = "/group";
@@ -32,76 +33,43 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 struct NoPeers;
 
+type Never<T> = TransportFuture<'static, T>;
+
 impl PeerTransport for NoPeers {
-    fn append<'a>(
-        &'a self,
-        _: GroupId,
-        _: &'a Member,
-        _: AppendCall,
-        _: Duration,
-    ) -> TransportFuture<'a, AppendAnswer> {
+    fn append(&self, _: GroupId, _: &Member, _: AppendCall, _: Duration) -> Never<AppendAnswer> {
         Box::pin(pending())
     }
 
-    fn vote<'a>(
-        &'a self,
-        _: GroupId,
-        _: &'a Member,
-        _: VoteCall,
-        _: Duration,
-    ) -> TransportFuture<'a, VoteAnswer> {
+    fn vote(&self, _: GroupId, _: &Member, _: VoteCall, _: Duration) -> Never<VoteAnswer> {
         Box::pin(pending())
     }
 
-    fn pre_vote<'a>(
-        &'a self,
-        _: GroupId,
-        _: &'a Member,
-        _: VoteCall,
-        _: Duration,
-    ) -> TransportFuture<'a, VoteAnswer> {
+    fn pre_vote(&self, _: GroupId, _: &Member, _: VoteCall, _: Duration) -> Never<VoteAnswer> {
         Box::pin(pending())
     }
 
-    fn take_leadership<'a>(
-        &'a self,
-        _: GroupId,
-        _: &'a Member,
-        _: TakeLeadershipCall,
-    ) -> TransportFuture<'a, Result<(), String>> {
+    fn take_leadership(&self, _: GroupId, _: &Member, _: TakeLeadershipCall) -> Never<Result<(), String>> {
         Box::pin(pending())
     }
 
-    fn snapshot<'a>(
-        &'a self,
-        _: GroupId,
-        _: &'a Member,
-        _: SnapshotOffer,
-        _: ChunkSource,
-    ) -> TransportFuture<'a, Vote> {
+    fn snapshot(&self, _: GroupId, _: &Member, _: SnapshotOffer, _: ChunkSource) -> Never<Vote> {
         Box::pin(pending())
     }
-}
-
-fn member() -> Member {
-    let store_id = StoreId::from_bytes([1; 16]);
-    Member { name: "n1".parse().unwrap(), address: "127.0.0.1:1".parse().unwrap(), store_id }
 }
 
 /// The files of a node with a received snapshot. Its log has entries of these terms, from index 0 on.
 fn files_with_log(terms: &[u64]) -> SharedFiles {
     let files: SharedFiles = MemoryFiles::shared();
     let log = open_log(&files, Path::new(DIR), GROUP, &GroupConfig::default()).unwrap();
-    let vote = Vote { term: Term::new(3), voted_for: Some(member().id()), committed: false };
+    let vote = Vote { term: Term::new(3), voted_for: Some(member("n1").id()), committed: false };
     log.save_vote(vote, Box::new(drop));
-    let ids = (0..).map(LogIndex::new).zip(terms).map(|(index, term)| LogId::new(Term::new(*term), index));
+    let ids = (0..).zip(terms).map(|(index, term)| log_id(*term, index));
     log.append(ids.map(|id| LogEntry::new(id, Bytes::new())).collect(), Box::new(drop)).unwrap();
     log.close().unwrap();
 
-    let engine = Arc::new(ModelEngine::default());
-    let sender = Replica::open(GROUP, engine, NodeKeys::none(), SystemClock::shared()).unwrap();
+    let sender = open_replica(GROUP, Arc::new(ModelEngine::default()), NodeKeys::none());
     let applied = AppliedState { last: Some(SNAPSHOT), ..sender.applied() };
-    sender.switch(applied, single_member_record(&member(), SNAPSHOT), GroupTables::default()).unwrap();
+    sender.switch(applied, single_member_record(&member("n1"), SNAPSHOT), GroupTables::default()).unwrap();
     let dir = snapshots::dir(Path::new(DIR));
     let received = Snapshots::open(GROUP, &dir, files.clone(), SystemRandom::shared(), 0).unwrap();
     received.build(&sender, 0).unwrap();
@@ -116,7 +84,7 @@ async fn start(files: &SharedFiles) -> GroupHandle {
     };
     let prepared = PreparedGroup::open(GroupParts {
         group: GROUP,
-        me: member().id(),
+        me: member("n1").id(),
         dir: DIR.into(),
         engine: Arc::new(ModelEngine::default()),
         log: open_log(files, Path::new(DIR), GROUP, &config).unwrap(),

@@ -1,15 +1,15 @@
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use elastickv_engine::SharedEngine;
 use elastickv_engine::model::ModelEngine;
+use elastickv_engine::{Direction, KeyRange, SharedEngine};
 use elastickv_fsm::{AppliedState, GroupTables, MembershipRecord};
-use elastickv_mvcc::{CleartextSealer, RowDraft, RowKey, Sealer};
-use elastickv_test_support::clock::ManualClock;
-use elastickv_types::{GroupId, LogId, LogIndex, Term};
+use elastickv_mvcc::CleartextSealer;
+use elastickv_types::GroupId;
 
 use super::*;
 use crate::node_keys::NodeKeys;
+use crate::tests::{log_id, open_replica, put_version, rows};
 
 const PAGE: &str = include_str!("../../../../../../docs/formats/scan-token.md");
 
@@ -24,25 +24,18 @@ fn documented(name: &str) -> Bytes {
 }
 
 fn open(engine: &SharedEngine) -> Replica {
-    let clock = ManualClock::at_unix_ms(0);
-    Replica::open(GroupId::CONTROL, engine.clone(), NodeKeys::none(), clock).unwrap()
+    open_replica(GroupId::CONTROL, engine.clone(), NodeKeys::none())
 }
 
 fn put(replica: &Replica, key: &[u8], at: u64) {
-    let row_key = RowKey::encode(key, ts(at));
-    let draft = RowDraft { tombstone: false, expire_at: 0, body: b"v" };
-    let mut batch = Batch::default();
-    let value = CleartextSealer.seal(&row_key, draft).unwrap();
-    batch.put(&replica.keyspaces.rows(replica.applied().generation), row_key, value);
-    replica.engine.write(batch).unwrap();
+    put_version(replica, &CleartextSealer, key, at, b"v");
 }
 
 /// Raises the oldest readable timestamp, as a log entry does.
 fn raise(replica: &Replica, oldest: u64) {
     let mut applied = replica.applied();
     applied.state.oldest = ts(oldest);
-    let index = applied.last.map_or(1, |last| last.index.get() + 1);
-    applied.last = Some(LogId::new(Term::new(1), LogIndex::new(index)));
+    applied.last = Some(log_id(1, applied.last.map_or(1, |last| last.index.get() + 1)));
     replica.switch(applied, replica.membership(), GroupTables::default()).unwrap();
 }
 
@@ -51,10 +44,7 @@ fn budget(rows: usize) -> GcBudget {
 }
 
 fn rows_left(replica: &Replica) -> usize {
-    let rows = replica.keyspaces.rows(replica.applied().generation);
-    let view = replica.engine.view().unwrap();
-    let range = view.range(&rows, elastickv_engine::KeyRange::ALL, elastickv_engine::Direction::Forward);
-    range.unwrap().count()
+    replica.engine.view().unwrap().range(&rows(replica), KeyRange::ALL, Direction::Forward).unwrap().count()
 }
 
 /// Three keys with three versions each, at timestamps 1 to 9.
@@ -74,18 +64,14 @@ fn a_round_resumes_after_a_restart_and_is_not_repeated() {
     assert!(!replica.needs_gc(&pins));
     raise(&replica, 6);
     assert!(replica.needs_gc(&pins));
-    assert_eq!(
-        replica.gc_step(&pins, budget(4)).unwrap(),
-        GcStepResult { visited: 4, deleted: 1, unopened: 0 }
-    );
+    let step = replica.gc_step(&pins, budget(4)).unwrap();
+    assert_eq!(step, GcStepResult { visited: 4, deleted: 1, unopened: 0 });
     drop(replica);
 
     let replica = open(&engine);
     let pins = ReadPins::new(ts(0));
-    assert_eq!(
-        replica.gc_step(&pins, budget(99)).unwrap(),
-        GcStepResult { visited: 5, deleted: 2, unopened: 0 }
-    );
+    let step = replica.gc_step(&pins, budget(99)).unwrap();
+    assert_eq!(step, GcStepResult { visited: 5, deleted: 2, unopened: 0 });
     assert_eq!((rows_left(&replica), replica.needs_gc(&pins)), (6, false));
     drop(replica);
 

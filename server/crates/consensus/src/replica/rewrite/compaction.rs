@@ -171,13 +171,9 @@ mod tests {
     #[test]
     fn a_scan_waits_for_compactions_under_a_replaced_key() {
         let name = || KeyspaceName::new("rows").unwrap();
-        let under = key(1).unwrap();
-        let rewriter = RowRewriter::new(
-            under,
-            [name(), name()],
-            Arc::new(CleartextSealer),
-            Box::new(|_, _| Duration::ZERO),
-        );
+        let no_throttle = Box::new(|_, _| Duration::ZERO);
+        let rewriter =
+            RowRewriter::new(key(1).unwrap(), [name(), name()], Arc::new(CleartextSealer), no_throttle);
         let (compaction, ended) = (RunningCompaction::default(), AtomicBool::new(false));
         let (check_sender, checks) = channel();
         std::thread::scope(|scope| {

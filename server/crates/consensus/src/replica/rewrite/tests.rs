@@ -1,16 +1,17 @@
 use std::sync::Arc;
 
-use elastickv_engine::SharedEngine;
+use elastickv_engine::Cancellation::NotRequested;
 use elastickv_engine::model::ModelEngine;
 use elastickv_fsm::{AppliedState, GroupTables, MembershipRecord};
 use elastickv_keyring::{KeyState, KeyTable, Keystore};
-use elastickv_mvcc::{CleartextSealer, RowDraft, RowKey, Sealer};
+use elastickv_mvcc::{CleartextSealer, RowKey, Sealer};
 use elastickv_test_support::clock::ManualClock;
 use elastickv_test_support::test_keys;
-use elastickv_types::{FullNodeId, GroupId, Purpose, Timestamp};
+use elastickv_types::{GroupId, Purpose, Timestamp};
 
 use super::*;
 use crate::node_keys::NodeKeys;
+use crate::tests::{node_keys, open_replica, put_raw, put_version};
 
 const ALL: NonZeroUsize = NonZeroUsize::new(1000).unwrap();
 
@@ -35,10 +36,8 @@ struct Node {
 impl Node {
     fn new() -> Self {
         let keys = test_keys::keystore("n1");
-        let (me, cluster) = (FullNodeId::of_name("n1"), Arc::new(|| Some(test_keys::cluster())));
-        let node_keys = NodeKeys::held(keys.clone(), me, cluster);
-        let engine: SharedEngine = Arc::new(ModelEngine::default());
-        let replica = Replica::open(GroupId::CONTROL, engine, node_keys, ManualClock::at_unix_ms(0)).unwrap();
+        let engine = Arc::new(ModelEngine::default());
+        let replica = open_replica(GroupId::CONTROL, engine, node_keys(keys.clone(), "n1"));
         let node = Self { keys, replica };
         test_keys::adopt(&node.keys, &node.table());
         (1..=4).for_each(|at| node.put(&CleartextSealer, at));
@@ -73,11 +72,7 @@ impl Node {
     }
 
     fn put(&self, sealer: &dyn Sealer, at: u64) {
-        let raw_key = RowKey::encode(b"k", Timestamp::from_u64(at));
-        let row = sealer.seal(&raw_key, RowDraft { tombstone: false, expire_at: 0, body: b"v" }).unwrap();
-        let mut batch = Batch::default();
-        batch.put(&self.replica.keyspaces.rows(self.replica.applied().generation), raw_key, row);
-        self.replica.engine.write(batch).unwrap();
+        put_version(&self.replica, sealer, b"k", at, b"v");
     }
 
     fn begin(&self) -> RewriteProgress {
@@ -151,11 +146,8 @@ fn rows_that_a_rotation_leaves_behind_are_rewritten_in_a_second_pass() {
     node.put(&*node.replica.sealer, 9);
     node.rotate();
     let end = node.run_to_end();
-    assert_eq!(
-        (end.phase, node.rows_under(1)),
-        (RewritePhase::Erasing, 3),
-        "two encrypted rows and one new row"
-    );
+    assert_eq!(end.phase, RewritePhase::Erasing);
+    assert_eq!(node.rows_under(1), 3, "two encrypted rows and one new row");
     assert!(node.replica.active_key_changed(&end));
     node.begin();
     let end = node.run_to_end();
@@ -189,10 +181,7 @@ fn an_invalid_record_is_reported_by_name() {
 #[test]
 fn an_invalid_row_stays_unchanged() {
     let node = Node::new();
-    let mut batch = Batch::default();
-    let rows = node.replica.keyspaces.rows(node.replica.applied().generation);
-    batch.put(&rows, RowKey::encode(b"z", Timestamp::from_u64(1)), Bytes::from_static(&[0xff; 3]));
-    node.replica.engine.write(batch).unwrap();
+    put_raw(&node.replica, RowKey::encode(b"z", Timestamp::from_u64(1)), vec![0xff; 3]);
     node.begin();
     let end = node.run_to_end();
     let counted = node.counted();
@@ -206,10 +195,7 @@ fn a_compaction_encrypts_everything_and_leaves_nothing_for_the_steps() {
     let node = Node::new();
     let from = node.begin();
     let no_throttle = Box::new(|_, _| std::time::Duration::ZERO);
-    let compaction = node
-        .replica
-        .rewrite_by_compaction(from, || elastickv_engine::Cancellation::NotRequested, no_throttle)
-        .unwrap();
+    let compaction = node.replica.rewrite_by_compaction(from, || NotRequested, no_throttle).unwrap();
     assert_eq!((compaction.complete, compaction.progress.done.rows), (true, 4));
     assert_eq!((node.counted().clear.rows, node.rows_under(1)), (0, 4));
     let step = node.replica.rewrite_step(compaction.progress, budget(100)).unwrap();
@@ -224,7 +210,7 @@ fn a_compaction_is_cancelled_if_its_key_is_replaced() {
     let no_throttle = Box::new(|_, _| std::time::Duration::ZERO);
     let rotating = || {
         node.rotate();
-        elastickv_engine::Cancellation::NotRequested
+        NotRequested
     };
     let error = node.replica.rewrite_by_compaction(from.clone(), rotating, no_throttle).unwrap_err();
     assert!(error.is_cancelled(), "{error}");

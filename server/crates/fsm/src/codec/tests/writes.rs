@@ -4,9 +4,11 @@ use elastickv_types::{RequestId, Timestamp};
 
 use super::*;
 
-fn timestamp(raw: u64) -> Timestamp {
-    Timestamp::from_u64(raw)
-}
+const COMMIT_TS: Timestamp = Timestamp::from_u64(0x4142_4344_4546_4748);
+const START_TS: Timestamp = Timestamp::from_u64(0x4142_4344_4546_4747);
+const EXPIRY: u64 = 0x3132_3334_3536_3738;
+const PUT: Mutation<'_> = Mutation::Put { key: b"k", value: b"v", expire_at: 0 };
+const DELETE: Mutation<'_> = Mutation::Delete { key: b"gone" };
 
 pub fn bounds() -> TimestampBounds {
     TimestampBounds { ceiling: timestamp(0x1112_1314_1516_1718), oldest: timestamp(0x2122_2324_2526_2728) }
@@ -14,17 +16,13 @@ pub fn bounds() -> TimestampBounds {
 
 /// A write batch in which every field is set.
 pub fn full() -> Command {
-    let mut reads = ReadSet::builder(timestamp(0x4142_4344_4546_4747)).unwrap();
+    let mut reads = ReadSet::builder(START_TS).unwrap();
     reads.key(b"r").unwrap();
     reads.span(KeySpan { start: b"s", end: b"t" });
     reads.span(KeySpan { start: b"", end: b"" });
-    let mutations = [
-        Mutation::Put { key: b"k", value: b"v", expire_at: 0 },
-        Mutation::Put { key: b"e", value: b"", expire_at: 0x3132_3334_3536_3738 },
-        Mutation::Delete { key: b"gone" },
-    ];
+    let mutations = [PUT, Mutation::Put { key: b"e", value: b"", expire_at: EXPIRY }, DELETE];
     let write = Write {
-        commit_ts: timestamp(0x4142_4344_4546_4748),
+        commit_ts: COMMIT_TS,
         request_id: Some(RequestId::from_bytes([0x11; 16])),
         reads: Some(reads.build()),
         mutations: Mutations::of(mutations).unwrap(),
@@ -34,34 +32,19 @@ pub fn full() -> Command {
 
 /// A write batch of the most common kind: one put.
 pub fn plain() -> Command {
-    let put = Mutation::Put { key: b"k", value: b"v", expire_at: 0 };
-    let write = Write {
-        commit_ts: timestamp(0x4142_4344_4546_4748),
-        request_id: None,
-        reads: None,
-        mutations: Mutations::of([put]).unwrap(),
-    };
+    let mutations = Mutations::of([PUT]).unwrap();
+    let write = Write { commit_ts: COMMIT_TS, request_id: None, reads: None, mutations };
     Command::WriteBatch(WriteBatch { writes: Writes::of(&[write]), ..WriteBatch::default() })
 }
 
 pub fn prewrite() -> Command {
-    let mutations =
-        [Mutation::Put { key: b"k", value: b"v", expire_at: 0 }, Mutation::Delete { key: b"gone" }];
-    Command::PreWrite(PreWriteCommand {
-        at: timestamp(0x4142_4344_4546_4748),
-        start_ts: timestamp(0x4142_4344_4546_4747),
-        expires_at: UnixMillis::new(0x3132_3334_3536_3738),
-        mutations: Mutations::of(mutations).unwrap(),
-    })
+    let (expires_at, mutations) = (UnixMillis::new(EXPIRY), Mutations::of([PUT, DELETE]).unwrap());
+    Command::PreWrite(PreWriteCommand { at: COMMIT_TS, start_ts: START_TS, expires_at, mutations })
 }
 
 pub fn resolve() -> Command {
-    Command::Resolve(ResolveCommand {
-        at: timestamp(0x4142_4344_4546_4748),
-        start_ts: timestamp(0x4142_4344_4546_4747),
-        commit: true,
-        keys: KeyList::of([&b"k"[..], b"gone"]).unwrap(),
-    })
+    let keys = KeyList::of([&b"k"[..], b"gone"]).unwrap();
+    Command::Resolve(ResolveCommand { at: COMMIT_TS, start_ts: START_TS, commit: true, keys })
 }
 
 /// Decodes a write batch with this message.
@@ -192,15 +175,10 @@ fn write_batches_survive_a_round_trip() {
     }
     let reads = [None, ReadSet::builder(timestamp(1)).map(ReadSetBuilder::build), Some(reads.build())];
     let mut writes = Vec::new();
-    for (commit_ts, reads) in [0, 1, u64::MAX].into_iter().zip(reads) {
+    for (commit_ts, reads) in [0, 1, u64::MAX].map(timestamp).into_iter().zip(reads) {
         for request_id in [None, Some(RequestId::from_bytes([0; 16]))] {
             for mutations in [Mutations::default(), all_kinds_of_mutations()] {
-                writes.push(Write {
-                    commit_ts: timestamp(commit_ts),
-                    request_id,
-                    reads: reads.clone(),
-                    mutations,
-                });
+                writes.push(Write { commit_ts, request_id, reads: reads.clone(), mutations });
             }
         }
     }

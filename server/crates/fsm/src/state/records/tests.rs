@@ -2,29 +2,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use elastickv_sys::random::SharedRandom;
 use elastickv_test_support::random::SeededRandom;
-use elastickv_types::{
-    ByteRate, Commitment, FullNodeId, GroupId, KekLabel, KeyId, LoadToken, LocalEpoch, LogId, LogIndex,
-    OperationId, Purpose, Term, WrappedKey,
-};
-
+use elastickv_types::{ByteRate, FullNodeId, GroupId, LocalEpoch, Purpose};
 use prost::Message;
 
-use super::*;
-use crate::command::{
-    ActorName, CommandOrigin, EncryptionWriter, KeyWrapping, MAX_KEY_CREATION_TIME, MAX_KEYS, OperationKind,
-    ReasonText, RefusalName, StepId, StepKind, UnixMillis,
-};
-use crate::state::{
-    ChangeResult, CompletedSteps, ControlState, EncryptionStage, Fingerprint, JobPhase, KeyRow, KeyState,
-    LogEncryption, OperationRecord, Rejection, RequiredKeyState, RewriteJob, RunningOperation,
-};
+use super::{message, rejection, wire};
+use crate::state::CompletedSteps;
+use crate::tests::fixtures::*;
+use crate::*;
 
 const PAGE: &str = include_str!("../../../../../../docs/formats/encryption-state.md");
 
 /// The table of the format documentation: keys and values of records.
-fn documented() -> BTreeMap<Bytes, Bytes> {
+fn documented_records() -> BTreeMap<Bytes, Bytes> {
     let rows = PAGE.lines().filter(|line| line.starts_with("| `e/"));
     let rows = rows.map(|row| {
         let [_, key, _, value, _] = row.split('`').collect::<Vec<_>>().try_into().unwrap();
@@ -35,39 +25,8 @@ fn documented() -> BTreeMap<Bytes, Bytes> {
     rows.collect()
 }
 
-fn key(raw: u32) -> KeyId {
-    KeyId::from_u32(raw).unwrap()
-}
-
-fn at(raw: u64) -> LogIndex {
-    LogIndex::new(raw)
-}
-
-fn row(purpose: Purpose, state: KeyState, created: u64) -> KeyRow {
-    let part = |text: &str| text.to_owned();
-    let kek = KekLabel { provider: part("file"), key: part("kek.bin"), version: part("1") };
-    let wrapping = KeyWrapping::new(WrappedKey::new(Bytes::from_static(&[0xcc; 4])).unwrap(), kek);
-    KeyRow {
-        purpose,
-        state,
-        commitment: Commitment::new([0xdd; 32]),
-        created: at(created),
-        created_at: UnixMillis::new(1_700_000_000_001),
-        wrapping: wrapping.filter(|_| !state.is_retired()),
-    }
-}
-
-fn record(last: u8, outcome: crate::state::OperationResult) -> OperationRecord {
-    let mut id = *b"\x01\x91\xf2\xa4\x00\x00\x70\x00\x80\x00\x00\x00\x00\x00\x00\x00";
-    id[15] = last;
-    OperationRecord {
-        operation: OperationId::from_bytes(id),
-        kind: OperationKind::Rotate,
-        at: UnixMillis::new(1_700_000_000_000),
-        actor: ActorName::truncated("ops"),
-        reason: ReasonText::truncated("why"),
-        outcome,
-    }
+fn refused(name: &str, text: &str) -> Rejection {
+    Rejection::Refused { name: RefusalName::truncated(name), text: ReasonText::truncated(text) }
 }
 
 /// A control group with a record of each kind.
@@ -78,43 +37,28 @@ fn sample() -> GroupState {
         keyring_version: Some(at(12)),
         ..ControlState::default()
     };
-    control.keys.put(key(1), row(Purpose::Storage, KeyState::Retired { closed: at(10), at: at(12) }, 2));
-    control.keys.put(key(2), row(Purpose::Raft, KeyState::Active, 2));
-    control.keys.put(key(3), row(Purpose::Storage, KeyState::Active, 8));
-    control.keys.put(key(4), row(Purpose::Raft, KeyState::Closed { at: at(11) }, 3));
-    let node = FullNodeId::of_name("n1");
-    let token = LoadToken::new(0x0102_0304_0506_0708);
-    control.writers.put(key(3), EncryptionWriter { node, epoch: LocalEpoch::new(3), token });
+    control.keys.put(key(1), key_row(Purpose::Storage, KeyState::Retired { closed: at(10), at: at(12) }, 2));
+    control.keys.put(key(2), key_row(Purpose::Raft, KeyState::Active, 2));
+    control.keys.put(key(3), key_row(Purpose::Storage, KeyState::Active, 8));
+    control.keys.put(key(4), key_row(Purpose::Raft, KeyState::Closed { at: at(11) }, 3));
+    control.writers.put(key(3), writer("n1", 3));
     let done = ChangeResult { changed: true, first: at(9), key: Some(key(3)) };
     control.history.put(at(9), record(7, Ok(done)));
-    control.history.put(
-        at(10),
-        record(
-            8,
-            Err(Rejection::Refused {
-                name: RefusalName::truncated("NoKek"),
-                text: ReasonText::truncated("no"),
-            }),
-        ),
-    );
+    control.history.put(at(10), record(8, Err(refused("NoKek", "no"))));
     control.history.restore(UnixMillis::new(1_700_000_000_000), Some(UnixMillis::new(1_690_000_000_000)));
-    let OperationRecord { operation, at: time, actor, reason, .. } = record(9, Ok(done));
+    let install = StepId { kind: StepKind::Install, purpose: Some(Purpose::Raft), key: None };
+    let installed = ChangeResult { changed: true, first: at(14), key: Some(key(4)) };
     control.running = Some(RunningOperation {
-        origin: CommandOrigin { operation, actor, reason, at: time },
+        origin: origin(9),
         kind: OperationKind::Rotate,
         purpose: Some(Purpose::Raft),
         since: UnixMillis::new(1_700_000_000_000),
         deadline: UnixMillis::new(1_700_000_060_000),
         begun: at(13),
-        steps: CompletedSteps::new(vec![(
-            StepId { kind: StepKind::Install, purpose: Some(Purpose::Raft), key: None },
-            ChangeResult { changed: true, first: at(14), key: Some(key(4)) },
-        )])
-        .unwrap(),
+        steps: CompletedSteps::new(vec![(install, installed)]).unwrap(),
     });
-    let OperationRecord { operation, at: time, actor, reason, .. } = record(10, Ok(done));
     control.job = Some(RewriteJob {
-        origin: CommandOrigin { operation, actor, reason, at: time },
+        origin: origin(10),
         begun: at(15),
         rate: ByteRate::from_u64(20 << 20),
         phase: JobPhase::Paused,
@@ -134,14 +78,13 @@ fn read(records: impl IntoIterator<Item = (Bytes, Bytes)>) -> Result<GroupState,
 
 #[test]
 fn records_have_the_documented_encoding() {
-    assert!(sample().records().eq(documented()), "the records, in the order of their keys");
-    assert_eq!(read(documented()), Ok(sample()));
+    assert!(sample().records().eq(documented_records()), "the records, in the order of their keys");
+    assert_eq!(read(documented_records()), Ok(sample()));
 }
 
 #[test]
 fn fingerprint_has_the_documented_value() {
-    let documented = PAGE.split("```hex fingerprint\n").nth(1).unwrap().split("```").next().unwrap().trim();
-    let documented: [u8; 32] = hex::decode(documented).unwrap().try_into().unwrap();
+    let documented = documented("fingerprint")[..].try_into().unwrap();
     assert_eq!(sample().control.unwrap().fingerprint(), Fingerprint::new(documented));
 }
 
@@ -156,16 +99,16 @@ fn a_new_state_survives_a_round_trip() {
 /// A truncated message must not decode to the same state, and an unknown field must be an error.
 #[test]
 fn unknown_fields_of_records_are_rejected() {
-    for (key, value) in documented() {
+    for (key, value) in documented_records() {
         let with = |value: Bytes| {
-            let mut records = documented();
+            let mut records = documented_records();
             records.insert(key.clone(), value);
             read(records)
         };
         for cut in 0..value.len() {
             assert_ne!(with(value.slice(..cut)), Ok(sample()), "{} cut at {cut}", key.escape_ascii());
         }
-        for more in [&[0][..], &[0x98, 0x06, 0x01]] {
+        for more in [&[0][..], &UNKNOWN_FIELD] {
             let longer = [&value, more].concat();
             assert!(with(longer.into()).is_err(), "{} with more", key.escape_ascii());
         }
@@ -192,11 +135,8 @@ fn invalid_record_keys_are_rejected() {
 fn number_of_steps_is_limited() {
     let with = |steps: u32| {
         let mut state = sample();
-        let taken = |id| {
-            let tag = StepId { kind: StepKind::Close, purpose: None, key: Some(key(id)) };
-            (tag, ChangeResult { changed: false, first: at(1), key: None })
-        };
-        let steps = CompletedSteps::new((1..=steps).map(taken).collect())?;
+        let tag = |id| StepId { kind: StepKind::Close, purpose: None, key: Some(key(id)) };
+        let steps = CompletedSteps::new((1..=steps).map(|id| (tag(id), unchanged())).collect())?;
         control(&mut state).running.as_mut()?.steps = steps;
         Some(state)
     };
@@ -231,48 +171,30 @@ fn control(state: &mut GroupState) -> &mut ControlState {
 
 #[test]
 fn contradictory_records_are_rejected() {
-    let second = load_error(|state| control(state).keys.put(key(9), row(Purpose::Raft, KeyState::Active, 9)));
+    let with_keys = |ids: &[u32], row: KeyRow| {
+        load_error(|state| ids.iter().for_each(|id| control(state).keys.put(key(*id), row.clone())))
+    };
+    let retiring = key_row(Purpose::Storage, KeyState::Retiring, 8);
+    let second = with_keys(&[9], key_row(Purpose::Raft, KeyState::Active, 9));
     assert_eq!(second, r"the record e/key/\x00\x00\x00\t is a second active key of its purpose");
-    let waiting = load_error(|state| {
-        control(state).keys.put(key(8), row(Purpose::Raft, KeyState::Installed, 9));
-        control(state).keys.put(key(9), row(Purpose::Raft, KeyState::Installed, 9));
-    });
+    let waiting = with_keys(&[8, 9], key_row(Purpose::Raft, KeyState::Installed, 9));
     assert_eq!(waiting, r"the record e/key/\x00\x00\x00\t is a second installed key of its purpose");
-    let none =
-        load_error(|state| control(state).keys.put(key(3), row(Purpose::Storage, KeyState::Retiring, 8)));
-    assert_eq!(none, "the record e/control contradicts the active keys");
+    assert_eq!(with_keys(&[3], retiring.clone()), "the record e/control contradicts the active keys");
     let cutover = load_error(|state| Arc::make_mut(&mut state.raft).cutover = Some(at(8)));
     assert_eq!(cutover, "the record e/cutover contradicts the encryption stage");
-    let alone = documented().into_iter().filter(|(key, _)| key.starts_with(b"e/cutover"));
+    let alone = documented_records().into_iter().filter(|(key, _)| key.starts_with(b"e/cutover"));
     assert_eq!(read(alone).unwrap_err().reason, "contradicts the encryption stage");
-    let orphan = load_error(|state| {
-        let row = *control(state).writers.iter().next().unwrap().1;
-        control(state).writers.put(key(1), row);
-    });
+    let orphan = load_error(|state| control(state).writers.put(key(1), writer("n1", 3)));
     assert!(orphan.ends_with("belongs to a key that is retired or does not exist"), "{orphan}");
-    let wrapped = load_error(|state| {
-        let held = row(Purpose::Storage, KeyState::Active, 2);
-        let state_ = KeyState::Retired { closed: at(10), at: at(12) };
-        control(state).keys.put(key(1), KeyRow { state: state_, ..held });
-    });
+    let state = KeyState::Retired { closed: at(10), at: at(12) };
+    let wrapped = with_keys(&[1], KeyRow { state, ..key_row(Purpose::Storage, KeyState::Active, 2) });
     assert!(wrapped.ends_with("unless the key is retired"), "{wrapped}");
-    let many = load_error(|state| {
-        let kept = |id| (key(id), row(Purpose::Storage, KeyState::Retiring, 8));
-        (100..=100 + MAX_KEYS as u32).map(kept).for_each(|(id, row)| control(state).keys.put(id, row));
-    });
+    let many = with_keys(&Vec::from_iter(100..=100 + MAX_KEYS as u32), retiring.clone());
     assert!(many.ends_with("exceeds the maximum number of keys"), "{many}");
-    let late = load_error(|state| {
-        let created_at = MAX_KEY_CREATION_TIME.saturating_add(1);
-        let row = KeyRow { created_at, ..row(Purpose::Storage, KeyState::Retiring, 8) };
-        control(state).keys.put(key(9), row);
-    });
+    let late = with_keys(&[9], KeyRow { created_at: MAX_KEY_CREATION_TIME.saturating_add(1), ..retiring });
     assert!(late.ends_with("has a creation time that is too late"), "{late}");
     let twice = load_error(|state| control(state).history.put(at(11), record(7, Ok(unchanged()))));
     assert!(twice.ends_with("is a second record of its operation"), "{twice}");
-}
-
-fn unchanged() -> ChangeResult {
-    ChangeResult { changed: false, first: at(1), key: None }
 }
 
 #[test]
@@ -288,12 +210,8 @@ fn control_records_of_other_groups_are_rejected() {
     let other = GroupId::from_u64(2).unwrap();
     let error = GroupState::from_records(other, sample().records()).unwrap_err();
     assert_eq!(error.reason, "is only allowed in the control group");
-    let keys = documented().into_iter().filter(|(key, _)| key.starts_with(b"e/key/"));
+    let keys = documented_records().into_iter().filter(|(key, _)| key.starts_with(b"e/key/"));
     assert_eq!(read(keys).unwrap_err().reason, "is missing, although there are keys");
-}
-
-fn below(rng: &SharedRandom, limit: usize) -> usize {
-    (rng.u64() % limit.max(1) as u64) as usize
 }
 
 fn framed(records: &[(Bytes, Bytes)]) -> Vec<u8> {
@@ -335,12 +253,10 @@ fn reading_mutated_records_does_not_panic() {
 
 /// One rejection of each kind, with different facts.
 fn rejections() -> Vec<Rejection> {
-    let operation =
-        OperationId::from_bytes(*b"\x01\x91\xf2\xa4\x00\x00\x70\x00\x80\x00\x00\x00\x00\x00\x00\x07");
+    let operation = origin(7).operation;
     let [n1, n2] = ["n1", "n2"].map(FullNodeId::of_name);
     let [one, two] = [3, 4].map(LocalEpoch::new);
     let (early, late) = (UnixMillis::new(5), UnixMillis::new(6));
-    let id = |term, index| LogId::new(Term::new(term), at(index));
     let states = [
         KeyState::Installed,
         KeyState::Active,
@@ -364,16 +280,10 @@ fn rejections() -> Vec<Rejection> {
         Rejection::StepNotOfOperation { kind: OperationKind::Close },
         Rejection::DeadlineNotReached { deadline: late, at: early },
         Rejection::DeadlinePassed { deadline: late },
-        Rejection::Refused {
-            name: RefusalName::truncated("GateRefused"),
-            text: ReasonText::truncated("n3 does not answer"),
-        },
-        Rejection::Refused {
-            name: RefusalName::truncated(""),
-            text: ReasonText::truncated("of an earlier build"),
-        },
-        Rejection::MembershipChanged { named: id(1, 2), effective: Some(id(3, 4)) },
-        Rejection::MembershipChanged { named: id(1, 2), effective: None },
+        refused("GateRefused", "n3 does not answer"),
+        refused("", "of an earlier build"),
+        Rejection::MembershipChanged { named: log_id(1, 2), effective: Some(log_id(3, 4)) },
+        Rejection::MembershipChanged { named: log_id(1, 2), effective: None },
         Rejection::NotBootstrapped,
         Rejection::BootstrappedOtherwise { first: at(9) },
         Rejection::UnknownKey { key: key(2) },
@@ -417,13 +327,9 @@ fn rejections_survive_a_round_trip() {
 /// The maximum number of records has to fit into one section of a snapshot.
 #[test]
 fn largest_history_record_fits_its_limit() {
-    let wide = |len: usize| "x".repeat(len);
-    let refused = Rejection::Refused {
-        name: RefusalName::truncated(&wide(600)),
-        text: ReasonText::truncated(&wide(600)),
-    };
-    let (actor, reason) = (ActorName::truncated(&wide(600)), ReasonText::truncated(&wide(600)));
-    let largest = OperationRecord { actor, reason, ..record(7, Err(refused)) };
+    let wide = "x".repeat(600);
+    let (actor, reason) = (ActorName::truncated(&wide), ReasonText::truncated(&wide));
+    let largest = OperationRecord { actor, reason, ..record(7, Err(refused(&wide, &wide))) };
     let raw = message::record(&largest).len() + StateRecordKey::History(at(u64::MAX)).encode().len();
     assert!((1200..1325).contains(&raw), "{raw} bytes");
 }

@@ -192,15 +192,11 @@ mod tests {
             let (calls, logs) = (Mutex::default(), Mutex::new(logs));
             Self { calls, logs, pauses_after: usize::MAX, cut_over: true }
         }
-
-        fn record(&self, what: &'static str) {
-            self.calls.lock().push(what);
-        }
     }
 
     impl ErasableData for FakeData {
         async fn erase_store(&self, job: OperationId) -> Result<(), EraseError> {
-            self.record("store");
+            self.calls.lock().push("store");
             let dir = "here".to_owned();
             match self.should_continue(job) {
                 true => Ok(()),
@@ -209,12 +205,12 @@ mod tests {
         }
 
         async fn erase_log(&self) -> Result<bool, EraseError> {
-            self.record("log");
+            self.calls.lock().push("log");
             self.logs.lock().pop().unwrap()
         }
 
         async fn erase_leftovers(&self) -> Result<Vec<String>, EraseError> {
-            self.record("leftovers");
+            self.calls.lock().push("leftovers");
             Ok(Vec::new())
         }
 
@@ -227,17 +223,13 @@ mod tests {
         }
     }
 
-    fn job(number: u8) -> OperationId {
-        OperationId::from_bytes([1, 0, 0, 0, 0, 0, 0x70, 0, 0x80, 0, 0, 0, 0, 0, 0, number])
-    }
-
     fn not_purged() -> Result<bool, EraseError> {
         Err(EraseError::NotPurged { first: LogIndex::new(1), end: LogIndex::new(9) })
     }
 
     fn pass(number: u8, generation: u64, under: u32) -> RewritePass {
-        let under = KeyId::from_u32(under).unwrap();
-        RewritePass { job: job(number), generation: Generation::from_u64(generation), under }
+        let (job, under) = (OperationId::from_bytes([number; 16]), KeyId::from_u32(under).unwrap());
+        RewritePass { job, generation: Generation::from_u64(generation), under }
     }
 
     async fn erase(erasing: &mut Erasing, data: &FakeData, pass: RewritePass) -> Option<Erased> {
@@ -266,15 +258,9 @@ mod tests {
         for pauses_after in 0..=3 {
             let mut erasing = Erasing::default();
             let data = FakeData { pauses_after, ..FakeData::with(vec![Ok(true), Ok(false)]) };
-            assert_eq!(
-                erase(&mut erasing, &data, pass(1, 4, 9)).await,
-                Some(Erased::NotYet),
-                "after {pauses_after}"
-            );
-            assert!(
-                data.calls.into_inner().len() <= pauses_after.max(1),
-                "it did not stop after {pauses_after}"
-            );
+            let paused = erase(&mut erasing, &data, pass(1, 4, 9)).await;
+            assert_eq!(paused, Some(Erased::NotYet), "after {pauses_after}");
+            assert!(data.calls.into_inner().len() <= pauses_after.max(1), "no stop after {pauses_after}");
             let data = FakeData::with(vec![Ok(true)]);
             let done = Some(Erased::Everything { log_sealed: true });
             assert_eq!(erase(&mut erasing, &data, pass(1, 4, 9)).await, done);

@@ -1,8 +1,6 @@
 //! Interrupt the creation of a backup after each file operation, and test the disk states that a power failure can
 //! leave.
 
-use elastickv_test_support::recording_files::RecordingFiles;
-
 use super::*;
 use crate::backup::{Manifest, manifest};
 
@@ -10,6 +8,13 @@ const ROOT: &str = "/backups";
 
 fn target() -> PathBuf {
     Path::new(ROOT).join("nightly")
+}
+
+fn record_backup(source: &Source) -> Arc<CallLog> {
+    let empty = DiskImage::empty(ROOT);
+    let (files, call_log) = RecordingFiles::over(empty.to_memory(), empty).unwrap();
+    source.fill(UnfinishedBackup::create(files, &target(), source.plan()).unwrap()).unwrap();
+    call_log
 }
 
 /// Resumes or starts the backup, as an operator would.
@@ -26,27 +31,23 @@ fn resume_or_restart(source: &Source, image: &DiskImage) -> VerifiedBackup {
         Err(BackupError::Exists { .. }) => {}
         Err(other) => panic!("{other}"),
     }
-    verified(&dir)
+    verify(files, &dir).unwrap()
 }
 
 #[tokio::test]
 async fn an_interrupted_backup_is_complete_or_can_be_resumed() {
     let source = Source::new().await;
-    let empty = DiskImage::empty(ROOT);
-    let (files, call_log) = RecordingFiles::over(empty.to_memory(), empty).unwrap();
-    source.fill(UnfinishedBackup::create(files, &target(), source.plan()).unwrap()).unwrap();
+    let call_log = record_backup(&source);
     let (mut complete, mut unfinished) = (0, 0);
     for calls in 0..=call_log.len() {
-        for (number, image) in
-            call_log.disk_after(calls).unwrap().states(max_states(), calls as u64).enumerate()
-        {
+        let disk = call_log.disk_after(calls).unwrap();
+        for (number, image) in disk.states(max_states(), calls as u64).enumerate() {
             let has_final_name = image.files().keys().any(|path| path.starts_with(target()));
             (complete, unfinished) =
                 (complete + u32::from(has_final_name), unfinished + u32::from(!has_final_name));
             assert!(has_final_name || calls < call_log.len(), "acknowledged but lost");
             if has_final_name {
-                let backup = Backup::open(image.to_memory(), &target()).unwrap();
-                let verified = backup.verify(RateLimiter::unlimited(), &ProgressCounter::default()).unwrap();
+                let verified = verify(image.to_memory(), &target()).unwrap();
                 assert_eq!(verified.counts.rows, ROWS, "after {calls} calls");
             }
             if number < 3 {
@@ -54,7 +55,6 @@ async fn an_interrupted_backup_is_complete_or_can_be_resumed() {
             }
         }
     }
-    println!("{} calls: {complete} whole backups, {unfinished} unfinished ones", call_log.len());
     assert!(complete > 5 && unfinished > 60, "{complete} whole, {unfinished} unfinished");
 }
 
@@ -62,19 +62,10 @@ async fn an_interrupted_backup_is_complete_or_can_be_resumed() {
 #[tokio::test]
 async fn control_without_syncs_a_finished_backup_is_torn() {
     let source = Source::new().await;
-    let empty = DiskImage::empty(ROOT);
-    let (files, call_log) = RecordingFiles::over(empty.to_memory(), empty).unwrap();
-    source.fill(UnfinishedBackup::create(files, &target(), source.plan()).unwrap()).unwrap();
-    let unsynced = |op: &elastickv_test_support::simulated_disk::FileOperation| {
-        matches!(op, elastickv_test_support::simulated_disk::FileOperation::Sync(_))
-    };
-    let disk = call_log.disk_after_without(call_log.len(), unsynced).unwrap();
-    let torn = disk.states(64, 1).filter(|image| {
-        let backup = Backup::open(image.to_memory(), &target());
-        backup
-            .and_then(|backup| backup.verify(RateLimiter::unlimited(), &ProgressCounter::default()))
-            .is_err()
-    });
+    let call_log = record_backup(&source);
+    let disk =
+        call_log.disk_after_without(call_log.len(), |op| matches!(op, FileOperation::Sync(_))).unwrap();
+    let torn = disk.states(64, 1).filter(|image| verify(image.to_memory(), &target()).is_err());
     assert!(torn.count() > 10);
 }
 

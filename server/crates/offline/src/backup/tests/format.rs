@@ -1,13 +1,8 @@
 //! The examples in `docs/formats/backup.md` are valid.
 
-use std::path::Path;
-
-use elastickv_types::KeyId;
-
-use super::super::checksum::bytes_facts;
-use super::super::keys;
-use super::super::manifest::Manifest;
-use super::super::{BackupError, KeyCount};
+use super::*;
+use crate::backup::checksum::bytes_facts;
+use crate::backup::{KeyCount, Manifest, keys};
 
 fn example(what: &str) -> &'static str {
     let page = include_str!("../../../../../../docs/formats/backup.md");
@@ -32,10 +27,8 @@ fn the_example_manifest_is_decoded_and_encoded() {
 fn an_invalid_manifest_is_rejected_with_a_specific_error() {
     let text = example("manifest");
     assert!(matches!(read(&text.replace("backup/v1", "backup/v2")), Err(BackupError::Schema { .. })));
-    assert!(matches!(
-        read(&text.replace("\"rows\": 41205", "\"rows\": 41206")),
-        Err(BackupError::ChecksumMismatch { .. })
-    ));
+    let changed = text.replace("\"rows\": 41205", "\"rows\": 41206");
+    assert!(matches!(read(&changed), Err(BackupError::ChecksumMismatch { .. })));
     assert!(matches!(read(&text.replace("clear_rows", "grey_rows")), Err(BackupError::Unreadable { .. })));
     assert!(matches!(read(text.trim_end().trim_end_matches('}')), Err(BackupError::Unreadable { .. })));
     for invalid_path in ["../keys.json", ".keys", ""] {

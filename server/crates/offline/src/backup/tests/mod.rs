@@ -7,7 +7,6 @@ mod format;
 mod restoring;
 
 use std::fs;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,9 +18,10 @@ use elastickv_fsm::{
 };
 use elastickv_kek::{Kek, KekUri};
 use elastickv_mvcc::{EncryptingSealer, RowDraft, RowKey, SealedOnly, Sealer};
-use elastickv_sys::files::SystemFiles;
+use elastickv_sys::files::{SharedFiles, SystemFiles};
 use elastickv_sys::random::SystemRandom;
-use elastickv_test_support::simulated_disk::DiskImage;
+use elastickv_test_support::recording_files::{CallLog, RecordingFiles};
+use elastickv_test_support::simulated_disk::{DiskImage, FileOperation};
 use elastickv_test_support::test_keys;
 use elastickv_types::{GroupId, KeyId, LogId, LogIndex, Purpose, StoreId, Term, Timestamp};
 use tempfile::TempDir;
@@ -48,8 +48,7 @@ impl Source {
     async fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let kek_file = dir.path().join("kek");
-        let file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&kek_file);
-        std::io::Write::write_all(&mut file.unwrap(), &[5; 32]).unwrap();
+        elastickv_kek::file::generate(&kek_file, &SystemRandom).unwrap();
         let kek = Kek::open(&KekUri::File(kek_file), SystemRandom::shared()).unwrap();
         let path = dir.path().join("snapshot");
         let head = head(&kek).await;
@@ -86,11 +85,8 @@ impl Source {
         for part in &partial.plan.parts {
             loop {
                 let mut part_file = partial.open_part(part)?;
-                while let Some(rest) =
-                    self.snapshot.get(part_file.len as usize..).filter(|rest| !rest.is_empty())
-                {
-                    part_file.append(&rest[..rest.len().min(3000)])?;
-                }
+                let missing = self.snapshot.get(part_file.len as usize..).unwrap_or_default();
+                missing.chunks(3000).try_for_each(|piece| part_file.append(piece))?;
                 if partial.check_part(part, part_file)? {
                     break;
                 }
@@ -103,13 +99,12 @@ impl Source {
     fn backup(&self) -> VerifiedBackup {
         let dir = self.dir.path().join("backup");
         self.fill(UnfinishedBackup::create(SystemFiles::shared(), &dir, self.plan()).unwrap()).unwrap();
-        verified(&dir)
+        verify(SystemFiles::shared(), &dir).unwrap()
     }
 }
 
-fn verified(dir: &Path) -> VerifiedBackup {
-    let backup = Backup::open(SystemFiles::shared(), dir).unwrap();
-    backup.verify(RateLimiter::unlimited(), &ProgressCounter::default()).unwrap()
+fn verify(files: SharedFiles, dir: &Path) -> Result<VerifiedBackup, BackupError> {
+    Backup::open(files, dir)?.verify(RateLimiter::unlimited(), &ProgressCounter::default())
 }
 
 async fn head(kek: &Kek) -> SnapshotHead {

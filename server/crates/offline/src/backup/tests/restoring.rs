@@ -1,25 +1,11 @@
 //! Interrupt a restore after each file operation, and test the disk states that a power failure can leave.
 
-use std::collections::BTreeMap;
-
 use elastickv_datadir::{identity_path, read_identity};
-use elastickv_sys::files::SharedFiles;
-use elastickv_test_support::recording_files::{CallLog, RecordingFiles};
-use elastickv_test_support::simulated_disk::FileOperation;
 use elastickv_types::ClusterId;
 
 use super::*;
 use crate::backup::{EmptyDir, RestoredNode};
 use crate::{DataDir, DataDirError};
-
-fn new_node() -> RestoredNode {
-    RestoredNode {
-        name: "r1".parse().unwrap(),
-        address: "127.0.0.1:1".parse().unwrap(),
-        cluster: "restored".parse().unwrap(),
-        unix_ms: 9,
-    }
-}
 
 async fn restore(
     files: SharedFiles,
@@ -30,10 +16,22 @@ async fn restore(
     let random = SystemRandom::shared();
     let cluster = ClusterId::from_random(random.bytes16());
     let rekeyed = backup.rekey(Some(&source.kek), cluster, &*random).await.unwrap();
-    let empty = EmptyDir::open(files, dir)?;
-    empty
-        .restore(backup, rekeyed, &new_node(), &random, RateLimiter::unlimited(), &ProgressCounter::default())
-        .map(drop)
+    let node = RestoredNode {
+        name: "r1".parse().unwrap(),
+        address: "127.0.0.1:1".parse().unwrap(),
+        cluster: "restored".parse().unwrap(),
+        unix_ms: 9,
+    };
+    let progress = ProgressCounter::default();
+    EmptyDir::open(files, dir)?.restore(
+        backup,
+        rekeyed,
+        &node,
+        &random,
+        RateLimiter::unlimited(),
+        &progress,
+    )?;
+    Ok(())
 }
 
 /// A restore with a record of all file operations.
@@ -42,6 +40,8 @@ struct RecordedRestore {
     backup: VerifiedBackup,
     root: TempDir,
     call_log: Arc<CallLog>,
+    /// The disk after the restore.
+    complete: DiskImage,
 }
 
 impl RecordedRestore {
@@ -51,25 +51,20 @@ impl RecordedRestore {
         let (files, call_log) =
             RecordingFiles::over(SystemFiles::shared(), DiskImage::empty(root.path())).unwrap();
         restore(files, &source, &backup, &root.path().join("node")).await.unwrap();
-        Self { source, backup, root, call_log }
+        let complete = call_log.disk_after(call_log.len()).unwrap().states(1, 1).next().unwrap();
+        Self { source, backup, root, call_log, complete }
     }
 
     fn dir(&self) -> PathBuf {
         self.root.path().join("node")
     }
 
-    /// All files of the restored node.
-    fn node(&self) -> BTreeMap<PathBuf, Vec<u8>> {
-        let disk = self.call_log.disk_after(self.call_log.len()).unwrap();
-        let image = disk.states(1, 1).next().unwrap();
-        image.files().clone()
-    }
-
     /// Whether this disk state is a valid node. Fails with the name of a file if a node is incomplete.
-    fn is_node(&self, node: &BTreeMap<PathBuf, Vec<u8>>, image: &DiskImage) -> Result<bool, PathBuf> {
+    fn is_node(&self, image: &DiskImage) -> Result<bool, PathBuf> {
         let identity = read_identity(&*image.to_memory(), &self.dir());
         let has_identity = identity.map_err(|_| identity_path(&self.dir()))?.is_some();
-        let missing = node.iter().find(|(path, bytes)| image.get(path) != Some(bytes.as_slice()));
+        let missing =
+            self.complete.files().iter().find(|(path, bytes)| image.get(path) != Some(bytes.as_slice()));
         match (has_identity, missing) {
             (true, Some((path, _))) => Err(path.clone()),
             (has_identity, _) => Ok(has_identity),
@@ -100,13 +95,12 @@ impl RecordedRestore {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_restore_is_not_a_valid_node_and_can_be_repeated() {
     let recorded = RecordedRestore::new().await;
-    let node = recorded.node();
     let calls = recorded.call_log.len();
     let (mut nodes, mut others) = (0, 0);
     for call in 0..=calls {
         let disk = recorded.call_log.disk_after(call).unwrap();
         for (number, image) in disk.states(max_states(), call as u64).enumerate() {
-            let is_node = recorded.is_node(&node, &image).unwrap_or_else(|missing| {
+            let is_node = recorded.is_node(&image).unwrap_or_else(|missing| {
                 panic!("after {call} of {calls} calls a node without {}", missing.display())
             });
             assert!(is_node || call < calls, "acknowledged but lost");
@@ -116,7 +110,6 @@ async fn an_interrupted_restore_is_not_a_valid_node_and_can_be_repeated() {
             }
         }
     }
-    println!("{calls} calls: {nodes} nodes, {others} unfinished ones");
     assert!(nodes > 0 && others > 100, "{nodes} nodes, {others} unfinished ones");
 }
 
@@ -124,13 +117,12 @@ async fn an_interrupted_restore_is_not_a_valid_node_and_can_be_repeated() {
 #[tokio::test(flavor = "multi_thread")]
 async fn control_without_syncs_an_incomplete_restore_looks_valid() {
     let recorded = RecordedRestore::new().await;
-    let node = recorded.node();
     for unsynced in [
         |op: &FileOperation| matches!(op, FileOperation::Sync(_)),
         |op: &FileOperation| matches!(op, FileOperation::SyncDir(_)),
     ] {
         let disk = recorded.call_log.disk_after_without(recorded.call_log.len(), unsynced).unwrap();
-        let found = disk.states(256, 1).filter(|image| recorded.is_node(&node, image).is_err()).count();
+        let found = disk.states(256, 1).filter(|image| recorded.is_node(image).is_err()).count();
         assert!(found > 0, "no incomplete node was found");
     }
 }
@@ -166,11 +158,8 @@ fn root_creates_no_files_in_the_directory_of_another_user() {
     // Only root can change the owner of a directory.
     if std::os::unix::fs::chown(dir.path(), Some(12345), None).is_ok() {
         let opened = EmptyDir::open(SystemFiles::shared(), dir.path());
-        let refused = matches!(
-            opened,
-            Err(BackupError::DataDir(DataDirError::OtherUser { owner: 12345, user: 0, .. }))
-        );
-        assert!(refused, "{opened:?}");
+        let Err(BackupError::DataDir(refused)) = opened else { panic!("{opened:?}") };
+        assert!(matches!(refused, DataDirError::OtherUser { owner: 12345, user: 0, .. }), "{refused:?}");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "no lock file is created");
     }
 }

@@ -82,12 +82,7 @@ impl Cluster {
 }
 
 static MEMBERS: LazyLock<BTreeMap<FullNodeId, Member>> = LazyLock::new(|| {
-    let member = |n: u32| Member {
-        name: format!("n{n}").parse().unwrap(),
-        address: "127.0.0.1:1".parse().unwrap(),
-        store_id: elastickv_types::StoreId::from_bytes([1; 16]),
-    };
-    (1..=6).map(member).map(|member| (member.id(), member)).collect()
+    (1..=6).map(|n| crate::tests::member(&format!("n{n}"))).map(|member| (member.id(), member)).collect()
 });
 
 fn member(id: FullNodeId) -> Member {
@@ -135,10 +130,7 @@ impl Explored {
                 };
                 self.decisions += 1;
                 let known = self.table.entry(row).or_default().insert(case, decision);
-                assert!(
-                    known.is_none_or(|known| known == decision),
-                    "{change:?} of {cluster:?}, {live:?} live"
-                );
+                assert_eq!(known.unwrap_or(decision), decision, "{change:?} of {cluster:?}, {live:?} live");
                 if checked.is_err() || !reached.insert(after.clone()) {
                     continue;
                 }

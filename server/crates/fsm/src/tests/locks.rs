@@ -3,17 +3,17 @@
 //! The test runs on both storage engines, with restarts. The model keeps all versions of all keys, the locks
 //! and the ended transactions.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::print_stdout, reason = "a test")]
-
 use std::collections::BTreeMap;
 
 use elastickv_engine::model::ModelEngine;
 use elastickv_engine::test_support::{TempFjallEngine, TestEngine};
-use elastickv_fsm::*;
 use elastickv_mvcc::{CleartextSealer, RowReader};
 use elastickv_sys::random::SharedRandom;
 use elastickv_test_support::random::SeededRandom;
 use elastickv_types::*;
+
+use super::replica::Replica;
+use crate::*;
 
 const SEEDS: u64 = 40;
 const OPERATIONS: u64 = 400;
@@ -125,8 +125,7 @@ impl Model {
             },
             Operation::RollBack { start } => match self.ended.get(start) {
                 Some(Some(_)) => Outcome::NotHeld,
-                Some(None) => Outcome::Done,
-                None => {
+                _ => {
                     self.end(*start, None);
                     Outcome::Done
                 }
@@ -148,62 +147,11 @@ impl Model {
     }
 }
 
-/// The implementation under test with its store.
-struct Group<S> {
-    store: S,
-    keyspaces: GroupKeyspaces,
-    applied: AppliedState,
-    tables: GroupTables,
-    rules: PlanningRules,
-}
-
-impl<S: TestEngine> Group<S> {
-    fn new(rules: PlanningRules) -> Self {
-        let (store, keyspaces) = (S::new(), GroupKeyspaces::new(GroupId::CONTROL));
-        let first = [keyspaces.rows(Generation::FIRST), keyspaces.locks(Generation::FIRST)];
-        first.iter().chain([keyspaces.meta()]).for_each(|name| store.engine().create_keyspace(name).unwrap());
-        let (applied, tables) = (AppliedState::new(GroupId::CONTROL), GroupTables::default());
-        Self { store, keyspaces, applied, tables, rules }
-    }
-
-    fn perform(&mut self, operation: &Operation, now: u64) -> Outcome {
-        let index = self.applied.last.map_or(LogIndex::new(1), |id| id.index.next());
-        let tables = std::mem::take(&mut self.tables);
-        let (keyspaces, engine) = (&self.keyspaces, self.store.engine());
-        let store = GroupStore { keyspaces, engine, sealer: &CleartextSealer };
-        let mut batch = ApplyBatch::new(store, self.applied.clone(), tables);
-        let header = EntryHeader { index, form: EntryForm::Clear };
-        let decision = plan(batch.state(), &batch, self.rules, header, command(operation, at(now))).unwrap();
-        batch.perform(decision.actions).unwrap();
-        batch.mark_applied(LogId::new(Term::new(1), index));
-        let ready = batch.finish();
-        engine.write(ready.batch).unwrap();
-        (self.applied, self.tables) = (ready.applied, ready.tables);
-        outcome_of(decision.answer)
-    }
-
-    /// Replaces the state in memory with the state from the store.
-    fn restart(&mut self) {
-        self.store.reopen();
-        let view = self.store.engine().view().unwrap();
-        let applied = read_applied(&*view, &self.keyspaces).unwrap();
-        let tables = read_tables(&*view, &self.keyspaces, applied.generation).unwrap();
-        assert_eq!((&applied, &tables), (&self.applied, &self.tables));
-        (self.applied, self.tables) = (applied, tables);
-    }
-
-    fn value_at(&self, key: Key, now: u64) -> Value {
-        let view = self.store.engine().view().unwrap();
-        let keyspace = self.keyspaces.rows(self.applied.generation);
-        let rows = RowReader {
-            view: &*view,
-            keyspace: &keyspace,
-            sealer: &CleartextSealer,
-            oldest: Timestamp::ZERO,
-        };
-        let found = rows.get(key.as_bytes(), at(now)).unwrap()?;
-        Some(u64::from_be_bytes(found.value[..].try_into().unwrap()))
-    }
+fn stored_value_at(replica: &Replica<impl TestEngine>, key: Key, now: u64) -> Value {
+    let view = replica.store.engine().view().unwrap();
+    let rows = RowReader { view: &*view, keyspace: &replica.rows, sealer: &CleartextSealer, oldest: at(0) };
+    let found = rows.get(key.as_bytes(), at(now)).unwrap()?;
+    Some(u64::from_be_bytes(found.value[..].try_into().unwrap()))
 }
 
 fn mutations(list: &[(Key, Value)]) -> Mutations {
@@ -223,10 +171,7 @@ fn command(operation: &Operation, now: Timestamp) -> Command {
     match operation {
         Operation::Write(list) => {
             let write = Write { commit_ts: now, request_id: None, reads: None, mutations: mutations(list) };
-            Command::WriteBatch(WriteBatch {
-                bounds: TimestampBounds::default(),
-                writes: Writes::of(&[write]),
-            })
+            Command::WriteBatch(WriteBatch { writes: Writes::of(&[write]), ..WriteBatch::default() })
         }
         Operation::PreWrite { start, expires, list } => Command::PreWrite(PreWriteCommand {
             at: now,
@@ -332,13 +277,14 @@ struct Stats {
 /// Runs one seed. Returns the first difference from the model.
 fn run<S: TestEngine>(seed: u64, rules: PlanningRules, stats: &mut Stats) -> Result<(), String> {
     let mut generator = OperationGenerator { rng: SeededRandom::shared(seed), starts: Vec::new(), values: 0 };
-    let (mut model, mut group) = (Model::default(), Group::<S>::new(rules));
+    let (mut model, mut replica) = (Model::default(), Replica::<S>::new(GroupId::CONTROL, rules));
     let mut now = 1;
     for number in 0..OPERATIONS {
         now += 1 + generator.below(9);
         let operation = generator.operation(&model, now);
         let held = model.locks.len();
-        let (expected, found) = (model.perform(&operation, now), group.perform(&operation, now));
+        let answer = replica.apply(&[command(&operation, at(now))]).remove(0);
+        let (expected, found) = (model.perform(&operation, now), outcome_of(answer));
         if expected != found {
             return Err(format!("operation {number}, {operation:?}: {found:?} instead of {expected:?}"));
         }
@@ -350,21 +296,19 @@ fn run<S: TestEngine>(seed: u64, rules: PlanningRules, stats: &mut Stats) -> Res
         *stats.outcome_of.entry(format!("{kind} {how}")).or_default() += 1;
         for key in KEYS {
             let then = now - generator.below(now);
-            let (expected, found) = (model.value_at(key, then), group.value_at(key, then));
+            let (expected, found) = (model.value_at(key, then), stored_value_at(&replica, key, then));
             if expected != found {
-                return Err(format!(
-                    "after {number}, {operation:?}: {key:?} is {found:?} instead of {expected:?}"
-                ));
+                return Err(format!("after {number}, {operation:?}: {key:?} is {found:?}, not {expected:?}"));
             }
         }
-        let locked = group.tables.locks.statistics();
+        let locked = replica.tables.locks.statistics();
         if locked.keys != model.locks.len() {
             return Err(format!("after {number}: {locked:?}, but the model has {} locks", model.locks.len()));
         }
         let first = model.locks.values().map(|lock| lock.expires).min();
         assert_eq!(locked.first.map(|lock| lock.expires_at.get()), first, "after {number}");
         if generator.below(40) == 0 {
-            group.restart();
+            replica.restart();
             stats.restarts += 1;
         }
     }
@@ -377,7 +321,6 @@ fn all<S: TestEngine>(seeds: u64) {
         run::<S>(seed, PlanningRules::default(), &mut stats)
             .unwrap_or_else(|difference| panic!("seed {seed}: {difference}"));
     }
-    println!("{stats:?}");
     // The test is only meaningful if every kind of result occurs.
     for kind in ["Write Done", "Write Conflicts", "PreWrite Done", "PreWrite Conflicts", "PreWrite NotHeld"] {
         assert!(stats.outcome_of.get(kind).is_some_and(|count| *count > seeds), "{kind}: {stats:?}");
@@ -398,13 +341,8 @@ fn transactions_match_the_model_with_fjall() {
     all::<TempFjallEngine>(SEEDS / 5);
 }
 
-#[cfg(feature = "testing")]
 #[test]
 fn control_without_locks_differs_from_the_model() {
     let rules = PlanningRules::without(PlanningRule::Locks);
-    let found = (0..SEEDS).find_map(|seed| {
-        run::<ModelEngine>(seed, rules, &mut Stats::default()).err().map(|difference| (seed, difference))
-    });
-    let (seed, difference) = found.expect("no difference without locks");
-    println!("without locks, seed {seed}: {difference}");
+    assert!((0..SEEDS).any(|seed| run::<ModelEngine>(seed, rules, &mut Stats::default()).is_err()));
 }
