@@ -1,41 +1,44 @@
 //! Compare stores in one run.
 
-use std::path::PathBuf;
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::path::Path;
 
 use anyhow::{Result, bail};
 use elastickv_tests::{test_slots, workspace};
+use serde::Serialize;
+use serde_json::json;
 
-use crate::bench_dir::{BenchDir, Medium};
-use crate::load::LoadShape;
-use crate::measurement::{self, Measurement, MeasurementTimes};
-use crate::report::{ComparisonReport, ComparisonSettings};
-use crate::store::{LoadOperation, StoreKind};
+use crate::load::{LoadOperation, LoadShape, VALUE_BYTES};
+use crate::measurement::{self, Measurement, StoreSummary};
+use crate::medium::Medium;
+use crate::metrics::Timings;
+use crate::report;
+use crate::store::StoreKind;
 
+const CLIENTS_PER_CONNECTION: usize = 16;
+/// Number of the leader's steps in the output. The file contains all.
+const SHOWN_STEPS: usize = 8;
 /// A round is repeated if the disk speed changes by more than this factor during the round.
 const MAX_DRIFT: f64 = 1.15;
 const MAX_REPEATS: usize = 2;
 
-#[derive(clap::Args, Clone, Debug)]
+#[derive(clap::Args, Clone, Debug, Serialize)]
 pub struct CompareOptions {
     /// Seconds per measurement
     #[arg(long, default_value_t = 20)]
-    seconds: u64,
+    pub seconds: u64,
     /// Seconds of load before the measurement
     #[arg(long, default_value_t = 3)]
-    warm_up: u64,
+    pub warm_up: u64,
     /// Rounds of four measurements each
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// Run one round of short measurements, which takes a few minutes
     #[arg(long)]
-    quick: bool,
+    pub quick: bool,
     /// Numbers of clients
     #[arg(long, value_delimiter = ',', default_values_t = [1, 64, 256])]
     clients: Vec<usize>,
-    /// Clients per connection
-    #[arg(long, default_value_t = 16)]
-    clients_per_connection: usize,
     /// Media for the data directories
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Medium::Disk, Medium::Tmpfs])]
     media: Vec<Medium>,
@@ -47,125 +50,123 @@ pub struct CompareOptions {
     stores: Vec<StoreKind>,
     #[arg(long, default_value_t = 100_000)]
     keys: u64,
-    #[arg(long, default_value_t = 1024)]
+    #[arg(long, default_value_t = VALUE_BYTES)]
     value_bytes: usize,
-    /// Do not wait until other heavy tests have ended
+    /// Do not wait until other heavy tests have ended and the machine is idle
     #[arg(long)]
-    crowded: bool,
-    /// File for the result (default: a new one in tests/bench/results)
-    #[arg(long)]
-    output: Option<PathBuf>,
+    pub crowded: bool,
 }
 
-impl CompareOptions {
-    fn apply_quick(mut self) -> Self {
-        if self.quick {
-            (self.seconds, self.warm_up, self.rounds) = (self.seconds.min(5), self.warm_up.min(2), 1);
-        }
-        self
-    }
-
-    fn times(&self) -> MeasurementTimes {
-        MeasurementTimes {
-            warm_up: Duration::from_secs(self.warm_up),
-            measured: Duration::from_secs(self.seconds),
-            probe_seconds: if self.quick { 1.0 } else { 2.0 },
-            idle_timeout: Duration::from_secs(if self.quick { 5 } else { 60 }),
-        }
-    }
-
-    fn shapes(&self) -> Vec<LoadShape> {
-        let mut shapes = Vec::new();
-        for &operation in &self.operations {
-            for &clients in &self.clients {
-                let connections = clients.div_ceil(self.clients_per_connection.max(1));
-                let (keys, value_bytes) = (self.keys, self.value_bytes);
-                shapes.push(LoadShape { operation, clients, connections, keys, value_bytes });
-            }
-        }
-        shapes
-    }
-
-    /// The stores run in the order A B B A, so that a steady change in the machine's speed affects both stores
-    /// equally.
-    fn order(&self) -> Vec<StoreKind> {
-        self.stores.iter().chain(self.stores.iter().rev()).copied().collect()
-    }
+/// All stores under the same load.
+#[derive(Debug, Serialize)]
+struct ComparisonCell {
+    medium: Medium,
+    #[serde(flatten)]
+    shape: LoadShape,
+    sides: BTreeMap<StoreKind, StoreSummary>,
+    measurements: Vec<Measurement>,
 }
 
-pub async fn run(options: CompareOptions) -> Result<()> {
-    if workspace::profile() != "release" && !options.quick {
+pub async fn run(mut options: CompareOptions, file: &Path) -> Result<()> {
+    if options.quick {
+        (options.seconds, options.warm_up, options.rounds) =
+            (options.seconds.min(5), options.warm_up.min(2), 1);
+    } else if workspace::profile() != "release" {
         bail!("use a release build: cargo run --release -p elastickv-tests --bin bench -- compare");
     }
     let _slot = if options.crowded { None } else { Some(test_slots::acquire_all().await?) };
-    let options = options.apply_quick();
-    let times = options.times();
-    let mut report = ComparisonReport::new(
-        ComparisonSettings {
-            rounds: options.rounds,
-            warm_up_seconds: options.warm_up,
-            measured_seconds: options.seconds,
-            profile: workspace::profile(),
-        },
-        &options.stores,
-    )?;
+    let versions = options.stores.iter().map(|store| store.version()).collect::<Result<Vec<_>>>()?;
+    let mut cells = Vec::new();
     for &medium in &options.media {
-        let bench_dir = BenchDir::on(medium)?;
-        for shape in options.shapes() {
-            for round in 0..options.rounds {
-                report.measurements.extend(steady_round(&options, &bench_dir, shape, round, times).await?);
+        for &operation in &options.operations {
+            for &clients in &options.clients {
+                let connections = clients.div_ceil(CLIENTS_PER_CONNECTION);
+                let (keys, value_bytes) = (options.keys, options.value_bytes);
+                let shape = LoadShape { operation, clients, connections, keys, value_bytes };
+                cells.push(measure(medium, shape, &options).await?);
+                // Save after each workload, so that the results survive if the run is interrupted.
+                report::save(file, json!({ "settings": options, "versions": versions, "cells": cells }))?;
             }
-            // Save after each workload, so that the results survive if the run is interrupted.
-            report.save(options.output.as_deref())?;
         }
     }
-    let path = report.save(options.output.as_deref())?;
-    println!("{report}\nwritten to {}", path.display());
+    println!("{}", versions.join(", "));
+    cells.iter().for_each(|cell| cell.print(&options.stores));
     Ok(())
+}
+
+async fn measure(medium: Medium, shape: LoadShape, options: &CompareOptions) -> Result<ComparisonCell> {
+    let mut measurements = Vec::new();
+    for _ in 0..options.rounds {
+        measurements.extend(steady_round(medium, shape, options).await?);
+    }
+    let sides = options.stores.iter().map(|&store| (store, StoreSummary::of(store, &measurements))).collect();
+    Ok(ComparisonCell { medium, shape, sides, measurements })
 }
 
 /// Run one round. Repeat it if the disk speed changed during the round and the load depends on the disk.
 async fn steady_round(
-    options: &CompareOptions,
-    bench_dir: &BenchDir,
+    medium: Medium,
     shape: LoadShape,
-    round: usize,
-    times: MeasurementTimes,
+    options: &CompareOptions,
 ) -> Result<Vec<Measurement>> {
-    let is_disk_bound = bench_dir.medium == Medium::Disk && shape.operation == LoadOperation::Put;
-    let mut measurements = one_round(options, bench_dir, shape, round, times).await?;
-    for _ in 0..MAX_REPEATS {
-        if options.quick || !is_disk_bound || drift(&measurements) <= MAX_DRIFT {
-            break;
+    let is_disk_bound = medium == Medium::Disk && shape.operation == LoadOperation::Put;
+    let mut repeats_left = if is_disk_bound && !options.quick { MAX_REPEATS } else { 0 };
+    loop {
+        let mut measurements = Vec::new();
+        // With the order A B B A, a steady change in the machine's speed affects both stores equally.
+        for &store in options.stores.iter().chain(options.stores.iter().rev()) {
+            measurements.push(measurement::run(store, medium, shape, options).await?);
         }
-        eprintln!(
-            "the disk speed changed by a factor of {:.2} during the round; repeating it",
-            drift(&measurements)
-        );
-        measurements = one_round(options, bench_dir, shape, round, times).await?;
+        let rates = || measurements.iter().map(|measurement| measurement.probe.syncs_per_second);
+        let drift = rates().fold(0.0, f64::max) / rates().fold(f64::MAX, f64::min);
+        if repeats_left == 0 || drift <= MAX_DRIFT {
+            return Ok(measurements);
+        }
+        eprintln!("the disk speed changed by a factor of {drift:.2} during the round; repeating it");
+        repeats_left -= 1;
     }
-    Ok(measurements)
 }
 
-async fn one_round(
-    options: &CompareOptions,
-    bench_dir: &BenchDir,
-    shape: LoadShape,
-    round: usize,
-    times: MeasurementTimes,
-) -> Result<Vec<Measurement>> {
-    let mut measurements = Vec::new();
-    for kind in options.order() {
-        let measurement = measurement::run(kind, bench_dir, shape, round, times).await?;
-        eprintln!("{}", crate::report::line(&measurement));
-        measurements.push(measurement);
+impl ComparisonCell {
+    fn print(&self, stores: &[StoreKind]) {
+        println!("\n{:?}, {:?}, {} clients", self.medium, self.shape.operation, self.shape.clients);
+        report::print_table(self.sides.iter().map(|(store, side)| {
+            vec![
+                ("STORE", format!("{store:?}")),
+                ("/S", format!("{:.0}", side.per_second)),
+                ("LOW..HIGH", format!("{:.0}..{:.0}", side.per_second_low, side.per_second_high)),
+                ("P50 MS", format!("{:.2}", side.p50_us / 1e3)),
+                ("P99 MS", format!("{:.2}", side.p99_us / 1e3)),
+                ("SYNCS/OP", format!("{:.3}", side.syncs_per_operation)),
+                ("FLUSH/OP", format!("{:.3}", side.device_flushes_per_operation)),
+                ("DISK B/OP", format!("{:.0}", side.device_bytes_per_operation)),
+                ("SRV US/OP", format!("{:.0}", side.servers_cpu_us)),
+                ("LOAD US/OP", format!("{:.0}", side.load_cpu_us)),
+            ]
+        }));
+        if let [first, second, ..] = stores
+            && let Some((one, other)) = self.sides.get(first).zip(self.sides.get(second))
+        {
+            let (throughput, p99) = (one.per_second / other.per_second, one.p99_us / other.p99_us);
+            println!("{first:?}/{second:?}: throughput {throughput:.2}, p99 {p99:.2}");
+        }
+        stores.iter().for_each(|&store| self.print_steps(store));
     }
-    Ok(measurements)
-}
 
-/// The highest measured disk speed divided by the lowest.
-fn drift(measurements: &[Measurement]) -> f64 {
-    let rates = || measurements.iter().map(|measurement| measurement.probe.syncs_per_second);
-    let (slowest, fastest) = (rates().fold(f64::MAX, f64::min), rates().fold(0.0, f64::max));
-    if slowest > 0.0 { fastest / slowest } else { 1.0 }
+    /// Print the steps on which the leader spent the most time.
+    fn print_steps(&self, store: StoreKind) {
+        let mut total = Timings::new();
+        let measurements = self.measurements.iter().filter(|measurement| measurement.store == store);
+        for (step, timing) in measurements.flat_map(|measurement| &measurement.timings) {
+            let sum = total.entry(step.clone()).or_default();
+            sum.count += timing.count;
+            sum.seconds += timing.seconds;
+        }
+        let mut steps: Vec<_> = total.into_iter().collect();
+        steps.sort_by(|a, b| b.1.seconds.total_cmp(&a.1.seconds));
+        println!("time per step on the leader of {store:?}");
+        for (step, timing) in steps.iter().take(SHOWN_STEPS) {
+            println!("  {step:60} {:>10.0} x {:>9.1} us", timing.count, timing.mean_us());
+        }
+    }
 }

@@ -1,20 +1,17 @@
 //! Three elastickv servers with default settings.
 
-use std::path::PathBuf;
-
 use anyhow::Result;
 use bytes::Bytes;
 use elastickv_proto::raw_kv_client::RawKvClient;
-use elastickv_proto::{RawGetRequest, RawPutRequest};
-use elastickv_tests::cluster::{Cluster, ClusterConfig};
+use elastickv_proto::{RawGetRequest, RawPutRequest, v1};
+use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
 use elastickv_tests::wait::TIMEOUT;
 use elastickv_tests::workspace;
+use rand::Rng;
+use rand::rngs::StdRng;
 use tonic::transport::Channel;
 
-use crate::bench_dir::BenchDir;
-use crate::fsyncs::Strace;
-use crate::metrics::{self, Timings};
-use crate::store::SyncTracing;
+use crate::medium::Medium;
 
 pub async fn put(channel: Channel, key: Bytes, value: Bytes) -> Result<()> {
     let request = RawPutRequest { key, value, ..RawPutRequest::default() };
@@ -28,90 +25,34 @@ pub async fn get(channel: Channel, key: Bytes) -> Result<bool> {
     Ok(RawKvClient::new(channel).raw_get(request).await?.into_inner().exists)
 }
 
-#[derive(Debug)]
-pub struct Elastickv {
-    cluster: Cluster,
-    strace: Option<Strace>,
+/// A put of a value that does not compress.
+pub fn random_put(key: Bytes, value_bytes: usize, random: &mut StdRng) -> v1::Mutation {
+    let mut value = vec![0; value_bytes];
+    random.fill_bytes(&mut value);
+    v1::Mutation { key, change: Some(v1::mutation::Change::Put(value.into())), ..Default::default() }
 }
 
-/// The output of `elastickv --version`.
-pub fn version() -> Result<String> {
-    let output = std::process::Command::new(server()?).arg("--version").output()?;
-    Ok(String::from_utf8_lossy(&output.stdout).lines().next().unwrap_or_default().to_owned())
+pub fn cluster_config(medium: Medium) -> Result<ClusterConfig> {
+    Ok(ClusterConfig::with_server_defaults("bench", workspace::plain_server()?).below(medium.dir()?))
 }
 
-/// The configuration of three nodes with data directories in `bench_dir`.
-pub fn cluster_config(bench_dir: &BenchDir) -> Result<ClusterConfig> {
-    Ok(ClusterConfig::with_server_defaults("bench", server()?).below(bench_dir.path.clone()))
+pub async fn leader(cluster: &Cluster) -> Result<&Node> {
+    Ok(cluster.node(cluster.leader(TIMEOUT).await?))
 }
 
-fn server() -> Result<PathBuf> {
-    workspace::plain_server()
+/// Run both cutovers. The cluster needs a KEK.
+pub async fn enable_encryption(cluster: &Cluster) -> Result<()> {
+    let client = leader(cluster).await?.client();
+    client.enable_storage().await?;
+    client.enable_raft().await?;
+    Ok(())
 }
 
-impl Elastickv {
-    pub async fn start(bench_dir: &BenchDir, tracing: SyncTracing) -> Result<Self> {
-        Self::start_with(cluster_config(bench_dir)?, tracing).await
+pub async fn syncs(cluster: &Cluster) -> Result<u64> {
+    let mut syncs = 0;
+    for node in cluster.nodes() {
+        let description = node.client().describe().await?;
+        syncs += description.groups.iter().map(|group| group.log_fsyncs).sum::<u64>();
     }
-
-    /// Like [`Self::start`], with encryption enabled.
-    pub async fn start_sealed(bench_dir: &BenchDir, tracing: SyncTracing) -> Result<Self> {
-        let started = Self::start_with(cluster_config(bench_dir)?.encrypted(), tracing).await?;
-        let leader = started.cluster.leader(TIMEOUT).await?;
-        started.cluster.node(leader).client().enable_storage().await?;
-        started.cluster.node(leader).client().enable_raft().await?;
-        Ok(started)
-    }
-
-    async fn start_with(config: ClusterConfig, tracing: SyncTracing) -> Result<Self> {
-        let cluster = config.prepare().await?;
-        let strace = (tracing == SyncTracing::Strace).then(|| Strace::into(cluster.scratch()));
-        if let Some(strace) = &strace {
-            cluster.nodes().iter().for_each(|node| node.process.change(|config| strace.wrap(config)));
-        }
-        cluster.start_all()?;
-        cluster.settle(TIMEOUT).await?;
-        Ok(Self { cluster, strace })
-    }
-
-    pub fn cluster(&self) -> &Cluster {
-        &self.cluster
-    }
-
-    pub async fn leader(&self) -> Result<String> {
-        let leader = self.cluster.leader(TIMEOUT).await?;
-        Ok(self.cluster.node(leader).address.to_string())
-    }
-
-    pub fn processes(&self) -> Vec<u32> {
-        self.cluster.nodes().iter().filter_map(|node| node.process.id()).collect()
-    }
-
-    pub async fn syncs(&self) -> Result<u64> {
-        let mut syncs = 0;
-        for node in self.cluster.nodes() {
-            let description = node.client().describe().await?;
-            syncs += description.groups.iter().map(|group| group.log_fsyncs).sum::<u64>();
-        }
-        Ok(syncs)
-    }
-
-    pub async fn timings(&self) -> Result<Timings> {
-        let leader = self.cluster.leader(TIMEOUT).await?;
-        let page = self.cluster.node(leader).http("/metrics").await?;
-        Ok(metrics::timings(&page.body, "elastickv_"))
-    }
-
-    pub async fn end(self) -> Result<Option<u64>> {
-        let Some(strace) = &self.strace else {
-            self.cluster.finish().await?;
-            return Ok(None);
-        };
-        for node in self.cluster.nodes() {
-            self.cluster.terminate(node.index).await?;
-        }
-        let counted = strace.counted().await?;
-        self.cluster.finish().await?;
-        Ok(Some(counted))
-    }
+    Ok(syncs)
 }

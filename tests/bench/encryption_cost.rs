@@ -5,48 +5,39 @@
 //! them. The two measurements of a ratio are at most a second or two apart. The spread of many such pairs
 //! shows how reliable their median is.
 
-use std::path::PathBuf;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::test_slots;
 use serde::Serialize;
+use serde_json::json;
 
-use crate::bench_dir::{BenchDir, Medium};
-use crate::load::{LoadGenerator, LoadShape};
-use crate::machine::Machine;
+use crate::load::{LoadGenerator, LoadOperation, LoadShape};
+use crate::medium::Medium;
 use crate::report;
-use crate::resource_usage::ResourceUsage;
-use crate::store::{LoadOperation, StoreCluster, StoreKind, SyncTracing};
+use crate::resource_usage::cpu_seconds;
+use crate::store::{StoreCluster, StoreKind};
 
 /// Warm-up before each turn, because the first calls of clients that start together are not representative.
 const WARM_UP: Duration = Duration::from_millis(100);
+const TURN: Duration = Duration::from_millis(500);
+/// Limit for the ratio of the 99th percentiles.
+const MAX_P99_RATIO: f64 = 1.05;
 
 #[derive(clap::Args, Clone, Debug)]
 pub struct EncryptionCostOptions {
     /// Pairs of turns, one encrypted and one plaintext
     #[arg(long, default_value_t = 120)]
     pairs: usize,
-    /// Milliseconds measured in each turn
-    #[arg(long, default_value_t = 500)]
-    turn: u64,
-    #[arg(long, default_value_t = 64)]
-    clients: usize,
     /// Media for the data directories
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Medium::Disk, Medium::Tmpfs])]
     media: Vec<Medium>,
-    /// Operations to measure
-    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [LoadOperation::Put, LoadOperation::Get])]
-    operations: Vec<LoadOperation>,
-    /// File for the result (default: a new one in tests/bench/results)
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
 struct Turn {
     per_second: f64,
-    p50_us: f64,
     p99_us: f64,
     /// CPU time of all servers per operation.
     servers_cpu_us: f64,
@@ -77,74 +68,43 @@ struct CostCell {
     pairs: Vec<Pair>,
 }
 
-#[derive(Debug, Serialize)]
-struct EncryptionCost {
-    taken_at_unix: u64,
-    machine: Machine,
-    profile: &'static str,
-    clients: usize,
-    turn_ms: u64,
-    cells: Vec<CostCell>,
-}
-
 /// A running store and its clients.
 struct StoreUnderLoad {
     store: StoreCluster,
     load: LoadGenerator,
 }
 
-pub async fn run(options: EncryptionCostOptions) -> Result<()> {
+pub async fn run(options: EncryptionCostOptions, file: &Path) -> Result<()> {
     let _slot = test_slots::acquire_all().await?;
     let mut cells = Vec::new();
-    println!("{}", HEADINGS.map(|heading| format!("{heading:>17}")).join(" "));
     for &medium in &options.media {
-        for &operation in &options.operations {
-            let cell = measure(&BenchDir::on(medium)?, operation, &options).await?;
-            println!("{}", cell.columns().map(|column| format!("{column:>17}")).join(" "));
-            cells.push(cell);
+        for operation in [LoadOperation::Put, LoadOperation::Get] {
+            eprintln!("measuring {operation:?} on {medium:?}");
+            cells.push(measure(medium, operation, options.pairs).await?);
         }
     }
-    let result = EncryptionCost {
-        taken_at_unix: report::now_unix()?,
-        machine: Machine::detect(),
-        profile: elastickv_tests::workspace::profile(),
-        clients: options.clients,
-        turn_ms: options.turn,
-        cells,
-    };
-    let name = format!("encryption-cost-{}", result.taken_at_unix);
-    println!("written to {}", report::save(&name, options.output.as_deref(), &result)?.display());
-    Ok(())
+    report::print_table(cells.iter().map(CostCell::columns));
+    report::save(file, json!({ "cells": cells }))
 }
 
-async fn measure(
-    bench_dir: &BenchDir,
-    operation: LoadOperation,
-    options: &EncryptionCostOptions,
-) -> Result<CostCell> {
-    let shape = LoadShape { operation, clients: options.clients, ..LoadShape::default() };
-    let (sealed, clear) = (
-        StoreUnderLoad::start(StoreKind::Sealed, bench_dir, shape).await?,
-        StoreUnderLoad::start(StoreKind::Elastickv, bench_dir, shape).await?,
-    );
-    let measured = Duration::from_millis(options.turn);
+async fn measure(medium: Medium, operation: LoadOperation, pair_count: usize) -> Result<CostCell> {
+    let shape = LoadShape { operation, ..LoadShape::default() };
+    let sealed = StoreUnderLoad::start(StoreKind::Sealed, medium, shape).await?;
+    let clear = StoreUnderLoad::start(StoreKind::Elastickv, medium, shape).await?;
     let mut pairs = Vec::new();
-    for number in 0..options.pairs {
+    for number in 0..pair_count {
         // Alternate which store goes first.
-        let pair = if number.is_multiple_of(2) {
-            let first = sealed.turn(bench_dir, measured).await?;
-            Pair { sealed: first, clear: clear.turn(bench_dir, measured).await? }
+        if number.is_multiple_of(2) {
+            pairs.push(Pair { sealed: sealed.turn().await?, clear: clear.turn().await? });
         } else {
-            let first = clear.turn(bench_dir, measured).await?;
-            Pair { clear: first, sealed: sealed.turn(bench_dir, measured).await? }
-        };
-        pairs.push(pair);
+            pairs.push(Pair { clear: clear.turn().await?, sealed: sealed.turn().await? });
+        }
     }
     sealed.store.end().await?;
     clear.store.end().await?;
     let ratio = |of: fn(&Turn) -> f64| Ratio::of(pairs.iter().map(|pair| of(&pair.sealed) / of(&pair.clear)));
     Ok(CostCell {
-        medium: bench_dir.medium,
+        medium,
         operation,
         throughput: ratio(|turn| turn.per_second)?,
         p99: ratio(|turn| turn.p99_us)?,
@@ -155,27 +115,20 @@ async fn measure(
 
 impl StoreUnderLoad {
     /// Write all keys before the first turn, so that the store does not grow during the measurement.
-    async fn start(kind: StoreKind, bench_dir: &BenchDir, shape: LoadShape) -> Result<Self> {
-        let store = StoreCluster::start(kind, bench_dir, SyncTracing::Plain).await?;
-        let load = LoadGenerator::connect(&store, shape).await?;
-        load.fill().await.context("cannot fill the store")?;
+    async fn start(kind: StoreKind, medium: Medium, shape: LoadShape) -> Result<Self> {
+        let store = StoreCluster::start(kind, medium, |_| {}).await?;
+        let load = LoadGenerator::connect(kind, &store.leader().await?, shape).await?;
+        load.fill().await?;
         Ok(Self { store, load })
     }
 
-    async fn turn(&self, bench_dir: &BenchDir, measured: Duration) -> Result<Turn> {
+    async fn turn(&self) -> Result<Turn> {
         let servers = self.store.processes();
-        let read = async || ResourceUsage::read(&servers, &bench_dir.path);
-        let (outcome, before, after) = self.load.run_around(WARM_UP, measured, read, read).await?;
+        let (outcome, before, after) = self.load.run(WARM_UP, TURN, async || cpu_seconds(&servers)).await?;
         ensure!(outcome.errors == 0, "call failed: {}", outcome.first_error.unwrap_or_default());
         ensure!(outcome.operations > 0, "no call completed within a turn");
-        let (operations, at) = (outcome.operations as f64, |part| outcome.latency_us.value_at_quantile(part));
-        let cpu: f64 = after.since(&before).servers_cpu.iter().sum();
-        Ok(Turn {
-            per_second: operations / outcome.elapsed.as_secs_f64(),
-            p50_us: at(0.5) as f64,
-            p99_us: at(0.99) as f64,
-            servers_cpu_us: cpu * 1e6 / operations,
-        })
+        let servers_cpu_us = (after - before) * 1e6 / outcome.operations as f64;
+        Ok(Turn { per_second: outcome.per_second, p99_us: outcome.p99_us, servers_cpu_us })
     }
 }
 
@@ -196,20 +149,6 @@ impl Ratio {
     }
 }
 
-const HEADINGS: [&str; 8] = [
-    "MEDIUM, OPERATION",
-    "ENCRYPTED /S",
-    "PLAINTEXT /S",
-    "THROUGHPUT",
-    "P99",
-    "SERVER CPU",
-    "PLAINTEXT P99 MS",
-    "LIMITS",
-];
-
-/// Limit for the ratio of the 99th percentiles.
-const MAX_P99_RATIO: f64 = 1.05;
-
 /// Whether a limit is met, or `unclear` if the confidence interval contains the limit.
 fn verdict(is_met: bool, is_missed: bool) -> &'static str {
     match (is_met, is_missed) {
@@ -220,34 +159,27 @@ fn verdict(is_met: bool, is_missed: bool) -> &'static str {
 }
 
 impl CostCell {
-    /// Required throughput ratio.
-    fn min_throughput(&self) -> f64 {
-        match (self.operation, self.medium) {
-            (LoadOperation::Put, Medium::Disk) => 0.98,
-            _ => 0.95,
-        }
-    }
-
     fn verdicts(&self) -> String {
-        let (throughput, p99, min_throughput) = (self.throughput, self.p99, self.min_throughput());
+        let is_disk_bound = (self.operation, self.medium) == (LoadOperation::Put, Medium::Disk);
+        let min_throughput = if is_disk_bound { 0.98 } else { 0.95 };
         format!(
             "{min_throughput} {}, {MAX_P99_RATIO} {}",
-            verdict(throughput.low >= min_throughput, throughput.high < min_throughput),
-            verdict(p99.high <= MAX_P99_RATIO, p99.low > MAX_P99_RATIO)
+            verdict(self.throughput.low >= min_throughput, self.throughput.high < min_throughput),
+            verdict(self.p99.high <= MAX_P99_RATIO, self.p99.low > MAX_P99_RATIO)
         )
     }
 
-    fn columns(&self) -> [String; 8] {
-        let median = |of: fn(&Pair) -> f64| report::median(self.pairs.iter().map(of).collect());
-        [
-            format!("{} {}", self.medium.name(), format!("{:?}", self.operation).to_lowercase()),
-            format!("{:.0}", median(|pair| pair.sealed.per_second)),
-            format!("{:.0}", median(|pair| pair.clear.per_second)),
-            self.throughput.text(),
-            self.p99.text(),
-            self.servers_cpu.text(),
-            format!("{:.1}", median(|pair| pair.clear.p99_us) / 1e3),
-            self.verdicts(),
+    fn columns(&self) -> report::Row {
+        let median = |of: fn(&Pair) -> f64| report::median(self.pairs.iter().map(of));
+        vec![
+            ("MEDIUM, OPERATION", format!("{:?} {:?}", self.medium, self.operation)),
+            ("ENCRYPTED /S", format!("{:.0}", median(|pair| pair.sealed.per_second))),
+            ("PLAINTEXT /S", format!("{:.0}", median(|pair| pair.clear.per_second))),
+            ("THROUGHPUT", self.throughput.text()),
+            ("P99", self.p99.text()),
+            ("SERVER CPU", self.servers_cpu.text()),
+            ("PLAINTEXT P99 MS", format!("{:.1}", median(|pair| pair.clear.p99_us) / 1e3)),
+            ("LIMITS", self.verdicts()),
         ]
     }
 }

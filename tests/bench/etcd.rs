@@ -1,24 +1,21 @@
 //! Three etcd servers with default settings, and the few API messages that the load needs.
 
-use std::process::Command;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
-use elastickv_tests::debian;
 use elastickv_tests::process::{Process, ProcessConfig};
 use elastickv_tests::scratch::Scratch;
 use elastickv_tests::wait::{self, TIMEOUT};
-use elastickv_tests::{http, ports};
+use elastickv_tests::{debian, http, ports};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
-use crate::bench_dir::BenchDir;
-use crate::fsyncs::Strace;
+use crate::medium::Medium;
 use crate::metrics::{self, Timings};
-use crate::store::SyncTracing;
 
 const NODES: usize = 3;
 const PUT: &str = "/etcdserverpb.KV/Put";
@@ -46,8 +43,6 @@ struct PutResponse {
 struct ResponseHeader {
     #[prost(uint64, tag = "2")]
     member_id: u64,
-    #[prost(int64, tag = "3")]
-    revision: i64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -60,20 +55,13 @@ struct RangeRequest {
 struct RangeResponse {
     #[prost(message, repeated, tag = "2")]
     kvs: Vec<EtcdKeyValue>,
-    #[prost(int64, tag = "4")]
-    count: i64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct EtcdKeyValue {
-    #[prost(bytes = "bytes", tag = "1")]
-    key: Bytes,
     #[prost(bytes = "bytes", tag = "5")]
     value: Bytes,
 }
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct StatusRequest {}
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct StatusResponse {
@@ -113,41 +101,28 @@ struct EtcdNode {
 #[derive(Debug)]
 pub struct Etcd {
     nodes: Vec<EtcdNode>,
-    strace: Option<Strace>,
     _scratch: Scratch,
 }
 
-/// The first line of `etcd --version`.
-pub fn version() -> Result<String> {
+/// Installs etcd if it is missing.
+pub fn program() -> Result<PathBuf> {
     debian::ensure("etcd", "etcd-server")?;
-    let output = Command::new("etcd").arg("--version").output().context("cannot run etcd")?;
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    Ok(text.lines().next().unwrap_or_default().to_owned())
+    Ok("etcd".into())
 }
 
 impl Etcd {
-    pub async fn start(bench_dir: &BenchDir, tracing: SyncTracing) -> Result<Self> {
-        debian::ensure("etcd", "etcd-server")?;
-        let scratch = Scratch::under(&bench_dir.path, "etcd")?;
-        let strace = (tracing == SyncTracing::Strace).then(|| Strace::into(scratch.path()));
-        let mut etcd = Self { nodes: Vec::new(), strace, _scratch: scratch };
-        etcd.prepare_nodes()?;
-        etcd.nodes.iter().try_for_each(|node| node.process.start())?;
-        etcd.leader().await?;
-        Ok(etcd)
-    }
-
-    fn prepare_nodes(&mut self) -> Result<()> {
-        let peers = (0..NODES).map(|_| ports::free()).collect::<Result<Vec<_>>>()?;
-        let name = |number: usize| format!("e{}", number + 1);
-        let members: Vec<_> =
-            peers.iter().enumerate().map(|(n, peer)| format!("{}=http://{peer}", name(n))).collect();
-        for (number, peer) in peers.iter().enumerate() {
+    /// `prepare` can change the command of each node.
+    pub async fn start(medium: Medium, prepare: impl Fn(&mut ProcessConfig)) -> Result<Self> {
+        let scratch = Scratch::under(&medium.dir()?, "etcd")?;
+        let peers = (1..=NODES).map(|number| Ok((format!("e{number}"), ports::free()?)));
+        let peers = peers.collect::<Result<Vec<_>>>()?;
+        let members: Vec<_> = peers.iter().map(|(name, peer)| format!("{name}=http://{peer}")).collect();
+        let mut nodes = Vec::new();
+        for (name, peer) in peers {
             let client = ports::free()?;
-            let data_dir = self._scratch.path().join(name(number));
             let arguments = [
-                format!("--name={}", name(number)),
-                format!("--data-dir={}", data_dir.display()),
+                format!("--name={name}"),
+                format!("--data-dir={}", scratch.path().join(&name).display()),
                 format!("--listen-client-urls=http://{client}"),
                 format!("--advertise-client-urls=http://{client}"),
                 format!("--listen-peer-urls=http://{peer}"),
@@ -156,19 +131,20 @@ impl Etcd {
                 "--initial-cluster-token=bench".to_owned(),
                 "--initial-cluster-state=new".to_owned(),
             ];
-            let mut config = ProcessConfig {
-                name: name(number),
-                binary: "etcd".into(),
+            let process = Process::new(ProcessConfig {
+                log: scratch.path().join(format!("{name}.log")),
+                name,
+                binary: program()?,
                 arguments: arguments.map(Into::into).into(),
                 environment: Vec::new(),
-                log: self._scratch.path().join(format!("{}.log", name(number))),
-            };
-            if let Some(strace) = &self.strace {
-                strace.wrap(&mut config);
-            }
-            self.nodes.push(EtcdNode { address: client.to_string(), process: Process::new(config) });
+            });
+            process.change(&prepare);
+            process.start()?;
+            nodes.push(EtcdNode { address: client.to_string(), process });
         }
-        Ok(())
+        let etcd = Self { nodes, _scratch: scratch };
+        etcd.leader().await?;
+        Ok(etcd)
     }
 
     pub async fn leader(&self) -> Result<String> {
@@ -180,7 +156,7 @@ impl Etcd {
                 }
                 let endpoint = Endpoint::from_shared(format!("http://{}", node.address))?;
                 let channel = endpoint.timeout(Duration::from_secs(2)).connect().await?;
-                let status: StatusResponse = call(channel, STATUS, StatusRequest {}).await?;
+                let status: StatusResponse = call(channel, STATUS, ()).await?;
                 let member_id = status.header.context("no header")?.member_id;
                 if status.leader != 0 && status.leader == member_id {
                     return Ok(node.address.clone());
@@ -212,16 +188,11 @@ impl Etcd {
         Ok(metrics::timings(&page.body, "etcd_disk_"))
     }
 
-    pub async fn end(self) -> Result<Option<u64>> {
+    pub async fn end(self) -> Result<()> {
         for node in &self.nodes {
             // etcd exits with the signal instead of an exit code.
             node.process.terminate(TIMEOUT).await?;
         }
-        let Some(strace) = &self.strace else { return Ok(None) };
-        let counted = strace.counted().await?;
-        if counted == 0 {
-            bail!("strace recorded no syncs");
-        }
-        Ok(Some(counted))
+        Ok(())
     }
 }

@@ -4,46 +4,33 @@
 //! check and not part of the benchmarks.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Result, ensure};
 use elastickv_tests::debian;
 use elastickv_tests::process::ProcessConfig;
+use elastickv_tests::scratch::Scratch;
 use elastickv_tests::wait::{self, TIMEOUT};
 
-use crate::bench_dir::{BenchDir, Medium};
 use crate::load::{LoadGenerator, LoadShape};
-use crate::store::{LoadOperation, StoreCluster, StoreKind, SyncTracing};
+use crate::medium::Medium;
+use crate::store::{StoreCluster, StoreKind};
 
-#[derive(clap::Args, Debug)]
-pub struct FsyncsOptions {
-    /// Concurrent writers
-    #[arg(long, default_value_t = 64)]
-    clients: usize,
-    /// Duration in seconds
-    #[arg(long, default_value_t = 5)]
-    seconds: u64,
-    /// Stores to check
-    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [StoreKind::Elastickv, StoreKind::Etcd])]
-    stores: Vec<StoreKind>,
-}
-
-pub async fn run(options: FsyncsOptions) -> Result<()> {
+pub async fn run() -> Result<()> {
     debian::ensure("strace", "strace")?;
-    let bench_dir = BenchDir::on(Medium::Disk)?;
-    for kind in options.stores {
-        let store = StoreCluster::start(kind, &bench_dir, SyncTracing::Strace).await?;
-        let shape =
-            LoadShape { operation: LoadOperation::Put, clients: options.clients, ..LoadShape::default() };
-        let load = LoadGenerator::connect(&store, shape).await?;
-        let outcome = load.run(Duration::ZERO, Duration::from_secs(options.seconds)).await?;
+    for kind in [StoreKind::Elastickv, StoreKind::Etcd] {
+        let traces = Scratch::new("strace")?;
+        let store = StoreCluster::start(kind, Medium::Disk, |config| trace(config, traces.path())).await?;
+        let load = LoadGenerator::connect(kind, &store.leader().await?, LoadShape::default()).await?;
+        let (outcome, (), ()) = load.run(Duration::ZERO, Duration::from_secs(5), async || Ok(())).await?;
         let reported = store.syncs().await?;
-        let traced = store.end().await?.context("strace was not running")?;
+        store.end().await?;
+        let traced = wait::until("strace to end", TIMEOUT, || async { count_syncs(traces.path()) }).await?;
+        ensure!(traced > 0, "strace recorded no syncs");
         println!(
-            "{:5} {} puts on three nodes: {reported} syncs according to its metrics, \
+            "{kind:?}, {} puts on three nodes: {reported} syncs according to its metrics, \
              {traced} according to strace ({:+.1} %)",
-            kind.name(),
             outcome.operations,
             100.0 * (reported as f64 - traced as f64) / traced as f64,
         );
@@ -51,47 +38,27 @@ pub async fn run(options: FsyncsOptions) -> Result<()> {
     Ok(())
 }
 
-/// The directory for strace's output.
-#[derive(Debug)]
-pub struct Strace {
-    dir: PathBuf,
+/// Run a process under strace, with the output in `dir`. The process id stays that of the server (`-D`).
+fn trace(config: &mut ProcessConfig, dir: &Path) {
+    let output = dir.join(format!("{}.strace", config.name));
+    let options = "-D -f --seccomp-bpf -q -e trace=fsync,fdatasync -e signal=none -o";
+    let mut arguments: Vec<_> = options.split(' ').map(Into::into).collect();
+    arguments.extend([output.into(), "--".into(), config.binary.clone().into_os_string()]);
+    arguments.append(&mut config.arguments);
+    config.binary = "strace".into();
+    config.arguments = arguments;
 }
 
-impl Strace {
-    pub fn into(dir: &Path) -> Self {
-        Self { dir: dir.to_owned() }
-    }
-
-    /// Run a process under strace. The process id stays that of the server (`-D`).
-    pub fn wrap(&self, config: &mut ProcessConfig) {
-        let output = self.dir.join(format!("{}.strace", config.name));
-        let mut arguments: Vec<_> =
-            ["-D", "-f", "--seccomp-bpf", "-q", "-e", "trace=fsync,fdatasync", "-e", "signal=none", "-o"]
-                .map(Into::into)
-                .into();
-        arguments.extend([output.into(), "--".into(), config.binary.clone().into_os_string()]);
-        arguments.append(&mut config.arguments);
-        config.binary = "strace".into();
-        config.arguments = arguments;
-    }
-
-    /// The number of syncs of all nodes. Call this after the nodes have ended.
-    pub async fn counted(&self) -> Result<u64> {
-        wait::until("strace to write its last line", TIMEOUT, || async { self.count() }).await
-    }
-
-    fn count(&self) -> Result<u64> {
-        let mut syncs = 0;
-        for entry in fs::read_dir(&self.dir)? {
-            let path = entry?.path();
-            if path.extension().is_some_and(|extension| extension == "strace") {
-                anyhow::ensure!(!is_being_written(&path), "{} is still written to", path.display());
-                let text = fs::read_to_string(&path)?;
-                syncs += text.lines().filter(|line| line.contains("sync(")).count() as u64;
-            }
+fn count_syncs(dir: &Path) -> Result<usize> {
+    let mut syncs = 0;
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "strace") {
+            ensure!(!is_being_written(&path), "{} is still written to", path.display());
+            syncs += fs::read_to_string(&path)?.lines().filter(|line| line.contains("sync(")).count();
         }
-        Ok(syncs)
     }
+    Ok(syncs)
 }
 
 /// Whether a running strace process writes to this file.

@@ -1,11 +1,13 @@
 //! The load generator: a fixed number of clients, each with one call at a time.
 
-use std::sync::Arc;
+use std::fmt;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use bytes::Bytes;
+use clap::ValueEnum;
 use hdrhistogram::Histogram;
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
@@ -13,19 +15,31 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::answer_monitor::AnswerMonitor;
-use crate::store::{LoadOperation, StoreClient, StoreCluster};
+use crate::store::StoreKind;
 
-/// Values are random slices of a buffer with this many random bytes.
-const POOL_BYTES: usize = 16 << 20;
-
+pub const VALUE_BYTES: usize = 1024;
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
-
 /// Concurrent writers that create the initial data.
 const FILL_WRITERS: usize = 64;
 
+/// Values are random slices of these random bytes.
+static POOL: LazyLock<Bytes> = LazyLock::new(|| {
+    let mut pool = vec![0; 16 << 20];
+    StdRng::seed_from_u64(0).fill_bytes(&mut pool);
+    pool.into()
+});
+
+/// The operation that the clients repeat.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LoadOperation {
+    Put,
+    /// Linearizable reads of existing keys
+    Get,
+}
+
 /// The configuration of a load.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize)]
 pub struct LoadShape {
     pub operation: LoadOperation,
     pub clients: usize,
@@ -36,133 +50,120 @@ pub struct LoadShape {
 
 impl Default for LoadShape {
     fn default() -> Self {
-        Self { operation: LoadOperation::Put, clients: 64, connections: 8, keys: 100_000, value_bytes: 1024 }
+        Self {
+            operation: LoadOperation::Put,
+            clients: 64,
+            connections: 8,
+            keys: 100_000,
+            value_bytes: VALUE_BYTES,
+        }
     }
 }
 
 /// The results of all clients.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize)]
 pub struct LoadResult {
     pub operations: u64,
+    pub per_second: f64,
+    pub p50_us: f64,
+    pub p99_us: f64,
     pub errors: u64,
     pub first_error: Option<String>,
-    pub elapsed: Duration,
-    pub latency_us: Histogram<u64>,
+}
+
+impl fmt::Display for LoadResult {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{:.0}/s, p50 {:.2} ms, p99 {:.2} ms",
+            self.per_second,
+            self.p50_us / 1e3,
+            self.p99_us / 1e3
+        )?;
+        self.first_error.iter().try_for_each(|first| write!(f, ", {} ERRORS, first: {first}", self.errors))
+    }
 }
 
 const WARMING: u8 = 0;
 const MEASURING: u8 = 1;
 const FINISHED: u8 = 2;
 
-/// Connected clients.
 #[derive(Debug)]
 pub struct LoadGenerator {
-    callers: Vec<StoreClient>,
-    pool: Bytes,
+    store: StoreKind,
+    connections: Vec<Channel>,
     shape: LoadShape,
     /// The number of clients started so far. Each client uses its number as its random seed.
     started_clients: AtomicU64,
 }
 
 impl LoadGenerator {
-    /// Connect to the leader. Several clients share a connection.
-    pub async fn connect(store: &StoreCluster, shape: LoadShape) -> Result<Self> {
-        let connections = connections(&store.leader().await?, shape).await?;
-        let callers = (0..shape.clients).zip(connections.iter().cycle());
-        let callers = callers.map(|(_, channel)| store.caller(channel.clone())).collect();
-        let pool = pool(shape.value_bytes);
-        Ok(Self { callers, pool, shape, started_clients: AtomicU64::default() })
+    pub async fn connect(store: StoreKind, leader: &str, shape: LoadShape) -> Result<Self> {
+        let endpoint = Endpoint::from_shared(format!("http://{leader}"))?;
+        let endpoint = endpoint.tcp_nodelay(true).timeout(CALL_TIMEOUT);
+        let mut connections = Vec::new();
+        for _ in 0..shape.connections {
+            connections.push(endpoint.connect().await.context("cannot connect to the leader")?);
+        }
+        Ok(Self::over(store, connections, shape))
+    }
+
+    pub fn over(store: StoreKind, connections: Vec<Channel>, shape: LoadShape) -> Self {
+        LazyLock::force(&POOL);
+        Self { store, connections, shape, started_clients: AtomicU64::default() }
+    }
+
+    /// New clients. Several of them share a connection.
+    pub fn clients(&self, count: usize) -> impl Iterator<Item = LoadClient> {
+        self.connections.iter().cycle().take(count).map(|channel| {
+            let random = StdRng::seed_from_u64(self.started_clients.fetch_add(1, Ordering::Relaxed));
+            LoadClient { store: self.store, channel: channel.clone(), shape: self.shape, random }
+        })
     }
 
     /// Write every key once.
     pub async fn fill(&self) -> Result<()> {
         let mut running = JoinSet::new();
-        for (number, caller) in (0..FILL_WRITERS).zip(self.callers.iter().cloned().cycle()) {
-            let (pool, shape) = (self.pool.clone(), self.shape);
+        for (first, mut client) in (0..).zip(self.clients(FILL_WRITERS)) {
             running.spawn(async move {
-                let mut random = StdRng::seed_from_u64(number as u64);
-                for index in (number as u64..shape.keys).step_by(FILL_WRITERS) {
-                    caller.put(key(index), random_value(&pool, shape.value_bytes, &mut random)).await?;
+                for index in (first..client.shape.keys).step_by(FILL_WRITERS) {
+                    client.put(key(index)).await.context("cannot fill the store")?;
                 }
-                Ok::<(), anyhow::Error>(())
+                anyhow::Ok(())
             });
         }
         running.join_all().await.into_iter().collect()
     }
 
-    /// Run all clients. Only calls after the warm-up are counted.
-    pub async fn run(&self, warm_up: Duration, measured: Duration) -> Result<LoadResult> {
-        self.run_around(warm_up, measured, async || Ok(()), async || Ok(()))
-            .await
-            .map(|(outcome, (), ())| outcome)
-    }
-
-    /// Like [`Self::run`]. Calls `before` and `after` at the beginning and at the end of the measured time.
-    pub async fn run_around<B, A>(
+    /// Run all clients. Only calls after the warm-up are counted. Also returns the results of `read_counters` at the
+    /// beginning and at the end of the measured time.
+    pub async fn run<T>(
         &self,
         warm_up: Duration,
         measured: Duration,
-        before: impl AsyncFnOnce() -> Result<B>,
-        after: impl AsyncFnOnce() -> Result<A>,
-    ) -> Result<(LoadResult, B, A)> {
-        let (mut running, phase) = (JoinSet::new(), Arc::new(AtomicU8::new(WARMING)));
-        for caller in self.callers.iter().cloned() {
-            let number = self.started_clients.fetch_add(1, Ordering::Relaxed);
-            running.spawn(client(number, caller, self.pool.clone(), self.shape, Arc::clone(&phase)));
-        }
+        read_counters: impl AsyncFn() -> Result<T>,
+    ) -> Result<(LoadResult, T, T)> {
+        let phase = Arc::new(AtomicU8::new(WARMING));
+        let clients = self.clients(self.shape.clients);
+        let running: JoinSet<_> = clients.map(|client| client.run(Arc::clone(&phase))).collect();
         tokio::time::sleep(warm_up).await;
-        let before = before().await?;
+        let before = read_counters().await?;
         let begun = Instant::now();
         phase.store(MEASURING, Ordering::Relaxed);
         tokio::time::sleep(measured).await;
         phase.store(FINISHED, Ordering::Relaxed);
         let elapsed = begun.elapsed();
-        let after = after().await?;
-        let results = running.join_all().await;
-        Ok((merge(results, elapsed)?, before, after))
+        let after = read_counters().await?;
+        Ok((merge(running.join_all().await, elapsed)?, before, after))
     }
 }
 
-/// Start clients that write until [`AnswerMonitor::stop`] is called.
-pub async fn start_writers(
-    leader: &str,
+#[derive(Debug)]
+pub struct LoadClient {
+    store: StoreKind,
+    channel: Channel,
     shape: LoadShape,
-    answers: &Arc<AnswerMonitor>,
-    running: &mut JoinSet<()>,
-) -> Result<()> {
-    let pool = pool(shape.value_bytes);
-    let connections = connections(leader, shape).await?;
-    for (number, channel) in (0..shape.clients as u64).zip(connections.iter().cycle()) {
-        let (caller, pool, answers) =
-            (StoreClient::Elastickv(channel.clone()), pool.clone(), Arc::clone(answers));
-        running.spawn(async move {
-            let mut random = StdRng::seed_from_u64(number);
-            while !answers.is_stopped() {
-                let key = key(random.random_range(0..shape.keys));
-                match caller.put(key, random_value(&pool, shape.value_bytes, &mut random)).await {
-                    Ok(()) => answers.acknowledged(),
-                    Err(_) => answers.failed(),
-                }
-            }
-        });
-    }
-    Ok(())
-}
-
-async fn connections(node: &str, shape: LoadShape) -> Result<Vec<Channel>> {
-    let endpoint = Endpoint::from_shared(format!("http://{node}"))?;
-    let endpoint = endpoint.tcp_nodelay(true).timeout(CALL_TIMEOUT);
-    let mut connections = Vec::new();
-    for _ in 0..shape.connections.clamp(1, shape.clients.max(1)) {
-        connections.push(endpoint.connect().await.context("cannot connect to the leader")?);
-    }
-    Ok(connections)
-}
-
-fn pool(value_bytes: usize) -> Bytes {
-    let mut pool = vec![0; POOL_BYTES + value_bytes];
-    StdRng::seed_from_u64(0).fill_bytes(&mut pool);
-    pool.into()
+    random: StdRng,
 }
 
 struct ClientResult {
@@ -171,57 +172,56 @@ struct ClientResult {
     first_error: Option<String>,
 }
 
-async fn client(
-    number: u64,
-    caller: StoreClient,
-    pool: Bytes,
-    shape: LoadShape,
-    phase: Arc<AtomicU8>,
-) -> Result<ClientResult> {
-    let mut random = StdRng::seed_from_u64(number);
-    let mut result = ClientResult { latency_us: Histogram::new(3)?, errors: 0, first_error: None };
-    loop {
-        let key = key(random.random_range(0..shape.keys));
-        let begun = Instant::now();
-        let response = match shape.operation {
-            LoadOperation::Put => caller.put(key, random_value(&pool, shape.value_bytes, &mut random)).await,
+impl LoadClient {
+    /// Run the operation once, on a random key.
+    pub async fn call(&mut self) -> Result<()> {
+        let key = key(self.random.random_range(0..self.shape.keys));
+        match self.shape.operation {
+            LoadOperation::Put => self.put(key).await,
             LoadOperation::Get => {
-                caller.get(key).await.and_then(|exists| exists.then_some(()).context("no such key"))
+                self.store.get(self.channel.clone(), key).await?.then_some(()).context("no such key")
             }
-        };
-        let took = begun.elapsed();
-        match phase.load(Ordering::Relaxed) {
-            WARMING => continue,
-            FINISHED => return Ok(result),
-            _ => {}
         }
-        match response {
-            Ok(()) => result.latency_us.record(took.as_micros() as u64)?,
-            Err(error) => {
-                result.errors += 1;
-                result.first_error.get_or_insert_with(|| format!("{error:#}"));
+    }
+
+    async fn put(&mut self, key: Bytes) -> Result<()> {
+        let bytes = self.shape.value_bytes;
+        let at = self.random.random_range(0..POOL.len() - bytes);
+        self.store.put(self.channel.clone(), key, POOL.slice(at..at + bytes)).await
+    }
+
+    async fn run(mut self, phase: Arc<AtomicU8>) -> Result<ClientResult> {
+        let mut result = ClientResult { latency_us: Histogram::new(3)?, errors: 0, first_error: None };
+        loop {
+            let begun = Instant::now();
+            let response = self.call().await;
+            match (phase.load(Ordering::Relaxed), response) {
+                (WARMING, _) => {}
+                (FINISHED, _) => return Ok(result),
+                (_, Ok(())) => result.latency_us.record(begun.elapsed().as_micros() as u64)?,
+                (_, Err(error)) => {
+                    result.errors += 1;
+                    result.first_error.get_or_insert_with(|| format!("{error:#}"));
+                }
             }
         }
     }
 }
 
 fn merge(all: Vec<Result<ClientResult>>, elapsed: Duration) -> Result<LoadResult> {
-    let mut latency_us = Histogram::new(3)?;
-    let (mut errors, mut first_error) = (0, None);
+    let (mut latency_us, mut errors, mut first_error) = (Histogram::<u64>::new(3)?, 0, None);
     for result in all {
         let result = result?;
-        latency_us.add(&result.latency_us).map_err(|error| anyhow!("{error}"))?;
+        latency_us.add(&result.latency_us)?;
         errors += result.errors;
         first_error = first_error.or(result.first_error);
     }
-    Ok(LoadResult { operations: latency_us.len(), errors, first_error, elapsed, latency_us })
+    let [p50_us, p99_us] = [0.5, 0.99].map(|quantile| latency_us.value_at_quantile(quantile) as f64);
+    let operations = latency_us.len();
+    let per_second = operations as f64 / elapsed.as_secs_f64();
+    Ok(LoadResult { operations, per_second, p50_us, p99_us, errors, first_error })
 }
 
-fn key(index: u64) -> Bytes {
+pub fn key(index: u64) -> Bytes {
     format!("key-{index:012}").into()
-}
-
-fn random_value(pool: &Bytes, bytes: usize, random: &mut StdRng) -> Bytes {
-    let at = random.random_range(0..POOL_BYTES);
-    pool.slice(at..at + bytes)
 }

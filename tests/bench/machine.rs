@@ -3,34 +3,21 @@
 use std::fs;
 use std::process::Command;
 
-use serde::Serialize;
+use serde_json::{Value, json};
 
-#[derive(Clone, Debug, Serialize)]
-pub struct Machine {
-    pub processor: String,
-    pub cores: usize,
-    pub memory_mib: u64,
-    pub kernel: String,
-    pub commit: String,
-}
-
-impl Machine {
-    pub fn detect() -> Self {
-        let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-        let cpu = read("/proc/cpuinfo");
-        let model = cpu.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));
-        let memory = read("/proc/meminfo");
-        let kib = memory
-            .lines()
-            .find_map(|line| line.strip_prefix("MemTotal:")?.trim().split(' ').next()?.parse().ok());
-        Self {
-            processor: model.map(|(_, name)| name.trim().to_owned()).unwrap_or_default(),
-            cores: std::thread::available_parallelism().map_or(0, usize::from),
-            memory_mib: kib.unwrap_or(0_u64) / 1024,
-            kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
-            commit: commit(),
-        }
-    }
+pub fn describe() -> Value {
+    let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
+    let field = |path: &str, name: &str| {
+        let text = read(path);
+        Some(text.lines().find(|line| line.starts_with(name))?.split_once(':')?.1.trim().to_owned())
+    };
+    json!({
+        "processor": field("/proc/cpuinfo", "model name"),
+        "cores": std::thread::available_parallelism().map_or(0, usize::from),
+        "memory": field("/proc/meminfo", "MemTotal"),
+        "kernel": read("/proc/sys/kernel/osrelease").trim(),
+        "commit": commit(),
+    })
 }
 
 fn commit() -> String {

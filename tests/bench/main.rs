@@ -13,18 +13,16 @@
     reason = "benchmarks use the clock, the file system and the terminal directly"
 )]
 
-mod answer_monitor;
-mod bench_dir;
 mod collect;
 mod compare;
 mod elastickv;
-mod encryption_all;
 mod encryption_cost;
 mod etcd;
 mod fsyncs;
 mod load;
 mod machine;
 mod measurement;
+mod medium;
 mod metrics;
 mod operator;
 mod overhead;
@@ -35,6 +33,8 @@ mod resource_usage;
 mod rewrite;
 mod store;
 
+use std::path::PathBuf;
+
 use anyhow::Result;
 use clap::{Parser, Subcommand};
 
@@ -44,6 +44,9 @@ use clap::{Parser, Subcommand};
 struct Arguments {
     #[command(subcommand)]
     benchmark: Benchmark,
+    /// File for the result of a single benchmark (default: a new one in tests/bench/results)
+    #[arg(long, global = true)]
+    output: Option<PathBuf>,
 }
 
 #[derive(Subcommand, Debug)]
@@ -53,7 +56,11 @@ enum Benchmark {
     /// Compare encrypted operations with plaintext ones, in short turns
     EncryptionCost(encryption_cost::EncryptionCostOptions),
     /// Measure the total cost of encryption: runs `pauses`, `overhead`, `encryption-cost` and a leader profile
-    EncryptionAll(encryption_all::EncryptionAllOptions),
+    EncryptionAll {
+        /// Run a shorter version that takes a few minutes
+        #[arg(long)]
+        quick: bool,
+    },
     /// Measure the longest pause for clients during cutovers and key rotations
     Pauses(pauses::PausesOptions),
     /// Measure how many bytes encryption adds to each value and log entry
@@ -65,27 +72,44 @@ enum Benchmark {
     /// Measure response times of status, help and shell completion
     Operator(operator::OperatorOptions),
     /// Compare each store's own count of disk syncs with strace
-    Fsyncs(fsyncs::FsyncsOptions),
+    Fsyncs,
 }
 
-impl Benchmark {
+impl Arguments {
     async fn run(self) -> Result<()> {
-        match self {
-            Benchmark::Compare(options) => compare::run(options).await,
-            Benchmark::EncryptionCost(options) => encryption_cost::run(options).await,
-            Benchmark::EncryptionAll(options) => encryption_all::run(options).await,
-            Benchmark::Pauses(options) => pauses::run(options).await,
-            Benchmark::Overhead(options) => overhead::run(options).await,
-            Benchmark::Collect(options) => collect::run(options).await,
-            Benchmark::Rewrite(options) => rewrite::run(options).await,
-            Benchmark::Operator(options) => operator::run(options).await,
-            Benchmark::Fsyncs(options) => fsyncs::run(options).await,
+        let file = |name| self.output.clone().unwrap_or_else(|| report::new_file(name));
+        match self.benchmark {
+            Benchmark::Compare(options) => compare::run(options, &file("compare")).await,
+            Benchmark::EncryptionCost(options) => {
+                encryption_cost::run(options, &file("encryption-cost")).await
+            }
+            Benchmark::EncryptionAll { quick } => encryption_all(quick).await,
+            Benchmark::Pauses(options) => pauses::run(options, &file("pauses")).await,
+            Benchmark::Overhead(options) => overhead::run(options, &file("overhead")).await,
+            Benchmark::Collect(options) => collect::run(options, &file("collect")).await,
+            Benchmark::Rewrite(options) => rewrite::run(options, &file("rewrite")).await,
+            Benchmark::Operator(options) => operator::run(options, &file("operator")).await,
+            Benchmark::Fsyncs => fsyncs::run().await,
         }
     }
+}
+
+async fn encryption_all(quick: bool) -> Result<()> {
+    for (line, full_options, quick_options) in [
+        ("encryption-cost", "", "--pairs 10 --media disk"),
+        ("compare --stores sealed,ours --clients 64 --media disk", "--rounds 1 --seconds 8", "--quick"),
+        ("pauses", "", "--clusters 2"),
+        ("overhead", "", "--values 200"),
+    ] {
+        let line = format!("bench {line} {}", if quick { quick_options } else { full_options });
+        println!("\n== {line}");
+        Box::pin(Arguments::parse_from(line.split_whitespace()).run()).await?;
+    }
+    Ok(())
 }
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    runtime.block_on(arguments.benchmark.run())
+    runtime.block_on(arguments.run())
 }

@@ -1,93 +1,101 @@
-//! One measurement: one store, one medium and one load, on a new cluster.
+//! One measurement of a comparison: one store, one medium and one load, on a new cluster.
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use serde::Serialize;
 
-use crate::bench_dir::{BenchDir, Medium};
-use crate::load::{LoadGenerator, LoadShape};
+use crate::compare::CompareOptions;
+use crate::load::{LoadGenerator, LoadOperation, LoadResult, LoadShape};
+use crate::medium::Medium;
 use crate::metrics::{self, Timings};
 use crate::probe::{self, MachineProbe};
+use crate::report;
 use crate::resource_usage::ResourceUsage;
-use crate::store::{LoadOperation, StoreCluster, StoreKind, SyncTracing};
+use crate::store::{StoreCluster, StoreKind};
 
-/// The duration of each part of a measurement.
-#[derive(Clone, Copy, Debug, Serialize)]
-pub struct MeasurementTimes {
-    pub warm_up: Duration,
-    pub measured: Duration,
-    pub probe_seconds: f64,
-    pub idle_timeout: Duration,
-}
-
-/// The result of a measurement.
 #[derive(Clone, Debug, Serialize)]
 pub struct Measurement {
     pub store: StoreKind,
-    pub medium: Medium,
-    pub shape: LoadShape,
-    pub round: usize,
     pub probe: MachineProbe,
-    pub per_second: f64,
-    pub p50_us: u64,
-    pub p99_us: u64,
-    pub max_us: u64,
-    pub operations: u64,
-    pub errors: u64,
-    pub first_error: Option<String>,
-    /// Disk syncs of all three nodes per operation.
-    pub syncs_per_operation: f64,
-    pub account: ResourceUsage,
+    pub load: LoadResult,
+    /// Disk syncs of all three nodes.
+    pub syncs: u64,
+    pub usage: ResourceUsage,
     /// The leader's time per step, from its metrics.
     pub timings: Timings,
 }
 
-/// Counters that are read at the beginning and at the end.
-struct StoreCounters {
-    account: ResourceUsage,
-    syncs: u64,
-    timings: Timings,
-}
-
 pub async fn run(
     kind: StoreKind,
-    bench_dir: &BenchDir,
+    medium: Medium,
     shape: LoadShape,
-    round: usize,
-    times: MeasurementTimes,
+    options: &CompareOptions,
 ) -> Result<Measurement> {
-    let probe = probe::measure(&bench_dir.path, times.probe_seconds, times.idle_timeout).await?;
-    let store = StoreCluster::start(kind, bench_dir, SyncTracing::Plain).await?;
-    let load = LoadGenerator::connect(&store, shape).await?;
+    let dir = medium.dir()?;
+    let (probe_seconds, idle_seconds) = if options.quick { (1.0, 5) } else { (2.0, 60) };
+    let idle_timeout = Duration::from_secs(if options.crowded { 0 } else { idle_seconds });
+    let probe = probe::measure(&dir, probe_seconds, idle_timeout).await?;
+    let store = StoreCluster::start(kind, medium, |_| {}).await?;
+    let generator = LoadGenerator::connect(kind, &store.leader().await?, shape).await?;
     if shape.operation == LoadOperation::Get {
-        load.fill().await.context("cannot fill the store")?;
+        generator.fill().await?;
     }
-    let read = async || read_counters(&store, bench_dir).await;
-    let (outcome, before, after) = load.run_around(times.warm_up, times.measured, read, read).await?;
+    let read_counters = async || {
+        let (syncs, timings) = (store.syncs().await?, store.timings().await.unwrap_or_default());
+        Ok((syncs, timings, ResourceUsage::read(&store.processes(), &dir)?))
+    };
+    let (warm_up, measured) = (Duration::from_secs(options.warm_up), Duration::from_secs(options.seconds));
+    let (load, (syncs_before, timings_before, usage_before), (syncs, timings, usage)) =
+        generator.run(warm_up, measured, read_counters).await?;
     store.end().await?;
-    let at = |quantile| outcome.latency_us.value_at_quantile(quantile);
+    eprintln!("{kind:?}, {medium:?}, {:?}, {} clients: {load}; {probe:.0?}", shape.operation, shape.clients);
     Ok(Measurement {
         store: kind,
-        medium: bench_dir.medium,
-        shape,
-        round,
         probe,
-        per_second: outcome.operations as f64 / outcome.elapsed.as_secs_f64(),
-        p50_us: at(0.5),
-        p99_us: at(0.99),
-        max_us: outcome.latency_us.max(),
-        operations: outcome.operations,
-        errors: outcome.errors,
-        first_error: outcome.first_error,
-        syncs_per_operation: (after.syncs - before.syncs) as f64 / outcome.operations.max(1) as f64,
-        account: after.account.since(&before.account),
-        timings: metrics::since(&before.timings, &after.timings),
+        load,
+        syncs: syncs - syncs_before,
+        usage: usage.since(&usage_before),
+        timings: metrics::since(&timings_before, &timings),
     })
 }
 
-async fn read_counters(store: &StoreCluster, bench_dir: &BenchDir) -> Result<StoreCounters> {
-    let syncs = store.syncs().await?;
-    let timings = store.timings().await.unwrap_or_default();
-    Ok(StoreCounters { account: ResourceUsage::read(&store.processes(), &bench_dir.path)?, syncs, timings })
+/// One store under one load: medians over all measurements.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct StoreSummary {
+    pub per_second: f64,
+    pub per_second_low: f64,
+    pub per_second_high: f64,
+    pub p50_us: f64,
+    pub p99_us: f64,
+    pub syncs_per_operation: f64,
+    pub device_flushes_per_operation: f64,
+    pub device_bytes_per_operation: f64,
+    /// CPU time per operation: all servers, and the load generator.
+    pub servers_cpu_us: f64,
+    pub load_cpu_us: f64,
+    pub errors: u64,
+}
+
+impl StoreSummary {
+    pub fn of(store: StoreKind, measurements: &[Measurement]) -> Self {
+        let all = || measurements.iter().filter(|one| one.store == store);
+        let rates = || all().map(|one| one.load.per_second);
+        let per_operation = |total: fn(&Measurement) -> f64| {
+            report::median(all().map(|one| total(one) / one.load.operations.max(1) as f64))
+        };
+        Self {
+            per_second: report::median(rates()),
+            per_second_low: rates().fold(f64::MAX, f64::min),
+            per_second_high: rates().fold(0.0, f64::max),
+            p50_us: report::median(all().map(|one| one.load.p50_us)),
+            p99_us: report::median(all().map(|one| one.load.p99_us)),
+            syncs_per_operation: per_operation(|one| one.syncs as f64),
+            device_flushes_per_operation: per_operation(|one| one.usage.device_flushes as f64),
+            device_bytes_per_operation: per_operation(|one| one.usage.device_written as f64),
+            servers_cpu_us: per_operation(|one| one.usage.servers_cpu * 1e6),
+            load_cpu_us: per_operation(|one| one.usage.load_cpu * 1e6),
+            errors: all().map(|one| one.load.errors).sum(),
+        }
+    }
 }

@@ -4,18 +4,16 @@
 //! has no other load. If a time limit is missed, the benchmark exits with an error after it has saved all
 //! results.
 
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use elastickv_tests::cluster::Cluster;
-use elastickv_tests::wait::TIMEOUT;
 use elastickv_tests::workspace;
 use serde::Serialize;
+use serde_json::json;
 
-use crate::bench_dir::{BenchDir, Medium};
-use crate::machine::Machine;
+use crate::medium::Medium;
 use crate::{elastickv, report};
 
 #[derive(clap::Args, Clone, Debug)]
@@ -23,151 +21,111 @@ pub struct OperatorOptions {
     /// Runs of each command
     #[arg(long, default_value_t = 500)]
     runs: usize,
-    /// File for the result (default: a new one in tests/bench/results)
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
-/// A command and the limit for its 99th percentile.
-struct TimedCommand {
-    name: &'static str,
-    line: &'static str,
-    limit: Option<Duration>,
-}
-
-const COMMANDS: [TimedCommand; 6] = [
-    TimedCommand { name: "help", line: "--help", limit: Some(Duration::from_millis(10)) },
-    TimedCommand { name: "cluster status", line: "cluster status", limit: Some(Duration::from_millis(50)) },
-    TimedCommand {
-        name: "encryption status",
-        line: "encryption status",
-        limit: Some(Duration::from_millis(50)),
-    },
-    TimedCommand { name: "keys list", line: "encryption keys list", limit: None },
-    TimedCommand { name: "doctor", line: "doctor", limit: None },
-    TimedCommand {
-        name: "tab key: ids of keys",
-        line: "-- 6 elastickv-admin --endpoint ENDPOINT encryption keys show",
-        limit: Some(Duration::from_millis(250)),
-    },
+/// Name, command line, and limit for the 99th percentile in milliseconds.
+const COMMANDS: [(&str, &str, Option<f64>); 6] = [
+    ("help", "--help", Some(10.0)),
+    ("cluster status", "cluster status", Some(50.0)),
+    ("encryption status", "encryption status", Some(50.0)),
+    ("keys list", "encryption keys list", None),
+    ("doctor", "doctor", None),
+    ("tab key: ids of keys", "-- 6 elastickv-admin --endpoint ENDPOINT encryption keys show", Some(250.0)),
 ];
 
 #[derive(Debug, Serialize)]
 struct ResponseTimes {
     name: &'static str,
-    runs: usize,
     p50_ms: f64,
     p99_ms: f64,
     most_ms: f64,
     limit_ms: Option<f64>,
-    /// `None` if there is no limit.
-    holds: Option<bool>,
 }
 
-#[derive(Debug, Serialize)]
-struct OperatorBenchmark {
-    taken_at_unix: u64,
-    machine: Machine,
-    answered: Vec<ResponseTimes>,
-}
-
-pub async fn run(options: OperatorOptions) -> Result<()> {
-    let bench_dir = BenchDir::on(Medium::Disk)?;
-    let cluster = elastickv::cluster_config(&bench_dir)?.encrypted().start().await?;
-    let leader = cluster.leader(TIMEOUT).await?;
-    cluster.node(leader).client().enable_storage().await?;
-    cluster.node(leader).client().enable_raft().await?;
+pub async fn run(options: OperatorOptions, file: &Path) -> Result<()> {
+    let cluster = elastickv::cluster_config(Medium::Disk)?.encrypted().start().await?;
+    elastickv::enable_encryption(&cluster).await?;
+    let endpoint = cluster.nodes().first().context("no nodes")?.address.to_string();
     let mut answered = Vec::new();
-    for timed in &COMMANDS {
-        let times = measure(&cluster, timed, options.runs)?;
-        println!("{}", line(&times));
-        answered.push(times);
+    for (name, line, limit_ms) in COMMANDS {
+        let times = measure(&endpoint, line, options.runs).context(name)?;
+        answered.push(ResponseTimes::of(name, &times, limit_ms));
     }
     cluster.finish().await?;
-    let result =
-        OperatorBenchmark { taken_at_unix: report::now_unix()?, machine: Machine::detect(), answered };
-    let path =
-        report::save(&format!("operator-{}", result.taken_at_unix), options.output.as_deref(), &result)?;
-    println!("written to {}", path.display());
-    check_limits(&result.answered)
+    report::print_table(answered.iter().map(ResponseTimes::columns));
+    report::save(file, json!({ "runs": options.runs, "answered": answered }))?;
+    check_limits(&answered)
 }
 
-/// Fail if a limit was missed.
 fn check_limits(answered: &[ResponseTimes]) -> Result<()> {
-    let missed: Vec<&str> =
-        answered.iter().filter(|times| times.holds == Some(false)).map(|times| times.name).collect();
+    let missed: Vec<_> = answered.iter().filter(|times| !times.holds()).map(|times| times.name).collect();
     ensure!(missed.is_empty(), "slower than the limit: {}", missed.join(", "));
     Ok(())
 }
 
-/// Run a command several times in a row.
-fn measure(cluster: &Cluster, timed: &TimedCommand, runs: usize) -> Result<ResponseTimes> {
+/// Run a command several times in a row. Returns the times in milliseconds, sorted.
+fn measure(endpoint: &str, line: &str, runs: usize) -> Result<Vec<f64>> {
     let admin = workspace::admin()?;
-    let endpoint = cluster.nodes().first().context("no nodes")?.address.to_string();
     let mut times = Vec::with_capacity(runs);
     for _ in 0..runs {
         let mut command = Command::new(&admin);
-        command.env("ELASTICKV_ENDPOINT", &endpoint).stdin(Stdio::null());
-        command.args(timed.line.split(' ').map(|word| if word == "ENDPOINT" { &endpoint } else { word }));
-        let completes = timed.line.starts_with("-- ");
+        command.env("ELASTICKV_ENDPOINT", endpoint).stdin(Stdio::null());
+        command.args(line.split(' ').map(|word| if word == "ENDPOINT" { endpoint } else { word }));
+        let completes = line.starts_with("-- ");
         if completes {
             // The word to complete.
             command.arg("").env("ELASTICKV_ADMIN_COMPLETE", "bash");
         }
         let began = Instant::now();
         let output = command.output()?;
-        times.push(began.elapsed());
-        ensure!(output.status.success() && !output.stdout.is_empty(), "{}: {output:?}", timed.name);
+        times.push(began.elapsed().as_secs_f64() * 1e3);
+        ensure!(output.status.success() && !output.stdout.is_empty(), "{output:?}");
         // If no member answers in time, the completion offers flags instead of ids.
         let mut lines = output.stdout.split(|byte| *byte == b'\n');
         let ids = lines.any(|line| line.first().is_some_and(u8::is_ascii_digit));
-        ensure!(!completes || ids, "{}: no ids offered: {output:?}", timed.name);
+        ensure!(!completes || ids, "no ids offered: {output:?}");
     }
-    times.sort_unstable();
-    let at = |share: usize| times.get((times.len() * share / 100).min(times.len().saturating_sub(1)));
-    let ms = |time: Option<&Duration>| time.map_or(f64::NAN, |time| time.as_secs_f64() * 1e3);
-    let (p50_ms, p99_ms, most_ms) = (ms(at(50)), ms(at(99)), ms(times.last()));
-    let limit_ms = timed.limit.map(|limit| limit.as_secs_f64() * 1e3);
-    let holds = holds(p99_ms, limit_ms);
-    Ok(ResponseTimes { name: timed.name, runs, p50_ms, p99_ms, most_ms, limit_ms, holds })
+    times.sort_by(f64::total_cmp);
+    Ok(times)
 }
 
-/// Without a measurement (NaN), the limit counts as missed.
-fn holds(p99_ms: f64, limit_ms: Option<f64>) -> Option<bool> {
-    limit_ms.map(|limit| p99_ms <= limit)
-}
+impl ResponseTimes {
+    fn of(name: &'static str, sorted_ms: &[f64], limit_ms: Option<f64>) -> Self {
+        let at = |percent: usize| {
+            *sorted_ms.get(sorted_ms.len() * percent / 100).or(sorted_ms.last()).unwrap_or(&f64::NAN)
+        };
+        Self { name, p50_ms: at(50), p99_ms: at(99), most_ms: at(100), limit_ms }
+    }
 
-fn line(times: &ResponseTimes) -> String {
-    let verdict = match (times.limit_ms, times.holds) {
-        (Some(limit), Some(true)) => format!("met: at most {limit:.0} ms"),
-        (Some(limit), _) => format!("MISSED: at most {limit:.0} ms"),
-        (None, _) => "no limit".to_owned(),
-    };
-    format!(
-        "{:22} p50 {:7.1} ms  p99 {:7.1} ms  max {:7.1} ms   {verdict}",
-        times.name, times.p50_ms, times.p99_ms, times.most_ms
-    )
+    /// Without a measurement (NaN), the limit counts as missed.
+    fn holds(&self) -> bool {
+        self.limit_ms.is_none_or(|limit| self.p99_ms <= limit)
+    }
+
+    fn columns(&self) -> report::Row {
+        let verdict = if self.holds() { "met" } else { "MISSED" };
+        vec![
+            ("COMMAND", self.name.to_owned()),
+            ("P50 MS", format!("{:.1}", self.p50_ms)),
+            ("P99 MS", format!("{:.1}", self.p99_ms)),
+            ("MAX MS", format!("{:.1}", self.most_ms)),
+            ("LIMIT", self.limit_ms.map_or("none".to_owned(), |limit| format!("{verdict}: {limit:.0} ms"))),
+        ]
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn answered(name: &'static str, p99_ms: f64, limit_ms: Option<f64>) -> ResponseTimes {
-        let holds = holds(p99_ms, limit_ms);
-        ResponseTimes { name, runs: 1, p50_ms: p99_ms, p99_ms, most_ms: p99_ms, limit_ms, holds }
-    }
-
     #[test]
     fn a_missed_limit_is_an_error() {
-        let (met, no_limit) = (answered("a", 9.0, Some(10.0)), answered("b", 99.0, None));
-        let missed = answered("c", 10.1, Some(10.0));
-        assert!(line(&missed).contains("MISSED"));
-        let unmeasured = answered("d", f64::NAN, Some(10.0));
+        let (met, no_limit) =
+            (ResponseTimes::of("a", &[9.0], Some(10.0)), ResponseTimes::of("b", &[99.0], None));
         assert!(check_limits(&[met, no_limit]).is_ok());
-        assert_eq!(
-            check_limits(&[missed, unmeasured]).unwrap_err().to_string(),
-            "slower than the limit: c, d"
-        );
+        let missed = ResponseTimes::of("c", &[10.1], Some(10.0));
+        assert!(missed.columns().iter().any(|(_, cell)| cell.contains("MISSED")));
+        let error = check_limits(&[missed, ResponseTimes::of("d", &[], Some(10.0))]).unwrap_err();
+        assert_eq!(error.to_string(), "slower than the limit: c, d");
     }
 }

@@ -5,27 +5,26 @@
 //! first, shows the pauses that the machine itself causes.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use elastickv_proto::DekPurpose;
 use elastickv_tests::client::Client;
-use elastickv_tests::cluster::Cluster;
 use elastickv_tests::test_slots;
-use elastickv_tests::wait::TIMEOUT;
 use serde::Serialize;
+use serde_json::json;
+use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
-use crate::answer_monitor::AnswerMonitor;
-use crate::bench_dir::{BenchDir, Medium};
-use crate::load::{self, LoadShape};
-use crate::machine::Machine;
-use crate::store::LoadOperation;
+use crate::load::{LoadGenerator, LoadShape};
+use crate::medium::Medium;
+use crate::store::StoreKind;
 use crate::{elastickv, report};
 
+const WARM_UP: Duration = Duration::from_secs(1);
 /// How long to continue measuring after a step has completed.
 const SETTLE_TIME: Duration = Duration::from_millis(250);
 
@@ -34,16 +33,8 @@ pub struct PausesOptions {
     /// Number of clusters, one after the other
     #[arg(long, default_value_t = 50)]
     clusters: usize,
-    #[arg(long, default_value_t = 64)]
-    clients: usize,
-    /// Seconds of load before the first window
-    #[arg(long, default_value_t = 1)]
-    warm_up: u64,
     #[arg(long, value_enum, default_value_t = Medium::Disk)]
     medium: Medium,
-    /// Where the result is written; by default below tests/bench/results
-    #[arg(long)]
-    output: Option<PathBuf>,
 }
 
 /// The operation within a time window.
@@ -60,85 +51,78 @@ enum MeasuredStep {
 
 #[derive(Clone, Copy, Debug, Serialize)]
 struct Window {
+    /// The longest time without an acknowledged write to any client.
     longest_gap_ms: f64,
     acknowledged: u64,
     failed: u64,
+    #[serde(skip)]
+    gap_began: Instant,
 }
 
-#[derive(Clone, Copy, Debug, Serialize)]
-struct PauseSummary {
-    samples: usize,
-    median_gap_ms: f64,
-    longest_gap_ms: f64,
-    acknowledged: u64,
-    failed: u64,
+impl Window {
+    fn begin() -> Self {
+        Self { longest_gap_ms: 0.0, acknowledged: 0, failed: 0, gap_began: Instant::now() }
+    }
+
+    fn count(&mut self, is_acknowledged: bool) {
+        if is_acknowledged {
+            self.end_gap();
+            self.acknowledged += 1;
+        } else {
+            self.failed += 1;
+        }
+    }
+
+    fn end_gap(&mut self) {
+        self.longest_gap_ms = self.longest_gap_ms.max(self.gap_began.elapsed().as_secs_f64() * 1e3);
+        self.gap_began = Instant::now();
+    }
 }
 
-#[derive(Debug, Serialize)]
-struct PauseReport {
-    taken_at_unix: u64,
-    machine: Machine,
-    medium: Medium,
-    clients: usize,
-    summary: BTreeMap<MeasuredStep, PauseSummary>,
-    windows: BTreeMap<MeasuredStep, Vec<Window>>,
-}
-
-pub async fn run(options: PausesOptions) -> Result<()> {
+pub async fn run(options: PausesOptions, file: &Path) -> Result<()> {
     let _slot = test_slots::acquire_all().await?;
-    let bench_dir = BenchDir::on(options.medium)?;
     let mut windows: BTreeMap<MeasuredStep, Vec<Window>> = BTreeMap::new();
     for number in 0..options.clusters {
-        for (step, window) in one_cluster(&bench_dir, &options).await? {
-            eprintln!("cluster {number}: {step:?}: {window:?}");
+        for (step, window) in one_cluster(options.medium).await? {
+            eprintln!("cluster {number}: {step:?}: {:.1} ms", window.longest_gap_ms);
             windows.entry(step).or_default().push(window);
         }
     }
-    let summary = windows.iter().map(|(step, windows)| (*step, PauseSummary::of(windows))).collect();
-    let pauses = PauseReport {
-        taken_at_unix: report::now_unix()?,
-        machine: Machine::detect(),
-        medium: options.medium,
-        clients: options.clients,
-        summary,
-        windows,
-    };
-    let path = report::save(&format!("pauses-{}", pauses.taken_at_unix), options.output.as_deref(), &pauses)?;
-    pauses.print();
-    println!("written to {}", path.display());
-    Ok(())
+    println!("longest time without an acknowledged write");
+    report::print_table(windows.iter().map(|(step, windows)| columns(*step, windows)));
+    report::save(file, json!({ "medium": options.medium, "windows": windows }))
 }
 
-async fn one_cluster(bench_dir: &BenchDir, options: &PausesOptions) -> Result<Vec<(MeasuredStep, Window)>> {
-    let cluster = elastickv::cluster_config(bench_dir)?.encrypted().start().await?;
-    let (answers, mut clients) = (Arc::new(AnswerMonitor::default()), JoinSet::new());
-    let shape = LoadShape { operation: LoadOperation::Put, clients: options.clients, ..LoadShape::default() };
-    load::start_writers(&cluster_leader(&cluster).await?, shape, &answers, &mut clients).await?;
-    tokio::time::sleep(Duration::from_secs(options.warm_up)).await;
+async fn one_cluster(medium: Medium) -> Result<Vec<(MeasuredStep, Window)>> {
+    let cluster = elastickv::cluster_config(medium)?.encrypted().start().await?;
+    let leader = elastickv::leader(&cluster).await?.address.to_string();
+    let shape = LoadShape::default();
+    let load = LoadGenerator::connect(StoreKind::Sealed, &leader, shape).await?;
+    let (current, mut writers) = (Arc::new(Mutex::new(Window::begin())), JoinSet::<()>::new());
+    for mut writer in load.clients(shape.clients) {
+        let current = Arc::clone(&current);
+        writers.spawn(async move {
+            loop {
+                let is_acknowledged = writer.call().await.is_ok();
+                current.lock().await.count(is_acknowledged);
+            }
+        });
+    }
+    tokio::time::sleep(WARM_UP).await;
     let mut windows = Vec::new();
     for &step in MeasuredStep::value_variants() {
-        windows.push((step, window(&cluster, step, &answers).await?));
+        let client = elastickv::leader(&cluster).await?.client();
+        *current.lock().await = Window::begin();
+        step.perform(&client).await.with_context(|| format!("{step:?}"))?;
+        tokio::time::sleep(SETTLE_TIME).await;
+        let mut window = *current.lock().await;
+        window.end_gap();
+        ensure!(window.acknowledged > 0, "nothing was acknowledged during {step:?}");
+        windows.push((step, window));
     }
-    answers.stop();
-    clients.join_all().await;
+    writers.shutdown().await;
     cluster.finish().await?;
     Ok(windows)
-}
-
-async fn cluster_leader(cluster: &Cluster) -> Result<String> {
-    let leader = cluster.leader(TIMEOUT).await?;
-    Ok(cluster.node(leader).address.to_string())
-}
-
-async fn window(cluster: &Cluster, step: MeasuredStep, answers: &AnswerMonitor) -> Result<Window> {
-    let leader = cluster.leader(TIMEOUT).await?;
-    let client = cluster.node(leader).client();
-    answers.begin();
-    step.perform(&client).await.with_context(|| format!("{step:?}"))?;
-    tokio::time::sleep(SETTLE_TIME).await;
-    let (longest_gap, acknowledged, failed) = answers.end();
-    ensure!(acknowledged > 0, "nothing was acknowledged during {step:?}");
-    Ok(Window { longest_gap_ms: longest_gap.as_secs_f64() * 1e3, acknowledged, failed })
 }
 
 impl MeasuredStep {
@@ -164,47 +148,20 @@ impl MeasuredStep {
     }
 }
 
-impl PauseSummary {
-    fn verdict(&self, limits: Option<(f64, f64)>) -> String {
-        let Some((median, max)) = limits else { return "no limit".to_owned() };
-        let is_met = self.median_gap_ms <= median && self.longest_gap_ms <= max && self.failed == 0;
-        format!("{}: median {median:.0} ms, max {max:.0} ms", if is_met { "met" } else { "missed" })
-    }
-
-    fn of(windows: &[Window]) -> Self {
-        let pauses = || windows.iter().map(|window| window.longest_gap_ms);
-        Self {
-            samples: windows.len(),
-            median_gap_ms: report::median(pauses().collect()),
-            longest_gap_ms: pauses().fold(0.0, f64::max),
-            acknowledged: windows.iter().map(|window| window.acknowledged).sum(),
-            failed: windows.iter().map(|window| window.failed).sum(),
-        }
-    }
-}
-
-impl PauseReport {
-    fn print(&self) {
-        println!(
-            "{} clients, {}; longest time without an acknowledged write",
-            self.clients,
-            self.medium.name()
-        );
-        println!(
-            "{:15} {:>7} {:>10} {:>8} {:>12} {:>6}  LIMITS",
-            "STEP", "SAMPLES", "MEDIAN MS", "MAX MS", "ACKNOWLEDGED", "FAILED"
-        );
-        for (step, summary) in &self.summary {
-            println!(
-                "{:15} {:>7} {:>10.1} {:>8.1} {:>12} {:>6}  {}",
-                format!("{step:?}"),
-                summary.samples,
-                summary.median_gap_ms,
-                summary.longest_gap_ms,
-                summary.acknowledged,
-                summary.failed,
-                summary.verdict(step.limits())
-            );
-        }
-    }
+fn columns(step: MeasuredStep, windows: &[Window]) -> report::Row {
+    let gaps = || windows.iter().map(|window| window.longest_gap_ms);
+    let (median, max) = (report::median(gaps()), gaps().fold(0.0, f64::max));
+    let failed: u64 = windows.iter().map(|window| window.failed).sum();
+    let verdict = step.limits().map_or("no limit".to_owned(), |(median_limit, max_limit)| {
+        let is_met = median <= median_limit && max <= max_limit && failed == 0;
+        format!("{}: median {median_limit} ms, max {max_limit} ms", if is_met { "met" } else { "missed" })
+    });
+    vec![
+        ("STEP", format!("{step:?}")),
+        ("MEDIAN MS", format!("{median:.1}")),
+        ("MAX MS", format!("{max:.1}")),
+        ("ACKNOWLEDGED", windows.iter().map(|window| window.acknowledged).sum::<u64>().to_string()),
+        ("FAILED", failed.to_string()),
+        ("LIMITS", verdict),
+    ]
 }

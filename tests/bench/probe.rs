@@ -1,6 +1,6 @@
 //! Measure the idle CPU time and the sync speed of the disk before a benchmark.
 
-use std::fs::{self, File};
+use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -16,8 +16,6 @@ pub struct MachineProbe {
     /// Idle time in percent of all cores, over one second.
     pub idle: f64,
     pub syncs_per_second: f64,
-    pub sync_p50_us: f64,
-    pub sync_p99_us: f64,
 }
 
 /// Wait until the machine is idle, at most for `idle_timeout`. Then sync single blocks for `seconds`.
@@ -27,37 +25,15 @@ pub async fn measure(dir: &Path, seconds: f64, idle_timeout: Duration) -> Result
     while idle < MIN_IDLE_PERCENT && begun.elapsed() < idle_timeout {
         idle = idle_share().await?;
     }
-    let path = dir.join(format!("probe-{}", std::process::id()));
-    let latencies = {
-        let path = path.clone();
-        tokio::task::spawn_blocking(move || sync_for(&path, seconds)).await?
-    };
-    fs::remove_file(&path).context("cannot remove the probe's file")?;
-    let mut latencies = latencies?;
-    latencies.sort_unstable();
-    let percentile = |share: f64| {
-        latencies.get((latencies.len() as f64 * share) as usize).map_or(0.0, |took| took.as_secs_f64() * 1e6)
-    };
-    Ok(MachineProbe {
-        idle,
-        syncs_per_second: latencies.len() as f64 / seconds,
-        sync_p50_us: percentile(0.5),
-        sync_p99_us: percentile(0.99),
-    })
-}
-
-fn sync_for(path: &Path, seconds: f64) -> Result<Vec<Duration>> {
-    let file = File::create(path).context("cannot create the probe's file")?;
-    let mut latencies = Vec::new();
-    let begun = Instant::now();
+    let file = tempfile::NamedTempFile::new_in(dir).context("cannot create the probe's file")?;
+    let (begun, mut syncs) = (Instant::now(), 0);
     while begun.elapsed().as_secs_f64() < seconds {
-        let sync_start = Instant::now();
         // Overwrite the same blocks, as a preallocated log does.
-        file.write_all_at(&BLOCK, (latencies.len() as u64 % 256) * BLOCK.len() as u64)?;
-        file.sync_data()?;
-        latencies.push(sync_start.elapsed());
+        file.as_file().write_all_at(&BLOCK, (syncs % 256) * BLOCK.len() as u64)?;
+        file.as_file().sync_data()?;
+        syncs += 1;
     }
-    Ok(latencies)
+    Ok(MachineProbe { idle, syncs_per_second: syncs as f64 / seconds })
 }
 
 async fn idle_share() -> Result<f64> {

@@ -1,15 +1,21 @@
 //! A common interface to elastickv and etcd.
 
+use std::process::Command;
+
 use anyhow::Result;
 use bytes::Bytes;
 use clap::ValueEnum;
+use elastickv_tests::cluster::Cluster;
+use elastickv_tests::process::ProcessConfig;
+use elastickv_tests::wait::TIMEOUT;
+use elastickv_tests::workspace;
 use serde::Serialize;
 use tonic::transport::Channel;
 
-use crate::bench_dir::BenchDir;
-use crate::elastickv::Elastickv;
-use crate::etcd::Etcd;
-use crate::metrics::Timings;
+use crate::elastickv;
+use crate::etcd::{self, Etcd};
+use crate::medium::Medium;
+use crate::metrics::{self, Timings};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -24,113 +30,96 @@ pub enum StoreKind {
 }
 
 impl StoreKind {
-    pub fn name(self) -> &'static str {
+    /// The first line of the server's `--version`.
+    pub fn version(self) -> Result<String> {
+        let program = if self == StoreKind::Etcd { etcd::program()? } else { workspace::plain_server()? };
+        let output = Command::new(program).arg("--version").output()?;
+        Ok(String::from_utf8_lossy(&output.stdout).lines().next().unwrap_or_default().to_owned())
+    }
+
+    pub async fn put(self, channel: Channel, key: Bytes, value: Bytes) -> Result<()> {
         match self {
-            StoreKind::Elastickv => "ours",
-            StoreKind::Sealed => "sealed",
-            StoreKind::Etcd => "etcd",
+            StoreKind::Elastickv | StoreKind::Sealed => elastickv::put(channel, key, value).await,
+            StoreKind::Etcd => etcd::put(channel, key, value).await,
         }
     }
-}
 
-/// The operation that the clients repeat.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, ValueEnum, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum LoadOperation {
-    Put,
-    /// Linearizable reads of existing keys
-    Get,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum SyncTracing {
-    Plain,
-    /// Under strace, which counts the syncs.
-    Strace,
+    /// Returns whether the key exists.
+    pub async fn get(self, channel: Channel, key: Bytes) -> Result<bool> {
+        match self {
+            StoreKind::Elastickv | StoreKind::Sealed => elastickv::get(channel, key).await,
+            StoreKind::Etcd => etcd::get(channel, key).await,
+        }
+    }
 }
 
 /// A running cluster of three nodes.
 #[derive(Debug)]
 pub enum StoreCluster {
-    Elastickv(Elastickv),
+    Elastickv(Box<Cluster>),
     Etcd(Etcd),
 }
 
 impl StoreCluster {
-    pub async fn start(kind: StoreKind, bench_dir: &BenchDir, tracing: SyncTracing) -> Result<Self> {
-        Ok(match kind {
-            StoreKind::Elastickv => StoreCluster::Elastickv(Elastickv::start(bench_dir, tracing).await?),
-            StoreKind::Sealed => StoreCluster::Elastickv(Elastickv::start_sealed(bench_dir, tracing).await?),
-            StoreKind::Etcd => StoreCluster::Etcd(Etcd::start(bench_dir, tracing).await?),
-        })
+    /// `prepare` can change the command of each node.
+    pub async fn start(
+        kind: StoreKind,
+        medium: Medium,
+        prepare: impl Fn(&mut ProcessConfig),
+    ) -> Result<Self> {
+        let config = match kind {
+            StoreKind::Elastickv => elastickv::cluster_config(medium)?,
+            StoreKind::Sealed => elastickv::cluster_config(medium)?.encrypted(),
+            StoreKind::Etcd => return Ok(Self::Etcd(Etcd::start(medium, prepare).await?)),
+        };
+        let cluster = config.prepare().await?;
+        cluster.nodes().iter().for_each(|node| node.process.change(&prepare));
+        cluster.start_all()?;
+        cluster.settle(TIMEOUT).await?;
+        if kind == StoreKind::Sealed {
+            elastickv::enable_encryption(&cluster).await?;
+        }
+        Ok(Self::Elastickv(Box::new(cluster)))
     }
 
+    /// The address of the leader.
     pub async fn leader(&self) -> Result<String> {
         match self {
-            StoreCluster::Elastickv(store) => store.leader().await,
-            StoreCluster::Etcd(store) => store.leader().await,
+            Self::Elastickv(cluster) => Ok(elastickv::leader(cluster).await?.address.to_string()),
+            Self::Etcd(etcd) => etcd.leader().await,
         }
     }
 
     pub fn processes(&self) -> Vec<u32> {
         match self {
-            StoreCluster::Elastickv(store) => store.processes(),
-            StoreCluster::Etcd(store) => store.processes(),
+            Self::Elastickv(cluster) => cluster.nodes().iter().filter_map(|node| node.process.id()).collect(),
+            Self::Etcd(etcd) => etcd.processes(),
         }
     }
 
     /// The number of disk syncs of all nodes, from their metrics.
     pub async fn syncs(&self) -> Result<u64> {
         match self {
-            StoreCluster::Elastickv(store) => store.syncs().await,
-            StoreCluster::Etcd(store) => store.syncs().await,
+            Self::Elastickv(cluster) => elastickv::syncs(cluster).await,
+            Self::Etcd(etcd) => etcd.syncs().await,
         }
     }
 
     /// The leader's time per step, from its metrics.
     pub async fn timings(&self) -> Result<Timings> {
         match self {
-            StoreCluster::Elastickv(store) => store.timings().await,
-            StoreCluster::Etcd(store) => store.timings().await,
+            Self::Elastickv(cluster) => {
+                let page = elastickv::leader(cluster).await?.http("/metrics").await?;
+                Ok(metrics::timings(&page.body, "elastickv_"))
+            }
+            Self::Etcd(etcd) => etcd.timings().await,
         }
     }
 
-    /// Stop all nodes. Returns the number of syncs that strace counted, if it was used.
-    pub async fn end(self) -> Result<Option<u64>> {
+    pub async fn end(self) -> Result<()> {
         match self {
-            StoreCluster::Elastickv(store) => store.end().await,
-            StoreCluster::Etcd(store) => store.end().await,
-        }
-    }
-
-    pub fn caller(&self, channel: Channel) -> StoreClient {
-        match self {
-            StoreCluster::Elastickv(_) => StoreClient::Elastickv(channel),
-            StoreCluster::Etcd(_) => StoreClient::Etcd(channel),
-        }
-    }
-}
-
-/// A client of one of the stores.
-#[derive(Clone, Debug)]
-pub enum StoreClient {
-    Elastickv(Channel),
-    Etcd(Channel),
-}
-
-impl StoreClient {
-    pub async fn put(&self, key: Bytes, value: Bytes) -> Result<()> {
-        match self {
-            StoreClient::Elastickv(channel) => crate::elastickv::put(channel.clone(), key, value).await,
-            StoreClient::Etcd(channel) => crate::etcd::put(channel.clone(), key, value).await,
-        }
-    }
-
-    /// Returns whether the key exists.
-    pub async fn get(&self, key: Bytes) -> Result<bool> {
-        match self {
-            StoreClient::Elastickv(channel) => crate::elastickv::get(channel.clone(), key).await,
-            StoreClient::Etcd(channel) => crate::etcd::get(channel.clone(), key).await,
+            Self::Elastickv(cluster) => cluster.finish().await,
+            Self::Etcd(etcd) => etcd.end().await,
         }
     }
 }

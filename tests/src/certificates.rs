@@ -3,13 +3,14 @@
 
 use std::ffi::OsString;
 use std::fs;
+use std::net::Ipv4Addr;
 use std::ops::Range;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use elastickv_tls::{Dialer, NODE_URI_PREFIX};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, SanType,
@@ -29,12 +30,10 @@ pub struct CertificateFiles {
     pub key: PathBuf,
 }
 
-/// The contents of a certificate to issue.
 #[derive(Clone, Debug)]
 pub struct CertificateSpec {
     pub name: String,
     pub node: bool,
-    pub hosts: Vec<String>,
     /// Validity period, in seconds relative to now.
     pub valid: Range<i64>,
 }
@@ -43,20 +42,15 @@ const HOUR: i64 = 3600;
 
 impl CertificateSpec {
     pub fn node(name: &str) -> Self {
-        let hosts = vec!["127.0.0.1".to_owned(), "localhost".to_owned()];
-        Self { name: name.to_owned(), node: true, hosts, valid: -HOUR..HOUR }
+        Self { name: name.to_owned(), node: true, valid: -HOUR..HOUR }
     }
 
     pub fn client(name: &str) -> Self {
-        Self { name: name.to_owned(), node: false, hosts: Vec::new(), valid: -HOUR..HOUR }
+        Self { name: name.to_owned(), node: false, valid: -HOUR..HOUR }
     }
 
     pub fn valid(self, valid: Range<i64>) -> Self {
         Self { valid, ..self }
-    }
-
-    pub fn hosts(self, hosts: &[&str]) -> Self {
-        Self { hosts: hosts.iter().map(|host| (*host).to_owned()).collect(), ..self }
     }
 }
 
@@ -102,7 +96,11 @@ impl TestCa {
         let mut params = params(spec);
         if spec.node {
             let uri = format!("{NODE_URI_PREFIX}{}", spec.name);
-            params.subject_alt_names.push(SanType::URI(uri.as_str().try_into()?));
+            params.subject_alt_names = vec![
+                SanType::IpAddress(Ipv4Addr::LOCALHOST.into()),
+                SanType::DnsName("localhost".try_into()?),
+                SanType::URI(uri.as_str().try_into()?),
+            ];
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
@@ -145,9 +143,7 @@ impl TestCa {
     /// The TLS configuration for the server's HTTP listener.
     pub fn http_client_config(&self, identity: Option<&CertificateFiles>) -> Result<Arc<ClientConfig>> {
         let mut roots = RootCertStore::empty();
-        roots.add(
-            CertificateDer::from_pem_file(self.certificate()).context("cannot read the CA certificate")?,
-        )?;
+        roots.add(CertificateDer::from_pem_file(self.certificate())?)?;
         let builder =
             ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
                 .with_safe_default_protocol_versions()?
@@ -155,11 +151,8 @@ impl TestCa {
         Ok(Arc::new(match identity {
             None => builder.with_no_client_auth(),
             Some(pair) => {
-                let chain = vec![
-                    CertificateDer::from_pem_file(&pair.certificate)
-                        .context("cannot read the client certificate")?,
-                ];
-                let key = PrivateKeyDer::from_pem_file(&pair.key).context("cannot read the client key")?;
+                let chain = vec![CertificateDer::from_pem_file(&pair.certificate)?];
+                let key = PrivateKeyDer::from_pem_file(&pair.key)?;
                 builder.with_client_auth_cert(chain, key)?
             }
         }))
@@ -170,18 +163,10 @@ fn params(spec: &CertificateSpec) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, spec.name.as_str());
-    params.subject_alt_names = spec.hosts.iter().filter_map(|host| san(host)).collect();
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
     let at = |offset: i64| date_time_ymd(1970, 1, 1) + Duration::from_secs(now.saturating_add_signed(offset));
     (params.not_before, params.not_after) = (at(spec.valid.start), at(spec.valid.end));
     params
-}
-
-fn san(host: &str) -> Option<SanType> {
-    match host.parse() {
-        Ok(address) => Some(SanType::IpAddress(address)),
-        Err(_) => Some(SanType::DnsName(host.try_into().ok()?)),
-    }
 }
 
 /// Replace a file atomically. Only its owner can read it.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
+use crate::certificates::replace_file;
 use crate::wait;
 
 /// The file in which the server records the points it has reached.
@@ -34,10 +35,6 @@ impl FaultPoints {
         Ok(Self { dir })
     }
 
-    pub(crate) fn dir(&self) -> &std::path::Path {
-        &self.dir
-    }
-
     /// Kill the server when it reaches this point for the `nth` time from now.
     pub fn kill_at(&self, point: &str, nth: usize) -> Result<()> {
         self.set_action(point, &format!("kill {nth}"))
@@ -55,9 +52,7 @@ impl FaultPoints {
     }
 
     fn set_action(&self, name: &str, action: &str) -> Result<()> {
-        let (file, temporary) = (self.dir.join(name), self.dir.join(format!("{name}.new")));
-        fs::write(&temporary, action)?;
-        Ok(fs::rename(&temporary, &file)?)
+        replace_file(&self.dir.join(name), action.as_bytes())
     }
 
     /// Remove an action. If the action has paused the server, the server resumes. Returns whether the action

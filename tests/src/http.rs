@@ -21,8 +21,11 @@ pub struct HttpResponse {
 
 /// Request `path` from `address` (`host:port`).
 pub async fn get(address: &str, path: &str) -> Result<HttpResponse> {
-    let response = tokio::time::timeout(DEADLINE, request(address, path)).await;
-    response.with_context(|| format!("no answer from {address}{path} within {DEADLINE:?}"))?
+    let response = tokio::time::timeout(DEADLINE, async {
+        let stream = TcpStream::connect(address).await.with_context(|| format!("cannot reach {address}"))?;
+        exchange(stream, address, path, "").await
+    });
+    response.await.with_context(|| format!("no answer from {address}{path} within {DEADLINE:?}"))?
 }
 
 /// Like [`get`], over TLS and with an optional bearer token.
@@ -39,11 +42,6 @@ pub async fn get_with_tls(
         exchange(TlsConnector::from(config).connect(name, stream).await?, address, path, &header).await
     });
     response.await.with_context(|| format!("no answer from {address}{path} within {DEADLINE:?}"))?
-}
-
-async fn request(address: &str, path: &str) -> Result<HttpResponse> {
-    let stream = TcpStream::connect(address).await.with_context(|| format!("cannot reach {address}"))?;
-    exchange(stream, address, path, "").await
 }
 
 async fn exchange(

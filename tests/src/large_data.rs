@@ -43,13 +43,10 @@ impl LargeData {
 
     /// Check that a full scan returned exactly the pairs of this data set. Other keys are ignored.
     pub fn check(&self, content: &[KeyValue]) -> Result<()> {
-        let found: BTreeMap<_, _> = content
-            .iter()
-            .filter(|(key, _)| key.starts_with(PREFIX.as_bytes()))
-            .map(|(key, value)| (key, value))
-            .collect();
+        let ours = content.iter().filter(|(key, _)| key.starts_with(PREFIX.as_bytes()));
+        let found: BTreeMap<Bytes, Bytes> = ours.cloned().collect();
         for number in 0..self.pairs {
-            let is_correct = found.get(&key(number)).is_some_and(|found| **found == value(number));
+            let is_correct = found.get(&key(number)).is_some_and(|found| *found == value(number));
             ensure!(is_correct, "pair {number} of {} is missing or wrong", self.pairs);
         }
         ensure!(found.len() as u64 == self.pairs, "found {} pairs, expected {}", found.len(), self.pairs);

@@ -5,9 +5,11 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context, Result};
 use elastickv_proto as pb;
-use tonic::{Response, Status};
+use pb::raft_admin_client::RaftAdminClient;
+use tonic::Status;
+use tonic::transport::Channel;
 
 use crate::client::CallError;
 use crate::cluster::Cluster;
@@ -31,40 +33,30 @@ const RETRYABLE_REASONS: [&str; 9] = [
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Cluster {
-    /// Add the node as a learner.
     pub async fn add_learner(&self, candidates: &[NodeIndex], index: NodeIndex) -> Result<()> {
-        let node = self.node(index);
-        let (id, address) = (node.name.clone(), node.advertised.to_string());
+        let (id, address) = (self.node(index).name.clone(), self.node(index).advertised.to_string());
         self.call_leader(candidates, &format!("add {id}"), async |admin| {
-            let request = pb::RaftAdminAddLearnerRequest {
-                id: id.clone(),
-                address: address.clone(),
-                previous_index: 0,
-            };
-            admin.add_learner(request).await.map(Response::into_inner)
+            let (id, address) = (id.clone(), address.clone());
+            admin.add_learner(pb::RaftAdminAddLearnerRequest { id, address, previous_index: 0 }).await
         })
         .await
-        .map(|_| ())
     }
 
     pub async fn promote(&self, candidates: &[NodeIndex], index: NodeIndex) -> Result<()> {
         let id = self.node(index).name.clone();
         self.call_leader(candidates, &format!("promote {id}"), async |admin| {
             let request = pb::RaftAdminPromoteLearnerRequest { id: id.clone(), ..Default::default() };
-            admin.promote_learner(request).await.map(Response::into_inner)
+            admin.promote_learner(request).await
         })
         .await
-        .map(|_| ())
     }
 
     pub async fn remove(&self, candidates: &[NodeIndex], index: NodeIndex) -> Result<()> {
         let id = self.node(index).name.clone();
         self.call_leader(candidates, &format!("remove {id}"), async |admin| {
-            let request = pb::RaftAdminRemoveServerRequest { id: id.clone(), previous_index: 0 };
-            admin.remove_server(request).await.map(Response::into_inner)
+            admin.remove_server(pb::RaftAdminRemoveServerRequest { id: id.clone(), previous_index: 0 }).await
         })
         .await
-        .map(|_| ())
     }
 
     /// Call the leader and retry until the call succeeds or fails permanently.
@@ -72,27 +64,16 @@ impl Cluster {
         &self,
         candidates: &[NodeIndex],
         what: &str,
-        call: impl AsyncFn(
-            &mut pb::raft_admin_client::RaftAdminClient<tonic::transport::Channel>,
-        ) -> Result<T, Status>,
-    ) -> Result<T> {
+        call: impl AsyncFn(&mut RaftAdminClient<Channel>) -> Result<T, Status>,
+    ) -> Result<()> {
         wait::until(what, TIMEOUT, || async {
             let leader = self.leader_among(candidates, TIMEOUT).await?;
             let mut admin = self.node(leader).client().raft_admin();
-            match tokio::time::timeout(CALL_TIMEOUT, call(&mut admin)).await {
-                Ok(response) => classify(response),
-                Err(_) => Err(anyhow!("no answer within {CALL_TIMEOUT:?}")),
-            }
+            let response = tokio::time::timeout(CALL_TIMEOUT, call(&mut admin)).await.context("no answer")?;
+            let Err(error) = response.map_err(CallError::from) else { return Ok(()) };
+            let is_retryable = error.reason.is_empty() || RETRYABLE_REASONS.contains(&error.reason.as_str());
+            Err(if is_retryable { error.into() } else { PermanentError(error.to_string()).into() })
         })
         .await
     }
-}
-
-/// Stop waiting if the error is permanent.
-fn classify<T>(response: Result<T, Status>) -> Result<T> {
-    response.map_err(|status| {
-        let error = CallError::from(status);
-        let is_retryable = error.reason.is_empty() || RETRYABLE_REASONS.contains(&error.reason.as_str());
-        if is_retryable { error.into() } else { PermanentError(error.to_string()).into() }
-    })
 }

@@ -3,7 +3,7 @@
 //! Test servers record every nonce before they use it, in 16 bytes: key id and nonce. All processes of a node
 //! append to the same file. The files of a cluster are checked together, because its nodes share keys.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 use std::fmt;
 use std::fs;
 use std::path::Path;
@@ -12,7 +12,6 @@ use anyhow::{Context, Result};
 
 pub const SUFFIX: &str = "nonces";
 const RECORD_BYTES: usize = 16;
-const KEY_BYTES: usize = 4;
 /// Repeated nonces to print.
 const MAX_EXAMPLES: usize = 5;
 
@@ -22,7 +21,6 @@ pub struct NonceReport {
     pub files: usize,
     pub seals: usize,
     pub repeats: usize,
-    keys: BTreeSet<[u8; KEY_BYTES]>,
     examples: Vec<String>,
 }
 
@@ -48,12 +46,14 @@ impl NonceReport {
                 continue;
             }
             self.seals += 1;
-            self.keys.extend(record.first_chunk::<KEY_BYTES>());
             if !seen.insert(*record) {
                 self.repeats += 1;
                 if self.examples.len() < MAX_EXAMPLES {
-                    let name = path.file_name().unwrap_or_default().to_string_lossy();
-                    self.examples.push(format!("{}, seal {number} of {name}", hex::encode(record)));
+                    self.examples.push(format!(
+                        "{}, seal {number} of {}",
+                        hex::encode(record),
+                        path.display()
+                    ));
                 }
             }
         }
@@ -62,12 +62,8 @@ impl NonceReport {
 
 impl fmt::Display for NonceReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { files, seals, repeats, keys, examples } = self;
-        write!(
-            f,
-            "{seals} encryptions by {files} nodes under {} keys, {repeats} repeated nonces",
-            keys.len()
-        )?;
+        let Self { files, seals, repeats, examples } = self;
+        write!(f, "{seals} encryptions by {files} nodes, {repeats} repeated nonces")?;
         examples.iter().try_for_each(|example| write!(f, "\n  {example}"))
     }
 }

@@ -13,6 +13,8 @@ use std::sync::Mutex;
 
 use anyhow::{Context, Result, bail};
 
+use crate::process::locked;
+
 const FIRST_PORT: u16 = 15_000;
 const END_PORT: u16 = 32_000;
 
@@ -22,7 +24,7 @@ static RESERVED: Mutex<BTreeMap<u16, File>> = Mutex::new(BTreeMap::new());
 pub fn free() -> Result<SocketAddr> {
     let dir = lock_dir();
     std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    let mut reserved = RESERVED.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+    let mut reserved = locked(&RESERVED);
     for port in FIRST_PORT..END_PORT {
         if reserved.contains_key(&port) {
             continue;

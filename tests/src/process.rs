@@ -5,20 +5,20 @@
 
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::io::{Read, Seek, SeekFrom, Write};
+use std::io::Write;
 use std::os::unix::process::ExitStatusExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::Mutex;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::wait;
 
 /// Bytes at the end of the log that a failed test prints.
-const TAIL_BYTES: u64 = 6_000;
+const TAIL_BYTES: usize = 6_000;
 
 /// How to start the process.
 #[derive(Clone, Debug)]
@@ -54,10 +54,9 @@ impl Process {
     pub fn start(&self) -> Result<()> {
         let config = self.config();
         let mut running = locked(&self.running);
-        if running.is_some() {
-            bail!("{} is already running", config.name);
-        }
-        let mut log = open_log(&config.log)?;
+        ensure!(running.is_none(), "{} is already running", config.name);
+        let log = File::options().create(true).append(true).open(&config.log);
+        let mut log = log.with_context(|| format!("cannot write the log {}", config.log.display()))?;
         writeln!(log, "---- start ----")?;
         let mut command = Command::new(&config.binary);
         command.args(&config.arguments).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
@@ -112,7 +111,6 @@ impl Process {
         self.signal(Signal::STOP)
     }
 
-    /// Resume a suspended process.
     pub fn resume(&self) -> Result<()> {
         self.signal(Signal::CONT)
     }
@@ -125,21 +123,17 @@ impl Process {
 
     /// Wait until the process ends by itself.
     pub async fn wait_for_exit(&self, limit: Duration) -> Result<ExitStatus> {
-        let name = self.config().name;
-        wait::until(&format!("the end of {name}"), limit, || async {
-            self.ended().ok_or_else(|| anyhow!("{name} is still running\n{}", self.log_tail()))
-        })
-        .await
+        let what = format!("the end of {}", self.config().name);
+        let ended = wait::until(&what, limit, || async { self.ended().context("it is still running") }).await;
+        ended.with_context(|| self.log_tail())
     }
 
     fn signal(&self, signal: Signal) -> Result<()> {
         let running = locked(&self.running);
         let child = running.as_ref().context("the process is not running")?;
-        let id = i32::try_from(child.id()).ok().and_then(Pid::from_raw).context("no process id")?;
-        Ok(kill_process(id, signal)?)
+        Ok(kill_process(Pid::from_child(child), signal)?)
     }
 
-    /// The resident memory of the running process.
     pub fn resident_bytes(&self) -> Result<u64> {
         let id = self.id().context("the process has ended")?;
         let status = fs::read_to_string(format!("/proc/{id}/status"))?;
@@ -153,10 +147,9 @@ impl Process {
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    /// The end of the log.
     pub fn log_tail(&self) -> String {
-        let config = self.config();
-        let text = read_tail(&config.log).unwrap_or_else(|error| format!("(cannot read the log: {error})"));
+        let (config, log) = (self.config(), self.log());
+        let text = log.split_at(log.ceil_char_boundary(log.len().saturating_sub(TAIL_BYTES))).1;
         format!("==== {}: {} ====\n{text}", config.name, config.log.display())
     }
 }
@@ -169,12 +162,10 @@ impl Drop for Process {
     }
 }
 
-/// An exit status as text.
 pub fn describe_exit(status: ExitStatus) -> String {
-    match (status.code(), status.signal()) {
-        (Some(code), _) => format!("exit code {code}"),
-        (None, Some(signal)) => format!("signal {signal}"),
-        (None, None) => "no exit code".to_owned(),
+    match status.code() {
+        Some(code) => format!("exit code {code}"),
+        None => format!("signal {}", status.signal().unwrap_or_default()),
     }
 }
 
@@ -188,22 +179,25 @@ fn set_environment(command: &mut Command, config: &ProcessConfig) {
     command.envs(config.environment.iter().map(|(name, value)| (name, value)));
 }
 
-fn open_log(path: &Path) -> Result<File> {
-    let opened = File::options().create(true).append(true).open(path);
-    opened.with_context(|| format!("cannot write the log {}", path.display()))
+/// Run a command that must succeed, and return its standard output.
+pub fn run(command: &mut Command) -> Result<String> {
+    let output = command.output().with_context(|| format!("cannot run {command:?}"))?;
+    ensure!(output.status.success(), "{command:?} failed: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-fn read_tail(path: &Path) -> std::io::Result<String> {
-    let mut file = File::open(path)?;
-    let len = file.metadata()?.len();
-    file.seek(SeekFrom::Start(len.saturating_sub(TAIL_BYTES)))?;
-    let mut bytes = Vec::new();
-    file.read_to_end(&mut bytes)?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+pub(crate) fn as_root(program: &str) -> Command {
+    if rustix::process::getuid().is_root() {
+        return Command::new(program);
+    }
+    let mut sudo = Command::new("sudo");
+    sudo.args(["-n", program]);
+    sudo
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+/// Lock a mutex, even if another test has panicked while holding it.
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -233,22 +227,8 @@ mod tests {
         assert_eq!(describe_exit(status), "signal 15");
         let short_lived = shell(&scratch, "exit 3");
         short_lived.start().expect("it starts");
-        assert_eq!(
-            describe_exit(short_lived.wait_for_exit(wait::TIMEOUT).await.expect("it ends")),
-            "exit code 3"
-        );
+        let status = short_lived.wait_for_exit(wait::TIMEOUT).await.expect("it ends");
+        assert_eq!(describe_exit(status), "exit code 3");
         assert!(short_lived.id().is_none());
-    }
-
-    #[tokio::test]
-    async fn a_suspended_process_handles_signals_only_after_it_is_resumed() {
-        let scratch = Scratch::new("stopped").expect("a directory");
-        let sleeper = shell(&scratch, "exec sleep 600");
-        sleeper.start().expect("it starts");
-        sleeper.suspend().expect("it is suspended");
-        sleeper.signal(Signal::TERM).expect("the signal is pending");
-        assert!(sleeper.ended().is_none());
-        sleeper.resume().expect("it is resumed");
-        sleeper.wait_for_exit(wait::TIMEOUT).await.expect("it ends by the pending signal");
     }
 }

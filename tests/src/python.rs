@@ -8,8 +8,9 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 
+use crate::process::run;
 use crate::{debian, workspace};
 
 const STRICT_VARIABLE: &str = "ELASTICKV_STRICT";
@@ -33,33 +34,21 @@ fn find_or_create() -> Result<PathBuf> {
     let required = fs::read_to_string(&requirements).context("cannot read the requirements")?;
     let installed = venv.join("installed-requirements.txt");
     fs::create_dir_all(&venv).with_context(|| format!("cannot create {}", venv.display()))?;
-    let lock =
-        File::create(venv.join("lock")).context("cannot create the lock file of the Python environment")?;
+    let lock = File::create(venv.join("lock"))?;
     lock.lock().context("cannot lock the Python environment")?;
     if interpreter.exists() && fs::read_to_string(&installed).is_ok_and(|text| text == required) {
         return Ok(interpreter);
     }
     debian::ensure("python3", "python3")?;
-    if create_venv(&venv).is_err() {
+    let create_venv = || run(Command::new("python3").args(["-m", "venv"]).arg(&venv));
+    if create_venv().is_err() {
         // In Debian, the `venv` module is in a separate package.
         debian::install("python3-venv")?;
-        create_venv(&venv)?;
+        create_venv()?;
     }
     let mut pip = Command::new(&interpreter);
     pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r"]).arg(&requirements);
     run(&mut pip)?;
     fs::write(&installed, required).context("cannot record the installed requirements")?;
     Ok(interpreter)
-}
-
-fn create_venv(venv: &PathBuf) -> Result<()> {
-    run(Command::new("python3").args(["-m", "venv"]).arg(venv))
-}
-
-fn run(command: &mut Command) -> Result<()> {
-    let output = command.output().with_context(|| format!("cannot run {command:?}"))?;
-    if !output.status.success() {
-        bail!("{command:?} failed: {}", String::from_utf8_lossy(&output.stderr));
-    }
-    Ok(())
 }

@@ -4,8 +4,8 @@
 //! acknowledged before the read. A stale read may return any older value, but every node must answer it.
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 
 use crate::client::{Client, Consistency};
+use crate::process::locked;
 
 const KEY: &str = "witness/count";
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -24,20 +25,19 @@ struct MonitorState {
     /// The highest acknowledged value of the counter.
     acknowledged: AtomicU64,
     stop: AtomicBool,
+    linearizable: Mutex<ReadStats>,
+    stale: Mutex<ReadStats>,
 }
 
-/// The running readers and the writer of the counter.
 #[derive(Debug)]
 pub struct ReadMonitor {
     shared: Arc<MonitorState>,
-    readers: JoinSet<ReadStats>,
-    writer: tokio::task::JoinHandle<()>,
+    tasks: JoinSet<()>,
 }
 
 /// The results of all readers with the same consistency.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct ReadStats {
-    pub consistency: Consistency,
     pub reads: u64,
     /// Reads that returned a lower value than one that was acknowledged before they began.
     pub outdated: u64,
@@ -46,7 +46,6 @@ pub struct ReadStats {
     pub reason: String,
 }
 
-/// The results of all readers.
 #[derive(Clone, Debug)]
 pub struct ReadReport {
     pub linearizable: ReadStats,
@@ -58,28 +57,22 @@ impl ReadMonitor {
     pub fn start(clients: &[Client]) -> Self {
         let shared = Arc::new(MonitorState::default());
         let clients: Vec<_> = clients.iter().map(|client| client.with_deadline(DEADLINE)).collect();
-        let mut readers = JoinSet::new();
+        let mut tasks = JoinSet::new();
         for client in &clients {
             for consistency in [Consistency::Linearizable, Consistency::Stale] {
-                readers.spawn(read(Arc::clone(&shared), client.clone(), consistency));
+                tasks.spawn(read(Arc::clone(&shared), client.clone(), consistency));
             }
         }
-        let writer = tokio::spawn(increment(Arc::clone(&shared), clients));
-        Self { shared, readers, writer }
+        tasks.spawn(increment(Arc::clone(&shared), clients));
+        Self { shared, tasks }
     }
 
     pub async fn finish(self) -> Result<ReadReport> {
         self.shared.stop.store(true, Ordering::Relaxed);
-        self.writer.await?;
-        let all = self.readers.join_all().await;
-        let worst = |consistency| {
-            let mut sum = ReadStats::of(consistency);
-            for one in all.iter().filter(|one| one.consistency == consistency) {
-                sum.add(one);
-            }
-            sum
-        };
-        Ok(ReadReport { linearizable: worst(Consistency::Linearizable), stale: worst(Consistency::Stale) })
+        self.tasks.join_all().await;
+        let [linearizable, stale] =
+            [&self.shared.linearizable, &self.shared.stale].map(|stats| locked(stats).clone());
+        Ok(ReadReport { linearizable, stale })
     }
 }
 
@@ -97,19 +90,6 @@ impl ReadReport {
 }
 
 impl ReadStats {
-    fn of(consistency: Consistency) -> Self {
-        Self { consistency, reads: 0, outdated: 0, longest_gap: Duration::ZERO, reason: String::new() }
-    }
-
-    fn add(&mut self, other: &Self) {
-        self.reads += other.reads;
-        self.outdated += other.outdated;
-        if other.longest_gap > self.longest_gap {
-            self.longest_gap = other.longest_gap;
-            self.reason.clone_from(&other.reason);
-        }
-    }
-
     fn gap(&mut self, gap: Duration, reason: &str) {
         if gap > self.longest_gap {
             self.longest_gap = gap;
@@ -118,14 +98,15 @@ impl ReadStats {
     }
 }
 
-async fn read(shared: Arc<MonitorState>, client: Client, consistency: Consistency) -> ReadStats {
-    let mut stats = ReadStats::of(consistency);
+async fn read(shared: Arc<MonitorState>, client: Client, consistency: Consistency) {
+    let stats = if consistency == Consistency::Stale { &shared.stale } else { &shared.linearizable };
     let mut last_response = Instant::now();
     let mut reason = String::new();
     while !shared.stop.load(Ordering::Relaxed) {
         let before = shared.acknowledged.load(Ordering::SeqCst);
         match client.get(KEY.into(), consistency).await {
             Ok(found) => {
+                let mut stats = locked(stats);
                 stats.reads += 1;
                 stats.outdated += u64::from(counter_value(found.as_ref()) < before);
                 stats.gap(last_response.elapsed(), &reason);
@@ -136,8 +117,7 @@ async fn read(shared: Arc<MonitorState>, client: Client, consistency: Consistenc
         }
         tokio::time::sleep(PAUSE).await;
     }
-    stats.gap(last_response.elapsed(), &reason);
-    stats
+    locked(stats).gap(last_response.elapsed(), &reason);
 }
 
 async fn increment(shared: Arc<MonitorState>, clients: Vec<Client>) {
@@ -161,8 +141,7 @@ fn counter_value(found: Option<&Bytes>) -> u64 {
 
 impl fmt::Display for ReadStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let gap = self.longest_gap.as_millis();
-        write!(f, "{} {:?} reads, longest gap {gap} ms", self.reads, self.consistency)?;
+        write!(f, "{} reads, longest gap {} ms", self.reads, self.longest_gap.as_millis())?;
         if !self.reason.is_empty() {
             write!(f, " ({})", self.reason)?;
         }
@@ -173,6 +152,6 @@ impl fmt::Display for ReadStats {
 impl fmt::Display for ReadReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let outdated = self.linearizable.outdated;
-        write!(f, "{}; {}; {outdated} linearizable reads were outdated", self.linearizable, self.stale)
+        write!(f, "linearizable: {}, {outdated} outdated; stale: {}", self.linearizable, self.stale)
     }
 }

@@ -5,8 +5,7 @@
 //! When the pipe closes, the guardian kills every process that has the directory's unique name in its command line.
 //! This includes every server. Then the guardian removes the directory.
 
-use std::fs;
-use std::io;
+use std::ffi::OsStr;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -17,19 +16,41 @@ use anyhow::{Context, Result};
 const KEEP_VARIABLE: &str = "ELASTICKV_KEEP";
 
 const GUARDIAN: &str = r#"
-cat >/dev/null
 # The single grep also finds itself, but it has ended by then.
 for file in $(grep -alsF -e "$SCRATCH/" /proc/[0-9]*/cmdline); do
     process=${file#/proc/}
     kill -9 "${process%/cmdline}" 2>/dev/null
 done
-[ -n "$KEEP" ] || rm -rf "$SCRATCH"
+# A process that is being killed may still create a file, so try twice.
+[ -n "$KEEP" ] || rm -rf "$SCRATCH" || rm -rf "$SCRATCH"
 "#;
+
+/// A shell script that runs when this value is dropped or the test is killed.
+#[derive(Debug)]
+pub(crate) struct Guardian(Child);
+
+impl Guardian {
+    pub fn start(script: &str, variables: [(&str, &OsStr); 2]) -> Result<Self> {
+        let mut shell = Command::new("sh");
+        shell.arg("-c").arg(format!("cat >/dev/null\n{script}")).envs(variables).process_group(0);
+        shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        Ok(Self(shell.spawn().context("cannot start a guardian")?))
+    }
+}
+
+impl Drop for Guardian {
+    fn drop(&mut self) {
+        // `wait` closes the pipe first.
+        if let Err(error) = self.0.wait() {
+            eprintln!("cannot wait for a guardian: {error}");
+        }
+    }
+}
 
 #[derive(Debug)]
 pub struct Scratch {
     path: PathBuf,
-    guardian: Child,
+    _guardian: Guardian,
 }
 
 impl Scratch {
@@ -44,8 +65,9 @@ impl Scratch {
         let path = created
             .with_context(|| format!("cannot create a scratch directory in {}", parent.display()))?
             .keep();
-        let guardian = guard(&path).context("cannot start the guardian of a scratch directory")?;
-        Ok(Self { path, guardian })
+        let keep = if std::env::var_os(KEEP_VARIABLE).is_some() { "1" } else { "" };
+        let guardian = Guardian::start(GUARDIAN, [("SCRATCH", path.as_os_str()), ("KEEP", keep.as_ref())])?;
+        Ok(Self { path, _guardian: guardian })
     }
 
     pub fn path(&self) -> &Path {
@@ -53,53 +75,34 @@ impl Scratch {
     }
 }
 
-fn guard(path: &Path) -> io::Result<Child> {
-    Command::new("sh")
-        .args(["-c", GUARDIAN])
-        .env("SCRATCH", path)
-        .env("KEEP", if keep() { "1" } else { "" })
-        .process_group(0)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-}
-
-fn keep() -> bool {
-    std::env::var_os(KEEP_VARIABLE).is_some()
-}
-
 impl Drop for Scratch {
     fn drop(&mut self) {
-        drop(self.guardian.stdin.take());
-        if let Err(error) = self.guardian.wait() {
-            eprintln!("cannot wait for the guardian of {}: {error}", self.path.display());
-        }
-        if keep() {
+        if std::env::var_os(KEEP_VARIABLE).is_some() {
             eprintln!("kept: {}", self.path.display());
-        } else if self.path.exists()
-            && let Err(error) = fs::remove_dir_all(&self.path)
-        {
-            eprintln!("cannot remove {}: {error}", self.path.display());
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::io::{BufRead, BufReader};
 
     use super::*;
     use crate::wait;
+
+    /// Start an endless process that has the directory in its command line.
+    fn start_child(scratch: &Scratch) -> Child {
+        let script = "while :; do sleep 0.05; done";
+        Command::new("sh").args(["-c", script]).arg(scratch.path().join("child")).spawn().expect("a child")
+    }
 
     #[test]
     fn dropping_removes_the_directory_and_kills_its_processes() {
         let scratch = Scratch::new("gone").expect("a directory");
         let path = scratch.path().to_owned();
         fs::write(path.join("file"), b"content").expect("a file");
-        let script = "while :; do sleep 0.05; done";
-        let name = path.join("named-here");
-        let mut child = Command::new("sh").args(["-c", script]).arg(&name).spawn().expect("a child");
+        let mut child = start_child(&scratch);
         drop(scratch);
         assert!(!path.exists());
         let status = child.wait().expect("its exit status");
@@ -115,9 +118,7 @@ mod tests {
             return;
         }
         let scratch = Scratch::new("victim").expect("a directory");
-        let name = scratch.path().join("named-here");
-        let script = "while :; do sleep 0.05; done";
-        let mut child = Command::new("sh").args(["-c", script]).arg(name).spawn().expect("a child");
+        let mut child = start_child(&scratch);
         println!("\nscratch {} {}", scratch.path().display(), child.id());
         child.wait().expect("the guardian kills it");
     }

@@ -8,30 +8,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Instant;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, ensure};
 
-use crate::workload::{RequestOutcome, WriteOperation};
-
-/// The time and outcome of a client call.
-pub trait TimedCall {
-    fn begun(&self) -> Instant;
-    fn ended(&self) -> Instant;
-    fn outcome(&self) -> &RequestOutcome;
-}
-
-impl TimedCall for WriteOperation {
-    fn begun(&self) -> Instant {
-        self.begun
-    }
-
-    fn ended(&self) -> Instant {
-        self.ended
-    }
-
-    fn outcome(&self) -> &RequestOutcome {
-        &self.outcome
-    }
-}
+use crate::workload::{RequestOutcome, TimedCall};
 
 /// An injected fault, from its start until the cluster has recovered.
 #[derive(Clone, Debug)]
@@ -43,12 +22,6 @@ pub struct InjectedFault {
     pub ended: Instant,
 }
 
-impl InjectedFault {
-    fn overlaps(&self, call: &impl TimedCall) -> bool {
-        call.begun() <= self.ended && self.begun <= call.ended()
-    }
-}
-
 /// The required minimums. Shares are percentages of all operations.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RequiredMinimums {
@@ -58,42 +31,35 @@ pub struct RequiredMinimums {
     pub overlapping_share: f64,
 }
 
-/// The statistics of a run.
 #[derive(Clone, Debug, Default)]
 pub struct RunSummary {
     pub failures: usize,
     pub effective_failures: usize,
-    pub hits: usize,
     pub operations: usize,
     pub acknowledged: usize,
     pub overlapping: usize,
-    pub longest_gap_ms: u128,
     /// The number of unacknowledged operations per outcome.
     pub unacknowledged: BTreeMap<String, usize>,
 }
 
 impl RunSummary {
-    pub fn of<T: TimedCall>(operations: &[T], failures: &[InjectedFault]) -> Self {
-        let overlaps = |operation: &&T| failures.iter().any(|failure| failure.overlaps(*operation));
-        let mut unacknowledged = BTreeMap::new();
-        for operation in operations {
-            let label = match operation.outcome() {
-                RequestOutcome::Acknowledged => continue,
-                RequestOutcome::Refused(why) => format!("refused: {why}"),
-                RequestOutcome::Unknown(why) => format!("unknown: {why}"),
-            };
-            *unacknowledged.entry(label).or_insert(0) += 1;
-        }
-        Self {
+    pub fn of(operations: &[impl AsRef<TimedCall>], failures: &[InjectedFault]) -> Self {
+        let mut summary = Self {
             failures: failures.len(),
             effective_failures: failures.iter().filter(|failure| failure.hits > 0).count(),
-            hits: failures.iter().map(|failure| failure.hits).sum(),
             operations: operations.len(),
-            acknowledged: acknowledged(operations).count(),
-            overlapping: operations.iter().filter(overlaps).count(),
-            longest_gap_ms: longest_gap_ms(operations),
-            unacknowledged,
+            ..Self::default()
+        };
+        for call in operations.iter().map(AsRef::as_ref) {
+            let overlaps =
+                |failure: &InjectedFault| call.begun <= failure.ended && failure.begun <= call.ended;
+            summary.overlapping += usize::from(failures.iter().any(overlaps));
+            match &call.outcome {
+                RequestOutcome::Acknowledged => summary.acknowledged += 1,
+                other => *summary.unacknowledged.entry(format!("{other:?}")).or_default() += 1,
+            }
         }
+        summary
     }
 
     pub fn acknowledged_share(&self) -> f64 {
@@ -109,23 +75,9 @@ impl RunSummary {
             && self.acknowledged >= minimums.acknowledged
             && self.acknowledged_share() >= minimums.acknowledged_share
             && self.overlapping_share() >= minimums.overlapping_share;
-        if !enough {
-            bail!("the run did too little to prove anything: {self}; required: {minimums:?}");
-        }
+        ensure!(enough, "the run did too little to prove anything: {self}; required: {minimums:?}");
         Ok(())
     }
-}
-
-fn acknowledged<T: TimedCall>(operations: &[T]) -> impl Iterator<Item = &T> {
-    operations.iter().filter(|operation| *operation.outcome() == RequestOutcome::Acknowledged)
-}
-
-/// The longest time without an acknowledged operation.
-fn longest_gap_ms<T: TimedCall>(operations: &[T]) -> u128 {
-    let mut times: Vec<_> = acknowledged(operations).map(TimedCall::ended).collect();
-    times.sort_unstable();
-    let gaps = times.iter().zip(times.iter().skip(1)).map(|(one, next)| (*next - *one).as_millis());
-    gaps.max().unwrap_or(0)
 }
 
 fn share(part: usize, whole: usize) -> f64 {
@@ -134,19 +86,10 @@ fn share(part: usize, whole: usize) -> f64 {
 
 impl fmt::Display for RunSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{} of {} failures took effect ({} hits); {} operations, {:.1} % acknowledged ({}), \
-             {:.1} % overlapped a failure; longest gap {} ms",
-            self.effective_failures,
-            self.failures,
-            self.hits,
-            self.operations,
-            self.acknowledged_share(),
-            self.acknowledged,
-            self.overlapping_share(),
-            self.longest_gap_ms,
-        )?;
+        let Self { failures, effective_failures, operations, acknowledged, .. } = self;
+        write!(f, "{effective_failures} of {failures} failures took effect; {operations} operations, ")?;
+        write!(f, "{:.1} % acknowledged ({acknowledged}), ", self.acknowledged_share())?;
+        write!(f, "{:.1} % overlapped a failure", self.overlapping_share())?;
         self.unacknowledged.iter().try_for_each(|(outcome, count)| write!(f, "; {outcome} {count}"))
     }
 }
@@ -155,39 +98,25 @@ impl fmt::Display for RunSummary {
 mod tests {
     use std::time::Duration;
 
-    use bytes::Bytes;
-
     use super::*;
-    use crate::workload::{WriteHistory, WriteKind, WriterId};
 
     #[test]
     fn a_run_is_compared_with_its_minimums() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let write = |from, to, outcome: RequestOutcome| WriteOperation {
-            writer: WriterId(0),
-            key: Bytes::from_static(b"load/a"),
-            change: WriteKind::Put(from),
-            begun: at(from),
-            ended: at(to),
-            outcome,
-        };
-        let history = WriteHistory::new(
-            vec![
-                write(0, 10, RequestOutcome::Acknowledged),
-                write(10, 30, RequestOutcome::Unknown("Cancelled".to_owned())),
-                write(30, 35, RequestOutcome::Refused("NoQuorum".to_owned())),
-                write(35, 50, RequestOutcome::Acknowledged),
-            ],
-            8,
-        );
+        let call = |from, to, outcome| TimedCall { begun: at(from), ended: at(to), outcome };
+        let calls = [
+            call(0, 10, RequestOutcome::Acknowledged),
+            call(10, 30, RequestOutcome::Unknown("Cancelled".to_owned())),
+            call(30, 35, RequestOutcome::Refused("NoQuorum".to_owned())),
+            call(35, 50, RequestOutcome::Acknowledged),
+        ];
         let failure = InjectedFault { what: "kill".to_owned(), hits: 2, begun: at(20), ended: at(32) };
         let missed = InjectedFault { hits: 0, ..failure.clone() };
-        let summary = RunSummary::of(history.operations(), &[failure, missed]);
-        assert_eq!((summary.failures, summary.effective_failures, summary.hits), (2, 1, 2));
+        let summary = RunSummary::of(&calls, &[failure, missed]);
+        assert_eq!((summary.failures, summary.effective_failures), (2, 1));
         assert_eq!((summary.operations, summary.acknowledged, summary.overlapping), (4, 2, 2));
-        assert_eq!(summary.longest_gap_ms, 40);
-        assert_eq!(summary.unacknowledged["refused: NoQuorum"], 1);
+        assert_eq!(summary.unacknowledged[r#"Refused("NoQuorum")"#], 1);
         let minimums = RequiredMinimums {
             effective_failures: 1,
             acknowledged: 2,

@@ -5,7 +5,6 @@
 //! locks, which are released when their process ends.
 
 use std::fs::{File, TryLockError};
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -47,12 +46,9 @@ pub async fn acquire_all() -> Result<TestSlot> {
     tokio::task::spawn_blocking(lock).await.context("waiting for the test slots was interrupted")?
 }
 
+/// Each user has separate files, because users cannot write each other's files.
 fn open(slot: usize) -> Result<File> {
-    let path = path(slot);
+    let user = rustix::process::getuid().as_raw();
+    let path = std::env::temp_dir().join(format!("elastickv-turn-{user}-{slot}"));
     File::create(&path).with_context(|| format!("cannot create {}", path.display()))
-}
-
-/// One file per user, because users cannot write each other's files.
-fn path(slot: usize) -> PathBuf {
-    std::env::temp_dir().join(format!("elastickv-turn-{}-{slot}", rustix::process::getuid().as_raw()))
 }

@@ -4,17 +4,15 @@
 //! process waits until a pipe from the test closes, as for [scratch directories](crate::scratch).
 
 use std::fs::{self, File};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
-const GUARDIAN: &str = r#"
-cat >/dev/null
-$SUDO umount -l "$DIR" && rmdir "$DIR"
-"#;
+use crate::process::{as_root, run};
+use crate::scratch::Guardian;
+
+const GUARDIAN: &str = r#"$SUDO umount -l "$DIR" && rmdir "$DIR""#;
 
 /// The file that takes the space.
 const FILLER: &str = "filler";
@@ -25,21 +23,19 @@ const MAX_STEP_BYTES: u64 = 4 << 20;
 #[derive(Debug)]
 pub struct Tmpfs {
     dir: PathBuf,
-    guardian: Child,
+    _guardian: Guardian,
 }
 
 impl Tmpfs {
     /// Mount a file system of this size in a new directory.
     pub fn mount(label: &str, bytes: u64) -> Result<Self> {
-        let created = tempfile::Builder::new().prefix(&format!("elastickv-{label}-")).tempdir()?;
-        let dir = created.keep();
-        let guardian = guard(&dir).context("cannot start the process that unmounts the file system")?;
-        let tmpfs = Self { dir, guardian };
-        let options = format!("size={bytes},mode=0777");
-        let mut mount = as_root("mount");
-        mount.args(["-t", "tmpfs", "-o", &options, "tmpfs"]).arg(&tmpfs.dir);
-        ensure!(mount.status().context("cannot run mount")?.success(), "cannot mount a tmpfs");
-        Ok(tmpfs)
+        let dir = tempfile::Builder::new().prefix(&format!("elastickv-{label}-")).tempdir()?.keep();
+        let sudo = if rustix::process::getuid().is_root() { "" } else { "sudo -n" };
+        let guardian = Guardian::start(GUARDIAN, [("DIR", dir.as_os_str()), ("SUDO", sudo.as_ref())])?;
+        run(as_root("mount")
+            .args(["-t", "tmpfs", "-o", &format!("size={bytes},mode=0777"), "tmpfs"])
+            .arg(&dir))?;
+        Ok(Self { dir, _guardian: guardian })
     }
 
     pub fn dir(&self) -> &Path {
@@ -72,7 +68,6 @@ impl Tmpfs {
         Ok(())
     }
 
-    /// Fill the file system completely.
     pub fn fill(&self) -> Result<()> {
         self.fill_except(0)
     }
@@ -80,37 +75,6 @@ impl Tmpfs {
     /// Free the space again.
     pub fn remove_filler(&self) -> Result<()> {
         Ok(fs::remove_file(self.dir.join(FILLER))?)
-    }
-}
-
-fn as_root(program: &str) -> Command {
-    if rustix::process::getuid().is_root() {
-        return Command::new(program);
-    }
-    let mut sudo = Command::new("sudo");
-    sudo.args(["-n", program]);
-    sudo
-}
-
-fn guard(dir: &Path) -> std::io::Result<Child> {
-    let sudo = if rustix::process::getuid().is_root() { "" } else { "sudo -n" };
-    Command::new("sh")
-        .args(["-c", GUARDIAN])
-        .env("DIR", dir)
-        .env("SUDO", sudo)
-        .process_group(0)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-}
-
-impl Drop for Tmpfs {
-    fn drop(&mut self) {
-        drop(self.guardian.stdin.take());
-        if let Err(error) = self.guardian.wait() {
-            eprintln!("{} may still be mounted: {error}", self.dir.display());
-        }
     }
 }
 

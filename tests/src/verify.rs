@@ -39,15 +39,12 @@ impl WriteFindings {
 
     fn note(&mut self, key: &[u8], what: &str, operations: &[&WriteOperation]) {
         if self.examples.len() < MAX_EXAMPLES {
-            let recent_writes: Vec<_> = operations.iter().rev().take(5).map(|op| describe(op)).collect();
+            let describe = |write: &&WriteOperation| format!("{:?} {:?}", write.change, write.call.outcome);
+            let recent_writes: Vec<_> = operations.iter().rev().take(5).map(describe).collect();
             let key = String::from_utf8_lossy(key);
             self.examples.push(format!("{key}: {what}; newest first: {}", recent_writes.join(", ")));
         }
     }
-}
-
-fn describe(operation: &WriteOperation) -> String {
-    format!("{:?} {:?}", operation.change, operation.outcome)
 }
 
 impl fmt::Display for WriteFindings {
@@ -65,10 +62,13 @@ impl fmt::Display for WriteFindings {
 /// Check every key of the history, and every other key in the cluster with the prefix of the writers.
 pub fn verify(history: &WriteHistory, content: &[KeyValue]) -> WriteFindings {
     let content: BTreeMap<&Bytes, &Bytes> = content.iter().map(|(key, value)| (key, value)).collect();
-    let keys = history.by_key();
+    let mut keys: BTreeMap<&Bytes, Vec<&WriteOperation>> = BTreeMap::new();
+    for operation in history.operations() {
+        keys.entry(&operation.key).or_default().push(operation);
+    }
     let mut findings = WriteFindings { keys: keys.len(), ..WriteFindings::default() };
     for (key, operations) in &keys {
-        check_key(key, operations, content.get(key).copied(), history.value_bytes(), &mut findings);
+        check_key(key, operations, content.get(key).copied(), history.value_bytes, &mut findings);
     }
     for key in content.keys().filter(|key| is_workload_key(key) && !keys.contains_key(*key)) {
         findings.foreign += 1;
@@ -87,15 +87,15 @@ fn check_key(
     let value_after =
         |operation: &WriteOperation| operation.change.value_after(operation.writer, value_bytes);
     let explains_value = |operation: &&&WriteOperation| value_after(operation).as_ref() == found;
-    let last = operations.iter().rfind(|operation| operation.outcome == RequestOutcome::Acknowledged);
+    let last = operations.iter().rfind(|operation| operation.call.outcome == RequestOutcome::Acknowledged);
     let matches_last_acknowledged = last.map_or(found.is_none(), |last| explains_value(&last));
     if matches_last_acknowledged {
         return;
     }
     let mut matching = operations.iter().filter(explains_value);
-    if matching.clone().any(|operation| matches!(operation.outcome, RequestOutcome::Unknown(_))) {
+    if matching.clone().any(|operation| matches!(operation.call.outcome, RequestOutcome::Unknown(_))) {
         findings.unknown_but_visible += 1;
-    } else if matching.any(|operation| matches!(operation.outcome, RequestOutcome::Refused(_)))
+    } else if matching.any(|operation| matches!(operation.call.outcome, RequestOutcome::Refused(_)))
         && found.is_some()
     {
         findings.rejected_but_visible += 1;
@@ -115,89 +115,68 @@ mod tests {
     use std::time::Instant;
 
     use super::*;
-    use crate::workload::{WriteKind, WriterId};
+    use crate::workload::WriteKind::{self, Delete, Put};
+    use crate::workload::{TimedCall, WriterId};
 
     const BYTES: usize = 32;
+    const KEY: &str = "load/a";
+    const ACKNOWLEDGED: RequestOutcome = RequestOutcome::Acknowledged;
+    const UNKNOWN: RequestOutcome = RequestOutcome::Unknown(String::new());
+    const REFUSED: RequestOutcome = RequestOutcome::Refused(String::new());
 
-    fn history(writes: &[(&'static str, WriteKind, RequestOutcome)]) -> WriteHistory {
-        let now = Instant::now();
-        let operation = |(key, change, outcome): &(&'static str, WriteKind, RequestOutcome)| WriteOperation {
-            writer: WriterId(0),
-            key: Bytes::from_static(key.as_bytes()),
-            change: *change,
-            begun: now,
-            ended: now,
-            outcome: outcome.clone(),
-        };
-        WriteHistory::new(writes.iter().map(operation).collect(), BYTES)
-    }
-
-    fn content(pairs: &[(&'static str, u64)]) -> Vec<KeyValue> {
-        let value =
-            |number| WriteKind::Put(number).value_after(WriterId(0), BYTES).expect("a put leaves a value");
-        pairs.iter().map(|&(key, number)| (Bytes::from_static(key.as_bytes()), value(number))).collect()
-    }
-
-    fn unknown() -> RequestOutcome {
-        RequestOutcome::Unknown("Cancelled".to_owned())
-    }
-
-    fn refused() -> RequestOutcome {
-        RequestOutcome::Refused("NoQuorum".to_owned())
+    /// Verify writes to `KEY` against keys that have the values of the puts with these numbers.
+    fn check(writes: &[(WriteKind, RequestOutcome)], content: &[(&'static str, u64)]) -> WriteFindings {
+        let (writer, now) = (WriterId(0), Instant::now());
+        let operations = writes.iter().cloned().map(|(change, outcome)| {
+            let call = TimedCall { begun: now, ended: now, outcome };
+            WriteOperation { writer, key: KEY.into(), change, call }
+        });
+        let value = |number| Put(number).value_after(writer, BYTES).expect("a put leaves a value");
+        let content: Vec<KeyValue> =
+            content.iter().map(|&(key, number)| (key.into(), value(number))).collect();
+        verify(&WriteHistory::new(operations.collect(), BYTES), &content)
     }
 
     #[test]
     fn the_last_acknowledged_write_must_be_visible() {
-        let writes = history(&[
-            ("load/a", WriteKind::Put(1), RequestOutcome::Acknowledged),
-            ("load/a", WriteKind::Put(2), RequestOutcome::Acknowledged),
-        ]);
-        assert!(verify(&writes, &content(&[("load/a", 2)])).is_clean());
-        assert_eq!(verify(&writes, &content(&[("load/a", 1)])).lost, 1);
-        assert_eq!(verify(&writes, &content(&[])).lost, 1);
-        assert_eq!(verify(&writes, &content(&[("load/a", 7)])).lost, 1);
+        let writes = [(Put(1), ACKNOWLEDGED), (Put(2), ACKNOWLEDGED)];
+        assert!(check(&writes, &[(KEY, 2)]).is_clean());
+        assert_eq!(check(&writes, &[(KEY, 1)]).lost, 1);
+        assert_eq!(check(&writes, &[]).lost, 1);
+        assert_eq!(check(&writes, &[(KEY, 7)]).lost, 1);
     }
 
     #[test]
     fn a_deleted_key_must_stay_deleted() {
-        let writes = history(&[
-            ("load/a", WriteKind::Put(1), RequestOutcome::Acknowledged),
-            ("load/a", WriteKind::Delete(2), RequestOutcome::Acknowledged),
-        ]);
-        assert!(verify(&writes, &content(&[])).is_clean());
-        assert_eq!(verify(&writes, &content(&[("load/a", 1)])).lost, 1);
+        let writes = [(Put(1), ACKNOWLEDGED), (Delete(2), ACKNOWLEDGED)];
+        assert!(check(&writes, &[]).is_clean());
+        assert_eq!(check(&writes, &[(KEY, 1)]).lost, 1);
     }
 
     #[test]
     fn an_unknown_write_may_take_effect_even_late() {
-        let writes = history(&[
-            ("load/a", WriteKind::Put(1), unknown()),
-            ("load/a", WriteKind::Put(2), RequestOutcome::Acknowledged),
-        ]);
-        let late = verify(&writes, &content(&[("load/a", 1)]));
+        let writes = [(Put(1), UNKNOWN), (Put(2), ACKNOWLEDGED)];
+        let late = check(&writes, &[(KEY, 1)]);
         assert!(late.is_clean());
         assert_eq!(late.unknown_but_visible, 1);
-        assert!(verify(&writes, &content(&[("load/a", 2)])).is_clean());
-        assert_eq!(verify(&writes, &content(&[])).lost, 1);
-        let deleted = history(&[
-            ("load/a", WriteKind::Put(1), RequestOutcome::Acknowledged),
-            ("load/a", WriteKind::Delete(2), unknown()),
-        ]);
-        assert!(verify(&deleted, &content(&[])).is_clean());
-        assert!(verify(&deleted, &content(&[("load/a", 1)])).is_clean());
+        assert!(check(&writes, &[(KEY, 2)]).is_clean());
+        assert_eq!(check(&writes, &[]).lost, 1);
+        let deleted = [(Put(1), ACKNOWLEDGED), (Delete(2), UNKNOWN)];
+        assert!(check(&deleted, &[]).is_clean());
+        assert!(check(&deleted, &[(KEY, 1)]).is_clean());
     }
 
     #[test]
     fn a_rejected_write_must_not_be_visible() {
-        let writes = history(&[("load/a", WriteKind::Put(1), refused())]);
-        assert!(verify(&writes, &content(&[])).is_clean());
-        assert_eq!(verify(&writes, &content(&[("load/a", 1)])).rejected_but_visible, 1);
+        let writes = [(Put(1), REFUSED)];
+        assert!(check(&writes, &[]).is_clean());
+        assert_eq!(check(&writes, &[(KEY, 1)]).rejected_but_visible, 1);
     }
 
     #[test]
     fn unwritten_values_are_found_and_other_keys_are_ignored() {
-        let writes = history(&[("load/a", WriteKind::Put(1), RequestOutcome::Acknowledged)]);
-        assert_eq!(verify(&writes, &content(&[("load/a", 1), ("load/b", 1)])).foreign, 1);
-        assert!(verify(&writes, &content(&[("load/a", 1), ("other", 1)])).is_clean());
+        let writes = [(Put(1), ACKNOWLEDGED)];
+        assert_eq!(check(&writes, &[(KEY, 1), ("load/b", 1)]).foreign, 1);
+        assert!(check(&writes, &[(KEY, 1), ("other", 1)]).is_clean());
     }
 }

@@ -3,7 +3,6 @@
 //! A probe is called repeatedly until it succeeds or the time limit has passed. The resulting error contains
 //! the probe's last error. No test depends on the length of the pause between two calls.
 
-use std::future::Future;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -75,11 +74,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_permanent_error_ends_the_wait() {
-        let result = until("an answer", TIMEOUT * 100, || async {
-            Err::<(), _>(
-                anyhow::Error::new(PermanentError("the process has ended".to_owned())).context("no answer"),
-            )
-        });
+        let error =
+            || anyhow::Error::new(PermanentError("the process has ended".to_owned())).context("no answer");
+        let result = until("an answer", TIMEOUT * 100, || async { Err::<(), _>(error()) });
         let text = format!("{:#}", result.await.expect_err("it never succeeds"));
         assert!(text.contains("the process has ended"), "{text}");
     }

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 
 /// Binaries. Each has a package with the same name.
 const SERVER: &str = "elastickv";
@@ -23,21 +23,12 @@ const ADMIN: &str = "elastickv-admin";
 /// A small test target that `cargo test --workspace` has already built: server/crates/tls/tests/certificates.rs.
 const SMALL_TEST: &str = "certificates";
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum BuildVariant {
+#[derive(Clone, Copy, Debug)]
+enum BuildVariant {
     /// The released server.
     Plain,
     /// The server with the feature `testing`, which adds flags for fault injection.
     Testing,
-}
-
-impl BuildVariant {
-    fn name(self) -> &'static str {
-        match self {
-            BuildVariant::Plain => "plain",
-            BuildVariant::Testing => "testing",
-        }
-    }
 }
 
 pub fn root() -> PathBuf {
@@ -45,12 +36,8 @@ pub fn root() -> PathBuf {
     here.parent().unwrap_or(here).to_owned()
 }
 
-/// Cargo's target directory.
 pub fn target_dir() -> PathBuf {
-    if let Some(given) = std::env::var_os("CARGO_TARGET_DIR") {
-        return root().join(given);
-    }
-    root().join("target")
+    root().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 
 /// The profile of the running test or benchmark: `debug` or `release`.
@@ -60,66 +47,46 @@ pub fn profile() -> &'static str {
 
 /// The server with the feature `testing`.
 pub fn testing_server() -> Result<PathBuf> {
-    static PATH: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    once(&PATH, || match std::env::var_os("ELASTICKV_TESTING_BIN").or(std::env::var_os("ELASTICKV_BIN")) {
-        Some(given) => existing(given.into()),
-        None => build(SERVER, BuildVariant::Testing),
-    })
+    static PATH: FoundPath = OnceLock::new();
+    find_once(&PATH, &["ELASTICKV_TESTING_BIN", "ELASTICKV_BIN"], SERVER, BuildVariant::Testing)
 }
 
 /// The released server.
 pub fn plain_server() -> Result<PathBuf> {
-    static PATH: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    once(&PATH, || match std::env::var_os("ELASTICKV_BIN") {
-        Some(given) => existing(given.into()),
-        None => build(SERVER, BuildVariant::Plain),
-    })
+    static PATH: FoundPath = OnceLock::new();
+    find_once(&PATH, &["ELASTICKV_BIN"], SERVER, BuildVariant::Plain)
 }
 
-/// The `elastickv-admin` binary.
 pub fn admin() -> Result<PathBuf> {
-    static PATH: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    once(&PATH, || match std::env::var_os("ELASTICKV_ADMIN_BIN") {
-        Some(given) => existing(given.into()),
-        None => build(ADMIN, BuildVariant::Plain),
-    })
+    static PATH: FoundPath = OnceLock::new();
+    find_once(&PATH, &["ELASTICKV_ADMIN_BIN"], ADMIN, BuildVariant::Plain)
 }
 
-fn once(cell: &OnceLock<Result<PathBuf, String>>, find: impl FnOnce() -> Result<PathBuf>) -> Result<PathBuf> {
-    cell.get_or_init(|| find().map_err(|why| format!("{why:#}"))).clone().map_err(|why| anyhow::anyhow!(why))
-}
+type FoundPath = OnceLock<Result<PathBuf, String>>;
 
-fn existing(path: PathBuf) -> Result<PathBuf> {
-    if !path.is_file() {
-        bail!("{} is not a file", path.display());
-    }
-    Ok(path)
+/// Use the path in the first of `variables` that is set. Otherwise build the binary.
+fn find_once(found: &FoundPath, variables: &[&str], binary: &str, variant: BuildVariant) -> Result<PathBuf> {
+    let find = || match variables.iter().find_map(std::env::var_os) {
+        Some(given) => Ok(given.into()),
+        None => build(binary, variant),
+    };
+    found.get_or_init(|| find().map_err(|error| format!("{error:#}"))).clone().map_err(anyhow::Error::msg)
 }
 
 fn build(binary: &str, variant: BuildVariant) -> Result<PathBuf> {
-    let directory = target_dir().join("servers").join(format!("{}-{}", profile(), variant.name()));
+    let directory = target_dir().join("servers").join(format!("{}-{variant:?}", profile()).to_lowercase());
     fs::create_dir_all(&directory).with_context(|| format!("cannot make {}", directory.display()))?;
     let lock = File::create(target_dir().join("servers/lock")).context("cannot create the build lock")?;
     lock.lock().context("cannot take the build lock")?;
-    run_cargo(binary, variant)?;
-    let built = target_dir().join(profile()).join(binary);
-    let path = directory.join(binary);
+    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    cargo.current_dir(root()).args(["build", "--quiet"]).args(selection(binary, variant));
+    if profile() == "release" {
+        cargo.arg("--release");
+    }
+    ensure!(cargo.status().context("cannot run cargo")?.success(), "cannot build {binary} ({variant:?})");
+    let (built, path) = (target_dir().join(profile()).join(binary), directory.join(binary));
     replace(&built, &path).with_context(|| format!("cannot copy {}", built.display()))?;
     Ok(path)
-}
-
-fn run_cargo(binary: &str, variant: BuildVariant) -> Result<()> {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut command = Command::new(cargo);
-    command.current_dir(root()).args(["build", "--quiet"]).args(selection(binary, variant));
-    if profile() == "release" {
-        command.arg("--release");
-    }
-    let status = command.status().context("cannot run cargo")?;
-    if !status.success() {
-        bail!("cargo could not build {binary} ({})", variant.name());
-    }
-    Ok(())
 }
 
 /// Cargo's arguments for a binary. They select packages so that existing libraries can be reused.
@@ -139,18 +106,14 @@ fn selection(binary: &str, variant: BuildVariant) -> Vec<&str> {
 
 /// Replace the file by renaming, so that running servers keep the old one.
 fn replace(built: &Path, path: &Path) -> Result<()> {
-    if is_up_to_date(built, path) {
+    let (source, temporary) = (fs::metadata(built)?, path.with_extension("new"));
+    let modified = source.modified()?;
+    if fs::metadata(path)
+        .is_ok_and(|copy| copy.len() == source.len() && copy.modified().ok() == Some(modified))
+    {
         return Ok(());
     }
-    let temporary = path.with_extension("new");
     fs::copy(built, &temporary)?;
-    let modified = fs::metadata(built)?.modified()?;
     File::options().append(true).open(&temporary)?.set_modified(modified)?;
-    fs::rename(&temporary, path)?;
-    Ok(())
-}
-
-fn is_up_to_date(built: &Path, path: &Path) -> bool {
-    let size_and_time = |file: &Path| fs::metadata(file).ok().map(|meta| (meta.len(), meta.modified().ok()));
-    size_and_time(path).is_some() && size_and_time(path) == size_and_time(built)
+    Ok(fs::rename(&temporary, path)?)
 }

@@ -1,79 +1,83 @@
 //! The speed of a rewrite on one idle node: first of plaintext rows, then of rows encrypted with a replaced key.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::io::Write;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
 use elastickv_proto::DekPurpose;
 use elastickv_tests::cluster::{Cluster, Node, kek};
-use elastickv_tests::ports;
-use elastickv_tests::wait::TIMEOUT;
+use elastickv_tests::{ports, workspace};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use serde::Serialize;
 
-use super::job::{self, RewriteJobClient, RewritePhase, mib};
-use crate::bench_dir::{BenchDir, Medium};
-use crate::collect::disk_usage;
-use crate::elastickv;
-use crate::resource_usage::ResourceUsage;
+use super::job::{self, RewriteJobClient, RewritePhase};
+use crate::medium::Medium;
+use crate::resource_usage::{cpu_seconds, disk_usage, mib};
+use crate::{elastickv, report};
 
 #[derive(Clone, Debug, Serialize)]
 pub struct SingleNodeRewrite {
-    pub medium: Medium,
-    pub mib: u64,
-    pub sequential_mib_per_second: f64,
-    pub jobs: Vec<RewriteSpeed>,
-    pub counted_per_second: f64,
+    medium: Medium,
+    mib: u64,
+    sequential_mib_per_second: f64,
+    jobs: [RewriteSpeed; 2],
+    counted_per_second: f64,
+    backup_mib_per_second: f64,
+    restore_mib_per_second: f64,
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
-pub struct RewriteSpeed {
-    pub rows_were: &'static str,
-    pub mib_per_second: f64,
+struct RewriteSpeed {
+    rows_were: &'static str,
+    mib_per_second: f64,
     /// Per CPU second of the server.
-    pub mib_per_core_second: f64,
-    pub whole: TotalCost,
+    mib_per_core_second: f64,
+    /// The whole rewrite, including erasing the previous data.
+    total_seconds: f64,
+    peak_extra_mib: f64,
+    after_mib: f64,
 }
 
-/// The whole rewrite, including erasing the previous data.
-#[derive(Clone, Copy, Debug, Serialize)]
-pub struct TotalCost {
-    pub seconds: f64,
-    pub before_mib: f64,
-    pub peak_extra_mib: f64,
-    pub after_mib: f64,
-}
-
-#[derive(Clone, Copy, Debug, Serialize)]
-pub struct BackupSpeed {
-    pub mib: f64,
-    pub create_mib_per_second: f64,
-    pub restore_mib_per_second: f64,
-}
-
-pub async fn measure(bench_dir: &BenchDir, size: u64) -> Result<(SingleNodeRewrite, BackupSpeed)> {
-    let sequential_mib_per_second = job::sequential_write_speed(&bench_dir.path, size).await?;
-    let cluster = elastickv::cluster_config(bench_dir)?.nodes(1).encrypted().start().await?;
-    cluster.leader(TIMEOUT).await?;
-    let node = cluster.nodes().first().context("no nodes")?;
+pub async fn measure(medium: Medium, size: u64) -> Result<SingleNodeRewrite> {
+    let sequential_mib_per_second = sequential_write_speed(medium, size)?;
+    let cluster = elastickv::cluster_config(medium)?.nodes(1).encrypted().start().await?;
+    let node = elastickv::leader(&cluster).await?;
     let client = node.client();
     job::fill(&client, size).await?;
-    client.enable_storage().await?;
-    client.enable_raft().await?;
-    let mut jobs = vec![rewrite(bench_dir, node, "clear").await?];
+    elastickv::enable_encryption(&cluster).await?;
+    let first_job = rewrite(node, "clear").await?;
     client.rotate(DekPurpose::Storage).await?;
-    jobs.push(rewrite(bench_dir, node, "sealed").await?);
+    let jobs = [first_job, rewrite(node, "sealed").await?];
     let begun = Instant::now();
-    let counted = RewriteJobClient::of(&client).verify().await?;
-    let counted_per_second = counted as f64 / begun.elapsed().as_secs_f64();
-    job::check_writable(&client).await?;
-    let backups = back_up(&cluster, node).await?;
+    let counted_per_second = RewriteJobClient::of(&client).verify().await? as f64 / seconds(begun.elapsed());
+    // The store still accepts writes.
+    client.put("answers".into(), "yes".into(), Bytes::new()).await?;
+    let (backup_mib_per_second, restore_mib_per_second) = backup_and_restore_speed(&cluster, node)?;
     cluster.finish().await?;
-    let medium = bench_dir.medium;
-    Ok((
-        SingleNodeRewrite { medium, mib: size, sequential_mib_per_second, jobs, counted_per_second },
-        backups,
-    ))
+    Ok(SingleNodeRewrite {
+        medium,
+        mib: size,
+        sequential_mib_per_second,
+        jobs,
+        counted_per_second,
+        backup_mib_per_second,
+        restore_mib_per_second,
+    })
+}
+
+/// Write and sync a file. Returns MiB per second.
+fn sequential_write_speed(medium: Medium, size: u64) -> Result<f64> {
+    let mut block = vec![0; 1 << 20];
+    StdRng::seed_from_u64(1).fill_bytes(&mut block);
+    let mut file = tempfile::NamedTempFile::new_in(medium.dir()?)?;
+    let begun = Instant::now();
+    (0..size).try_for_each(|_| file.write_all(&block))?;
+    file.as_file().sync_data()?;
+    Ok(size as f64 / seconds(begun.elapsed()))
 }
 
 /// Counters at the beginning of a phase.
@@ -84,17 +88,17 @@ struct PhaseCounters {
     disk: u64,
 }
 
-async fn rewrite(bench_dir: &BenchDir, node: &Node, rows_were: &'static str) -> Result<RewriteSpeed> {
+async fn rewrite(node: &Node, rows_were: &'static str) -> Result<RewriteSpeed> {
     let server = [node.process.id().context("the server is not running")?];
-    let mut job = RewriteJobClient::of(&node.client());
+    let job = RewriteJobClient::of(&node.client());
     let mut phases: BTreeMap<RewritePhase, PhaseCounters> = BTreeMap::new();
     let (mut peak, mut disk) = (0, 0);
     job.start(0).await?;
     job.follow(|phase, part| {
-        disk = disk_usage(&node.data_dir)?;
+        disk = disk_usage(&node.data_dir);
         peak = peak.max(disk);
         if phases.last_key_value().is_none_or(|(last, _)| *last < phase) {
-            let cpu = ResourceUsage::read(&server, &bench_dir.path)?.servers_cpu.iter().sum();
+            let cpu = cpu_seconds(&server)?;
             phases.insert(phase, PhaseCounters { at: Instant::now(), cpu, bytes: part.bytes, disk });
         }
         Ok(())
@@ -110,14 +114,11 @@ async fn rewrite(bench_dir: &BenchDir, node: &Node, rows_were: &'static str) -> 
         rows_were,
         mib_per_second: sealed / seconds(took),
         mib_per_core_second: sealed / (erasing.cpu - rows.cpu).max(0.01),
-        whole: TotalCost {
-            seconds: seconds(done.at.duration_since(rows.at)),
-            before_mib: mib(rows.disk),
-            peak_extra_mib: mib(peak.saturating_sub(rows.disk)),
-            after_mib: mib(disk),
-        },
+        total_seconds: seconds(done.at.duration_since(rows.at)),
+        peak_extra_mib: mib(peak.saturating_sub(rows.disk)),
+        after_mib: mib(disk),
     };
-    eprintln!("{} {measured:?}", bench_dir.medium.name());
+    eprintln!("{measured:?}");
     Ok(measured)
 }
 
@@ -125,28 +126,42 @@ fn seconds(took: Duration) -> f64 {
     took.as_secs_f64().max(0.001)
 }
 
-async fn back_up(cluster: &Cluster, node: &Node) -> Result<BackupSpeed> {
-    let (backup, restored) = (cluster.scratch().join("backup"), cluster.scratch().join("restored"));
-    let (address, new_address) = (node.address.to_string(), ports::free()?.to_string());
-    let begun = Instant::now();
-    job::admin(&["backup", "create", text(&backup), "--expect-cluster", "test", "--endpoint", &address])
-        .await?;
-    let created = seconds(begun.elapsed());
-    let size = mib(disk_usage(&backup)?);
-    let uri = kek::uri(&cluster.kek_file());
-    let begun = Instant::now();
-    let line = ["backup", "restore", text(&backup), "--data-dir", text(&restored), "--node-name", "r1"];
-    let line =
-        [&line[..], &["--address", &new_address, "--cluster-name", "restored", "--kek", &uri]].concat();
-    job::admin(&line).await?;
-    let restored = seconds(begun.elapsed());
-    Ok(BackupSpeed {
-        mib: size,
-        create_mib_per_second: size / created,
-        restore_mib_per_second: size / restored,
-    })
+/// Both speeds are in MiB per second.
+fn backup_and_restore_speed(cluster: &Cluster, node: &Node) -> Result<(f64, f64)> {
+    let time = |line: String| {
+        let mut command = Command::new(workspace::admin()?);
+        command.env_remove("ELASTICKV_ENDPOINT").current_dir(cluster.scratch()).args(line.split(' '));
+        let begun = Instant::now();
+        let output = command.args(["-o", "json"]).output()?;
+        ensure!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stdout));
+        anyhow::Ok(seconds(begun.elapsed()))
+    };
+    let created = time(format!("backup create backup --expect-cluster test --endpoint {}", node.address))?;
+    let size = mib(disk_usage(&cluster.scratch().join("backup")));
+    let (address, uri) = (ports::free()?, kek::uri(&cluster.kek_file()));
+    let restored = time(format!(
+        "backup restore backup --data-dir restored --node-name r1 --address {address} \
+         --cluster-name restored --kek {uri}"
+    ))?;
+    Ok((size / created, size / restored))
 }
 
-fn text(path: &Path) -> &str {
-    path.to_str().unwrap_or_default()
+impl SingleNodeRewrite {
+    pub fn rows(&self) -> [report::Row; 2] {
+        self.jobs.map(|job| {
+            vec![
+                ("DATA", format!("{:?}, {} MiB, {}", self.medium, self.mib, job.rows_were)),
+                ("MIB/S", format!("{:.0}", job.mib_per_second)),
+                ("/CORE", format!("{:.0}", job.mib_per_core_second)),
+                ("WRITE", format!("{:.0}", self.sequential_mib_per_second)),
+                ("RATIO", format!("{:.2}", job.mib_per_second / self.sequential_mib_per_second)),
+                ("TOTAL S", format!("{:.1}", job.total_seconds)),
+                ("EXTRA MIB", format!("{:.0}", job.peak_extra_mib)),
+                ("LEFT", format!("{:.0}", job.after_mib)),
+                ("COUNTED/S", format!("{:.0}", self.counted_per_second)),
+                ("BACKUP MIB/S", format!("{:.0}", self.backup_mib_per_second)),
+                ("RESTORE MIB/S", format!("{:.0}", self.restore_mib_per_second)),
+            ]
+        })
+    }
 }

@@ -50,44 +50,21 @@ impl Bank {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{CommitOutcome, ElapsedNanos};
-
-    fn findings(balances: &[(u64, i64)]) -> Findings {
-        let call = ClientCall {
-            client: 0,
-            begun: ElapsedNanos(0),
-            ended: ElapsedNanos(1),
-            outcome: CommitOutcome::Committed,
-        };
-        Bank { accounts: 3, total: 30 }.check(&[Snapshot { call, balances: balances.to_vec() }])
-    }
 
     #[test]
-    fn transfers_keep_the_total() {
-        assert!(findings(&[(0, 10), (1, 10), (2, 10)]).is_clean());
-        assert!(findings(&[(2, 31), (0, -1), (1, 0)]).is_clean());
-    }
-
-    #[test]
-    fn partial_transfer_is_found() {
-        let found = findings(&[(0, 5), (1, 10), (2, 10)]);
-        assert_eq!(
-            (found.count(Anomaly::WrongTotal), found.count(Anomaly::WrongAccounts)),
-            (1, 0),
-            "{found}"
-        );
-    }
-
-    #[test]
-    fn missing_and_unknown_accounts_are_found() {
-        for wrong in [[(0, 15), (1, 15), (1, 0)], [(0, 15), (1, 15), (3, 0)]] {
-            let found = findings(&wrong);
-            assert_eq!(
-                (found.count(Anomaly::WrongTotal), found.count(Anomaly::WrongAccounts)),
-                (0, 1),
-                "{found}"
-            );
+    fn wrong_totals_and_accounts_are_found() {
+        for (case, balances, wrong_total, wrong_accounts) in [
+            ("initial balances", vec![(0, 10), (1, 10), (2, 10)], 0, 0),
+            ("after transfers", vec![(2, 31), (0, -1), (1, 0)], 0, 0),
+            ("partial transfer", vec![(0, 5), (1, 10), (2, 10)], 1, 0),
+            ("repeated account", vec![(0, 15), (1, 15), (1, 0)], 0, 1),
+            ("unknown account", vec![(0, 15), (1, 15), (3, 0)], 0, 1),
+            ("missing account", vec![(0, 15), (1, 15)], 0, 1),
+        ] {
+            let snapshot = Snapshot { call: ClientCall::committed(0, 0, 1), balances };
+            let found = Bank { accounts: 3, total: 30 }.check(&[snapshot]);
+            assert_eq!(found.count(Anomaly::WrongTotal), wrong_total, "{case}: {found}");
+            assert_eq!(found.count(Anomaly::WrongAccounts), wrong_accounts, "{case}: {found}");
         }
-        assert_eq!(findings(&[(0, 15), (1, 15)]).count(Anomaly::WrongAccounts), 1);
     }
 }

@@ -42,6 +42,16 @@ pub struct ClientCall {
 }
 
 impl ClientCall {
+    /// A committed call. The times are in nanoseconds.
+    pub fn committed(client: u32, begun: u64, ended: u64) -> Self {
+        Self {
+            client,
+            begun: ElapsedNanos(begun),
+            ended: ElapsedNanos(ended),
+            outcome: CommitOutcome::Committed,
+        }
+    }
+
     /// The time by which the call had taken effect, or `None` if the outcome is not a commit.
     pub fn effective_by(&self) -> Option<ElapsedNanos> {
         (self.outcome == CommitOutcome::Committed).then_some(self.ended)

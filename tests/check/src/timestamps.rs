@@ -71,43 +71,25 @@ fn note_backwards(batches: &[TimestampBatch], findings: &mut Findings) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::CommitOutcome;
 
     fn batch(begun: u64, ended: u64, first: u64, count: u64) -> TimestampBatch {
-        let call = ClientCall {
-            client: 0,
-            begun: ElapsedNanos(begun),
-            ended: ElapsedNanos(ended),
-            outcome: CommitOutcome::Committed,
-        };
-        TimestampBatch { call, first, count }
-    }
-
-    fn counts(batches: &[TimestampBatch]) -> (usize, usize) {
-        let found = check(batches);
-        (found.count(Anomaly::RepeatedTimestamp), found.count(Anomaly::DecreasingTimestamp))
+        TimestampBatch { call: ClientCall::committed(0, begun, ended), first, count }
     }
 
     #[test]
-    fn concurrent_timestamps_may_have_any_order() {
-        assert_eq!(counts(&[batch(0, 1, 10, 5), batch(2, 3, 15, 5), batch(4, 5, 90, 1)]), (0, 0));
-        assert_eq!(counts(&[batch(0, 2, 15, 5), batch(2, 3, 10, 5)]), (0, 0));
-        assert_eq!(
-            counts(&[batch(0, 1, 10, 0), batch(2, 3, 10, 1)]),
-            (0, 0),
-            "an empty batch has no timestamps"
-        );
-    }
-
-    #[test]
-    fn repeated_timestamps_are_found() {
-        assert_eq!(counts(&[batch(0, 9, 10, 5), batch(0, 9, 14, 5)]), (1, 0));
-        assert_eq!(counts(&[batch(0, 9, 10, 50), batch(0, 9, 12, 1), batch(0, 9, 59, 1)]), (2, 0));
-    }
-
-    #[test]
-    fn decreasing_timestamps_are_found() {
-        assert_eq!(counts(&[batch(0, 1, 10, 1), batch(2, 3, 9, 1)]), (0, 1));
-        assert_eq!(counts(&[batch(0, 1, 99, 1), batch(0, 5, 10, 1), batch(4, 5, 98, 1)]), (0, 1));
+    fn repeated_and_decreasing_timestamps_are_found() {
+        for (case, batches, repeated, decreasing) in [
+            ("sequential", vec![batch(0, 1, 10, 5), batch(2, 3, 15, 5), batch(4, 5, 90, 1)], 0, 0),
+            ("concurrent", vec![batch(0, 2, 15, 5), batch(2, 3, 10, 5)], 0, 0),
+            ("empty batch", vec![batch(0, 1, 10, 0), batch(2, 3, 10, 1)], 0, 0),
+            ("overlapping", vec![batch(0, 9, 10, 5), batch(0, 9, 14, 5)], 1, 0),
+            ("contained", vec![batch(0, 9, 10, 50), batch(0, 9, 12, 1), batch(0, 9, 59, 1)], 2, 0),
+            ("lower", vec![batch(0, 1, 10, 1), batch(2, 3, 9, 1)], 0, 1),
+            ("below the highest", vec![batch(0, 1, 99, 1), batch(0, 5, 10, 1), batch(4, 5, 98, 1)], 0, 1),
+        ] {
+            let found = check(&batches);
+            assert_eq!(found.count(Anomaly::RepeatedTimestamp), repeated, "{case}: {found}");
+            assert_eq!(found.count(Anomaly::DecreasingTimestamp), decreasing, "{case}: {found}");
+        }
     }
 }

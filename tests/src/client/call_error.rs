@@ -10,6 +10,21 @@ use tonic_types::StatusExt;
 
 const DOMAIN: &str = "elastickv";
 
+/// The reasons which prove that a write was not proposed.
+const REJECTIONS: [&str; 11] = [
+    "NotLeader",
+    "NoLeader",
+    "NoQuorum",
+    "Busy",
+    "StorageFull",
+    "KeyTooLarge",
+    "ValueTooLarge",
+    "EmptyKey",
+    "BadRequestId",
+    "NotReady",
+    "Draining",
+];
+
 /// The outcome of a write that was not acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum ErrorOutcome {
@@ -32,32 +47,13 @@ pub struct CallError {
 
 impl CallError {
     pub(super) fn timed_out(timeout: Duration) -> Self {
-        Self {
-            code: Code::DeadlineExceeded,
-            reason: String::new(),
-            message: format!("no answer within {timeout:?}"),
-            metadata: HashMap::new(),
-            never_connected: false,
-        }
+        Status::deadline_exceeded(format!("no answer within {timeout:?}")).into()
     }
 
     /// What a client can conclude about a write. An error without a reason proves nothing, unless the client
     /// could not connect.
     pub fn outcome(&self) -> ErrorOutcome {
-        let is_rejection = matches!(
-            self.reason.as_str(),
-            "NotLeader"
-                | "NoLeader"
-                | "NoQuorum"
-                | "Busy"
-                | "StorageFull"
-                | "KeyTooLarge"
-                | "ValueTooLarge"
-                | "EmptyKey"
-                | "BadRequestId"
-                | "NotReady"
-                | "Draining"
-        );
+        let is_rejection = REJECTIONS.contains(&self.reason.as_str());
         if is_rejection || self.never_connected { ErrorOutcome::NotProposed } else { ErrorOutcome::Unknown }
     }
 
@@ -90,14 +86,7 @@ impl From<Status> for CallError {
 }
 
 fn never_connected(status: &Status) -> bool {
-    let mut cause = status.source();
-    while let Some(error) = cause {
-        if error.is::<ConnectError>() {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
+    std::iter::successors(status.source(), |&error| error.source()).any(|error| error.is::<ConnectError>())
 }
 
 impl fmt::Display for CallError {

@@ -2,6 +2,7 @@
 
 use elastickv_proto as pb;
 use elastickv_proto::v1;
+use futures_util::FutureExt;
 use pb::encryption_admin_client::EncryptionAdminClient;
 use tonic::transport::Channel;
 use v1::encryption_client::EncryptionClient;
@@ -21,8 +22,7 @@ impl Client {
         &self,
         request: pb::BootstrapEncryptionRequest,
     ) -> CallResult<pb::BootstrapEncryptionResponse> {
-        let mut service = self.encryption_admin();
-        self.call(Box::pin(service.bootstrap_encryption(self.request(request)))).await
+        self.call(self.encryption_admin().bootstrap_encryption(self.request(request)).boxed()).await
     }
 
     pub async fn enable_storage(&self) -> CallResult<pb::EnableStorageEnvelopeResponse> {
@@ -33,8 +33,7 @@ impl Client {
         &self,
         request: pb::EnableStorageEnvelopeRequest,
     ) -> CallResult<pb::EnableStorageEnvelopeResponse> {
-        let mut service = self.encryption_admin();
-        self.call(Box::pin(service.enable_storage_envelope(self.request(request)))).await
+        self.call(self.encryption_admin().enable_storage_envelope(self.request(request)).boxed()).await
     }
 
     pub async fn enable_raft(&self) -> CallResult<pb::EnableRaftEnvelopeResponse> {
@@ -45,8 +44,7 @@ impl Client {
         &self,
         request: pb::EnableRaftEnvelopeRequest,
     ) -> CallResult<pb::EnableRaftEnvelopeResponse> {
-        let mut service = self.encryption_admin();
-        self.call(Box::pin(service.enable_raft_envelope(self.request(request)))).await
+        self.call(self.encryption_admin().enable_raft_envelope(self.request(request)).boxed()).await
     }
 
     pub async fn rotate(&self, purpose: pb::DekPurpose) -> CallResult<pb::RotateDekResponse> {
@@ -54,8 +52,7 @@ impl Client {
     }
 
     pub async fn rotate_dek(&self, request: pb::RotateDekRequest) -> CallResult<pb::RotateDekResponse> {
-        let mut service = self.encryption_admin();
-        self.call(Box::pin(service.rotate_dek(self.request(request)))).await
+        self.call(self.encryption_admin().rotate_dek(self.request(request)).boxed()).await
     }
 
     pub async fn rewrap(&self) -> CallResult<v1::RewrapResponse> {
@@ -63,39 +60,33 @@ impl Client {
     }
 
     pub async fn rewrap_with(&self, request: v1::RewrapRequest) -> CallResult<v1::RewrapResponse> {
-        let mut service = self.encryption();
-        self.call(Box::pin(service.rewrap(self.request(request)))).await
+        self.call(self.encryption().rewrap(self.request(request)).boxed()).await
     }
 
     pub async fn register_writer(
         &self,
         request: pb::RegisterEncryptionWriterRequest,
     ) -> CallResult<pb::RegisterEncryptionWriterResponse> {
-        let mut service = self.encryption_admin();
-        self.call(Box::pin(service.register_encryption_writer(self.request(request)))).await
+        self.call(self.encryption_admin().register_encryption_writer(self.request(request)).boxed()).await
     }
 
     pub async fn operation(&self, operation_id: bytes::Bytes) -> CallResult<v1::GetOperationResponse> {
-        let mut service = self.encryption();
         let request = v1::GetOperationRequest { operation_id };
-        self.call(Box::pin(service.get_operation(self.request(request)))).await
+        self.call(self.encryption().get_operation(self.request(request)).boxed()).await
     }
 
     pub async fn encryption_status(&self) -> CallResult<v1::EncryptionStatusResponse> {
-        let mut service = self.encryption();
-        self.call(Box::pin(service.status(self.request(v1::EncryptionStatusRequest {})))).await
+        self.call(self.encryption().status(self.request(v1::EncryptionStatusRequest {})).boxed()).await
     }
 
     pub async fn check_gate(&self, gate: v1::OperationKind) -> CallResult<v1::Judgement> {
         let request = v1::CheckRequest { gate: gate.into(), ..Default::default() };
-        let mut service = self.encryption();
-        let response = self.call(Box::pin(service.check(self.request(request)))).await?;
+        let response = self.call(self.encryption().check(self.request(request)).boxed()).await?;
         Ok(response.judgement.unwrap_or_default())
     }
 
     pub async fn operations(&self) -> CallResult<Vec<v1::Operation>> {
-        let mut service = self.encryption();
         let request = v1::EncryptionHistoryRequest::default();
-        Ok(self.call(Box::pin(service.history(self.request(request)))).await?.operations)
+        Ok(self.call(self.encryption().history(self.request(request)).boxed()).await?.operations)
     }
 }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use elastickv_proto as pb;
+use futures_util::FutureExt;
 use pb::transactional_kv_client::TransactionalKvClient;
 use tonic::transport::Channel;
 
@@ -20,19 +21,16 @@ impl Client {
         mutations: Vec<pb::Kv>,
     ) -> CallResult<Vec<pb::KeyError>> {
         let request = pb::PreWriteRequest { mutations, start_ts, lock_ttl, ..Default::default() };
-        let mut service = self.transactional_kv();
-        Ok(self.call(Box::pin(service.pre_write(self.request(request)))).await?.errors)
+        Ok(self.call(self.transactional_kv().pre_write(self.request(request)).boxed()).await?.errors)
     }
 
     pub async fn commit_locked(&self, start_ts: u64, keys: Vec<Bytes>) -> CallResult<pb::CommitResponse> {
         let request = pb::CommitRequest { start_ts, keys };
-        let mut service = self.transactional_kv();
-        self.call(Box::pin(service.commit(self.request(request)))).await
+        self.call(self.transactional_kv().commit(self.request(request)).boxed()).await
     }
 
     pub async fn roll_back(&self, start_ts: u64) -> CallResult<bool> {
-        let mut service = self.transactional_kv();
         let request = pb::RollbackRequest { start_ts };
-        Ok(self.call(Box::pin(service.rollback(self.request(request)))).await?.success)
+        Ok(self.call(self.transactional_kv().rollback(self.request(request)).boxed()).await?.success)
     }
 }

@@ -6,7 +6,6 @@
 mod call_error;
 mod encryption;
 mod locking;
-mod request;
 mod transactions;
 
 use std::sync::Arc;
@@ -18,43 +17,34 @@ use bytes::Bytes;
 use elastickv_proto as pb;
 use elastickv_proto::v1;
 use elastickv_tls::Dialer;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use pb::raft_admin_client::RaftAdminClient;
 use pb::raw_kv_client::RawKvClient;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
+use uuid::Uuid;
 use v1::backup_client::BackupClient;
 use v1::cluster_client::ClusterClient;
 
 pub use call_error::{CallError, ErrorOutcome};
-pub use request::request_id;
+pub use pb::ReadConsistency as Consistency;
 
 /// Longer than any request timeout of a server under test, so that the server's response arrives first.
 const DEADLINE: Duration = Duration::from_secs(20);
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
+/// The id of the control group, which every cluster has.
+pub const CONTROL_GROUP: u64 = 1;
 
 pub type CallResult<T> = std::result::Result<T, CallError>;
 
 /// A key and its value, as a scan returns them.
 pub type KeyValue = (Bytes, Bytes);
 
-/// How fresh a read must be.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Consistency {
-    #[default]
-    Linearizable,
-    /// Returns what this node has applied.
-    Stale,
-}
-
-impl From<Consistency> for i32 {
-    fn from(consistency: Consistency) -> i32 {
-        match consistency {
-            Consistency::Linearizable => pb::ReadConsistency::Linearizable.into(),
-            Consistency::Stale => pb::ReadConsistency::Stale.into(),
-        }
-    }
+/// A new request id. It makes a write idempotent: a retry with the same id takes effect only once.
+pub fn request_id() -> Bytes {
+    Bytes::copy_from_slice(Uuid::now_v7().as_bytes())
 }
 
 /// A client with one connection, which is opened on demand and reopened after an error.
@@ -67,11 +57,7 @@ pub struct Client {
 impl Client {
     /// Create a client for the node at `address` (`host:port`). Must be called inside a Tokio runtime.
     pub fn new(address: &str) -> Result<Self> {
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))
-            .with_context(|| format!("{address} is not an address"))?
-            .connect_timeout(CONNECT_DEADLINE)
-            .tcp_nodelay(true);
-        Ok(Self { channel: endpoint.connect_lazy(), deadline: DEADLINE })
+        Ok(Self { channel: endpoint(address)?.connect_lazy(), deadline: DEADLINE })
     }
 
     /// Like [`Self::new`], over TLS and with the dialer's certificate.
@@ -85,16 +71,12 @@ impl Client {
         dialer: &Dialer,
         connections: Arc<AtomicUsize>,
     ) -> Result<Self> {
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))
-            .with_context(|| format!("{address} is not an address"))?
-            .connect_timeout(CONNECT_DEADLINE)
-            .tcp_nodelay(true);
         let dialer = dialer.clone();
         let connector = tower::service_fn(move |uri| {
             connections.fetch_add(1, Ordering::SeqCst);
             dialer.clone().dial(uri, Default::default())
         });
-        Ok(Self { channel: endpoint.connect_with_connector_lazy(connector), deadline: DEADLINE })
+        Ok(Self { channel: endpoint(address)?.connect_with_connector_lazy(connector), deadline: DEADLINE })
     }
 
     /// The same connection with another timeout per call.
@@ -125,47 +107,36 @@ impl Client {
     /// Write a key. If `request_id` is empty, the server creates one.
     pub async fn put(&self, key: Bytes, value: Bytes, request_id: Bytes) -> CallResult<pb::RawPutResponse> {
         let request = pb::RawPutRequest { key, value, request_id, ..Default::default() };
-        let mut service = self.raw_kv();
-        self.call(Box::pin(service.raw_put(self.request(request)))).await
+        self.call(self.raw_kv().raw_put(self.request(request)).boxed()).await
     }
 
     pub async fn delete(&self, key: Bytes, request_id: Bytes) -> CallResult<pb::RawDeleteResponse> {
         let request = pb::RawDeleteRequest { key, request_id };
-        let mut service = self.raw_kv();
-        self.call(Box::pin(service.raw_delete(self.request(request)))).await
+        self.call(self.raw_kv().raw_delete(self.request(request)).boxed()).await
     }
 
     /// The newest value of a key.
     pub async fn get(&self, key: Bytes, consistency: Consistency) -> CallResult<Option<Bytes>> {
         let request = pb::RawGetRequest { key, consistency: consistency.into(), ..Default::default() };
-        let mut service = self.raw_kv();
-        let response = self.call(Box::pin(service.raw_get(self.request(request)))).await?;
+        let response = self.call(self.raw_kv().raw_get(self.request(request)).boxed()).await?;
         Ok(response.exists.then_some(response.value))
     }
 
     /// Send a scan request as it is.
     pub async fn raw_scan(&self, request: pb::RawScanAtRequest) -> CallResult<pb::RawScanAtResponse> {
-        let mut service = self.raw_kv();
-        self.call(Box::pin(service.raw_scan_at(self.request(request)))).await
+        self.call(self.raw_kv().raw_scan_at(self.request(request)).boxed()).await
     }
 
     /// Return one page of a scan that begins at `start`.
     pub async fn page(&self, start: Bytes, consistency: Consistency) -> CallResult<pb::RawScanAtResponse> {
-        let consistency = consistency.into();
-        self.raw_scan(pb::RawScanAtRequest {
-            start_key: start,
-            consistency,
-            pages: true,
-            ..Default::default()
-        })
-        .await
+        let request = pb::RawScanAtRequest { start_key: start, ..paged_scan(consistency) };
+        self.raw_scan(request).await
     }
 
     /// Return all pairs, as of one timestamp.
     pub async fn scan_all(&self, consistency: Consistency) -> CallResult<Vec<KeyValue>> {
         let mut all: Vec<KeyValue> = Vec::new();
-        let mut request =
-            pb::RawScanAtRequest { consistency: consistency.into(), pages: true, ..Default::default() };
+        let mut request = paged_scan(consistency);
         loop {
             let page = self.raw_scan(request.clone()).await?;
             all.extend(page.pairs.into_iter().map(|pair| (pair.key, pair.value)));
@@ -177,49 +148,33 @@ impl Client {
     }
 
     pub async fn status(&self) -> CallResult<pb::RaftAdminStatusResponse> {
-        let mut service = self.raft_admin();
-        self.call(Box::pin(service.status(self.request(pb::RaftAdminStatusRequest::default())))).await
+        self.call(self.raft_admin().status(self.request(pb::RaftAdminStatusRequest::default())).boxed()).await
     }
 
     pub async fn describe(&self) -> CallResult<v1::DescribeResponse> {
-        let mut service = self.cluster();
-        self.call(Box::pin(service.describe(self.request(v1::DescribeRequest {})))).await
+        self.call(self.cluster().describe(self.request(v1::DescribeRequest {})).boxed()).await
     }
 
     /// The digest of the control group. With zero, the node chooses the index or timestamp.
-    pub async fn digest(&self, at_index: u64, at_ts: u64) -> CallResult<v1::DigestResponse> {
-        self.digest_from(at_index, at_ts, 0).await
-    }
-
-    /// Like [`Self::digest`], over all versions that are readable between two timestamps.
-    pub async fn digest_from(
-        &self,
-        at_index: u64,
-        at_ts: u64,
-        at_oldest: u64,
-    ) -> CallResult<v1::DigestResponse> {
+    pub async fn digest(&self, at_index: u64, at_ts: u64, at_oldest: u64) -> CallResult<v1::DigestResponse> {
         let request = v1::DigestRequest { group_id: CONTROL_GROUP, at_index, at_ts, at_oldest };
-        let mut service = self.cluster();
-        self.call(Box::pin(service.digest(self.request(request)))).await
+        self.call(self.cluster().digest(self.request(request)).boxed()).await
     }
 
     pub async fn snapshot(&self, purge: bool) -> CallResult<v1::SnapshotResponse> {
         let request = v1::SnapshotRequest { group_id: CONTROL_GROUP, purge };
-        let mut service = self.cluster();
-        self.call(Box::pin(service.snapshot(self.request(request)))).await
+        self.call(self.cluster().snapshot(self.request(request)).boxed()).await
     }
 
     pub async fn configuration(&self) -> CallResult<pb::RaftAdminConfigurationResponse> {
-        let mut service = self.raft_admin();
         let request = pb::RaftAdminConfigurationRequest::default();
-        self.call(Box::pin(service.configuration(self.request(request)))).await
+        self.call(self.raft_admin().configuration(self.request(request)).boxed()).await
     }
 
     pub async fn transfer_leadership(&self, to: &str) -> CallResult<pb::RaftAdminTransferLeadershipResponse> {
         let request =
             pb::RaftAdminTransferLeadershipRequest { target_id: to.to_owned(), ..Default::default() };
-        let mut service = self.raft_admin();
-        self.call(Box::pin(service.transfer_leadership(self.request(request)))).await
+        self.call(self.raft_admin().transfer_leadership(self.request(request)).boxed()).await
     }
 
     fn request<T>(&self, message: T) -> Request<T> {
@@ -229,14 +184,18 @@ impl Client {
     }
 
     /// The deadline in the request limits the server; the timeout here limits the wait for its response.
-    async fn call<T>(&self, rpc: BoxFuture<'_, std::result::Result<Response<T>, Status>>) -> CallResult<T> {
-        match tokio::time::timeout(self.deadline, rpc).await {
-            Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(CallError::from(status)),
-            Err(_) => Err(CallError::timed_out(self.deadline)),
-        }
+    async fn call<T>(&self, rpc: BoxFuture<'_, Result<Response<T>, Status>>) -> CallResult<T> {
+        let response = tokio::time::timeout(self.deadline, rpc).await;
+        Ok(response.map_err(|_| CallError::timed_out(self.deadline))??.into_inner())
     }
 }
 
-/// The id of the control group, which every cluster has.
-pub const CONTROL_GROUP: u64 = 1;
+fn endpoint(address: &str) -> Result<Endpoint> {
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))
+        .with_context(|| format!("{address} is not an address"))?;
+    Ok(endpoint.connect_timeout(CONNECT_DEADLINE).tcp_nodelay(true))
+}
+
+fn paged_scan(consistency: Consistency) -> pb::RawScanAtRequest {
+    pb::RawScanAtRequest { consistency: consistency.into(), pages: true, ..Default::default() }
+}

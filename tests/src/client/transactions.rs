@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use elastickv_proto as pb;
 use elastickv_proto::v1;
+use futures_util::FutureExt;
 use pb::distribution_client::DistributionClient;
 use tonic::Streaming;
 use tonic::transport::Channel;
@@ -17,51 +18,43 @@ impl Client {
 
     /// Begin a transaction: returns the current timestamp for its reads.
     pub async fn begin(&self) -> CallResult<u64> {
-        let mut service = self.txn();
-        let response = self.call(Box::pin(service.begin(self.request(v1::BeginRequest { at: 0 })))).await?;
-        Ok(response.ts)
+        Ok(self.call(self.txn().begin(self.request(v1::BeginRequest { at: 0 })).boxed()).await?.ts)
     }
 
     /// Read keys at `ts`, or at the current timestamp if it is zero.
     pub async fn read(&self, ts: u64, keys: Vec<Bytes>) -> CallResult<v1::ReadResponse> {
-        let mut service = self.txn();
-        self.call(Box::pin(service.read(self.request(v1::ReadRequest { ts, keys })))).await
+        self.call(self.txn().read(self.request(v1::ReadRequest { ts, keys })).boxed()).await
     }
 
     /// Deletes one page of a range.
     pub async fn delete_range(&self, request: v1::DeleteRangeRequest) -> CallResult<v1::DeleteRangeResponse> {
-        let mut service = self.txn();
-        self.call(Box::pin(service.delete_range(self.request(request)))).await
+        self.call(self.txn().delete_range(self.request(request)).boxed()).await
     }
 
     pub async fn scan(&self, request: v1::ScanRequest) -> CallResult<v1::ScanResponse> {
-        let mut service = self.txn();
-        self.call(Box::pin(service.scan(self.request(request)))).await
+        self.call(self.txn().scan(self.request(request)).boxed()).await
     }
 
     /// The first page of a key's versions, newest first.
     pub async fn history(&self, key: Bytes) -> CallResult<v1::HistoryResponse> {
-        let mut service = self.txn();
         let request = v1::HistoryRequest { key, ..Default::default() };
-        self.call(Box::pin(service.history(self.request(request)))).await
+        self.call(self.txn().history(self.request(request)).boxed()).await
     }
 
     pub async fn commit(&self, request: v1::CommitRequest) -> CallResult<v1::CommitResponse> {
-        let mut service = self.txn();
-        self.call(Box::pin(service.commit(self.request(request)))).await
+        self.call(self.txn().commit(self.request(request)).boxed()).await
     }
 
     /// Starts a watch. The stream has no deadline.
     pub async fn watch(&self, request: v1::WatchRequest) -> CallResult<Streaming<v1::WatchResponse>> {
-        let mut service = self.txn();
-        self.call(Box::pin(service.watch(self.request(request)))).await
+        self.call(self.txn().watch(self.request(request)).boxed()).await
     }
 
     /// Allocate consecutive timestamps. Returns the first one and their number.
     pub async fn timestamps(&self, count: u32) -> CallResult<(u64, u32)> {
-        let mut service = DistributionClient::new(self.channel.clone());
+        let mut service = DistributionClient::new(self.channel());
         let request = pb::GetTimestampRequest { count };
-        let response = self.call(Box::pin(service.get_timestamp(self.request(request)))).await?;
+        let response = self.call(service.get_timestamp(self.request(request)).boxed()).await?;
         Ok((response.timestamp, response.count))
     }
 }

@@ -2,29 +2,13 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
-use bytes::Bytes;
+use anyhow::{Context, Result, anyhow, ensure};
 use elastickv_proto::v1::{DescribeResponse, DigestResponse, Group, Role};
 
 use super::{Cluster, Node};
 use crate::links::NodeIndex;
 use crate::process::describe_exit;
 use crate::wait;
-
-/// A hash over the visible data of a replica, at a log index and a timestamp.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ReplicaDigest {
-    pub index: u64,
-    pub ts: u64,
-    pub digest: Bytes,
-    pub keys: u64,
-}
-
-impl From<DigestResponse> for ReplicaDigest {
-    fn from(response: DigestResponse) -> Self {
-        Self { index: response.index, ts: response.ts, digest: response.digest, keys: response.keys }
-    }
-}
 
 impl Cluster {
     /// Wait until a node answers, ready or not. Fails immediately if its process has ended.
@@ -58,12 +42,9 @@ impl Cluster {
             views.push((node.name.clone(), group.leader, group.term));
         }
         let (index, name, term) = leader.ok_or_else(|| anyhow!("no leader with a quorum: {views:?}"))?;
-        match views.iter().find(|(_, its_leader, its_term)| *its_leader != name || *its_term != term) {
-            Some((node, its_leader, its_term)) => {
-                bail!("{name} leads term {term}, but {node} follows {its_leader:?} in term {its_term}")
-            }
-            None => Ok(index),
-        }
+        let agree = views.iter().all(|(_, its_leader, its_term)| *its_leader == name && *its_term == term);
+        ensure!(agree, "{name} leads term {term}, but the nodes see these leaders and terms: {views:?}");
+        Ok(index)
     }
 
     /// Transfer leadership to a node, and retry until it leads.
@@ -110,47 +91,28 @@ impl Cluster {
     }
 
     /// Check that all running nodes have the same data at the same log index.
-    pub async fn check_digests(&self) -> Result<ReplicaDigest> {
-        let leader = self.settle(wait::TIMEOUT).await?;
-        let first = self.digest_of(leader, 0, 0).await?;
-        for node in self.nodes().iter().filter(|node| node.index != leader && node.is_running()) {
-            let other = self.digest_of(node.index, first.index, first.ts).await?;
-            if (&other.digest, other.keys) != (&first.digest, first.keys) {
-                let leader_name = &self.node(leader).name;
-                bail!(
-                    "at index {}, the data of {} differs from that of {leader_name}",
-                    first.index,
-                    node.name
-                );
-            }
-        }
-        Ok(first)
+    pub async fn check_digests(&self) -> Result<DigestResponse> {
+        self.check_digests_at(0).await
     }
 
     /// Check that all running nodes return the same data to reads at timestamp `ts`. Versions that were
-    /// removed by garbage collection are not compared.
-    pub async fn check_digests_at(&self, ts: u64) -> Result<ReplicaDigest> {
-        let leader = self.settle(wait::TIMEOUT).await?;
-        let first = self.digest_from(leader, 0, ts).await?;
-        for node in self.nodes().iter().filter(|node| node.index != leader && node.is_running()) {
-            let other = self.digest_from(node.index, first.index, ts).await?;
-            if (&other.digest, other.keys) != (&first.digest, first.keys) {
-                bail!("at timestamp {ts}, the data of {} differs from that of the leader", node.name);
-            }
+    /// removed by garbage collection are not compared. With zero, the leader chooses the timestamp.
+    pub async fn check_digests_at(&self, ts: u64) -> Result<DigestResponse> {
+        let leader = self.node(self.settle(wait::TIMEOUT).await?);
+        let first = leader.client().digest(0, ts, ts).await.context("cannot get the digest of the leader")?;
+        let (index, at_ts) = (first.index, if ts == 0 { first.ts } else { ts });
+        for node in self.nodes().iter().filter(|node| node.index != leader.index && node.is_running()) {
+            let other = node.client().digest(index, at_ts, ts).await;
+            let other = other.with_context(|| format!("cannot get the digest of {}", node.name))?;
+            let is_equal = (&other.digest, other.keys) == (&first.digest, first.keys);
+            ensure!(
+                is_equal,
+                "at index {index}, the data of {} differs from that of {}",
+                node.name,
+                leader.name
+            );
         }
         Ok(first)
-    }
-
-    async fn digest_of(&self, index: NodeIndex, log_index: u64, ts: u64) -> Result<ReplicaDigest> {
-        let node = self.node(index);
-        let response = node.client().digest(log_index, ts).await;
-        response.map(ReplicaDigest::from).with_context(|| format!("cannot get the digest of {}", node.name))
-    }
-
-    async fn digest_from(&self, index: NodeIndex, log_index: u64, ts: u64) -> Result<ReplicaDigest> {
-        let node = self.node(index);
-        let response = node.client().digest_from(log_index, ts, ts).await;
-        response.map(ReplicaDigest::from).with_context(|| format!("cannot get the digest of {}", node.name))
     }
 }
 

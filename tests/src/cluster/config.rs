@@ -10,28 +10,13 @@ use super::Cluster;
 use crate::wait::TIMEOUT;
 use crate::workspace;
 
-pub const CLUSTER_NAME: &str = "test";
-
-/// What happens to written data when a server is killed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+/// What happens to written data when a server is killed. Without a file layer, it survives.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FileLayer {
-    /// Written data survives, as always when only a process is killed.
-    #[default]
-    System,
     /// Data that was not synced is lost, as after a power failure.
     Losing,
     /// Like `Losing`, but syncing has no effect. For control runs that must lose data.
     LosingIgnoringSync,
-}
-
-impl FileLayer {
-    fn name(self) -> &'static str {
-        match self {
-            FileLayer::System => "system",
-            FileLayer::Losing => "losing",
-            FileLayer::LosingIgnoringSync => "losing-ignoring-sync",
-        }
-    }
 }
 
 /// The options of a test cluster, with defaults for most tests.
@@ -41,16 +26,15 @@ pub struct ClusterConfig {
     pub(super) nodes: usize,
     pub(super) links: bool,
     pub(super) adjustable_clocks: bool,
+    /// A server that runs with its default settings. `None` is the server with the feature `testing`.
     pub(super) binary: Option<PathBuf>,
     pub(super) election_timeout: Duration,
-    pub(super) data_parent: Option<PathBuf>,
+    pub(super) data_parent: PathBuf,
     pub(super) encrypted: bool,
     pub(super) fault_points: bool,
     pub(super) tls: bool,
-    file_layer: FileLayer,
     settings: Vec<(String, String)>,
     storage_reserve: String,
-    defaults: bool,
 }
 
 impl ClusterConfig {
@@ -63,20 +47,18 @@ impl ClusterConfig {
             adjustable_clocks: false,
             binary: None,
             election_timeout: Duration::from_millis(1250),
-            data_parent: None,
+            data_parent: std::env::temp_dir(),
             encrypted: false,
             fault_points: false,
             tls: false,
-            file_layer: FileLayer::System,
             settings: Vec::new(),
             storage_reserve: "16MiB".to_owned(),
-            defaults: false,
         }
     }
 
     /// Three nodes that run `binary` with the server's default timing and storage reserve.
     pub fn with_server_defaults(label: &str, binary: PathBuf) -> Self {
-        Self { binary: Some(binary), defaults: true, ..Self::new(label) }
+        Self { binary: Some(binary), ..Self::new(label) }
     }
 
     pub fn nodes(self, nodes: usize) -> Self {
@@ -102,12 +84,15 @@ impl ClusterConfig {
     }
 
     pub fn file_layer(self, file_layer: FileLayer) -> Self {
-        Self { file_layer, ..self }
+        match file_layer {
+            FileLayer::Losing => self.setting("testing-file-layer", "losing"),
+            FileLayer::LosingIgnoringSync => self.setting("testing-file-layer", "losing-ignoring-sync"),
+        }
     }
 
     /// Create all directories below `parent`, for example on a tmpfs.
     pub fn below(self, parent: PathBuf) -> Self {
-        Self { data_parent: Some(parent), ..self }
+        Self { data_parent: parent, ..self }
     }
 
     /// Enable encryption, with one KEK file for all nodes.
@@ -142,24 +127,18 @@ impl ClusterConfig {
 
     /// Prepare directories and addresses without starting the servers.
     pub async fn prepare(self) -> Result<Cluster> {
-        let server = match &self.binary {
-            Some(binary) => binary.clone(),
-            None => workspace::testing_server()?,
-        };
+        let server = self.binary.clone().map_or_else(workspace::testing_server, Ok)?;
         Cluster::prepare(self, server).await
     }
 
     /// The flags of every node.
     pub(super) fn common_arguments(&self) -> Vec<OsString> {
-        let mut arguments = vec![argument("cluster-name", CLUSTER_NAME)];
-        if !self.defaults {
+        let mut arguments = vec![argument("cluster-name", "test")];
+        if self.binary.is_none() {
             let (heartbeat, election) = (self.election_timeout / 10, self.election_timeout);
             arguments.push(argument("heartbeat-interval", format!("{}ms", heartbeat.as_millis())));
             arguments.push(argument("election-timeout", format!("{}ms", election.as_millis())));
             arguments.push(argument("storage-reserve", &self.storage_reserve));
-        }
-        if self.file_layer != FileLayer::System {
-            arguments.push(argument("testing-file-layer", self.file_layer.name()));
         }
         arguments.extend(self.settings.iter().map(|(name, value)| argument(name, value)));
         arguments

@@ -13,11 +13,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::future::join_all;
 
-pub use agreement::{ReplicaDigest, control_group};
-pub use config::{CLUSTER_NAME, ClusterConfig, FileLayer};
+pub use agreement::control_group;
+pub use config::{ClusterConfig, FileLayer};
+pub use elastickv_proto::v1::DigestResponse as ReplicaDigest;
 pub use node::Node;
 
-use crate::certificates::{CertificateSpec, TestCa};
+use crate::certificates::{CertificateSpec, TestCa, replace_file};
 use crate::client::Client;
 use crate::fault_points::FaultPoints;
 use crate::links::{Links, NodeIndex};
@@ -45,36 +46,31 @@ pub struct Cluster {
 
 impl Cluster {
     async fn prepare(config: ClusterConfig, server: PathBuf) -> Result<Self> {
-        let scratch = match &config.data_parent {
-            Some(parent) => Scratch::under(parent, &config.label)?,
-            None => Scratch::new(&config.label)?,
-        };
+        let scratch = Scratch::under(&config.data_parent, &config.label)?;
         if config.encrypted {
             kek::create(&scratch.path().join(kek::FILE))?;
         }
         let links = config.links.then(Links::default);
-        let node_count = config.nodes;
         let authority =
             config.tls.then(|| TestCa::new(&scratch.path().join("certs")).map(Box::new)).transpose()?;
         let mut cluster =
             Self { nodes: Vec::new(), links, authority, config, server, finished: false, scratch };
-        for _ in 0..node_count {
+        for _ in 0..cluster.config.nodes {
             cluster.add_node(cluster.next_name()).await?;
         }
-        let bootstrap = cluster.bootstrap_arguments();
         for node in &cluster.nodes {
-            node.process.change(|config| config.arguments.extend(bootstrap.clone()));
+            node.process.change(|config| config.arguments.push(cluster.bootstrap_argument()));
         }
         Ok(cluster)
     }
 
-    fn bootstrap_arguments(&self) -> Vec<OsString> {
+    fn bootstrap_argument(&self) -> OsString {
         if self.nodes.len() == 1 {
-            return vec!["--bootstrap".into()];
+            return "--bootstrap".into();
         }
         let members: Vec<_> =
             self.nodes.iter().map(|node| format!("{}={}", node.name, node.advertised)).collect();
-        vec![argument("bootstrap-members", members.join(","))]
+        argument("bootstrap-members", members.join(","))
     }
 
     /// Prepare a node that starts with `--join` and waits for an invitation. It is not started yet.
@@ -110,23 +106,21 @@ impl Cluster {
             argument("advertise", advertised.to_string()),
             argument("http-listen", http_address.to_string()),
         ];
+        let file_argument =
+            |flag, extension| argument(flag, self.node_file(&name, extension).to_string_lossy());
         if self.config.adjustable_clocks {
-            let file = self.clock_file(&name);
-            arguments.push(argument("testing-wall-offset-file", file.to_string_lossy()));
+            arguments.push(file_argument("testing-wall-offset-file", "clock"));
         }
-        let fault_points = FaultPoints::below(self.scratch.path().join(format!("{name}.points")))?;
         if self.config.fault_points {
-            arguments.push(argument("testing-points-dir", fault_points.dir().to_string_lossy()));
+            arguments.push(file_argument("testing-points-dir", "points"));
         }
         arguments.extend(self.config.common_arguments());
         if self.config.encrypted {
             arguments.extend(kek::arguments(&self.kek_file()));
         }
         if self.records_nonces() {
-            let nonces = self.scratch.path().join(&name).with_extension(nonces::SUFFIX);
-            arguments.push(argument("testing-nonces-file", nonces.to_string_lossy()));
-            let faults = self.kek_fault_file(&name);
-            arguments.push(argument("testing-kek-fault-file", faults.to_string_lossy()));
+            arguments.push(file_argument("testing-nonces-file", nonces::SUFFIX));
+            arguments.push(file_argument("testing-kek-fault-file", "kek-faults"));
         }
         let mut client = Client::new(&address.to_string())?;
         if let Some(authority) = &self.authority {
@@ -139,8 +133,9 @@ impl Cluster {
             binary: self.server.clone(),
             arguments,
             environment: Vec::new(),
-            log: self.scratch.path().join(format!("{name}.log")),
+            log: self.node_file(&name, "log"),
         });
+        let fault_points = FaultPoints::below(self.node_file(&name, "points"))?;
         self.nodes.push(Node {
             index,
             name,
@@ -170,37 +165,28 @@ impl Cluster {
         nonces::check(self.scratch.path())
     }
 
-    fn kek_fault_file(&self, name: &str) -> PathBuf {
-        self.scratch.path().join(format!("{name}.kek-faults"))
+    fn node_file(&self, name: &str, extension: &str) -> PathBuf {
+        self.scratch.path().join(format!("{name}.{extension}"))
     }
 
     /// Make a node's KEK unavailable, or available again with `None`. `fault` has the format of the server's
     /// `--testing-kek-fault-file`.
     pub fn set_kek_fault(&self, index: NodeIndex, fault: Option<&str>) -> Result<()> {
-        let file = self.kek_fault_file(&self.node(index).name);
-        let temporary = file.with_extension("new");
-        std::fs::write(&temporary, fault.unwrap_or_default())?;
-        Ok(std::fs::rename(&temporary, &file)?)
+        let file = self.node_file(&self.node(index).name, "kek-faults");
+        replace_file(&file, fault.unwrap_or_default().as_bytes())
     }
 
     /// The calls to a node's KEK that have failed because of an injected fault.
     pub fn failed_kek_calls(&self, index: NodeIndex) -> Vec<String> {
-        let hits = self.kek_fault_file(&self.node(index).name).with_extension("hits");
+        let hits = self.node_file(&self.node(index).name, "hits");
         let text = std::fs::read_to_string(hits).unwrap_or_default();
         text.lines().map(str::to_owned).collect()
-    }
-
-    fn clock_file(&self, name: &str) -> PathBuf {
-        self.scratch.path().join(format!("{name}.clock"))
     }
 
     /// Change a node's wall clock by an offset, now and after later restarts.
     pub fn set_clock_offset(&self, index: NodeIndex, offset_ms: i64) -> Result<()> {
         ensure!(self.config.adjustable_clocks, "this cluster has no adjustable clocks");
-        let file = self.clock_file(&self.node(index).name);
-        let temporary = file.with_extension("new");
-        std::fs::write(&temporary, offset_ms.to_string())?;
-        Ok(std::fs::rename(&temporary, &file)?)
+        replace_file(&self.node_file(&self.node(index).name, "clock"), offset_ms.to_string().as_bytes())
     }
 
     pub fn nodes(&self) -> &[Node] {
@@ -237,7 +223,6 @@ impl Cluster {
         self.config.election_timeout
     }
 
-    /// The cluster's scratch directory.
     pub fn scratch(&self) -> &std::path::Path {
         self.scratch.path()
     }
@@ -280,11 +265,6 @@ impl Cluster {
         }
     }
 
-    /// The end of every node's log.
-    pub fn log_tails(&self) -> String {
-        self.nodes.iter().map(|node| node.process.log_tail()).collect::<Vec<_>>().join("\n")
-    }
-
     /// Terminate all running nodes. Fails if a node exits with an error or ever panicked, or if a nonce was
     /// used twice.
     pub async fn finish(mut self) -> Result<()> {
@@ -292,9 +272,7 @@ impl Cluster {
         let statuses = join_all(running.iter().map(|node| self.terminate(node.index))).await;
         for (node, status) in running.iter().zip(statuses) {
             let status = status?;
-            if !status.success() {
-                bail!("{} ended with {} after SIGTERM", node.name, describe_exit(status));
-            }
+            ensure!(status.success(), "{} ended with {} after SIGTERM", node.name, describe_exit(status));
         }
         if let Some(node) = self.nodes.iter().find(|node| node.process.log().contains("panicked at")) {
             bail!("{} panicked", node.name);
@@ -317,7 +295,8 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         if !self.finished {
-            eprintln!("the test did not finish; the end of each node's log:\n{}", self.log_tails());
+            eprintln!("the test did not finish; the end of each node's log:");
+            self.nodes.iter().for_each(|node| eprintln!("{}", node.process.log_tail()));
         }
     }
 }

@@ -1,6 +1,6 @@
 use std::fs;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 
@@ -56,16 +56,12 @@ impl Node {
         }
         let mut removed = 0;
         for group in fs::read_dir(&groups).with_context(|| format!("cannot list {}", groups.display()))? {
-            removed += usize::from(remove_if_exists(&group?.path().join("state"))?);
+            let store = group?.path().join("state");
+            if store.exists() {
+                fs::remove_dir_all(&store).with_context(|| format!("cannot remove {}", store.display()))?;
+                removed += 1;
+            }
         }
         Ok(removed)
     }
-}
-
-fn remove_if_exists(dir: &Path) -> Result<bool> {
-    if !dir.exists() {
-        return Ok(false);
-    }
-    fs::remove_dir_all(dir).with_context(|| format!("cannot remove {}", dir.display()))?;
-    Ok(true)
 }

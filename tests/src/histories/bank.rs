@@ -2,16 +2,15 @@
 
 use std::time::Instant;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow};
 use bytes::Bytes;
 use elastickv_check::bank::Snapshot;
-use elastickv_proto as pb;
 use elastickv_proto::v1;
 use rand::RngExt;
 
-use super::history_client::HistoryClient;
+use super::history_client::{HistoryClient, put};
 use super::retry::CallFailure;
-use crate::client::request_id;
+use crate::client::{KeyValue, request_id};
 
 pub(super) const ACCOUNTS: u64 = 24;
 const INITIAL_BALANCE: i64 = 100;
@@ -20,9 +19,20 @@ pub(super) const TOTAL: i64 = ACCOUNTS as i64 * INITIAL_BALANCE;
 /// Accounts per page, so that one snapshot needs several pages.
 const PAGE_SIZE: u32 = 7;
 
-const MAX_ATTEMPTS: u64 = 12;
+#[derive(Clone, Copy)]
+pub(super) struct Transfer {
+    from: u64,
+    to: u64,
+    amount: i64,
+}
 
-pub(super) fn key_of(account: u64) -> Bytes {
+impl Transfer {
+    pub fn keys(self) -> Vec<Bytes> {
+        vec![key_of(self.from), key_of(self.to)]
+    }
+}
+
+fn key_of(account: u64) -> Bytes {
     format!("bank/{account:04}").into()
 }
 
@@ -30,19 +40,8 @@ fn account_of(key: &[u8]) -> Option<u64> {
     std::str::from_utf8(key).ok()?.strip_prefix("bank/")?.parse().ok()
 }
 
-fn put(account: u64, balance: i64) -> v1::Mutation {
-    let value = Bytes::copy_from_slice(&balance.to_be_bytes());
-    v1::Mutation {
-        key: key_of(account),
-        change: Some(v1::mutation::Change::Put(value)),
-        ..Default::default()
-    }
-}
-
-/// A mutation for two-phase transactions that sets the balance of an account.
-pub(super) fn kv(account: u64, balance: i64) -> pb::Kv {
-    let value = Bytes::copy_from_slice(&balance.to_be_bytes());
-    pb::Kv { key: key_of(account), value, ..Default::default() }
+fn value_of(balance: i64) -> Bytes {
+    Bytes::copy_from_slice(&balance.to_be_bytes())
 }
 
 fn balance(value: &[u8]) -> Option<i64> {
@@ -51,37 +50,30 @@ fn balance(value: &[u8]) -> Option<i64> {
 
 impl HistoryClient {
     /// Create all accounts with the same balance.
-    pub(super) async fn deposit(&mut self) -> Result<()> {
-        let mutations = (0..ACCOUNTS).map(|account| put(account, INITIAL_BALANCE)).collect();
+    pub(super) async fn open_accounts(&mut self) -> Result<()> {
+        let mutations =
+            (0..ACCOUNTS).map(|account| put(key_of(account), value_of(INITIAL_BALANCE))).collect();
         let request = v1::CommitRequest { mutations, request_id: request_id(), ..Default::default() };
         let begun = Instant::now();
-        let result = self.commit(request).await;
+        let result = self.commit(&request).await;
         self.record_call(begun, &result);
-        match result {
-            Ok(_) => Ok(()),
-            Err(failure) => bail!("cannot create the accounts: {failure:?}"),
-        }
+        result.map(drop).map_err(|failure| anyhow!("cannot create the accounts: {failure:?}"))
     }
 
-    /// Choose two accounts and an amount at random.
-    pub(super) fn random_transfer(&mut self) -> (u64, u64, i64) {
+    pub(super) fn random_transfer(&mut self) -> Transfer {
         let from = self.caller.random.random_range(0..ACCOUNTS);
         let to = (from + self.caller.random.random_range(1..ACCOUNTS)) % ACCOUNTS;
-        (from, to, self.caller.random.random_range(1..10))
+        Transfer { from, to, amount: self.caller.random.random_range(1..10) }
     }
 
     pub(super) async fn transfer(&mut self) {
-        let (from, to, amount) = self.random_transfer();
-        let begun = Instant::now();
-        let mut attempt = 1;
+        let transfer = self.random_transfer();
+        let (begun, mut attempts) = (Instant::now(), 0);
         let result = loop {
-            match self.try_transfer(from, to, amount).await {
-                Err(CallFailure::Conflict(_)) if attempt < MAX_ATTEMPTS => {
-                    self.caller.back_off(attempt).await
-                }
-                result => break result,
+            let result = self.try_transfer(transfer).await;
+            if !self.caller.should_retry(result.as_ref().err(), &mut attempts).await {
+                break result;
             }
-            attempt += 1;
         };
         let call = self.record_call(begun, &result);
         if let Ok(commit) = result {
@@ -89,56 +81,45 @@ impl HistoryClient {
         }
     }
 
-    async fn try_transfer(
-        &mut self,
-        from: u64,
-        to: u64,
-        amount: i64,
-    ) -> Result<v1::CommitResponse, CallFailure> {
+    async fn try_transfer(&mut self, transfer: Transfer) -> Result<v1::CommitResponse, CallFailure> {
         let start_ts = self.begin().await?;
-        let [from_balance, to_balance] = self.balances_of(start_ts, [from, to]).await?;
+        let values = self.values_after(transfer, start_ts).await?;
         let request = v1::CommitRequest {
             start_ts,
-            read_keys: vec![key_of(from), key_of(to)],
-            mutations: vec![put(from, from_balance - amount), put(to, to_balance + amount)],
+            read_keys: transfer.keys(),
+            mutations: values.map(|(key, value)| put(key, value)).to_vec(),
             request_id: request_id(),
             ..Default::default()
         };
-        self.commit(request).await
+        self.commit(&request).await
     }
 
-    pub(super) async fn balances_of(&mut self, ts: u64, accounts: [u64; 2]) -> Result<[i64; 2], CallFailure> {
-        let response = self.read(ts, accounts.map(key_of).to_vec()).await?;
+    /// Read both accounts at `ts`, and return their keys and new values.
+    pub(super) async fn values_after(
+        &mut self,
+        transfer: Transfer,
+        ts: u64,
+    ) -> Result<[KeyValue; 2], CallFailure> {
+        let response = self.read(ts, &transfer.keys()).await?;
         let balances: Vec<_> = response.results.iter().filter_map(|result| balance(&result.value)).collect();
-        let found = balances.len();
-        balances.try_into().map_err(|_| CallFailure::Refused(format!("{found} balances of two accounts")))
+        let [from, to] = balances[..] else {
+            return Err(CallFailure::Refused(format!("{} balances of two accounts", balances.len())));
+        };
+        let (from, to) = (value_of(from - transfer.amount), value_of(to + transfer.amount));
+        Ok([(key_of(transfer.from), from), (key_of(transfer.to), to)])
     }
 
     /// Read all accounts at one timestamp.
     pub(super) async fn read_snapshot(&mut self) {
-        let begun = Instant::now();
-        let result = self.balances().await;
+        let range = Some(v1::KeyRange { start: "bank/".into(), end: "bank0".into() });
+        let (begun, reverse) = (Instant::now(), self.caller.random.random());
+        let result =
+            self.scan(v1::ScanRequest { range, limit: PAGE_SIZE, reverse, ..Default::default() }).await;
         let call = self.record_call(begun, &result);
-        if let Ok(balances) = result {
-            self.record.snapshots.push(Snapshot { call, balances });
-        }
-    }
-
-    async fn balances(&mut self) -> Result<Vec<(u64, i64)>, CallFailure> {
-        let range = v1::KeyRange { start: "bank/".into(), end: "bank0".into() };
-        let reverse = self.caller.random.random();
-        let mut request =
-            v1::ScanRequest { range: Some(range), limit: PAGE_SIZE, reverse, ..Default::default() };
-        let mut balances = Vec::new();
-        loop {
-            let page = self.scan(&request).await?;
-            balances.extend(
-                page.pairs.iter().filter_map(|pair| Some((account_of(&pair.key)?, balance(&pair.value)?))),
-            );
-            (request.ts, request.token) = (page.ts, page.next_token);
-            if request.token.is_empty() {
-                return Ok(balances);
-            }
+        if let Ok(pairs) = result {
+            let balances =
+                pairs.iter().filter_map(|pair| Some((account_of(&pair.key)?, balance(&pair.value)?)));
+            self.record().snapshots.push(Snapshot { call, balances: balances.collect() });
         }
     }
 }

@@ -1,10 +1,9 @@
 //! One client, and the state that all clients share.
 
-use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
-use anyhow::Result;
 use bytes::Bytes;
 use elastickv_check::timestamps::TimestampBatch;
 use elastickv_check::{ClientCall, CommitOutcome, ElapsedNanos};
@@ -12,119 +11,103 @@ use elastickv_proto::v1;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+use super::HistoryRecord;
 use super::lists::SLOTS;
 use super::retry::{CallFailure, RetryingClient};
-use super::{HistoryConfig, HistoryRecord, OperationMix, TimedOperation};
 use crate::client::Client;
-use crate::workload::{RequestOutcome, WorkloadProgress};
+use crate::process::locked;
+use crate::workload::{RequestOutcome, TimedCall, WorkloadProgress};
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct SharedHistoryState {
     pub progress: WorkloadProgress,
-    pub started: Instant,
-    /// The next unique number for list elements and values.
-    pub next_number: AtomicU64,
+    pub record: Mutex<HistoryRecord>,
+    last_number: AtomicU64,
     /// The current generation of each list. A list that is too long is replaced by the next generation.
     pub generations: [AtomicU64; SLOTS],
-}
-
-impl Default for SharedHistoryState {
-    fn default() -> Self {
-        let generations = std::array::from_fn(|_| AtomicU64::new(0));
-        Self {
-            progress: WorkloadProgress::default(),
-            started: Instant::now(),
-            next_number: AtomicU64::new(1),
-            generations,
-        }
-    }
 }
 
 #[derive(Debug)]
 pub(super) struct HistoryClient {
     id: u32,
-    mix: OperationMix,
+    /// The same for all clients.
+    origin: Instant,
     pub caller: RetryingClient,
     pub shared: Arc<SharedHistoryState>,
-    pub record: HistoryRecord,
 }
 
 impl HistoryClient {
-    pub fn new(id: u32, nodes: &[Client], config: HistoryConfig, shared: Arc<SharedHistoryState>) -> Self {
-        let random = StdRng::seed_from_u64(config.seed ^ (u64::from(id) << 32));
-        let caller = RetryingClient::new(nodes, id as usize, config, random);
-        Self { id, mix: config.mix, caller, shared, record: HistoryRecord::default() }
+    pub fn new(
+        id: u32,
+        nodes: &[Client],
+        seed: u64,
+        origin: Instant,
+        shared: Arc<SharedHistoryState>,
+    ) -> Self {
+        let random = StdRng::seed_from_u64(seed ^ (u64::from(id) << 32));
+        Self { id, origin, caller: RetryingClient::new(nodes, id as usize, random), shared }
     }
 
-    pub async fn run(mut self) -> HistoryRecord {
+    pub async fn run(mut self, two_phase: bool) {
         while !self.shared.progress.is_stopped() {
-            if self.mix == OperationMix::Locking {
-                self.run_locking().await;
-                continue;
-            }
             match self.caller.random.random_range(0..100) {
+                choice if two_phase => self.run_locking(choice).await,
                 0..50 => self.transact_on_lists().await,
                 50..65 => self.transfer().await,
                 65..75 => self.read_snapshot().await,
                 _ => self.use_register().await,
             }
         }
-        self.into_record()
-    }
-
-    /// Create the accounts. Runs before all other clients.
-    pub async fn open_accounts(mut self) -> Result<HistoryRecord> {
-        self.deposit().await?;
-        Ok(self.into_record())
     }
 
     /// Read all data once more. Runs after all other clients.
-    pub async fn read_all(mut self) -> HistoryRecord {
+    pub async fn read_all(mut self) {
         let lists = self.read_lists().await;
         let registers = self.read_registers().await;
         self.read_snapshot().await;
-        let unread = lists.and(registers).err().map(|failure| format!("{failure:?}"));
-        HistoryRecord { unread, ..self.into_record() }
+        self.record().unread = lists.and(registers).err().map(|failure| format!("{failure:?}"));
     }
 
-    fn into_record(self) -> HistoryRecord {
-        HistoryRecord { retries: self.caller.retries, ..self.record }
+    pub fn record(&self) -> MutexGuard<'_, HistoryRecord> {
+        locked(&self.shared.record)
+    }
+
+    /// A positive number for a list element or a value.
+    pub fn unique_number(&self) -> u64 {
+        self.shared.last_number.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     pub async fn begin(&mut self) -> Result<u64, CallFailure> {
         self.caller.read(|node| async move { node.begin().await }).await
     }
 
-    pub async fn read(&mut self, ts: u64, keys: Vec<Bytes>) -> Result<v1::ReadResponse, CallFailure> {
-        let read = |node: Client| {
-            let keys = keys.clone();
-            async move { node.read(ts, keys).await }
-        };
-        self.caller.read(read).await
+    pub async fn read(&mut self, ts: u64, keys: &[Bytes]) -> Result<v1::ReadResponse, CallFailure> {
+        self.caller.read(|node| async move { node.read(ts, keys.to_vec()).await }).await
     }
 
-    pub async fn scan(&mut self, request: &v1::ScanRequest) -> Result<v1::ScanResponse, CallFailure> {
-        let scan = |node: Client| {
-            let request = request.clone();
-            async move { node.scan(request).await }
-        };
-        self.caller.read(scan).await
+    /// Read all pages. If the request has no timestamp, use that of the first page.
+    pub async fn scan(&mut self, mut request: v1::ScanRequest) -> Result<Vec<v1::Pair>, CallFailure> {
+        let mut pairs = Vec::new();
+        loop {
+            let next = &request;
+            let page = self.caller.read(|node| async move { node.scan(next.clone()).await }).await?;
+            pairs.extend(page.pairs);
+            if page.next_token.is_empty() {
+                return Ok(pairs);
+            }
+            request.token = page.next_token;
+            if request.ts == 0 {
+                request.ts = page.ts;
+            }
+        }
     }
 
-    pub async fn commit(&mut self, request: v1::CommitRequest) -> Result<v1::CommitResponse, CallFailure> {
-        let commit = |node: Client| {
-            let request = request.clone();
-            async move { node.commit(request).await }
-        };
-        self.caller.write(commit).await
-    }
-
-    pub fn elapsed_at(&self, at: Instant) -> ElapsedNanos {
-        ElapsedNanos(at.duration_since(self.shared.started).as_nanos() as u64)
+    pub async fn commit(&mut self, request: &v1::CommitRequest) -> Result<v1::CommitResponse, CallFailure> {
+        self.caller.write(|node| async move { node.commit(request.clone()).await }).await
     }
 
     /// Record an operation that began at `begun` and ends now.
-    pub fn record_call<T>(&mut self, begun: Instant, result: &Result<T, CallFailure>) -> ClientCall {
+    pub fn record_call<T>(&self, begun: Instant, result: &Result<T, CallFailure>) -> ClientCall {
         let ended = Instant::now();
         let (outcome, commit_outcome) = match result {
             Ok(_) => (RequestOutcome::Acknowledged, CommitOutcome::Committed),
@@ -136,18 +119,18 @@ impl HistoryClient {
             }
         };
         self.shared.progress.count(&outcome);
-        self.record.entries.push(TimedOperation { begun, ended, outcome });
-        ClientCall {
-            client: self.id,
-            begun: self.elapsed_at(begun),
-            ended: self.elapsed_at(ended),
-            outcome: commit_outcome,
-        }
+        self.record().entries.push(TimedCall { begun, ended, outcome });
+        let elapsed = |at: Instant| ElapsedNanos(at.duration_since(self.origin).as_nanos() as u64);
+        ClientCall { client: self.id, begun: elapsed(begun), ended: elapsed(ended), outcome: commit_outcome }
     }
 
     /// Record the timestamp of an acknowledged commit.
-    pub fn record_timestamp(&mut self, call: ClientCall, commit_ts: u64, already_applied: bool) {
-        self.record.timestamps.push(TimestampBatch { call, first: commit_ts, count: 1 });
-        self.record.already_applied_retries += usize::from(already_applied);
+    pub fn record_timestamp(&self, call: ClientCall, commit_ts: u64, already_applied: bool) {
+        self.record().timestamps.push(TimestampBatch { call, first: commit_ts, count: 1 });
+        self.record().already_applied_retries += usize::from(already_applied);
     }
+}
+
+pub(super) fn put(key: Bytes, value: Bytes) -> v1::Mutation {
+    v1::Mutation { key, change: Some(v1::mutation::Change::Put(value)), ..Default::default() }
 }

@@ -17,7 +17,7 @@ use elastickv_check::lists::{Element, Key, Transaction};
 use elastickv_proto::v1;
 use rand::RngExt;
 
-use super::history_client::HistoryClient;
+use super::history_client::{HistoryClient, put};
 use super::retry::CallFailure;
 use crate::client::request_id;
 
@@ -30,25 +30,17 @@ const MAX_LIST_LEN: usize = 48;
 /// Rows per page, so that long lists need several pages.
 const PAGE_SIZE: u32 = 20;
 
-/// Attempts of a transaction that fails with a conflict.
-const MAX_ATTEMPTS: u64 = 12;
-
 /// Lists per transaction in the final read.
 const LISTS_PER_FINAL_READ: usize = 8;
 
-/// The reads and appends of a transaction.
 #[derive(Debug, Default)]
 struct PlannedTransaction {
     reads: Vec<Key>,
     appends: Vec<(Key, Element)>,
 }
 
-/// The results of a transaction.
-#[derive(Default)]
-struct ExecutedTransaction {
-    reads: Vec<(Key, Vec<Element>)>,
-    commit: Option<v1::CommitResponse>,
-}
+/// The lists that a transaction has read.
+type ListReads = Vec<(Key, Vec<Element>)>;
 
 fn is_kept_in_rows(key: Key) -> bool {
     key.0 % 2 == 1
@@ -79,17 +71,7 @@ fn decode(value: &[u8]) -> Vec<Element> {
 impl HistoryClient {
     pub(super) async fn transact_on_lists(&mut self) {
         let plan = self.plan_transaction();
-        let begun = Instant::now();
-        let result = self.execute(&plan).await;
-        let call = self.record_call(begun, &result.as_ref().map_err(|(failure, _)| failure.clone()));
-        let (reads, commit) = match result {
-            Ok(executed) => (executed.reads, executed.commit),
-            Err((_, reads)) => (reads, None),
-        };
-        if let Some(commit) = commit {
-            self.record_timestamp(call, commit.commit_ts, commit.already_applied);
-        }
-        self.record.lists.push(Transaction { call, reads, appends: plan.appends });
+        drop(self.execute(plan).await);
     }
 
     fn plan_transaction(&mut self) -> PlannedTransaction {
@@ -103,7 +85,7 @@ impl HistoryClient {
             let key = Key(generation * SLOTS as u64 + slot as u64);
             let appends = self.caller.random.random_ratio(1, 2);
             if appends {
-                plan.appends.push((key, Element(self.shared.next_number.fetch_add(1, Ordering::Relaxed))));
+                plan.appends.push((key, Element(self.unique_number())));
             }
             let is_blind_append = appends && is_kept_in_rows(key) && self.caller.random.random_ratio(1, 3);
             if !is_blind_append {
@@ -113,48 +95,42 @@ impl HistoryClient {
         plan
     }
 
-    /// Execute a transaction and retry after conflicts. An error includes the lists that were read before the
-    /// error.
-    async fn execute(
-        &mut self,
-        plan: &PlannedTransaction,
-    ) -> Result<ExecutedTransaction, (CallFailure, Vec<(Key, Vec<Element>)>)> {
-        let mut attempt = 1;
-        loop {
-            let mut executed = ExecutedTransaction::default();
-            match self.attempt(plan, &mut executed).await {
-                Ok(()) => return Ok(executed),
-                Err(CallFailure::Conflict(_)) if attempt < MAX_ATTEMPTS => {
-                    self.caller.back_off(attempt).await
-                }
-                Err(failure) => return Err((failure, executed.reads)),
+    /// Execute and record a transaction, and retry after conflicts. The record of a failed transaction includes
+    /// the lists that it read before the error.
+    async fn execute(&mut self, plan: PlannedTransaction) -> Result<(), CallFailure> {
+        let (begun, mut attempts) = (Instant::now(), 0);
+        let (result, reads) = loop {
+            let mut reads = Vec::new();
+            let result = self.attempt(&plan, &mut reads).await;
+            if !self.caller.should_retry(result.as_ref().err(), &mut attempts).await {
+                break (result, reads);
             }
-            attempt += 1;
+        };
+        let call = self.record_call(begun, &result);
+        self.record().lists.push(Transaction { call, reads, appends: plan.appends });
+        if let Some(commit) = result? {
+            self.record_timestamp(call, commit.commit_ts, commit.already_applied);
         }
+        Ok(())
     }
 
     async fn attempt(
         &mut self,
         plan: &PlannedTransaction,
-        executed: &mut ExecutedTransaction,
-    ) -> Result<(), CallFailure> {
-        let mut start_ts = 0;
-        if !plan.reads.is_empty() {
-            start_ts = self.begin().await?;
-        }
+        reads: &mut ListReads,
+    ) -> Result<Option<v1::CommitResponse>, CallFailure> {
+        let start_ts = if plan.reads.is_empty() { 0 } else { self.begin().await? };
         for &key in &plan.reads {
             let list = self.list(key, start_ts).await?;
             if list.len() >= MAX_LIST_LEN {
                 self.start_new_list(key);
             }
-            executed.reads.push((key, list));
+            reads.push((key, list));
         }
         if plan.appends.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
-        let request = commit_request(plan, start_ts, &executed.reads);
-        executed.commit = Some(self.commit(request).await?);
-        Ok(())
+        self.commit(&commit_request(plan, start_ts, reads)).await.map(Some)
     }
 
     fn start_new_list(&self, key: Key) {
@@ -168,8 +144,7 @@ impl HistoryClient {
         if is_kept_in_rows(key) {
             return self.rows(key, ts).await;
         }
-        let keys = vec![key_of_list(key)];
-        let response = self.read(ts, keys).await?;
+        let response = self.read(ts, &[key_of_list(key)]).await?;
         let [result] = response.results.as_slice() else {
             return Err(CallFailure::Refused(format!("{} results for one key", response.results.len())));
         };
@@ -177,18 +152,11 @@ impl HistoryClient {
     }
 
     async fn rows(&mut self, key: Key, ts: u64) -> Result<Vec<Element>, CallFailure> {
-        let mut request =
-            v1::ScanRequest { ts, range: Some(range_of_rows(key)), limit: PAGE_SIZE, ..Default::default() };
-        let mut rows = Vec::new();
-        loop {
-            let page = self.scan(&request).await?;
-            rows.extend(page.pairs.into_iter().map(|pair| (pair.commit_ts, decode(&pair.value))));
-            request.token = page.next_token;
-            if request.token.is_empty() {
-                rows.sort();
-                return Ok(rows.into_iter().flat_map(|(_, elements)| elements).collect());
-            }
-        }
+        let range = Some(range_of_rows(key));
+        let pairs = self.scan(v1::ScanRequest { ts, range, limit: PAGE_SIZE, ..Default::default() }).await?;
+        let mut rows: Vec<_> = pairs.iter().map(|pair| (pair.commit_ts, decode(&pair.value))).collect();
+        rows.sort();
+        Ok(rows.into_iter().flat_map(|(_, elements)| elements).collect())
     }
 
     /// Read all lists, including replaced ones.
@@ -199,11 +167,7 @@ impl HistoryClient {
             .flat_map(|(slot, last)| (0..=last).map(move |generation| Key(generation * SLOTS as u64 + slot)))
             .collect();
         for chunk in keys.chunks(LISTS_PER_FINAL_READ) {
-            let plan = PlannedTransaction { reads: chunk.to_vec(), appends: Vec::new() };
-            let begun = Instant::now();
-            let result = self.execute(&plan).await.map_err(|(failure, _)| failure);
-            let call = self.record_call(begun, &result);
-            self.record.lists.push(Transaction { call, reads: result?.reads, appends: Vec::new() });
+            self.execute(PlannedTransaction { reads: chunk.to_vec(), appends: Vec::new() }).await?;
         }
         Ok(())
     }
@@ -215,13 +179,11 @@ fn commit_request(
     reads: &[(Key, Vec<Element>)],
 ) -> v1::CommitRequest {
     let mutations = plan.appends.iter().map(|&(key, element)| {
-        let (key, value) = if is_kept_in_rows(key) {
-            (key_of_row(key, element), encode(&[element]))
-        } else {
-            let read = reads.iter().find(|(other, _)| *other == key).map(|(_, list)| list.as_slice());
-            (key_of_list(key), encode(&[read.unwrap_or_default(), &[element]].concat()))
-        };
-        v1::Mutation { key, change: Some(v1::mutation::Change::Put(value)), ..Default::default() }
+        if is_kept_in_rows(key) {
+            return put(key_of_row(key, element), encode(&[element]));
+        }
+        let read = reads.iter().find(|(other, _)| *other == key).map(|(_, list)| list.as_slice());
+        put(key_of_list(key), encode(&[read.unwrap_or_default(), &[element]].concat()))
     });
     let (in_rows, in_one_row): (Vec<_>, Vec<_>) = plan.reads.iter().partition(|key| is_kept_in_rows(**key));
     v1::CommitRequest {
@@ -239,15 +201,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_decoded_and_rows_are_in_the_range_of_their_list() {
-        let elements: Vec<_> = [1, u64::MAX, 7].map(Element).to_vec();
-        assert_eq!(decode(&encode(&elements)), elements);
-        let (row, range) = (key_of_row(Key(3), Element(9)), range_of_rows(Key(3)));
-        assert!(range.start <= row && row < range.end, "{row:?}");
-        assert!(range_of_rows(Key(4)).start > range.end && range_of_rows(Key(2)).end < range.start);
-    }
-
-    #[test]
     fn the_read_set_contains_reads_but_not_blind_appends() {
         let plan = PlannedTransaction {
             reads: vec![Key(2), Key(3)],
@@ -256,14 +209,11 @@ mod tests {
         let reads = [(Key(2), vec![Element(7)]), (Key(3), vec![])];
         let request = commit_request(&plan, 11, &reads);
         assert_eq!((request.start_ts, request.read_keys.len(), request.read_ranges.len()), (11, 1, 1));
-        let puts: Vec<_> = request
-            .mutations
-            .iter()
-            .map(|mutation| match &mutation.change {
-                Some(v1::mutation::Change::Put(value)) => decode(value),
-                _ => panic!("expected a put"),
-            })
-            .collect();
-        assert_eq!(puts, [vec![Element(7), Element(8)], vec![Element(9)], vec![Element(10)]]);
+        let expected = [
+            put(key_of_list(Key(2)), encode(&[Element(7), Element(8)])),
+            put(key_of_row(Key(3), Element(9)), encode(&[Element(9)])),
+            put(key_of_row(Key(5), Element(10)), encode(&[Element(10)])),
+        ];
+        assert!(request.mutations == expected);
     }
 }

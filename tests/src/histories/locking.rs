@@ -7,18 +7,15 @@
 use std::time::Instant;
 
 use elastickv_proto as pb;
-use rand::RngExt;
 
-use super::bank;
+use super::bank::Transfer;
 use super::history_client::HistoryClient;
 use super::retry::CallFailure;
 use crate::client::Client;
 
 /// Short enough that locks expire during a leader change, while their transaction is still running.
 const LOCK_TTL_MS: u64 = 1_500;
-const MAX_ATTEMPTS: u64 = 12;
 
-/// The outcomes of two-phase transactions.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct TwoPhaseOutcomes {
     pub committed: usize,
@@ -35,18 +32,6 @@ pub struct TwoPhaseOutcomes {
     pub out_of_turn: usize,
 }
 
-impl TwoPhaseOutcomes {
-    pub(super) fn add(&mut self, other: TwoPhaseOutcomes) {
-        self.committed += other.committed;
-        self.locked += other.locked;
-        self.conflicts += other.conflicts;
-        self.expired += other.expired;
-        self.rolled_back += other.rolled_back;
-        self.given_up += other.given_up;
-        self.out_of_turn += other.out_of_turn;
-    }
-}
-
 /// How a transaction ends after it has locked its keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum TransactionEnd {
@@ -55,13 +40,10 @@ enum TransactionEnd {
     Abandon,
 }
 
-fn conflict(reason: &str) -> CallFailure {
-    CallFailure::Conflict(reason.to_owned())
-}
-
 impl HistoryClient {
-    pub(super) async fn run_locking(&mut self) {
-        match self.caller.random.random_range(0..100) {
+    /// Run one operation. `choice` is a random number below 100.
+    pub(super) async fn run_locking(&mut self, choice: u32) {
+        match choice {
             0..50 => self.transfer_locked(TransactionEnd::Commit).await,
             50..55 => self.transfer_locked(TransactionEnd::RollBack).await,
             55..58 => self.transfer_locked(TransactionEnd::Abandon).await,
@@ -71,89 +53,75 @@ impl HistoryClient {
     }
 
     async fn transfer_locked(&mut self, end: TransactionEnd) {
-        let (from, to, amount) = self.random_transfer();
-        let begun = Instant::now();
-        let mut attempt = 1;
+        let transfer = self.random_transfer();
+        let (begun, mut attempts) = (Instant::now(), 0);
         let result = loop {
-            match self.try_locked(from, to, amount, end).await {
-                Err(CallFailure::Conflict(_)) if attempt < MAX_ATTEMPTS => {
-                    self.caller.back_off(attempt).await
-                }
-                result => break result,
+            let result = self.try_locked(transfer, end).await;
+            if !self.caller.should_retry(result.as_ref().err(), &mut attempts).await {
+                break result;
             }
-            attempt += 1;
         };
         let call = self.record_call(begun, &result);
         if let Ok(Some(commit)) = result {
-            self.record.two_phase.committed += 1;
+            self.record().two_phase.committed += 1;
             self.record_timestamp(call, commit.commit_ts, commit.already_applied);
         }
     }
 
     async fn try_locked(
         &mut self,
-        from: u64,
-        to: u64,
-        amount: i64,
+        transfer: Transfer,
         end: TransactionEnd,
     ) -> Result<Option<pb::CommitResponse>, CallFailure> {
         let (start_ts, _) = self.caller.read(|node| async move { node.timestamps(1).await }).await?;
-        let [from_balance, to_balance] = self.balances_of(start_ts, [from, to]).await?;
-        let mutations = vec![bank::kv(from, from_balance - amount), bank::kv(to, to_balance + amount)];
-        self.lock(start_ts, mutations).await?;
+        let values = self.values_after(transfer, start_ts).await?;
+        let mutations = values.map(|(key, value)| pb::Kv { key, value, ..Default::default() });
+        self.lock(start_ts, &mutations).await?;
         match end {
-            TransactionEnd::Commit => self.commit_locked(start_ts, from, to).await.map(Some),
+            TransactionEnd::Commit => self.commit_locked(start_ts, transfer).await.map(Some),
             TransactionEnd::RollBack => {
                 self.caller.write(move |node| async move { node.roll_back(start_ts).await }).await?;
-                self.record.two_phase.rolled_back += 1;
+                self.record().two_phase.rolled_back += 1;
                 Ok(None)
             }
             TransactionEnd::Abandon => {
-                self.record.two_phase.given_up += 1;
+                self.record().two_phase.given_up += 1;
                 Ok(None)
             }
         }
     }
 
-    async fn lock(&mut self, start_ts: u64, mutations: Vec<pb::Kv>) -> Result<(), CallFailure> {
-        let lock = |node: Client| {
-            let mutations = mutations.clone();
-            async move { node.lock(start_ts, LOCK_TTL_MS, mutations).await }
-        };
+    async fn lock(&mut self, start_ts: u64, mutations: &[pb::Kv]) -> Result<(), CallFailure> {
+        let lock = |node: Client| async move { node.lock(start_ts, LOCK_TTL_MS, mutations.to_vec()).await };
         let errors = self.caller.write(lock).await?;
         let Some(error) = errors.first() else { return Ok(()) };
         match error.reason.as_str() {
-            "KeyLocked" => self.record.two_phase.locked += 1,
-            "Conflict" => self.record.two_phase.conflicts += 1,
-            "TransactionRolledBack" => self.record.two_phase.expired += 1,
+            "KeyLocked" => self.record().two_phase.locked += 1,
+            "Conflict" => self.record().two_phase.conflicts += 1,
+            "TransactionRolledBack" => self.record().two_phase.expired += 1,
             other => return Err(CallFailure::Refused(other.to_owned())),
         }
         // An earlier PreWrite may still arrive. Roll back, so that its locks do not block others.
-        if let Some(node) = self.caller.current_node() {
-            drop(node.roll_back(start_ts).await);
-        }
-        Err(conflict(&error.reason))
+        drop(self.caller.current_node().roll_back(start_ts).await);
+        Err(CallFailure::Conflict(error.reason.clone()))
     }
 
     async fn commit_locked(
         &mut self,
         start_ts: u64,
-        from: u64,
-        to: u64,
+        transfer: Transfer,
     ) -> Result<pb::CommitResponse, CallFailure> {
-        let commit = move |node: Client| async move {
-            node.commit_locked(start_ts, vec![bank::key_of(from), bank::key_of(to)]).await
-        };
+        let commit = move |node: Client| async move { node.commit_locked(start_ts, transfer.keys()).await };
         let response = self.caller.write(commit).await?;
         let Some(error) = response.errors.first() else { return Ok(response) };
         match error.reason.as_str() {
             "TransactionRolledBack" => {
-                self.record.two_phase.expired += 1;
-                Err(conflict(&error.reason))
+                self.record().two_phase.expired += 1;
+                Err(CallFailure::Conflict(error.reason.clone()))
             }
             "TransactionExpired" => Err(CallFailure::Unknown(error.reason.clone())),
             other => {
-                self.record.two_phase.out_of_turn += 1;
+                self.record().two_phase.out_of_turn += 1;
                 Err(CallFailure::Refused(other.to_owned()))
             }
         }

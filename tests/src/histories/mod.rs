@@ -5,7 +5,7 @@
 //! ([`bank`]). It can also be a put, delete or get of a single key ([`registers`]). All clients use the same few
 //! keys, so there are many conflicts.
 //!
-//! In the mix [`OperationMix::Locking`], all clients transfer money, most of them with two-phase transactions
+//! With [`HistoryConfig::two_phase`], all clients transfer money, most of them with two-phase transactions
 //! ([`locking`]).
 //!
 //! A call without a response is retried on another node with the same request id ([`retry`]). Some calls are
@@ -22,54 +22,37 @@ mod registers;
 mod retry;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::Instant;
 
 use anyhow::Result;
 use tokio::task::JoinSet;
 
 use crate::client::Client;
+use crate::process::locked;
 use crate::workload::WorkloadProgress;
 use history_client::{HistoryClient, SharedHistoryState};
 pub use locking::TwoPhaseOutcomes;
-pub use record::{HistoryRecord, TimedOperation};
+pub use record::HistoryRecord;
 
-/// Which operations the clients run.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum OperationMix {
-    Everything,
-    /// Transfers, mostly with two-phase transactions.
-    Locking,
-}
-
-/// The configuration of the clients.
 #[derive(Clone, Copy, Debug)]
 pub struct HistoryConfig {
-    pub mix: OperationMix,
     pub clients: usize,
     pub seed: u64,
-    /// Timeout of one attempt.
-    pub attempt_timeout: Duration,
-    /// Timeout of an operation, including retries.
-    pub operation_timeout: Duration,
+    /// Run only transfers, most of them with two-phase transactions.
+    pub two_phase: bool,
 }
 
 impl HistoryConfig {
     pub fn new(seed: u64) -> Self {
-        let (attempt_timeout, operation_timeout) = (Duration::from_secs(1), Duration::from_secs(10));
-        Self { mix: OperationMix::Everything, clients: 32, seed, attempt_timeout, operation_timeout }
-    }
-
-    pub fn locking(self) -> Self {
-        Self { mix: OperationMix::Locking, ..self }
+        Self { clients: 32, seed, two_phase: false }
     }
 }
 
 #[derive(Debug)]
 pub struct HistoryClients {
     shared: Arc<SharedHistoryState>,
-    config: HistoryConfig,
-    nodes: Vec<Client>,
-    running: JoinSet<HistoryRecord>,
+    running: JoinSet<()>,
+    final_reader: HistoryClient,
 }
 
 impl HistoryClients {
@@ -77,13 +60,11 @@ impl HistoryClients {
     /// error.
     pub async fn start(nodes: Vec<Client>, config: HistoryConfig) -> Result<Self> {
         let shared = Arc::new(SharedHistoryState::default());
-        let mut record = HistoryClient::new(0, &nodes, config, Arc::clone(&shared)).open_accounts().await?;
-        let mut running = JoinSet::new();
-        running.spawn(async move { std::mem::take(&mut record) });
-        for id in 1..=config.clients as u32 {
-            running.spawn(HistoryClient::new(id, &nodes, config, Arc::clone(&shared)).run());
-        }
-        Ok(Self { shared, config, nodes, running })
+        let origin = Instant::now();
+        let client = |id| HistoryClient::new(id, &nodes, config.seed, origin, Arc::clone(&shared));
+        client(0).open_accounts().await?;
+        let running = (1..=config.clients as u32).map(|id| client(id).run(config.two_phase)).collect();
+        Ok(Self { running, final_reader: client(u32::MAX), shared })
     }
 
     pub fn progress(&self) -> &WorkloadProgress {
@@ -93,12 +74,8 @@ impl HistoryClients {
     /// Let every client finish its operation, read all data once more, and return the complete record.
     pub async fn finish(self) -> HistoryRecord {
         self.shared.progress.stop();
-        let mut record = HistoryRecord::default();
-        for part in self.running.join_all().await {
-            record.append(part);
-        }
-        let last = HistoryClient::new(u32::MAX, &self.nodes, self.config, Arc::clone(&self.shared));
-        record.append(last.read_all().await);
-        record
+        self.running.join_all().await;
+        self.final_reader.read_all().await;
+        std::mem::take(&mut *locked(&self.shared.record))
     }
 }

@@ -1,6 +1,5 @@
 //! Puts, deletes and gets of single keys.
 
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -28,34 +27,24 @@ impl HistoryClient {
         let register = self.caller.random.random_range(0..KEYS);
         match self.caller.random.random_range(0..20) {
             0 => self.change(register, RegisterAction::Delete).await,
-            1..9 => {
-                let value = Value(self.shared.next_number.fetch_add(1, Ordering::Relaxed));
-                self.change(register, RegisterAction::Put(value)).await;
-            }
-            _ => {
-                // A read without a response says nothing about consistency.
-                let _ = self.get(register).await;
-            }
+            1..9 => self.change(register, RegisterAction::Put(Value(self.unique_number()))).await,
+            // A read without a response says nothing about consistency.
+            _ => drop(self.get(register).await),
         }
     }
 
     async fn change(&mut self, register: u64, action: RegisterAction) {
-        let (key, id) = (key_of(register), request_id());
+        let id = &request_id();
         let begun = Instant::now();
         let result = match action {
             RegisterAction::Put(Value(value)) => {
-                let value = Bytes::copy_from_slice(&value.to_be_bytes());
-                let put = |node: Client| {
-                    let (key, value, id) = (key.clone(), value.clone(), id.clone());
-                    async move { node.put(key, value, id).await }
-                };
+                let value = &Bytes::copy_from_slice(&value.to_be_bytes());
+                let put =
+                    |node: Client| async move { node.put(key_of(register), value.clone(), id.clone()).await };
                 self.caller.write(put).await.map(|response| (response.commit_ts, response.already_applied))
             }
             RegisterAction::Delete | RegisterAction::Get(_) => {
-                let delete = |node: Client| {
-                    let (key, id) = (key.clone(), id.clone());
-                    async move { node.delete(key, id).await }
-                };
+                let delete = |node: Client| async move { node.delete(key_of(register), id.clone()).await };
                 self.caller.write(delete).await.map(|response| (response.commit_ts, response.already_applied))
             }
         };
@@ -63,24 +52,16 @@ impl HistoryClient {
         if let Ok((commit_ts, already_applied)) = result {
             self.record_timestamp(call, commit_ts, already_applied);
         }
-        self.record.registers.push(RegisterOperation { call, key: register, action });
+        self.record().registers.push(RegisterOperation { call, key: register, action });
     }
 
     async fn get(&mut self, register: u64) -> Result<(), CallFailure> {
-        let key = key_of(register);
         let begun = Instant::now();
-        let get = |node: Client| {
-            let key = key.clone();
-            async move { node.get(key, Consistency::Linearizable).await }
-        };
+        let get = |node: Client| async move { node.get(key_of(register), Consistency::Linearizable).await };
         let result = self.caller.read(get).await;
         let call = self.record_call(begun, &result);
-        let found = decode(result?);
-        self.record.registers.push(RegisterOperation {
-            call,
-            key: register,
-            action: RegisterAction::Get(found),
-        });
+        let action = RegisterAction::Get(decode(result?));
+        self.record().registers.push(RegisterOperation { call, key: register, action });
         Ok(())
     }
 

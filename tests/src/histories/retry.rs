@@ -10,8 +10,13 @@ use std::time::{Duration, Instant};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use super::HistoryConfig;
 use crate::client::{CallError, CallResult, Client, ErrorOutcome};
+
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout of a call, including retries.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Attempts of a transaction that fails with a conflict.
+const MAX_ATTEMPTS: u64 = 12;
 
 /// Delay before a retry. Errors can be immediate, so without a delay the clients would use all CPU time.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -33,17 +38,17 @@ pub(super) enum CallFailure {
 
 #[derive(Debug)]
 pub(super) struct RetryingClient {
+    /// The first node gets the next attempt.
     nodes: Vec<Client>,
-    node_index: usize,
-    operation_timeout: Duration,
     pub random: StdRng,
-    pub retries: usize,
 }
 
 impl RetryingClient {
-    pub fn new(nodes: &[Client], first: usize, config: HistoryConfig, random: StdRng) -> Self {
-        let nodes = nodes.iter().map(|node| node.with_deadline(config.attempt_timeout)).collect();
-        Self { nodes, node_index: first, operation_timeout: config.operation_timeout, random, retries: 0 }
+    pub fn new(nodes: &[Client], first: usize, random: StdRng) -> Self {
+        let mut nodes: Vec<_> = nodes.iter().map(|node| node.with_deadline(ATTEMPT_TIMEOUT)).collect();
+        let first = first % nodes.len();
+        nodes.rotate_left(first);
+        Self { nodes, random }
     }
 
     /// Call a method that only reads.
@@ -67,31 +72,26 @@ impl RetryingClient {
         self.call(retries_early.then_some(first_timeout), call).await
     }
 
-    async fn call<T, F>(
+    async fn call<T, F: Future<Output = CallResult<T>>>(
         &mut self,
         first_timeout: Option<Duration>,
         call: impl Fn(Client) -> F,
-    ) -> Result<T, CallFailure>
-    where
-        F: Future<Output = CallResult<T>>,
-    {
+    ) -> Result<T, CallFailure> {
         let begun = Instant::now();
         let mut unknown_reason = None;
         let mut timeout = first_timeout;
         loop {
-            let Some(node) = self.current_node() else {
-                return Err(CallFailure::Refused("no nodes".to_owned()));
-            };
+            let attempt = call(self.current_node());
             let response = match timeout.take() {
-                Some(timeout) => tokio::time::timeout(timeout, call(node)).await.ok(),
-                None => Some(call(node).await),
+                Some(timeout) => tokio::time::timeout(timeout, attempt).await.ok(),
+                None => Some(attempt.await),
             };
             let error = match response {
                 Some(Ok(response)) => return Ok(response),
                 Some(Err(error)) => error,
                 None => {
-                    unknown_reason.get_or_insert_with(|| "retried early".to_owned());
-                    self.next_node();
+                    unknown_reason = Some("retried early".to_owned());
+                    self.nodes.rotate_left(1);
                     continue;
                 }
             };
@@ -101,30 +101,30 @@ impl RetryingClient {
             if error.outcome() == ErrorOutcome::Unknown {
                 unknown_reason.get_or_insert_with(|| error.kind());
             }
-            if begun.elapsed() > self.operation_timeout {
+            if begun.elapsed() > CALL_TIMEOUT {
                 return Err(
                     unknown_reason.map_or_else(|| CallFailure::Refused(error.kind()), CallFailure::Unknown)
                 );
             }
-            self.next_node();
+            self.nodes.rotate_left(1);
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    /// The node for the next attempt.
-    pub fn current_node(&self) -> Option<Client> {
-        self.nodes.get(self.node_index % self.nodes.len().max(1)).cloned()
+    pub fn current_node(&self) -> Client {
+        self.nodes.first().expect("a cluster has nodes").clone()
     }
 
-    fn next_node(&mut self) {
-        self.node_index += 1;
-        self.retries += 1;
-    }
-
-    /// Randomized backoff, which grows with the number of failures.
-    pub async fn back_off(&mut self, failures: u64) {
-        let backoff_us = self.random.random_range(0..=2_000 * failures.min(10));
-        tokio::time::sleep(Duration::from_micros(backoff_us)).await;
+    /// Count an attempt of a transaction, and decide whether to retry it. Before a retry, wait for a random
+    /// time that grows with the number of attempts.
+    pub async fn should_retry(&mut self, failure: Option<&CallFailure>, attempts: &mut u64) -> bool {
+        *attempts += 1;
+        let retries = matches!(failure, Some(CallFailure::Conflict(_))) && *attempts < MAX_ATTEMPTS;
+        if retries {
+            let backoff_us = self.random.random_range(0..=2_000 * (*attempts).min(10));
+            tokio::time::sleep(Duration::from_micros(backoff_us)).await;
+        }
+        retries
     }
 }
 

@@ -18,21 +18,31 @@
 //! without an error and delivers it when the link opens again, as TCP retransmission would. A *reset* link
 //! closes existing and new connections. A *slow* link limits the bandwidth.
 
-mod matrix;
 mod owner;
 mod relay;
 
-use std::net::SocketAddr;
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 
-use anyhow::Result;
+use tokio::sync::watch;
 
-use matrix::LinkMatrix;
-pub use matrix::{LinkState, NodeIndex};
+use crate::process::locked;
 
-#[derive(Debug)]
-pub struct Links {
-    matrix: Arc<LinkMatrix>,
+/// The index of a node in a test cluster, from zero.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct NodeIndex(pub usize);
+
+/// The state of one direction of the connection between two nodes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum LinkState {
+    #[default]
+    Open,
+    /// Data is held back without an error, as with a broken cable.
+    Silent,
+    /// Existing and new connections are closed.
+    Reset,
+    /// Each connection is limited to this many bytes per second.
+    Slow(u32),
 }
 
 /// How many times the links had an effect.
@@ -44,51 +54,54 @@ pub struct LinkStats {
     pub reset: u64,
 }
 
-impl Default for Links {
-    fn default() -> Self {
-        Self { matrix: Arc::new(LinkMatrix::default()) }
-    }
+/// The state that the relays share.
+#[derive(Debug, Default)]
+struct LinkMatrix {
+    /// The links that were set, by sender and receiver. All others are open.
+    links: watch::Sender<BTreeMap<(NodeIndex, NodeIndex), LinkState>>,
+    /// The running nodes by process id.
+    processes: Mutex<BTreeMap<u32, NodeIndex>>,
+    stats: Mutex<LinkStats>,
+    /// Becomes `true` when the relays must end.
+    closed: watch::Sender<bool>,
+}
+
+#[derive(Debug, Default)]
+pub struct Links {
+    matrix: Arc<LinkMatrix>,
 }
 
 impl Links {
-    /// Start the relay for the node at `index`, which listens on `upstream`.
-    pub async fn start_relay(
-        &self,
-        index: NodeIndex,
-        advertised: SocketAddr,
-        upstream: SocketAddr,
-    ) -> Result<()> {
-        relay::start(Arc::clone(&self.matrix), index, advertised, upstream).await
-    }
-
     /// Set the process id of the node at `index`.
     pub fn set_process(&self, index: NodeIndex, process: Option<u32>) {
-        self.matrix.set_process(index, process);
+        let mut processes = locked(&self.matrix.processes);
+        processes.retain(|_, node| *node != index);
+        processes.extend(process.map(|id| (id, index)));
     }
 
     /// Set the link in one direction.
     pub fn set(&self, from: NodeIndex, to: NodeIndex, link: LinkState) {
-        self.matrix.set([(from, to)], link);
+        self.matrix.links.send_modify(|links| links.extend([((from, to), link)]));
     }
 
     /// Set the links in both directions between every node of `side` and every node of `other`.
     pub fn set_between(&self, side: &[NodeIndex], other: &[NodeIndex], link: LinkState) {
         let pairs = side.iter().flat_map(|&a| other.iter().flat_map(move |&b| [(a, b), (b, a)]));
-        self.matrix.set(pairs, link);
+        self.matrix.links.send_modify(|links| links.extend(pairs.map(|pair| (pair, link))));
     }
 
     /// Open all links.
     pub fn heal(&self) {
-        self.matrix.heal();
+        self.matrix.links.send_modify(BTreeMap::clear);
     }
 
     pub fn stats(&self) -> LinkStats {
-        self.matrix.stats()
+        *locked(&self.matrix.stats)
     }
 }
 
 impl Drop for Links {
     fn drop(&mut self) {
-        self.matrix.close();
+        self.matrix.closed.send_replace(true);
     }
 }

@@ -8,7 +8,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use super::matrix::NodeIndex;
+use super::NodeIndex;
 
 /// An accepted connection may be visible here slightly before the socket appears in the process that opened
 /// it.
@@ -40,12 +40,8 @@ pub(super) async fn find(
     }
 }
 
-fn look_up(
-    client_address: SocketAddr,
-    accepted_at: SocketAddr,
-    nodes: &BTreeMap<u32, NodeIndex>,
-) -> ConnectionOwner {
-    let Some(inode) = inode(client_address, accepted_at) else { return ConnectionOwner::Unknown };
+fn look_up(client: SocketAddr, server: SocketAddr, nodes: &BTreeMap<u32, NodeIndex>) -> ConnectionOwner {
+    let Some(inode) = inode(client, server) else { return ConnectionOwner::Unknown };
     let target = format!("socket:[{inode}]");
     if let Some((_, &index)) = nodes.iter().find(|&(&id, _)| has_open(&id.to_string(), &target)) {
         return ConnectionOwner::Node(index);
@@ -74,11 +70,7 @@ fn port(address: &str) -> Option<u16> {
 
 fn is_open_in_any_process(target: &str) -> bool {
     let Ok(entries) = fs::read_dir("/proc") else { return false };
-    entries.flatten().any(|entry| {
-        let name = entry.file_name();
-        let process = name.to_str().filter(|name| name.bytes().all(|byte| byte.is_ascii_digit()));
-        process.is_some_and(|id| has_open(id, target))
-    })
+    entries.flatten().any(|entry| has_open(&entry.file_name().to_string_lossy(), target))
 }
 
 fn has_open(process: &str, target: &str) -> bool {

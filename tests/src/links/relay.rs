@@ -8,10 +8,10 @@ use anyhow::{Context, Result};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
 
-use super::matrix::{LinkMatrix, LinkState, NodeIndex};
 use super::owner::{self, ConnectionOwner};
+use super::{LinkMatrix, LinkState, Links, NodeIndex};
+use crate::process::locked;
 
 const CHUNK_BYTES: usize = 64 * 1024;
 
@@ -21,52 +21,41 @@ struct RelayDirection {
     to: Option<NodeIndex>,
 }
 
-/// Accept connections on `advertised` and forward them to `upstream` until the links are closed.
-pub(super) async fn start(
-    matrix: Arc<LinkMatrix>,
-    index: NodeIndex,
-    advertised: SocketAddr,
-    upstream: SocketAddr,
-) -> Result<()> {
-    let listener = TcpListener::bind(advertised).await;
-    let listener = listener.with_context(|| format!("the relay cannot listen on {advertised}"))?;
-    tokio::spawn(async move {
-        let mut shutdown = matrix.changes();
-        loop {
-            tokio::select! {
-                accepted = listener.accept() => if let Ok((client, client_address)) = accepted {
-                    tokio::spawn(forward(Arc::clone(&matrix), index, client, client_address, upstream));
-                },
-                () = closed(&mut shutdown) => return,
+impl Links {
+    /// Forward the connections to `advertised` to the node at `index`, which listens on `upstream`.
+    pub async fn start_relay(
+        &self,
+        index: NodeIndex,
+        advertised: SocketAddr,
+        upstream: SocketAddr,
+    ) -> Result<()> {
+        let listener = TcpListener::bind(advertised).await;
+        let listener = listener.with_context(|| format!("the relay cannot listen on {advertised}"))?;
+        let matrix = Arc::clone(&self.matrix);
+        spawn_until_closed(&self.matrix, async move {
+            loop {
+                if let Ok((client, _)) = listener.accept().await {
+                    spawn_until_closed(&matrix, forward(Arc::clone(&matrix), index, client, upstream));
+                }
             }
-        }
-    });
-    Ok(())
-}
-
-async fn forward(
-    matrix: Arc<LinkMatrix>,
-    index: NodeIndex,
-    client: TcpStream,
-    client_address: SocketAddr,
-    upstream: SocketAddr,
-) {
-    let mut shutdown = matrix.changes();
-    tokio::select! {
-        () = connect_and_forward(matrix, index, client, client_address, upstream) => {}
-        () = closed(&mut shutdown) => {}
+        });
+        Ok(())
     }
 }
 
-async fn connect_and_forward(
-    matrix: Arc<LinkMatrix>,
-    index: NodeIndex,
-    client: TcpStream,
-    client_address: SocketAddr,
-    upstream: SocketAddr,
-) {
-    let Ok(accepted_at) = client.local_addr() else { return };
-    let from = match owner::find(client_address, accepted_at, || matrix.processes()).await {
+fn spawn_until_closed(matrix: &LinkMatrix, task: impl Future<Output = ()> + Send + 'static) {
+    let mut closed = matrix.closed.subscribe();
+    tokio::spawn(async move {
+        tokio::select! {
+            () = task => {}
+            _ = closed.wait_for(|&closed| closed) => {}
+        }
+    });
+}
+
+async fn forward(matrix: Arc<LinkMatrix>, index: NodeIndex, client: TcpStream, upstream: SocketAddr) {
+    let (Ok(client_address), Ok(accepted_at)) = (client.peer_addr(), client.local_addr()) else { return };
+    let from = match owner::find(client_address, accepted_at, || locked(&matrix.processes).clone()).await {
         ConnectionOwner::Node(from) => Some(from),
         ConnectionOwner::OtherProcess => None,
         ConnectionOwner::Unknown => return,
@@ -94,32 +83,31 @@ async fn connect_and_forward(
 }
 
 impl RelayDirection {
+    /// Connections from other processes are always open.
     fn link(&self) -> LinkState {
-        self.matrix.link(self.from, self.to)
+        let Some(pair) = self.from.zip(self.to) else { return LinkState::Open };
+        self.matrix.links.borrow().get(&pair).copied().unwrap_or_default()
+    }
+
+    /// Wait until the state of the link fulfils a condition, and return this state.
+    async fn wait_for(&self, condition: fn(LinkState) -> bool) -> LinkState {
+        let mut changes = self.matrix.links.subscribe();
+        loop {
+            let link = self.link();
+            if condition(link) || changes.changed().await.is_err() {
+                return link;
+            }
+        }
     }
 
     /// Wait while the link is silent. Returns whether it is open afterwards.
     async fn wait_until_open(&self) -> bool {
-        let mut changes = self.matrix.changes();
-        let mut counted = false;
-        loop {
-            match self.link() {
-                LinkState::Open | LinkState::Slow(_) => return true,
-                LinkState::Reset => {
-                    self.matrix.count_reset();
-                    return false;
-                }
-                LinkState::Silent => {
-                    if !counted {
-                        self.matrix.count_held();
-                        counted = true;
-                    }
-                }
-            }
-            if changes.changed().await.is_err() {
-                return false;
-            }
+        if self.link() == LinkState::Silent {
+            locked(&self.matrix.stats).held += 1;
         }
+        let is_reset = self.wait_for(|link| link != LinkState::Silent).await == LinkState::Reset;
+        locked(&self.matrix.stats).reset += u64::from(is_reset);
+        !is_reset
     }
 
     async fn pump(&self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
@@ -145,27 +133,15 @@ impl RelayDirection {
     }
 
     async fn until_reset(&self) {
-        let mut changes = self.matrix.changes();
-        while self.link() != LinkState::Reset {
-            if changes.changed().await.is_err() {
-                return;
-            }
-        }
-        self.matrix.count_reset();
+        self.wait_for(|link| link == LinkState::Reset).await;
+        locked(&self.matrix.stats).reset += 1;
     }
-}
-
-async fn closed(shutdown: &mut watch::Receiver<bool>) {
-    // An error means that the sender is gone, so the relay must end too.
-    let _ = shutdown.wait_for(|&closed| closed).await;
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::links::Links;
-    use crate::ports;
-    use crate::wait;
+    use crate::{ports, wait};
 
     /// Start a relay in front of an echo server. This process counts as node 1.
     async fn echo() -> (Links, SocketAddr) {
@@ -195,17 +171,18 @@ mod tests {
     #[tokio::test]
     async fn a_silent_link_holds_data_back_until_it_is_healed() {
         let (links, address) = echo().await;
+        // A partition between other nodes has no effect.
+        links.set_between(&[NodeIndex(0)], &[NodeIndex(2)], LinkState::Silent);
         let mut stream = TcpStream::connect(address).await.expect("connected");
-        assert_eq!(&round_trip(&mut stream, b"open").await.expect("a response"), b"open");
+        let response = tokio::time::timeout(wait::TIMEOUT, round_trip(&mut stream, b"open")).await;
+        assert_eq!(&response.expect("in time").expect("a response"), b"open");
 
         for (from, to) in [(NodeIndex(1), NodeIndex(0)), (NodeIndex(0), NodeIndex(1))] {
             links.set(from, to, LinkState::Silent);
             let before = links.stats().held;
             let mut request = Box::pin(round_trip(&mut stream, b"held"));
-            let held = wait::until_true("the bytes to be held", wait::TIMEOUT, || {
-                let held = links.stats().held > before;
-                async move { held }
-            });
+            let held =
+                wait::until_true("held bytes", wait::TIMEOUT, || async { links.stats().held > before });
             tokio::select! {
                 response = &mut request => panic!("data passed a silent link: {response:?}"),
                 held = held => held.expect("held"),
@@ -228,14 +205,5 @@ mod tests {
         links.heal();
         let mut healed = TcpStream::connect(address).await.expect("connected");
         assert_eq!(&round_trip(&mut healed, b"back").await.expect("a response"), b"back");
-    }
-
-    #[tokio::test]
-    async fn a_partition_between_other_nodes_does_not_affect_a_link() {
-        let (links, address) = echo().await;
-        links.set_between(&[NodeIndex(0)], &[NodeIndex(2)], LinkState::Silent);
-        let mut stream = TcpStream::connect(address).await.expect("connected");
-        let result = tokio::time::timeout(Duration::from_secs(20), round_trip(&mut stream, b"mine")).await;
-        assert_eq!(&result.expect("in time").expect("a response"), b"mine");
     }
 }

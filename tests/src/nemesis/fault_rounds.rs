@@ -5,13 +5,14 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 
 use super::delay;
 use crate::cluster::Cluster;
+use crate::links::LinkState::{Open, Reset, Silent};
 use crate::links::{LinkState, NodeIndex};
 use crate::summary::InjectedFault;
 use crate::wait::{self, TIMEOUT};
@@ -23,7 +24,6 @@ pub const CLOCK_JUMP: Duration = Duration::from_secs(3600);
 /// The server's log message after a clock jump.
 const CLOCK_JUMP_MESSAGE: &str = "the wall clock has moved";
 
-/// A kind of fault.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum FaultKind {
     /// Kill the leader and restart it.
@@ -59,27 +59,10 @@ pub struct FaultRounds {
     pub seed: u64,
     /// Operations that must be acknowledged before each round, so that every fault happens under load.
     pub acknowledged_between: u64,
-    /// The kinds of faults to use.
     pub faults: Vec<FaultKind>,
 }
 
 impl FaultRounds {
-    pub fn with_all_faults(rounds: usize, seed: u64, acknowledged_between: u64) -> Self {
-        Self { rounds, seed, acknowledged_between, faults: FaultKind::ALL.to_vec() }
-    }
-
-    /// Limit the number of rounds.
-    pub fn at_most(self, rounds: usize) -> Self {
-        Self { rounds: rounds.min(self.rounds), ..self }
-    }
-
-    /// Stop after the first round with this kind of fault.
-    pub fn until_first(self, fault: FaultKind) -> Self {
-        let sequence = self.sequence(&mut StdRng::seed_from_u64(self.seed));
-        let first = sequence.iter().position(|&drawn| drawn == fault);
-        Self { rounds: first.map_or(self.rounds, |before| before + 1), ..self }
-    }
-
     /// Run all rounds and return the injected faults.
     pub async fn run(&self, cluster: &Cluster, progress: &WorkloadProgress) -> Result<Vec<InjectedFault>> {
         let mut random = StdRng::seed_from_u64(self.seed);
@@ -117,21 +100,9 @@ impl FaultRounds {
         let hits = match fault {
             FaultKind::KillLeader => kill(cluster, leader, random).await?,
             FaultKind::SuspendLeader => suspend(cluster, leader).await?,
-            FaultKind::DisconnectLeader => {
-                partition(cluster, leader, |from, to| {
-                    (from == leader || to == leader).then_some(LinkState::Silent)
-                })
-                .await?
-            }
-            FaultKind::BlockMessagesToLeader => {
-                partition(cluster, leader, |_, to| (to == leader).then_some(LinkState::Silent)).await?
-            }
-            FaultKind::ResetLeaderConnections => {
-                partition(cluster, leader, |from, to| {
-                    (from == leader || to == leader).then_some(LinkState::Reset)
-                })
-                .await?
-            }
+            FaultKind::DisconnectLeader => partition(cluster, leader, Silent, Silent).await?,
+            FaultKind::BlockMessagesToLeader => partition(cluster, leader, Silent, Open).await?,
+            FaultKind::ResetLeaderConnections => partition(cluster, leader, Reset, Reset).await?,
             FaultKind::JumpClock => move_clock(cluster, progress, random).await?,
         };
         progress.wait_for_acknowledged(1, TIMEOUT).await?;
@@ -161,26 +132,20 @@ async fn suspend(cluster: &Cluster, leader: NodeIndex) -> Result<usize> {
 async fn partition(
     cluster: &Cluster,
     leader: NodeIndex,
-    link: impl Fn(NodeIndex, NodeIndex) -> Option<LinkState>,
+    inbound: LinkState,
+    outbound: LinkState,
 ) -> Result<usize> {
     let links = cluster.links()?;
     let before = links.stats();
-    for (from, to) in pairs(&cluster.node_indexes()) {
-        if let Some(link) = link(from, to) {
-            links.set(from, to, link);
-        }
+    for other in cluster.others(leader) {
+        links.set(other, leader, inbound);
+        links.set(leader, other, outbound);
     }
     let replaced = cluster.leader_among(&cluster.others(leader), TIMEOUT).await;
     let after = links.stats();
     links.heal();
     replaced?;
     Ok(usize::from(after.held + after.reset > before.held + before.reset))
-}
-
-fn pairs(indexes: &[NodeIndex]) -> impl Iterator<Item = (NodeIndex, NodeIndex)> {
-    indexes
-        .iter()
-        .flat_map(move |&from| indexes.iter().filter(move |&&to| to != from).map(move |&to| (from, to)))
 }
 
 async fn move_clock(cluster: &Cluster, progress: &WorkloadProgress, random: &mut StdRng) -> Result<usize> {
@@ -205,11 +170,8 @@ async fn move_clock_and_wait(cluster: &Cluster, index: NodeIndex, offset_ms: i64
     let logged_jumps = || node.process.log().matches(CLOCK_JUMP_MESSAGE).count();
     let before = logged_jumps();
     cluster.set_clock_offset(index, offset_ms)?;
-    wait::until(&format!("{} to detect the clock offset of {offset_ms} ms", node.name), TIMEOUT, || async {
-        ensure!(logged_jumps() > before, "not in the log");
-        Ok(())
-    })
-    .await
+    let what = format!("{} to log the clock offset of {offset_ms} ms", node.name);
+    wait::until_true(&what, TIMEOUT, || async { logged_jumps() > before }).await
 }
 
 #[cfg(test)]
@@ -218,17 +180,13 @@ mod tests {
 
     #[test]
     fn all_faults_occur_equally_often_in_an_order_given_by_the_seed() {
-        let fault_rounds = FaultRounds::with_all_faults(20, 7, 0);
+        let fault_rounds =
+            FaultRounds { rounds: 20, seed: 7, acknowledged_between: 0, faults: FaultKind::ALL.to_vec() };
         let draw = |seed| fault_rounds.sequence(&mut StdRng::seed_from_u64(seed));
         assert_eq!(draw(1), draw(1));
         assert_ne!(draw(1), draw(2));
         assert_eq!(draw(1).len(), 20);
         let counts = FaultKind::ALL.map(|kind| draw(1).iter().filter(|&&drawn| drawn == kind).count());
         assert!(counts.iter().all(|&count| count >= 3), "{counts:?}");
-        let shortened = fault_rounds.clone().until_first(FaultKind::JumpClock);
-        let full = fault_rounds.sequence(&mut StdRng::seed_from_u64(fault_rounds.seed));
-        let prefix = shortened.sequence(&mut StdRng::seed_from_u64(fault_rounds.seed));
-        assert!(full.starts_with(&prefix));
-        assert_eq!(prefix.iter().position(|&drawn| drawn == FaultKind::JumpClock), Some(prefix.len() - 1));
     }
 }

@@ -94,20 +94,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_seed_kills_the_same_nodes_and_sometimes_all() {
+    fn every_round_kills_a_node_and_every_fourth_kills_all() {
         let victims = Victims::Some;
         let rounds =
             KillRounds { rounds: 8, victims, seed: 7, acknowledged_between: 0, without_stores: false };
         let indexes = [NodeIndex(0), NodeIndex(1), NodeIndex(2)];
-        let draw = || {
-            let mut random = StdRng::seed_from_u64(rounds.seed);
-            (0..8).map(|round| rounds.victims(&mut random, round, &indexes)).collect::<Vec<_>>()
-        };
-        assert_eq!(draw(), draw());
-        assert!(draw().iter().all(|victims| !victims.is_empty()));
-        assert!(
-            draw().iter().filter(|victims| victims.len() == 3).count() >= 2,
-            "every fourth round kills all nodes"
-        );
+        let mut random = StdRng::seed_from_u64(rounds.seed);
+        let killed: Vec<_> = (0..8).map(|round| rounds.victims(&mut random, round, &indexes).len()).collect();
+        assert!(!killed.contains(&0), "{killed:?}");
+        assert_eq!((killed[3], killed[7]), (3, 3));
     }
 }

@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use anyhow::{Context, Result, ensure};
 
 use super::{RecordedCommand, normalize};
+use crate::process::locked;
 use crate::workspace;
 
 const COMMANDS: &str = "commands.txt";
 const ERRORS: &str = "errors.txt";
-const SCREENS: &str = "screens.txt";
+pub const SCREENS: &str = "screens.txt";
 /// Exit statuses of successful commands: done, and nothing to do.
 const SUCCESSFUL: [i32; 2] = [0, 10];
 
@@ -53,10 +54,6 @@ pub fn compare_errors(recorded: &[RecordedCommand]) -> Result<()> {
         }
     }
     compare(ERRORS, &sections)
-}
-
-pub fn compare_screens(screens: &Sections) -> Result<()> {
-    compare(SCREENS, screens)
 }
 
 /// Check that the stored transcripts contain exactly the documented commands and error codes, and that each command
@@ -106,10 +103,10 @@ fn read(file: &str) -> Result<Sections> {
 }
 
 /// Compare these sections of a file, or update them if `UPDATE_GOLDEN` is set.
-fn compare(file: &str, actual_sections: &Sections) -> Result<()> {
+pub fn compare(file: &str, actual_sections: &Sections) -> Result<()> {
     // Several tests of a process update the same file.
     static FILES: Mutex<()> = Mutex::new(());
-    let _guard = FILES.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = locked(&FILES);
     let mut sections = read(file)?;
     let mut differing = Vec::new();
     for (name, text) in actual_sections {
@@ -135,9 +132,7 @@ fn difference(expected: &str, actual: &str) -> String {
         let mut missing = String::new();
         for line in these.lines() {
             match rest.iter().position(|other| *other == line) {
-                Some(at) => {
-                    rest.remove(at);
-                }
+                Some(at) => _ = rest.remove(at),
                 None => missing += &format!("{sign} {line}\n"),
             }
         }
@@ -152,12 +147,10 @@ fn sources(directory: &Path) -> Result<String> {
     let mut text = String::new();
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
-        match path.is_dir() {
-            true => text += &sources(&path)?,
-            false if path.extension().is_some_and(|extension| extension == "rs") => {
-                text += &fs::read_to_string(&path)?;
-            }
-            false => {}
+        if path.is_dir() {
+            text += &sources(&path)?;
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            text += &fs::read_to_string(&path)?;
         }
     }
     Ok(text)

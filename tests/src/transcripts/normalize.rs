@@ -16,16 +16,8 @@ const PROMPT: &str = "$ elastickv-admin ";
 
 /// Normalize each command of a transcript with its output.
 pub fn transcript(text: &str) -> String {
-    let mut normalized = String::new();
-    let mut command_lines: Vec<&str> = Vec::new();
-    for line in text.lines() {
-        if line.starts_with(PROMPT) && !command_lines.is_empty() {
-            normalized += &normalize_command(&command_lines);
-            command_lines.clear();
-        }
-        command_lines.push(line);
-    }
-    normalized + &normalize_command(&command_lines)
+    let lines: Vec<&str> = text.lines().collect();
+    lines.chunk_by(|_, next| !next.starts_with(PROMPT)).map(normalize_command).collect()
 }
 
 fn normalize_command(lines: &[&str]) -> String {

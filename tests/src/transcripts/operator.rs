@@ -42,11 +42,10 @@ impl Operator {
     /// Create an operator without a configured cluster.
     pub fn at(home: &Path) -> Result<Self> {
         std::fs::create_dir_all(home)?;
-        let placeholders = vec![(home.display().to_string(), HOME.to_owned())];
         let mut operator = Self {
             program: workspace::admin()?,
             home: home.to_owned(),
-            placeholders,
+            placeholders: vec![(home.display().to_string(), HOME.to_owned())],
             environment: Vec::new(),
             recorded: Vec::new(),
             captures: Sections::new(),
@@ -65,13 +64,9 @@ impl Operator {
             operator.add_node_placeholders(node.index.0, node.address, node.http_address);
         }
         let endpoints: Vec<String> = cluster.nodes().iter().map(|node| node.address.to_string()).collect();
-        let tls_options = match cluster.authority() {
-            Ok(authority) => tls_flags(authority, authority.owner()),
-            Err(_) => String::new(),
-        };
+        let tls_options = cluster.authority().map(|ca| tls_flags(ca, ca.owner())).unwrap_or_default();
         let line = format!("context add test --endpoint {} {tls_options} --pin --use", endpoints.join(","));
-        let added = operator.run(&line, "", &[])?;
-        ensure!(added.status.code() == Some(0), "{}", String::from_utf8_lossy(&added.stderr));
+        operator.run_successfully(&line)?;
         let status = operator.run_json("cluster status")?;
         for member in status["data"]["members"].as_array().into_iter().flatten() {
             operator.rename_build(&member["build"]["sha"]);
@@ -111,20 +106,13 @@ impl Operator {
         }
     }
 
-    /// Check that all expectations were met.
-    pub fn check_expectations(&self) -> Result<()> {
-        let (count, failures) = (self.failures.len(), self.failures.join("\n\n"));
-        ensure!(self.failures.is_empty(), "{count} commands had unexpected results\n\n{failures}");
-        Ok(())
-    }
-
     /// Check the expectations, validate all JSON documents, and compare screens and errors with the stored
     /// transcripts.
     pub fn compare_with_golden(&self) -> Result<()> {
-        self.check_expectations()?;
-        let documents = schemas::validate(self)?;
-        println!("{} commands recorded, {documents} documents validated", self.recorded.len());
-        golden::compare_screens(&self.captures)?;
+        let (count, failures) = (self.failures.len(), self.failures.join("\n\n"));
+        ensure!(self.failures.is_empty(), "{count} commands had unexpected results\n\n{failures}");
+        schemas::validate(self)?;
+        golden::compare(golden::SCREENS, &self.captures)?;
         golden::compare_errors(&self.recorded)
     }
 
@@ -188,10 +176,9 @@ impl Operator {
     /// Run a command with text and with JSON output, and expect this exit status.
     pub fn record(&mut self, line: &str, status: i32) -> Result<Value> {
         self.record_text(line, status)?;
-        self.record_json_with_input(line, "", status)
+        self.record_json(line, status)
     }
 
-    /// Run a command with text output.
     pub fn record_text(&mut self, line: &str, status: i32) -> Result<()> {
         self.record_text_with_input(line, "", status)
     }
@@ -217,16 +204,10 @@ impl Operator {
             self.failures.push(format!("{line} is {widest} columns wide:\n{out}"));
         }
         let text = self.with_placeholders(&format!("{out}{err}"));
-        self.recorded.push(RecordedCommand {
-            line: self.with_placeholders(line),
-            status,
-            text,
-            document: None,
-            code: None,
-        });
+        let line = self.with_placeholders(line);
+        self.recorded.push(RecordedCommand { line, status, text, document: None, code: None });
     }
 
-    /// Run a command with JSON output.
     pub fn record_json(&mut self, line: &str, status: i32) -> Result<Value> {
         self.record_json_with_input(line, "", status)
     }
@@ -236,7 +217,6 @@ impl Operator {
         Ok(self.record_json_output(line, &output, status))
     }
 
-    /// Record JSON output.
     pub fn record_json_output(&mut self, line: &str, output: &Output, status: i32) -> Value {
         let out = String::from_utf8_lossy(&output.stdout);
         let err = String::from_utf8_lossy(&output.stderr);
@@ -273,23 +253,17 @@ impl Operator {
             let output = self.run_with_input(command, &format!("{typed}\n"))?;
             let screen = String::from_utf8_lossy(&output.stdout).replace('\r', "");
             let redirected = std::fs::read(&file)?;
-            match extra_args {
-                "" => {
-                    let output =
-                        Output { stdout: redirected, stderr: screen.into_bytes(), status: output.status };
-                    self.record_text_output(line, &output, status);
-                }
-                _ => {
-                    let output = Output { stdout: redirected, ..output };
-                    self.record_json_output(line, &output, status);
-                }
+            if extra_args.is_empty() {
+                let output = Output { stdout: redirected, stderr: screen.into_bytes(), ..output };
+                self.record_text_output(line, &output, status);
+            } else {
+                self.record_json_output(line, &Output { stdout: redirected, ..output }, status);
             }
         }
         self.expect_code_since(code, begin);
         Ok(())
     }
 
-    /// Start a command on a terminal.
     pub fn terminal(&self, line: &str) -> Result<Terminal> {
         self.terminal_in(line, &[])
     }
@@ -386,10 +360,6 @@ impl Operator {
 
 /// The flags for a client certificate.
 pub fn tls_flags(authority: &TestCa, pair: &CertificateFiles) -> String {
-    format!(
-        "--tls-ca {} --tls-cert {} --tls-key {}",
-        authority.certificate().display(),
-        pair.certificate.display(),
-        pair.key.display()
-    )
+    let (ca, CertificateFiles { certificate, key }) = (authority.certificate(), pair);
+    format!("--tls-ca {} --tls-cert {} --tls-key {}", ca.display(), certificate.display(), key.display())
 }

@@ -13,11 +13,11 @@ pub fn text(output: &str) -> String {
 
 fn line(output: &str) -> String {
     let words: Vec<String> = output.split(' ').map(word).collect();
-    let mut line = collapse_spaces(&words.join(" "));
+    let mut line = words.join(" ");
     // A duration such as `1m 4s` may have only one part next time, and the number of listed ids can differ.
-    for repeated in ["# #", "#, #"] {
-        while line.contains(repeated) {
-            line = line.replace(repeated, "#");
+    for (long, short) in [("   ", "  "), ("# #", "#"), ("#, #", "#")] {
+        while line.contains(long) {
+            line = line.replace(long, short);
         }
     }
     // Progress spinners.
@@ -49,22 +49,11 @@ fn normalize_bar(text: &str) -> String {
     }
 }
 
-fn collapse_spaces(line: &str) -> String {
-    let mut collapsed = String::new();
-    let mut blanks = 0;
-    for character in line.chars() {
-        blanks = if character == ' ' { blanks + 1 } else { 0 };
-        if blanks <= 2 {
-            collapsed.push(character);
-        }
-    }
-    collapsed
-}
-
 /// A word with punctuation.
 fn word(word: &str) -> String {
-    if is_time(word.trim_matches(is_punctuation)) {
-        return word.replace(word.trim_matches(is_punctuation), "<time>");
+    let bare = word.trim_matches(['"', '\'', '(', ')', ',', ';', '.']);
+    if is_time(bare) {
+        return word.replace(bare, "<time>");
     }
     let mut plain = String::new();
     let mut token = String::new();
@@ -81,34 +70,22 @@ fn word(word: &str) -> String {
     plain
 }
 
-fn is_punctuation(character: char) -> bool {
-    "\"'(),;.".contains(character)
-}
-
 fn replace_token(token: &str) -> String {
     let bare = token.trim_end_matches('.');
+    let file_name_part = |part| if is_hex(part) { "#" } else { part };
     let kind = match bare {
         _ if is_uuid(bare) => "<uuid>",
         _ if bare.starts_with(MEMBER_ADDRESS_PREFIX) => "<member>",
         _ if is_amount(bare) || is_hex(bare) => "#",
-        _ if is_size(bare) => "B",
-        _ if is_date(bare) => "<date>",
-        _ => return token.split('.').map(normalize_name_part).collect::<Vec<_>>().join("."),
+        "B" | "KiB" | "MiB" | "GiB" | "TiB" => "B",
+        _ if shape(bare) == "0000-00-00" => "<date>",
+        _ => return token.split('.').map(file_name_part).collect::<Vec<_>>().join("."),
     };
     kind.to_owned() + &token[bare.len()..]
 }
 
-/// A part of a file name.
-fn normalize_name_part(part: &str) -> &str {
-    if is_hex(part) { "#" } else { part }
-}
-
 fn is_uuid(token: &str) -> bool {
-    token.len() == 36
-        && token.chars().enumerate().all(|(at, character)| match at {
-            8 | 13 | 18 | 23 => character == '-',
-            _ => character.is_ascii_hexdigit(),
-        })
+    token.len() == 36 && uuid::Uuid::try_parse(token).is_ok()
 }
 
 /// A number, optionally with a fraction and a unit of time.
@@ -121,19 +98,11 @@ fn is_amount(token: &str) -> bool {
         && bare.split('.').all(digits)
 }
 
-fn is_size(token: &str) -> bool {
-    ["B", "KiB", "MiB", "GiB", "TiB"].contains(&token)
-}
-
 /// Ids, digests and build ids. No English word consists of eight or more hexadecimal letters.
 fn is_hex(token: &str) -> bool {
     let digits = token.strip_prefix("0x").unwrap_or(token);
     let long = token.len() > digits.len() || digits.len() >= 8;
     long && !digits.is_empty() && digits.chars().all(|character| character.is_ascii_hexdigit())
-}
-
-fn is_date(token: &str) -> bool {
-    shape(token) == "0000-00-00"
 }
 
 fn is_time(word: &str) -> bool {

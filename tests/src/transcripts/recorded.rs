@@ -1,7 +1,5 @@
 //! A recorded command and its output.
 
-use std::borrow::Cow;
-
 use serde_json::Value;
 
 /// If an output is longer, only its first and last lines are stored.
@@ -37,13 +35,12 @@ impl RecordedCommand {
 }
 
 /// Shorten very long output, such as that of a scan.
-fn shortened(text: &str) -> Cow<'_, str> {
+fn shortened(text: &str) -> String {
     let lines: Vec<&str> = text.lines().collect();
     if lines.len() <= MAX_LINES {
-        return text.into();
+        return text.to_owned();
     }
     let (begin, end) = (&lines[..LINES_AT_EACH_END], &lines[lines.len() - LINES_AT_EACH_END..]);
-    let between = format!("... {} more lines ...", lines.len() - 2 * LINES_AT_EACH_END);
-    let kept: Vec<&str> = begin.iter().chain(&[between.as_str()]).chain(end).copied().collect();
-    (kept.join("\n") + "\n").into()
+    let omitted = lines.len() - 2 * LINES_AT_EACH_END;
+    format!("{}\n... {omitted} more lines ...\n{}\n", begin.join("\n"), end.join("\n"))
 }

@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use super::Operator;
 use crate::{python, workspace};
 
-/// Returns the number of validated documents, or zero if the check is skipped because Python is missing.
-pub fn validate(operator: &Operator) -> Result<usize> {
-    let Some(interpreter) = python::environment()? else { return Ok(0) };
+/// The check is skipped if Python is missing.
+pub fn validate(operator: &Operator) -> Result<()> {
+    let Some(interpreter) = python::environment()? else { return Ok(()) };
     let mut schemas: BTreeMap<String, Value> = BTreeMap::new();
     let mut documents = Vec::new();
     for run in operator.recorded() {
@@ -25,7 +25,6 @@ pub fn validate(operator: &Operator) -> Result<usize> {
         }
         documents.push(json!({ "line": run.line, "kind": kind, "document": document }));
     }
-    let count = documents.len();
     let script = workspace::root().join("tests/python/contract.py");
     let mut validator =
         Command::new(interpreter).arg(script).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
@@ -33,5 +32,5 @@ pub fn validate(operator: &Operator) -> Result<usize> {
     validator.stdin.take().context("a pipe")?.write_all(input.to_string().as_bytes())?;
     let output = validator.wait_with_output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
-    Ok(count)
+    Ok(())
 }

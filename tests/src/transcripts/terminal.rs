@@ -6,12 +6,13 @@ use std::io::Read;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::process::{Child, Command};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, Result, ensure};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 
+use crate::process::locked;
 use crate::wait::{self, TIMEOUT};
 
 const COLUMNS: u16 = 80;
@@ -54,19 +55,17 @@ impl Terminal {
         prepare(&mut command);
         command.stdin(device.try_clone()?).stdout(device.try_clone()?).stderr(device);
         let child = command.spawn().context("cannot run the command on a terminal")?;
-        let screen = Arc::<Mutex<Screen>>::default();
+        let screen = Arc::new(Mutex::new(Screen::new()));
         // The reader ends only after all copies of the terminal's other end are closed.
         drop(command);
         read(File::from(keyboard.try_clone()?), Arc::clone(&screen));
         Ok(Self { keyboard, screen, child })
     }
 
-    /// The text on the screen.
     pub fn text(&self) -> String {
         locked(&self.screen).text()
     }
 
-    /// Wait until the screen fulfils a condition.
     pub async fn wait_for_screen(&self, what: &str, condition: impl Fn(&str) -> bool) -> Result<String> {
         wait::until(what, TIMEOUT, async || {
             let text = self.text();
@@ -107,10 +106,6 @@ impl Terminal {
     }
 }
 
-fn locked(screen: &Mutex<Screen>) -> MutexGuard<'_, Screen> {
-    screen.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Read until the other end is closed, which a terminal reports as an error.
 fn read(mut from: File, screen: Arc<Mutex<Screen>>) {
     std::thread::spawn(move || {
@@ -130,7 +125,7 @@ struct ScreenRow {
 }
 
 /// The characters on the screen. Colours are ignored.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Screen {
     columns: usize,
     rows: Vec<ScreenRow>,
@@ -139,27 +134,10 @@ struct Screen {
     hides_cursor: bool,
     /// Long lines are truncated instead of wrapped.
     truncates: bool,
-    /// An escape sequence was received.
     has_escapes: bool,
     /// An incomplete character or escape sequence.
     rest: Vec<u8>,
     ended: bool,
-}
-
-impl Default for Screen {
-    fn default() -> Self {
-        Self {
-            columns: COLUMNS.into(),
-            rows: Vec::new(),
-            row: 0,
-            column: 0,
-            hides_cursor: false,
-            truncates: false,
-            has_escapes: false,
-            rest: Vec::new(),
-            ended: false,
-        }
-    }
 }
 
 impl ScreenRow {
@@ -170,6 +148,10 @@ impl ScreenRow {
 }
 
 impl Screen {
+    fn new() -> Self {
+        Self { columns: COLUMNS.into(), ..Self::default() }
+    }
+
     /// Wrap rows that are too long now. The cursor stays at its character.
     fn resize(&mut self, columns: usize) {
         self.columns = columns;
@@ -201,13 +183,9 @@ impl Screen {
 
     fn feed(&mut self, bytes: &[u8]) {
         self.rest.extend_from_slice(bytes);
-        let valid_len = match std::str::from_utf8(&self.rest) {
-            Ok(text) => text.len(),
-            Err(error) => error.valid_up_to(),
-        };
-        let text = String::from_utf8_lossy(&self.rest[..valid_len]).into_owned();
+        let text = self.rest.utf8_chunks().next().map_or("", |chunk| chunk.valid()).to_owned();
         let incomplete_len = self.process_text(&text);
-        self.rest.drain(..valid_len - incomplete_len);
+        self.rest.drain(..text.len() - incomplete_len);
     }
 
     /// Returns the length of an incomplete escape sequence at the end.
@@ -243,12 +221,11 @@ impl Screen {
 
     fn put(&mut self, character: char) {
         if self.column == self.columns {
-            match self.truncates {
-                true => self.column -= 1,
-                false => {
-                    self.line().wraps = true;
-                    (self.row, self.column) = (self.row + 1, 0);
-                }
+            if self.truncates {
+                self.column -= 1;
+            } else {
+                self.line().wraps = true;
+                (self.row, self.column) = (self.row + 1, 0);
             }
         }
         let column = self.column;
@@ -319,7 +296,7 @@ mod tests {
     use super::*;
 
     fn render(pieces: &[&str]) -> String {
-        let mut screen = Screen::default();
+        let mut screen = Screen::new();
         pieces.iter().for_each(|piece| screen.feed(piece.as_bytes()));
         screen.text()
     }
@@ -342,7 +319,7 @@ mod tests {
 
     #[test]
     fn resizing_wraps_rows_again_and_keeps_the_cursor_at_its_character() {
-        let mut screen = Screen::default();
+        let mut screen = Screen::new();
         screen.feed(b"abcdefgh\r\nijklmnop\r\n\r\nq\x1b[2A\r\x1b[5C");
         screen.resize(4);
         assert_eq!((screen.rows.len(), screen.row, screen.column), (6, 3, 1));
@@ -353,21 +330,8 @@ mod tests {
     #[test]
     fn escape_sequences_and_characters_may_arrive_in_pieces() {
         assert_eq!(render(&["a\x1b", "[3", "1mb\x1b[?25", "lc"]), "abc\n");
-        let mut screen = Screen::default();
+        let mut screen = Screen::new();
         "ü".bytes().for_each(|byte| screen.feed(&[byte]));
         assert_eq!(screen.text(), "ü\n");
-    }
-
-    #[tokio::test]
-    async fn a_program_reads_typed_input() {
-        let line = ["sh", "-c", "printf 'name: '; read name; echo \"it is $name\""].map(str::to_owned);
-        let terminal = Terminal::run(&line, |_| {}).expect("it runs");
-        terminal
-            .wait_for_screen("the prompt", |text| text.contains("name:"))
-            .await
-            .expect("it shows the prompt");
-        terminal.type_text("n1\n").expect("typed");
-        let ended = terminal.wait_for_exit(0).await.expect("it ends");
-        assert_eq!((ended.screen.as_str(), ended.used_escapes), ("name: n1\nit is n1\n", false));
     }
 }

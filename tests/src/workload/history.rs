@@ -1,6 +1,5 @@
 //! The recorded writes of a run.
 
-use std::collections::BTreeMap;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -17,22 +16,39 @@ pub enum RequestOutcome {
     Unknown(String),
 }
 
-/// One write.
+/// The time and outcome of a client call.
+#[derive(Clone, Debug)]
+pub struct TimedCall {
+    pub begun: Instant,
+    pub ended: Instant,
+    pub outcome: RequestOutcome,
+}
+
+impl AsRef<TimedCall> for TimedCall {
+    fn as_ref(&self) -> &TimedCall {
+        self
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct WriteOperation {
     pub writer: WriterId,
     pub key: Bytes,
     pub change: WriteKind,
-    pub begun: Instant,
-    pub ended: Instant,
-    pub outcome: RequestOutcome,
+    pub call: TimedCall,
+}
+
+impl AsRef<TimedCall> for WriteOperation {
+    fn as_ref(&self) -> &TimedCall {
+        &self.call
+    }
 }
 
 /// All writes of a run. The writes of each key are in the order in which they were requested.
 #[derive(Clone, Debug)]
 pub struct WriteHistory {
     operations: Vec<WriteOperation>,
-    value_bytes: usize,
+    pub(crate) value_bytes: usize,
 }
 
 impl WriteHistory {
@@ -44,19 +60,10 @@ impl WriteHistory {
         &self.operations
     }
 
-    pub fn value_bytes(&self) -> usize {
-        self.value_bytes
-    }
-
-    pub fn by_key(&self) -> BTreeMap<&Bytes, Vec<&WriteOperation>> {
-        let mut keys: BTreeMap<&Bytes, Vec<&WriteOperation>> = BTreeMap::new();
-        for operation in &self.operations {
-            keys.entry(&operation.key).or_default().push(operation);
-        }
-        keys
-    }
-
     pub fn acknowledged(&self) -> usize {
-        self.operations.iter().filter(|operation| operation.outcome == RequestOutcome::Acknowledged).count()
+        self.operations
+            .iter()
+            .filter(|operation| operation.call.outcome == RequestOutcome::Acknowledged)
+            .count()
     }
 }

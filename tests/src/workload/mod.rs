@@ -21,11 +21,9 @@ use tokio::task::JoinSet;
 
 use crate::client::Client;
 use crate::wait;
-pub use history::{RequestOutcome, WriteHistory, WriteOperation};
+pub use history::{RequestOutcome, TimedCall, WriteHistory, WriteOperation};
 pub use value::{WriteKind, WriterId, fresh_key, is_workload_key};
-use writer::WorkloadWriter;
 
-/// The configuration of the writers.
 #[derive(Clone, Debug)]
 pub struct WriterConfig {
     pub writers: usize,
@@ -107,9 +105,7 @@ impl WorkloadWriters {
                 clients.iter().map(|client| client.with_deadline(config.deadline)).collect();
             let first = id % clients.len().max(1);
             clients.rotate_left(first);
-            let writer =
-                WorkloadWriter::new(WriterId(id as u32), clients, config.clone(), Arc::clone(&progress));
-            running.spawn(writer.run());
+            running.spawn(writer::run(WriterId(id as u32), clients, config.clone(), Arc::clone(&progress)));
         }
         Self { progress, running, config }
     }

@@ -41,16 +41,11 @@ pub fn is_workload_key(key: &[u8]) -> bool {
 }
 
 /// A unique value: writer id and number, padded with bytes that do not compress.
-pub(super) fn value(writer: WriterId, number: u64, bytes: usize) -> Bytes {
+fn value(writer: WriterId, number: u64, bytes: usize) -> Bytes {
     let mut value = format!("{:04}:{number:08}:", writer.0).into_bytes();
-    let header_len = value.len();
-    if bytes > header_len {
-        value.resize(bytes, 0);
-        let seed = (u64::from(writer.0) << 40) ^ number;
-        if let Some(filler) = value.get_mut(header_len..) {
-            StdRng::seed_from_u64(seed).fill_bytes(filler);
-        }
-    }
+    let mut filler = vec![0; bytes.saturating_sub(value.len())];
+    StdRng::seed_from_u64((u64::from(writer.0) << 40) ^ number).fill_bytes(&mut filler);
+    value.extend(filler);
     value.into()
 }
 

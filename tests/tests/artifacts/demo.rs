@@ -61,11 +61,8 @@ async fn an_interrupted_or_killed_demo_leaves_no_processes() -> Result<()> {
             Ok(())
         })
         .await?;
-        ensure!(
-            directories_in(temporary)? == expected_directories,
-            "{} directories are left",
-            directories_in(temporary)?
-        );
+        let left = directories_in(temporary)?;
+        ensure!(left == expected_directories, "{left} directories are left");
     }
     Ok(())
 }

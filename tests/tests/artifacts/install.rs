@@ -178,16 +178,9 @@ async fn check_start(prefix: &Path, scratch: &Path) -> Result<()> {
         receive_until(&supervisor, "STATUS=serving").map(|all| (all, supervisor))
     });
     let (notifications, supervisor) = notifications.await?.with_context(|| process.log_tail())?;
-    ensure!(
-        notifications.first().is_some_and(|first| first == "READY=1"),
-        "{notifications:?}\n{}",
-        process.log_tail()
-    );
-    ensure!(
-        process.log().contains("keys are kept out of core dumps"),
-        "the node has no keys: {}",
-        process.log_tail()
-    );
+    let log = process.log();
+    ensure!(notifications.first().is_some_and(|first| first == "READY=1"), "{notifications:?}\n{log}");
+    ensure!(log.contains("keys are kept out of core dumps"), "the node has no keys: {log}");
     ensure!(process.terminate(Duration::from_secs(30)).await?.success(), "{}", process.log_tail());
     tokio::task::spawn_blocking(move || receive_until(&supervisor, "STOPPING=1")).await?.map(drop)
 }

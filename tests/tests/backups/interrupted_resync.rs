@@ -5,7 +5,7 @@
 //! is also started. It must read all data and repeat no nonce. All salts are identical, so that only epochs distinguish
 //! the nonces.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -22,8 +22,7 @@ use elastickv_tests::scale;
 use elastickv_tests::wait::TIMEOUT;
 
 use crate::resync::{
-    encrypted_cluster, replay_alone, resync, resync_from_leader, running_leader, sidecar,
-    wait_until_complete, while_others_are_stopped, write,
+    encrypted_cluster, resync, resync_from_leader, sidecar, start_alone_first, wait_until_complete, write,
 };
 
 const SIDECAR_DIR: &str = "/encryption";
@@ -71,33 +70,28 @@ impl KeySource {
         Ok(resynced.sidecar.sidecar().keys.values().map(|key| key.epoch.get()).collect())
     }
 
-    /// Fail after each file operation in turn. Returns all different states of the directory, and the number
-    /// of operations.
+    /// Fail after each file operation in turn. Returns all different states of the directory.
     fn interrupt_at_each_operation(
         &self,
         node: &Node,
         local_state: &LocalKeyState,
         damaged: &SidecarDirFiles,
-    ) -> Result<(Vec<SidecarDirFiles>, u64)> {
-        let (mut states, mut seen) = (Vec::new(), BTreeSet::new());
+    ) -> Result<Vec<SidecarDirFiles>> {
+        let mut states = Vec::new();
         for calls in 0.. {
             write_sidecar_dir(node, damaged)?;
             let (files, failures) = FailingFiles::over(SystemFiles::shared());
             failures.add(FailureRule::crash_after(calls).on(SIDECAR_DIR));
             let result = self.run(files, &node.data_dir, local_state);
             let state = read_sidecar_dir(node)?;
-            if seen.insert(state.clone()) {
+            if !states.contains(&state) {
                 states.push(state);
             }
-            match result {
-                Ok(_) => return Ok((states, calls)),
-                Err(error) => {
-                    ensure!(
-                        failures.failed_calls() > 0,
-                        "the command failed after {calls} operations, but not because of the injected fault: {error:#}"
-                    )
-                }
-            }
+            let Err(error) = result else { return Ok(states) };
+            ensure!(
+                failures.failed_calls() > 0,
+                "no fault was injected, but after {calls} operations: {error:#}"
+            );
         }
         unreachable!("the command ends after a limited number of operations")
     }
@@ -121,12 +115,6 @@ fn lock_data_dir(files: &SharedFiles, dir: &Path) -> Result<DataDir> {
     }
 }
 
-/// The first and the last state, or all states at full scale.
-fn sample(states: &[SidecarDirFiles]) -> Vec<&SidecarDirFiles> {
-    let count = scale::pick(2, states.len()).min(states.len()).max(2);
-    (0..count).map(|number| &states[number * (states.len() - 1) / (count - 1)]).collect()
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_resync_succeeds_when_it_is_repeated() -> Result<()> {
     let (cluster, index) = encrypted_cluster("killed-resync").await?;
@@ -147,16 +135,16 @@ async fn an_interrupted_resync_succeeds_when_it_is_repeated() -> Result<()> {
         let intact = fs::read(sidecar(node))?;
         let used = sidecar_epochs(&intact)?;
         let damaged = SidecarDirFiles::from([("keys.json".to_owned(), intact[..intact.len() / 2].to_vec())]);
-        let (states, calls) = source.interrupt_at_each_operation(node, &local_state, &damaged)?;
+        let states = source.interrupt_at_each_operation(node, &local_state, &damaged)?;
         for state in &states {
             write_sidecar_dir(node, state)?;
             let epochs = source.run(SystemFiles::shared(), &node.data_dir, &local_state)?;
             ensure!(epochs.iter().zip(&used).all(|(now, used)| now > used), "{epochs:?} after {used:?}");
         }
-        println!("from the leader: {from_leader}; {calls} operations, {} different states", states.len());
         ensure!(states.len() > 4, "only {} different states", states.len());
         drop(local_state);
-        for state in sample(&states) {
+        let first_and_last = [states[0].clone(), states[states.len() - 1].clone()];
+        for state in scale::pick(&first_and_last[..], &states) {
             if node.is_running() {
                 ensure!(cluster.terminate(index).await?.success());
             }
@@ -181,12 +169,12 @@ async fn check_start_after_repeat(
     write_sidecar_dir(node, state)?;
     if from_leader {
         node.remove_state()?;
-        running_leader(cluster).await?;
+        cluster.leader(TIMEOUT).await?;
         resync_from_leader(cluster, node).await?.expect_status(0)?;
     } else {
         resync(node).await?.expect_status(0)?;
     }
-    while_others_are_stopped(cluster, index, async || replay_alone(cluster, index).await).await?;
+    start_alone_first(cluster, index).await?;
     cluster.settle(TIMEOUT).await?;
     write(cluster, round).await?;
     wait_until_complete(node, round).await

@@ -14,18 +14,9 @@ use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
 use elastickv_tests::ports;
 use elastickv_tests::transcripts::Operator;
 
-use crate::lifecycle::{create, manifest};
-use crate::operator::{admin, admin_text, text};
-use crate::restored::{restore, restore_arguments};
-
-fn copy(from: &Path, to: &Path) -> Result<()> {
-    fs::create_dir_all(to)?;
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        fs::copy(entry.path(), to.join(entry.file_name()))?;
-    }
-    Ok(())
-}
+use crate::lifecycle::{copy, create, manifest};
+use crate::operator::{admin, command};
+use crate::restored::restore_line;
 
 fn flip_bit(file: &Path, at: usize) -> Result<()> {
     let mut bytes = fs::read(file)?;
@@ -39,21 +30,11 @@ fn truncate(file: &Path) -> Result<()> {
     Ok(fs::File::options().write(true).open(file)?.set_len(len - 2)?)
 }
 
-/// Replace the data of a backup with the data of another backup, and update the checksums.
-fn swap_snapshot(from: &Path, into: &Path) -> Result<()> {
-    fs::copy(from.join("group-1.snap"), into.join("group-1.snap"))?;
-    let (theirs, mut ours) = (manifest(from)?, manifest(into)?);
-    let entry = theirs.files["group-1.snap"].clone();
-    ours.files.insert("group-1.snap".to_owned(), entry);
-    Ok(fs::write(into.join("MANIFEST.json"), ours.text()?)?)
-}
-
-/// Replace the keys of a backup with the keys of another backup, and update the checksums.
-fn swap_keys(from: &Path, into: &Path) -> Result<()> {
-    fs::copy(from.join("keys.json"), into.join("keys.json"))?;
-    let (theirs, mut ours) = (manifest(from)?, manifest(into)?);
-    let entry = theirs.files["keys.json"].clone();
-    ours.files.insert("keys.json".to_owned(), entry);
+/// Replace a file of a backup with that of another backup, and update the checksums.
+fn replace(file: &str, from: &Path, into: &Path) -> Result<()> {
+    fs::copy(from.join(file), into.join(file))?;
+    let mut ours = manifest(into)?;
+    ours.files.insert(file.to_owned(), manifest(from)?.files[file].clone());
     Ok(fs::write(into.join("MANIFEST.json"), ours.text()?)?)
 }
 
@@ -70,38 +51,30 @@ fn files(dir: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
 }
 
 /// Run a command with text output, and check that it prints a four-line error with this code.
-async fn check_text_error(line: &[&str], status: i32, code: &str) -> Result<()> {
-    let (exit_code, out, err) = admin_text(line).await?;
-    ensure!((exit_code, out.as_str()) == (status, ""), "{line:?} ended with {exit_code}: {out}{err}");
+async fn check_text_error(line: &str, status: i32, code: &str) -> Result<()> {
+    let output = command(line)?.output().await?;
+    ensure!(output.status.code() == Some(status) && output.stdout.is_empty(), "{line}: {output:?}");
+    let err = String::from_utf8_lossy(&output.stderr);
     // Progress messages may precede the error.
     let lines: Vec<_> = err.lines().skip_while(|line| !line.starts_with("error ")).collect();
     ensure!(lines.len() == 4 && lines[0].starts_with(&format!("error {code}: ")), "{err}");
-    ensure!(
-        ["state", "try", "read"].iter().zip(&lines[1..]).all(|(word, line)| line.contains(word)),
-        "{err}"
-    );
+    ensure!(lines[1].contains("state") && lines[2].contains("try") && lines[3].contains("read"), "{err}");
     Ok(())
 }
 
 /// Check that all commands that read a backup reject it.
-async fn check_rejected(
-    backups: &Backups,
-    dir: &Path,
-    target: &Path,
-    (name, code): (&str, &str),
-) -> Result<()> {
-    let before = files(dir)?;
-    let address = ports::free()?;
-    let kek_file = backups.cluster.kek_file();
-    let report = admin(&["backup", "verify", text(dir)]).await?.expect_error(9, name)?;
+async fn check_rejected(dir: &Path, kek: &Path, (name, code): (&str, &str)) -> Result<()> {
+    let (before, target) = (files(dir)?, dir.with_extension("target"));
+    let verify = format!("backup verify {}", dir.display());
+    let restore = restore_line(dir, &target, ports::free()?, Some(kek));
+    let report = admin(&verify).await?.expect_error(9, name)?;
     ensure!(report["error"]["code"] == code && report["changed"] == false, "{report}");
-    restore(dir, target, address, Some(&kek_file)).await?.expect_error(9, name)?;
-    admin(&["backup", "needs-keys", text(dir)]).await?.expect_error(9, name)?;
-    check_text_error(&["backup", "verify", text(dir)], 9, code).await?;
-    let line = restore_arguments(dir, target, address, Some(&kek_file));
-    check_text_error(&line.iter().map(String::as_str).collect::<Vec<_>>(), 9, code).await?;
+    admin(&restore).await?.expect_error(9, name)?;
+    admin(&format!("backup needs-keys {}", dir.display())).await?.expect_error(9, name)?;
+    check_text_error(&verify, 9, code).await?;
+    check_text_error(&restore, 9, code).await?;
     ensure!(files(dir)? == before, "{name} changed the backup");
-    let leftovers: Vec<_> = files(target)?.into_keys().collect();
+    let leftovers: Vec<_> = files(&target)?.into_keys().collect();
     ensure!(leftovers.iter().all(|path| path.ends_with("LOCK")), "{name} left {leftovers:?}");
     Ok(())
 }
@@ -151,24 +124,22 @@ async fn incomplete_and_modified_backups_are_rejected() -> Result<()> {
             Ok(fs::write(file, text)?)
         }),
         (ALTERED, |_, dir| truncate(&dir.join("MANIFEST.json"))),
-        (("BackupForeign", "EK-1714"), |backups, dir| swap_keys(&backups.foreign, dir)),
-        (("BackupForeign", "EK-1714"), |backups, dir| swap_snapshot(&backups.older, dir)),
-        (("BackupKeyMissing", "EK-1715"), |backups, dir| swap_keys(&backups.older, dir)),
+        (("BackupForeign", "EK-1714"), |backups, dir| replace("keys.json", &backups.foreign, dir)),
+        (("BackupForeign", "EK-1714"), |backups, dir| replace("group-1.snap", &backups.older, dir)),
+        (("BackupKeyMissing", "EK-1715"), |backups, dir| replace("keys.json", &backups.older, dir)),
     ];
-    let scratch = backups.cluster.scratch();
+    let (scratch, kek) = (backups.cluster.scratch(), backups.cluster.kek_file());
     let mut operator = Operator::of(&backups.cluster)?;
     operator.add_placeholder(other.scratch().display(), "/var/lib/another");
     for (number, (expected_error, damage)) in cases.iter().enumerate() {
-        let (dir, target) =
-            (scratch.join(format!("spoilt-{number}")), scratch.join(format!("target-{number}")));
+        let dir = scratch.join(format!("spoilt-{number}"));
         copy(&backups.good, &dir)?;
         damage(&backups, &dir)?;
-        check_rejected(&backups, &dir, &target, *expected_error)
-            .await
-            .with_context(|| format!("case {number}"))?;
-        operator.expect_error(expected_error.1, &format!("backup verify {}", text(&dir)), 9)?;
+        check_rejected(&dir, &kek, *expected_error).await.with_context(|| format!("case {number}"))?;
+        operator.expect_error(expected_error.1, &format!("backup verify {}", dir.display()), 9)?;
     }
-    admin(&["backup", "verify", text(&backups.good)]).await?.expect_status(0)?;
+    admin(&format!("backup verify {}", backups.good.display())).await?.expect_status(0)?;
+    check_restore_target(&mut operator, &backups, &other).await?;
     check_keys_in_backups(&mut operator, &backups)?;
     operator.compare_with_golden()?;
     backups.cluster.finish().await?;
@@ -182,44 +153,37 @@ fn check_keys_in_backups(operator: &mut Operator, backups: &Backups) -> Result<(
     let found = keys.iter().find(|key| key["state"] == "retiring");
     let key = &found.with_context(|| format!("no key is retiring: {report}"))?["key_id"];
     let line = format!("encryption retire-dek --key-id {key} --simulate --backup");
-    operator.expect_error("EK-1730", &format!("{line} {}", text(&backups.good)), 3)?;
-    operator.expect_error("EK-1731", &format!("{line} {}", text(&backups.foreign)), 2)?;
+    operator.expect_error("EK-1730", &format!("{line} {}", backups.good.display()), 3)?;
+    operator.expect_error("EK-1731", &format!("{line} {}", backups.foreign.display()), 2)?;
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_restore_requires_an_empty_directory_and_the_kek() -> Result<()> {
-    let (backups, other) = create_backups().await?;
-    let Backups { cluster, good, .. } = &backups;
+/// Check that a restore requires an empty directory and the KEK.
+async fn check_restore_target(operator: &mut Operator, backups: &Backups, other: &Cluster) -> Result<()> {
+    let Backups { cluster, good, .. } = backups;
     let (address, kek_file) = (ports::free()?, cluster.kek_file());
     let target = cluster.scratch().join("target");
-    let mut operator = Operator::of(cluster)?;
-    operator.add_placeholder(other.scratch().display(), "/var/lib/another");
+    let restore = |dir: &Path| restore_line(good, dir, address, Some(&kek_file));
+    let resync = |dir: &Path| format!("encryption resync-sidecar --data-dir {}", dir.display());
     operator.add_placeholder(address, "r1.example:50051");
-    restore(good, &target, address, None).await?.expect_status(2)?;
-    restore(good, &target, address, Some(&other.kek_file())).await?.expect_error(12, "KekMismatch")?;
+    admin(&restore_line(good, &target, address, None)).await?.expect_status(2)?;
+    let with_other_kek = restore_line(good, &target, address, Some(&other.kek_file()));
+    admin(&with_other_kek).await?.expect_error(12, "KekMismatch")?;
     let uri = kek::uri(&other.kek_file());
-    operator.expect_error("EK-1507", &format!("backup verify {} --kek {uri}", text(good)), 12)?;
-    let report = admin(&["backup", "needs-keys", text(good)]).await?.expect_status(0)?;
+    operator.expect_error("EK-1507", &format!("backup verify {} --kek {uri}", good.display()), 12)?;
+    let report = admin(&format!("backup needs-keys {}", good.display())).await?.expect_status(0)?;
     let keys = report["data"]["keys"].as_array().map_or(0, Vec::len);
     ensure!(keys == 3, "expected two storage keys and one raft key: {}", report["data"]);
-    let running_data_dir = &cluster.nodes()[0].data_dir;
-    restore(good, running_data_dir, address, Some(&kek_file)).await?.expect_error(11, "DataDirInUse")?;
-    let line = restore_arguments(good, running_data_dir, address, Some(&kek_file));
-    operator.expect_error("EK-1701", &line.join(" "), 11)?;
-    let resync = ["encryption", "resync-sidecar", "--data-dir", text(running_data_dir)];
-    check_text_error(&resync, 11, "EK-1701").await?;
+    let in_use = &cluster.nodes()[0].data_dir;
+    admin(&restore(in_use)).await?.expect_error(11, "DataDirInUse")?;
+    operator.expect_error("EK-1701", &restore(in_use), 11)?;
+    check_text_error(&resync(in_use), 11, "EK-1701").await?;
     fs::write(target.join("something"), "existing data")?;
-    let line = restore_arguments(good, &target, address, Some(&kek_file));
-    operator.expect_error("EK-1719", &line.join(" "), 3)?;
+    operator.expect_error("EK-1719", &restore(&target), 3)?;
     ensure!(fs::read(target.join("something"))? == b"existing data");
-    let resync = ["encryption", "resync-sidecar", "--data-dir", text(&target)];
-    admin(&resync).await?.expect_error(2, "NoDataDir")?;
-    check_text_error(&resync, 2, "EK-1702").await?;
+    admin(&resync(&target)).await?.expect_error(2, "NoDataDir")?;
+    check_text_error(&resync(&target), 2, "EK-1702").await?;
     fs::remove_file(target.join("something"))?;
-    restore(good, &target, address, Some(&kek_file)).await?.expect_status(0)?;
-    restore(good, &target, address, Some(&kek_file)).await?.expect_error(3, "DirectoryNotEmpty")?;
-    operator.compare_with_golden()?;
-    backups.cluster.finish().await?;
-    other.finish().await
+    admin(&restore(&target)).await?.expect_status(0)?;
+    admin(&restore(&target)).await?.expect_error(3, "DirectoryNotEmpty").map(drop)
 }

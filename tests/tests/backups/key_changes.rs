@@ -16,54 +16,41 @@ use crate::restored::RestoredCluster;
 /// The failpoint at which the state of a snapshot is fixed, and no row is written yet.
 const SNAPSHOT_BEGUN: &str = "snapshot-begun";
 
-#[derive(Clone, Copy, Debug)]
-enum ConcurrentKeyChange {
-    /// The first DEKs are created, and the encryption of rows is enabled.
-    Cutover,
-    /// The DEK of all rows is replaced and closed.
-    Closing,
-}
-
-impl ConcurrentKeyChange {
-    async fn apply(self, source: &SourceCluster) -> Result<()> {
-        match self {
-            ConcurrentKeyChange::Cutover => drop(source.client.enable_storage().await?),
-            ConcurrentKeyChange::Closing => {
-                source.client.rotate(DekPurpose::Storage).await?;
-                source.retire(&[], 3).await?;
-            }
-        }
-        Ok(())
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_contains_the_keys_of_all_its_rows() -> Result<()> {
     let cluster = ClusterConfig::new("overtaken").nodes(1).encrypted().with_fault_points().start().await?;
     let client = cluster.nodes()[0].client();
     let source = SourceCluster { cluster, client };
-    for change in [ConcurrentKeyChange::Cutover, ConcurrentKeyChange::Closing] {
-        write(&source.client, &format!("{change:?}")).await?;
-        check_backup_during(&source, change).await.with_context(|| format!("{change:?}"))?;
-    }
+    // The first DEKs are created, and the encryption of rows is enabled.
+    let cutover = async { Ok(source.client.enable_storage().await.map(drop)?) };
+    check_backup_during(&source, "cutover", cutover).await.context("during the cutover")?;
+    // The DEK of all rows is replaced and closed.
+    let closing = async {
+        source.client.rotate(DekPurpose::Storage).await?;
+        source.retire("", 3).await
+    };
+    check_backup_during(&source, "closing", closing).await.context("while a key is closed")?;
     source.cluster.finish().await
 }
 
-async fn check_backup_during(source: &SourceCluster, change: ConcurrentKeyChange) -> Result<()> {
+async fn check_backup_during(
+    source: &SourceCluster,
+    name: &str,
+    change: impl Future<Output = Result<()>>,
+) -> Result<()> {
+    write(&source.client, name).await?;
     let content = source.client.scan_all(Linearizable).await?;
     let points = &source.cluster.nodes()[0].fault_points;
     let before = points.count(SNAPSHOT_BEGUN, "held")?;
     points.pause_at(SNAPSHOT_BEGUN, 1)?;
-    let name = format!("{change:?}");
-    let (backup, changed) = tokio::join!(create(&source.cluster, &name), async {
+    let (backup, changed) = tokio::join!(create(&source.cluster, name), async {
         points.wait_for_pause(SNAPSHOT_BEGUN, before + 1, TIMEOUT).await?;
-        change.apply(source).await?;
+        change.await?;
         ensure!(points.release(SNAPSHOT_BEGUN)?, "the snapshot was not paused");
         anyhow::Ok(())
     });
     changed?;
     let restored = RestoredCluster::of(&source.cluster, &backup?, &format!("restored-{name}")).await?;
-    let found = restored.client.scan_all(Linearizable).await?;
-    ensure!(found == content, "found {} pairs, expected {}", found.len(), content.len());
+    restored.check_content(&content).await?;
     restored.stop().await
 }

@@ -1,12 +1,12 @@
 //! Run `elastickv-admin` and read its JSON output.
 
-use std::path::Path;
-use std::process::Command;
+use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::cluster::Cluster;
 use elastickv_tests::workspace;
 use serde_json::Value;
+use tokio::process::Command;
 
 /// The exit status and the JSON document of a command.
 #[derive(Debug)]
@@ -30,33 +30,26 @@ impl AdminCommandResult {
     }
 }
 
-/// Run a command without the address of a cluster.
-pub async fn admin(arguments: &[&str]) -> Result<AdminCommandResult> {
+/// Prepare a command without the address of a cluster.
+pub fn command(line: &str) -> Result<Command> {
     let mut command = Command::new(workspace::admin()?);
-    command.env_remove("ELASTICKV_ENDPOINT").args(arguments).args(["-o", "json"]);
-    let line = arguments.join(" ");
-    let output = tokio::task::spawn_blocking(move || command.output()).await??;
-    let document = serde_json::from_slice(&output.stdout)
-        .with_context(|| format!("{line}: {}", String::from_utf8_lossy(&output.stderr)))?;
-    Ok(AdminCommandResult { line, status: output.status.code().unwrap_or(-1), document })
+    command.env_remove("ELASTICKV_ENDPOINT").args(line.split_whitespace()).stdin(Stdio::null());
+    Ok(command)
 }
 
-/// Run a command with text output. Returns its exit code, standard output and standard error.
-pub async fn admin_text(arguments: &[&str]) -> Result<(i32, String, String)> {
-    let mut command = Command::new(workspace::admin()?);
-    command.env_remove("ELASTICKV_ENDPOINT").args(arguments);
-    let output = tokio::task::spawn_blocking(move || command.output()).await??;
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    Ok((output.status.code().unwrap_or(-1), text(&output.stdout), text(&output.stderr)))
+pub async fn admin(line: &str) -> Result<AdminCommandResult> {
+    let output = command(line)?.args(["-o", "json"]).output().await?;
+    let document = serde_json::from_slice(&output.stdout).with_context(|| format!("{line}: {output:?}"))?;
+    Ok(AdminCommandResult { line: line.to_owned(), status: output.status.code().unwrap_or(-1), document })
 }
 
-/// Run a command with the addresses of all running nodes.
-pub async fn admin_on_cluster(cluster: &Cluster, arguments: &[&str]) -> Result<AdminCommandResult> {
+/// The flag with the addresses of all running nodes.
+pub fn endpoint_flag(cluster: &Cluster) -> String {
     let running = cluster.nodes().iter().filter(|node| node.is_running());
     let endpoints: Vec<String> = running.map(|node| node.address.to_string()).collect();
-    admin(&[arguments, &["--endpoint", &endpoints.join(",")]].concat()).await
+    format!("--endpoint {}", endpoints.join(","))
 }
 
-pub fn text(path: &Path) -> &str {
-    path.to_str().unwrap_or_default()
+pub async fn admin_on_cluster(cluster: &Cluster, line: &str) -> Result<AdminCommandResult> {
+    admin(&format!("{line} {}", endpoint_flag(cluster))).await
 }

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use elastickv_kek::{Kek, KekUri};
 use elastickv_offline::backup::{EmptyDir, RestoredNode};
 use elastickv_offline::{DataDir, ProgressCounter, Survivor};
-use elastickv_sys::dir_tree;
 use elastickv_sys::files::SystemFiles;
 use elastickv_sys::random::SystemRandom;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -20,30 +19,21 @@ use elastickv_test_support::nonce_recorder;
 use elastickv_tests::client::Consistency::Linearizable;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
 use elastickv_tests::links::NodeIndex;
+use elastickv_tests::nonces;
 use elastickv_tests::wait::TIMEOUT;
-use elastickv_tests::{nonces, ports};
 use serde_json::Value;
 
-use crate::lifecycle::key_ids;
-use crate::operator::{admin, text};
-use crate::restored::{RestoredCluster, prepare_server};
-
-type Pairs = Vec<(Bytes, Bytes)>;
-
-const CONFIRM_FLAGS: [&str; 3] = ["--yes", "--expect-cluster", "test"];
+use crate::lifecycle::{copy, key_ids};
+use crate::operator::admin;
+use crate::restored::RestoredCluster;
 
 /// Two members of a stopped cluster: one has all acknowledged writes, and the other lacks some.
 struct SurvivingMembers {
     survivor: NodeIndex,
     lagging: NodeIndex,
-    content: Pairs,
+    content: Vec<(Bytes, Bytes)>,
     /// The survivor's data directory before its last start. Only exists in a cluster with keys.
     earlier_copy: PathBuf,
-}
-
-fn copy(from: &Path, to: &Path) -> Result<()> {
-    dir_tree::copy(from, to, &|_| {})
-        .map_err(|failed| anyhow::anyhow!("{}: {}", failed.path.display(), failed.error))
 }
 
 /// Write data that only the leader and one follower receive, and kill these two nodes. In a cluster with keys, the
@@ -78,20 +68,16 @@ async fn recover(
     name: &str,
     label: &str,
 ) -> Result<(RestoredCluster, Value)> {
-    let (data_dir, address) = (cluster.scratch().join(label), ports::free()?);
-    let (kek, node_address) = (kek::uri(&cluster.kek_file()), address.to_string());
-    let mut line =
-        vec!["recover", "--data-dir", text(&data_dir), "--node-name", name, "--address", &node_address];
-    line.extend(["--cluster-name", "restored", "--kek", &kek]);
-    line.extend(CONFIRM_FLAGS);
-    line.extend(survivors.iter().map(|index| text(&cluster.node(*index).data_dir)));
+    let recovered = RestoredCluster::prepare(cluster, name, label)?;
+    let mut line = format!("recover --data-dir {} --node-name {name}", recovered.data_dir.display());
+    line += &format!(" --address {} --cluster-name restored", recovered.address);
+    line += &format!(" --kek {} --yes --expect-cluster test", kek::uri(&cluster.kek_file()));
+    for &survivor in survivors {
+        line += &format!(" {}", cluster.node(survivor).data_dir.display());
+    }
     let report = admin(&line).await?.expect_status(0)?;
-    let process = prepare_server(cluster, &data_dir, address, label)?;
-    process.change(|config| {
-        config.arguments.retain(|argument| argument != "--node-name=r1");
-        config.arguments.push(format!("--node-name={name}").into());
-    });
-    Ok((RestoredCluster::started(process, data_dir, address).await?, report))
+    recovered.start().await?;
+    Ok((recovered, report))
 }
 
 fn number(value: &Value) -> Result<u64> {
@@ -104,7 +90,7 @@ async fn a_lost_majority_is_recovered_from_one_member() -> Result<()> {
     let cluster = config.start().await?;
     let members = lose_a_majority(&cluster, "clear", false).await?;
     let (recovered, _) = recover(&cluster, &[members.survivor], "r1", "of-clear").await?;
-    ensure!(recovered.client.scan_all(Linearizable).await? == members.content, "plaintext data is missing");
+    recovered.check_content(&members.content).await.context("plaintext data")?;
     recovered.stop().await?;
 
     // The old members are unchanged and can continue as the old cluster.
@@ -122,7 +108,7 @@ async fn a_lost_majority_is_recovered_from_one_member() -> Result<()> {
     ensure!(best["node"] == cluster.node(members.survivor).name.as_str(), "{report}");
     let unapplied = number(&best["last_index"])? - number(&best["applied_index"])?;
     ensure!(unapplied >= 50, "only {unapplied} entries were not applied");
-    ensure!(recovered.client.scan_all(Linearizable).await? == members.content, "encrypted data is missing");
+    recovered.check_content(&members.content).await.context("encrypted data")?;
     let new_keys = key_ids(&recovered.client, |state| state == elastickv_proto::v1::KeyState::Active).await?;
     ensure!(new_keys.len() == 2 && new_keys.is_disjoint(&old_keys), "{new_keys:?} after {old_keys:?}");
 
@@ -144,15 +130,13 @@ async fn check_foreign_nodes(
     cluster.start(members.lagging)?;
     cluster.wait_for_answer(members.lagging, TIMEOUT).await?;
     let old = cluster.node(members.lagging);
-    let [first_address, second_address] = [recovered, &second].map(|restored| restored.address().to_string());
-    let old_address = old.address.to_string();
-    for (endpoint, name, node_address) in [
-        (&first_address, "r2", &second_address),
-        (&second_address, "r1", &first_address),
-        (&first_address, &old.name, &old_address),
-        (&second_address, &old.name, &old_address),
+    for (endpoint, name, address) in [
+        (recovered.address, "r2", second.address),
+        (second.address, "r1", recovered.address),
+        (recovered.address, &old.name, old.address),
+        (second.address, &old.name, old.address),
     ] {
-        let invite = ["cluster", "add-learner", name, node_address, "--endpoint", endpoint];
+        let invite = format!("cluster add-learner {name} {address} --endpoint {endpoint}");
         let report = admin(&invite).await?.expect_error(3, "InvitationRefused")?;
         ensure!(report["error"]["message"].to_string().contains("ForeignCluster"), "{report}");
     }
@@ -175,7 +159,6 @@ async fn check_repeated_recoveries(cluster: &Cluster, survivor: NodeIndex) -> Re
         ensure!(encrypted_rows >= 50, "only {encrypted_rows} rows were encrypted by a recovery");
     }
     let tally = cluster.nonces()?;
-    println!("recoveries: {tally}");
     ensure!(tally.repeats == 0, "{tally}");
     Ok(())
 }

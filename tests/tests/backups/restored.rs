@@ -5,112 +5,76 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use elastickv_tests::client::Client;
 use elastickv_tests::client::Consistency::Linearizable;
+use elastickv_tests::client::{Client, KeyValue};
 use elastickv_tests::cluster::{Cluster, kek};
 use elastickv_tests::file_modes::ensure_private;
 use elastickv_tests::process::{Process, ProcessConfig};
 use elastickv_tests::wait::{self, TIMEOUT};
-use elastickv_tests::{nonces, ports, workspace};
+use elastickv_tests::{nonces, ports};
 
-use crate::operator::{AdminCommandResult, admin, text};
+use crate::operator::admin;
 
 /// A restored data directory and its process.
 pub struct RestoredCluster {
     pub data_dir: PathBuf,
-    address: SocketAddr,
+    pub address: SocketAddr,
     pub process: Process,
     pub client: Client,
 }
 
-pub async fn restore(
-    backup: &Path,
-    data_dir: &Path,
-    address: SocketAddr,
-    kek: Option<&Path>,
-) -> Result<AdminCommandResult> {
-    let line = restore_arguments(backup, data_dir, address, kek);
-    admin(&line.iter().map(String::as_str).collect::<Vec<_>>()).await
-}
-
-/// The arguments of `backup restore`.
-pub fn restore_arguments(
-    backup: &Path,
-    data_dir: &Path,
-    address: SocketAddr,
-    kek: Option<&Path>,
-) -> Vec<String> {
-    let mut line = vec!["backup", "restore", text(backup), "--data-dir", text(data_dir)];
-    line.extend(["--node-name", "r1", "--cluster-name", "restored"]);
-    let mut line: Vec<String> = line.into_iter().map(str::to_owned).collect();
-    line.extend(["--address".to_owned(), address.to_string()]);
-    line.extend(kek.map(|kek| ["--kek".to_owned(), kek::uri(kek)]).into_iter().flatten());
-    line
-}
-
-/// Prepare a server for a data directory, which may be incomplete.
-pub fn prepare_server(
-    cluster: &Cluster,
-    data_dir: &Path,
-    address: SocketAddr,
-    label: &str,
-) -> Result<Process> {
-    let nonces = cluster.scratch().join(label).with_extension(nonces::SUFFIX);
-    let mut arguments = vec![
-        "--node-name=r1".into(),
-        format!("--data-dir={}", text(data_dir)).into(),
-        format!("--listen={address}").into(),
-        format!("--http-listen={}", ports::free()?).into(),
-        "--cluster-name=restored".into(),
-        "--storage-reserve=16MiB".into(),
-        format!("--testing-nonces-file={}", text(&nonces)).into(),
-    ];
-    arguments.extend(kek::arguments(&cluster.kek_file()));
-    Ok(Process::new(ProcessConfig {
-        name: label.to_owned(),
-        binary: workspace::testing_server()?,
-        arguments,
-        environment: Vec::new(),
-        log: cluster.scratch().join(format!("{label}.log")),
-    }))
+/// The command line of `backup restore`.
+pub fn restore_line(backup: &Path, data_dir: &Path, address: SocketAddr, kek: Option<&Path>) -> String {
+    let kek = kek.map(|kek| format!(" --kek {}", kek::uri(kek))).unwrap_or_default();
+    let node = format!("--node-name r1 --cluster-name restored --address {address}");
+    format!("backup restore {} --data-dir {} {node}{kek}", backup.display(), data_dir.display())
 }
 
 impl RestoredCluster {
     /// Restore a backup, start the node, and wait until it serves. Its nonces are checked together with those
     /// of the original cluster.
     pub async fn of(cluster: &Cluster, backup: &Path, label: &str) -> Result<Self> {
-        let (data_dir, address) = (cluster.scratch().join(label), ports::free()?);
-        restore(backup, &data_dir, address, Some(&cluster.kek_file())).await?.expect_status(0)?;
+        let restored = Self::prepare(cluster, "r1", label)?;
+        let line = restore_line(backup, &restored.data_dir, restored.address, Some(&cluster.kek_file()));
+        admin(&line).await?.expect_status(0)?;
         ensure_private(backup)?;
-        ensure_private(&data_dir)?;
-        let process = prepare_server(cluster, &data_dir, address, label)?;
-        Self::started(process, data_dir, address).await
-    }
-
-    /// Start a node on a new data directory, and wait until it serves.
-    pub async fn started(process: Process, data_dir: PathBuf, address: SocketAddr) -> Result<Self> {
-        process.start()?;
-        let client = Client::new(&address.to_string())?;
-        let restored = Self { data_dir, address, process, client };
-        restored.wait_until_serving().await?;
+        ensure_private(&restored.data_dir)?;
+        restored.start().await?;
         Ok(restored)
     }
 
-    pub fn address(&self) -> SocketAddr {
-        self.address
+    /// Prepare the server for the data directory `label` in the scratch directory of the original cluster.
+    pub fn prepare(cluster: &Cluster, node_name: &str, label: &str) -> Result<Self> {
+        let (data_dir, address) = (cluster.scratch().join(label), ports::free()?);
+        let mut arguments = vec![
+            format!("--node-name={node_name}").into(),
+            format!("--data-dir={}", data_dir.display()).into(),
+            format!("--listen={address}").into(),
+            format!("--http-listen={}", ports::free()?).into(),
+            "--cluster-name=restored".into(),
+            "--storage-reserve=16MiB".into(),
+            format!("--testing-nonces-file={}", data_dir.with_extension(nonces::SUFFIX).display()).into(),
+        ];
+        arguments.extend(kek::arguments(&cluster.kek_file()));
+        let (name, log) = (label.to_owned(), data_dir.with_extension("log"));
+        let process =
+            Process::new(ProcessConfig { name, arguments, log, ..cluster.nodes()[0].process.config() });
+        Ok(Self { data_dir, address, process, client: Client::new(&address.to_string())? })
     }
 
-    pub async fn wait_until_serving(&self) -> Result<()> {
+    /// Start the node, and wait until it serves.
+    pub async fn start(&self) -> Result<()> {
+        self.process.start()?;
         wait::until("the restored node to serve", TIMEOUT, || async {
             Ok(self.client.page(Bytes::new(), Linearizable).await.map(drop)?)
         })
         .await
     }
 
-    pub async fn restart(&self) -> Result<()> {
-        self.stop().await?;
-        self.process.start()?;
-        self.wait_until_serving().await
+    pub async fn check_content(&self, expected: &[KeyValue]) -> Result<()> {
+        let found = self.client.scan_all(Linearizable).await?;
+        ensure!(found == expected, "found {} pairs, expected {}", found.len(), expected.len());
+        Ok(())
     }
 
     pub async fn stop(&self) -> Result<()> {

@@ -22,7 +22,7 @@ use elastickv_tests::transcripts::Operator;
 use elastickv_tests::wait::{self, TIMEOUT};
 use serde_json::Value;
 
-use crate::operator::{AdminCommandResult, admin, admin_on_cluster, text};
+use crate::operator::{AdminCommandResult, admin, admin_on_cluster};
 
 const KEYS: usize = 20;
 const ISOLATED_STARTS: usize = 3;
@@ -47,22 +47,14 @@ pub async fn encrypted_cluster(label: &str) -> Result<(Cluster, NodeIndex)> {
 
 pub async fn write(cluster: &Cluster, round: usize) -> Result<()> {
     for number in 0..KEYS {
-        let key = format!("{round}-{number}");
-        let (key, value) = (Bytes::from(key.clone()), Bytes::from(key));
+        let key = Bytes::from(format!("{round}-{number}"));
         wait::until("a write to be accepted", TIMEOUT, || async {
-            let leader = running_leader(cluster).await?;
-            let client = cluster.node(leader).client();
-            Ok(client.put(key.clone(), value.clone(), Bytes::new()).await.map(drop)?)
+            let client = cluster.node(cluster.leader(TIMEOUT).await?).client();
+            Ok(client.put(key.clone(), key.clone(), Bytes::new()).await?)
         })
         .await?;
     }
     Ok(())
-}
-
-pub async fn running_leader(cluster: &Cluster) -> Result<NodeIndex> {
-    let running: Vec<NodeIndex> =
-        cluster.nodes().iter().filter(|node| node.is_running()).map(|node| node.index).collect();
-    cluster.leader_among(&running, TIMEOUT).await
 }
 
 /// Wait until stale reads from the node return everything that was written.
@@ -88,7 +80,7 @@ fn count_nonces(cluster: &Cluster, node: &Node) -> usize {
 
 /// Start a node without its store while all other members are stopped. It encrypts the rows of its log again,
 /// in an epoch that no other member knows of.
-pub async fn replay_alone(cluster: &Cluster, index: NodeIndex) -> Result<()> {
+async fn replay_alone(cluster: &Cluster, index: NodeIndex) -> Result<()> {
     let node = cluster.node(index);
     node.remove_state()?;
     let before = count_nonces(cluster, node);
@@ -105,36 +97,40 @@ pub async fn replay_alone(cluster: &Cluster, index: NodeIndex) -> Result<()> {
     .await
 }
 
-/// Run `action` while all other members are stopped, and then restart these members.
-pub async fn while_others_are_stopped(
-    cluster: &Cluster,
-    index: NodeIndex,
-    action: impl AsyncFnOnce() -> Result<()>,
-) -> Result<()> {
+/// Stop all other members, let the node replay its log, and then restart these members.
+pub async fn start_alone_first(cluster: &Cluster, index: NodeIndex) -> Result<()> {
     let others = cluster.others(index);
     ensure!(cluster.kill(&others)? == others.len());
-    action().await?;
-    others.iter().try_for_each(|&other| cluster.start(other))?;
-    running_leader(cluster).await.map(drop)
+    replay_alone(cluster, index).await?;
+    others.iter().try_for_each(|&other| cluster.start(other))
 }
 
-async fn restart_in_isolation(cluster: &Cluster, index: NodeIndex) -> Result<()> {
-    while_others_are_stopped(cluster, index, async || {
-        for _ in 0..ISOLATED_STARTS {
-            replay_alone(cluster, index).await?;
-            ensure!(cluster.kill(&[index])? == 1);
-        }
-        Ok(())
-    })
-    .await
+/// Like [`start_alone_first`], but kill the node after each replay, so that no other member learns of its epochs.
+async fn restart_in_isolation(cluster: &Cluster, index: NodeIndex, starts: usize) -> Result<()> {
+    let others = cluster.others(index);
+    ensure!(cluster.kill(&others)? == others.len());
+    for _ in 0..starts {
+        replay_alone(cluster, index).await?;
+        ensure!(cluster.kill(&[index])? == 1);
+    }
+    others.iter().try_for_each(|&other| cluster.start(other))?;
+    cluster.leader(TIMEOUT).await.map(drop)
+}
+
+async fn check_start_refused(cluster: &Cluster, index: NodeIndex) -> Result<()> {
+    cluster.start(index)?;
+    let status = cluster.node(index).process.wait_for_exit(TIMEOUT).await?;
+    ensure!(status.code() == Some(3), "the node must refuse to start without its epochs");
+    Ok(())
 }
 
 pub async fn resync(node: &Node) -> Result<AdminCommandResult> {
-    admin(&["encryption", "resync-sidecar", "--data-dir", text(&node.data_dir)]).await
+    admin(&format!("encryption resync-sidecar --data-dir {}", node.data_dir.display())).await
 }
 
 pub async fn resync_from_leader(cluster: &Cluster, node: &Node) -> Result<AdminCommandResult> {
-    admin_on_cluster(cluster, &["encryption", "resync-sidecar", "--data-dir", text(&node.data_dir)]).await
+    admin_on_cluster(cluster, &format!("encryption resync-sidecar --data-dir {}", node.data_dir.display()))
+        .await
 }
 
 fn epochs(report: &Value) -> Vec<u64> {
@@ -152,17 +148,16 @@ enum SidecarLoss {
     DeletedWithStore,
 }
 
-impl SidecarLoss {
-    const ALL: [SidecarLoss; 4] =
-        [SidecarLoss::Deleted, SidecarLoss::Damaged, SidecarLoss::Outdated, SidecarLoss::DeletedWithStore];
+use SidecarLoss::*;
 
+impl SidecarLoss {
     fn inject(self, node: &Node, older: &[u8]) -> Result<()> {
         let file = sidecar(node);
         match self {
-            SidecarLoss::Deleted => fs::remove_file(&file)?,
-            SidecarLoss::Damaged => fs::write(&file, &fs::read(&file)?[..100])?,
-            SidecarLoss::Outdated => fs::write(&file, older)?,
-            SidecarLoss::DeletedWithStore => {
+            Deleted => fs::remove_file(&file)?,
+            Damaged => fs::write(&file, &fs::read(&file)?[..100])?,
+            Outdated => fs::write(&file, older)?,
+            DeletedWithStore => {
                 fs::remove_file(&file)?;
                 ensure!(node.remove_state()? == 1);
                 fs::remove_dir_all(node.data_dir.join("groups/1/snapshots"))?;
@@ -173,9 +168,9 @@ impl SidecarLoss {
 
     async fn repair(self, cluster: &Cluster, node: &Node) -> Result<Value> {
         match self {
-            SidecarLoss::Deleted | SidecarLoss::Outdated => resync(node).await?.expect_status(0),
-            SidecarLoss::Damaged => resync_from_leader(cluster, node).await?.expect_status(0),
-            SidecarLoss::DeletedWithStore => {
+            Deleted | Outdated => resync(node).await?.expect_status(0),
+            Damaged => resync_from_leader(cluster, node).await?.expect_status(0),
+            DeletedWithStore => {
                 let mut operator = Operator::at(&cluster.scratch().join("operator"))?;
                 operator.add_placeholder(cluster.scratch().display(), "/var/lib/elastickv");
                 let line = format!("encryption resync-sidecar --data-dir {}", node.data_dir.display());
@@ -194,42 +189,36 @@ async fn a_lost_or_damaged_sidecar_can_be_recreated() -> Result<()> {
     resync(node).await?.expect_error(11, "DataDirInUse")?;
     let older = fs::read(sidecar(node))?;
     let mut last = vec![0; 2];
-    for (round, loss) in SidecarLoss::ALL.into_iter().enumerate() {
-        let (from_leader, with_restarts) =
-            (loss == SidecarLoss::DeletedWithStore, scale::pick(loss >= SidecarLoss::Outdated, true));
+    for (round, loss) in [Deleted, Damaged, Outdated, DeletedWithStore].into_iter().enumerate() {
+        let (from_leader, with_restarts) = (loss == DeletedWithStore, scale::pick(loss >= Outdated, true));
         ensure!(cluster.terminate(index).await?.success());
         if with_restarts {
-            restart_in_isolation(&cluster, index).await?;
+            restart_in_isolation(&cluster, index, ISOLATED_STARTS).await?;
         }
         loss.inject(node, &older)?;
         if !from_leader {
-            cluster.start(index)?;
-            ensure!(
-                node.process.wait_for_exit(TIMEOUT).await?.code() == Some(3),
-                "the node must refuse to start without its epochs"
-            );
+            check_start_refused(&cluster, index).await?;
         }
         write(&cluster, round + 1).await?;
         let report = loss.repair(&cluster, node).await?;
         let source = if from_leader { "leader" } else { "store" };
         ensure!(report["data"]["source"] == source, "{loss:?}: {}", report["data"]);
-        let kept = matches!(loss, SidecarLoss::Damaged | SidecarLoss::Outdated);
+        let kept = matches!(loss, Damaged | Outdated);
         ensure!(report["data"]["kept_aside"].is_string() == kept, "{loss:?}: {}", report["data"]);
         let now = epochs(&report);
         let higher = now.iter().zip(&last).all(|(now, last)| now > last);
         ensure!(now.len() == 2 && higher, "{loss:?}: epochs {now:?} after {last:?}");
         ensure!(resync(node).await?.status == 0 || from_leader, "a repeated resync failed");
         if with_restarts {
-            while_others_are_stopped(&cluster, index, async || replay_alone(&cluster, index).await).await?;
+            start_alone_first(&cluster, index).await?;
         } else {
             cluster.start(index)?;
         }
         cluster.settle(TIMEOUT).await?;
         wait_until_complete(node, round + 1).await?;
-        println!("{loss:?}: epochs {last:?}, then {now:?}");
         last = now;
     }
-    let report = admin_on_cluster(&cluster, &["encryption", "status"]).await?.expect_status(0)?;
+    let report = admin_on_cluster(&cluster, "encryption status").await?.expect_status(0)?;
     ensure!(report["warnings"].as_array().is_some_and(Vec::is_empty), "{}", report["warnings"]);
     cluster.check_digests().await?;
     cluster.finish().await
@@ -242,9 +231,11 @@ async fn a_lost_or_damaged_sidecar_can_be_recreated() -> Result<()> {
 async fn a_recreated_sidecar_supports_keys_newer_than_the_last_snapshot() -> Result<()> {
     let (cluster, index) = encrypted_cluster("resync-older-table").await?;
     let node = cluster.node(index);
-    admin_on_cluster(&cluster, &["cluster", "snapshot", "--member", &node.name]).await?.expect_status(0)?;
+    admin_on_cluster(&cluster, &format!("cluster snapshot --member {}", node.name))
+        .await?
+        .expect_status(0)?;
     for purpose in ["storage", "raft"] {
-        admin_on_cluster(&cluster, &["encryption", "rotate-dek", "--purpose", purpose])
+        admin_on_cluster(&cluster, &format!("encryption rotate-dek --purpose {purpose}"))
             .await?
             .expect_status(0)?;
     }
@@ -258,14 +249,10 @@ async fn a_recreated_sidecar_supports_keys_newer_than_the_last_snapshot() -> Res
     ensure!(cluster.terminate(index).await?.success());
     fs::remove_file(sidecar(node))?;
     ensure!(node.remove_state()? == 1);
-    cluster.start(index)?;
-    ensure!(
-        node.process.wait_for_exit(TIMEOUT).await?.code() == Some(3),
-        "the node must refuse to start without its epochs"
-    );
+    check_start_refused(&cluster, index).await?;
     let report = resync(node).await?.expect_status(0)?;
     ensure!(report["data"]["source"] == "snapshot", "{}", report["data"]);
-    while_others_are_stopped(&cluster, index, async || replay_alone(&cluster, index).await).await?;
+    start_alone_first(&cluster, index).await?;
     cluster.settle(TIMEOUT).await?;
     wait_until_complete(node, 2).await?;
     cluster.check_digests().await?;
@@ -279,18 +266,12 @@ async fn control_copying_the_epochs_of_the_leader_repeats_nonces() -> Result<()>
     let (cluster, index) = encrypted_cluster("copied-epochs").await?;
     let node = cluster.node(index);
     ensure!(cluster.terminate(index).await?.success());
-    restart_in_isolation(&cluster, index).await?;
-    SidecarLoss::Deleted.inject(node, b"")?;
+    restart_in_isolation(&cluster, index, ISOLATED_STARTS).await?;
+    Deleted.inject(node, b"")?;
     resync(node).await?.expect_status(0)?;
     copy_epochs(cluster.node(cluster.leader_among(&cluster.others(index), TIMEOUT).await?), node)?;
-    while_others_are_stopped(&cluster, index, async || {
-        replay_alone(&cluster, index).await?;
-        ensure!(cluster.kill(&[index])? == 1);
-        Ok(())
-    })
-    .await?;
+    restart_in_isolation(&cluster, index, 1).await?;
     let tally = cluster.nonces()?;
-    println!("with the leader's epochs: {tally}");
     ensure!(tally.repeats >= MIN_REPLAYED, "the control must repeat nonces: {tally}");
     cluster.abandon();
     Ok(())

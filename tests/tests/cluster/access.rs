@@ -1,6 +1,5 @@
 //! Access control: certificates, tokens and roles, also when they are replaced while the server runs.
 
-pub mod admin;
 mod certificate_rotation;
 mod credentials;
 mod permissions;

@@ -6,10 +6,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use bytes::Bytes;
 use elastickv_tests::client::{Client, request_id};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
-use elastickv_tests::links::{LinkState, NodeIndex};
+use elastickv_tests::links::{LinkState, Links, NodeIndex};
 use elastickv_tests::test_slots;
 use elastickv_tests::wait::TIMEOUT;
 use futures_util::future::{join_all, select_all};
@@ -22,30 +21,23 @@ const GRACE: Duration = Duration::from_secs(1);
 /// Timeout after which clients retry a request.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, Debug)]
 enum LeaderFailure {
     Killed,
     Suspended,
-    Partitioned,
+    Partitioned(LinkState),
     /// The leader can send but not receive.
     InboundBlocked,
-    ConnectionsReset,
 }
 
-impl LeaderFailure {
-    const ALL: [LeaderFailure; 5] = [
-        LeaderFailure::Killed,
-        LeaderFailure::Suspended,
-        LeaderFailure::Partitioned,
-        LeaderFailure::InboundBlocked,
-        LeaderFailure::ConnectionsReset,
-    ];
+use LeaderFailure::*;
 
+impl LeaderFailure {
     /// The maximum time from the failure to the first acknowledged write.
     fn limit(self) -> Duration {
         match self {
             // The leader stops sending only after it has noticed that no follower answers.
-            LeaderFailure::InboundBlocked => 3 * ELECTION_TIMEOUT + GRACE,
+            InboundBlocked => 3 * ELECTION_TIMEOUT + GRACE,
             _ => 2 * ELECTION_TIMEOUT + GRACE,
         }
     }
@@ -53,16 +45,13 @@ impl LeaderFailure {
     fn inject(self, cluster: &Cluster, leader: NodeIndex) -> Result<()> {
         let others = cluster.others(leader);
         match self {
-            LeaderFailure::Killed => ensure!(cluster.kill(&[leader])? == 1, "the leader was not running"),
-            LeaderFailure::Suspended => cluster.node(leader).process.suspend()?,
-            LeaderFailure::Partitioned => cluster.links()?.set_between(&[leader], &others, LinkState::Silent),
-            LeaderFailure::InboundBlocked => {
+            Killed => ensure!(cluster.kill(&[leader])? == 1, "the leader was not running"),
+            Suspended => cluster.node(leader).process.suspend()?,
+            Partitioned(state) => cluster.links()?.set_between(&[leader], &others, state),
+            InboundBlocked => {
                 for other in others {
                     cluster.links()?.set(other, leader, LinkState::Silent);
                 }
-            }
-            LeaderFailure::ConnectionsReset => {
-                cluster.links()?.set_between(&[leader], &others, LinkState::Reset)
             }
         }
         Ok(())
@@ -70,12 +59,9 @@ impl LeaderFailure {
 
     fn heal(self, cluster: &Cluster, leader: NodeIndex) -> Result<()> {
         match self {
-            LeaderFailure::Killed => cluster.start(leader),
-            LeaderFailure::Suspended => cluster.node(leader).process.resume(),
-            LeaderFailure::Partitioned | LeaderFailure::InboundBlocked | LeaderFailure::ConnectionsReset => {
-                cluster.links()?.heal();
-                Ok(())
-            }
+            Killed => cluster.start(leader),
+            Suspended => cluster.node(leader).process.resume(),
+            Partitioned(_) | InboundBlocked => cluster.links().map(Links::heal),
         }
     }
 }
@@ -85,15 +71,12 @@ async fn a_lost_leader_is_replaced_within_two_election_timeouts() -> Result<()> 
     let _slot = test_slots::acquire_all().await?;
     let cluster =
         ClusterConfig::new("succession").with_links().election_timeout(ELECTION_TIMEOUT).start().await?;
-    let mut slow = Vec::new();
-    for failure in LeaderFailure::ALL {
+    let (silent, reset) = (Partitioned(LinkState::Silent), Partitioned(LinkState::Reset));
+    for failure in [Killed, Suspended, silent, InboundBlocked, reset] {
         let took = measure_failover(&cluster, failure).await?;
-        println!("{failure:?}: the first write was acknowledged after {took:?}; limit {:?}", failure.limit());
-        if took > failure.limit() {
-            slow.push(failure);
-        }
+        println!("{failure:?}: the first write was acknowledged after {took:?}");
+        ensure!(took <= failure.limit(), "{failure:?}: the limit is {:?}", failure.limit());
     }
-    ensure!(slow.is_empty(), "too slow: {slow:?}");
     cluster.check_digests().await?;
     cluster.finish().await
 }
@@ -132,6 +115,5 @@ async fn write_until_acknowledged(client: &Client) {
 }
 
 async fn put(client: &Client) -> bool {
-    let key = Bytes::from_static(b"key");
-    client.with_deadline(CLIENT_TIMEOUT).put(key, "value".into(), request_id()).await.is_ok()
+    client.with_deadline(CLIENT_TIMEOUT).put("key".into(), "value".into(), request_id()).await.is_ok()
 }

@@ -5,17 +5,18 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use elastickv_proto as pb;
-use elastickv_tests::client::CallError;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, control_group};
 use elastickv_tests::links::{LinkState, NodeIndex};
 use elastickv_tests::wait::{self, TIMEOUT};
+
+use crate::common::rejected;
 
 const CLIENT_TIMEOUT: Duration = Duration::from_millis(300);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_membership_change_is_completed_without_its_client() -> Result<()> {
     let (cluster, leader, removed, remaining) = start_removal("given-up").await?;
-    check_other_changes_rejected(&cluster, leader, remaining).await?;
+    check_changes_rejected(&cluster, leader, remaining).await?;
     cluster.links()?.heal();
     check_finished(&cluster, &[leader, remaining], removed).await?;
     cluster.finish().await
@@ -35,11 +36,8 @@ async fn a_membership_change_is_completed_by_the_next_leader() -> Result<()> {
 /// removal, but this test disables that check. The first of the two entries is appended but cannot be committed. Then
 /// the client gives up.
 async fn start_removal(name: &str) -> Result<(Cluster, NodeIndex, NodeIndex, NodeIndex)> {
-    let cluster = ClusterConfig::new(name)
-        .with_links()
-        .setting("testing-without", "reconfiguration-check")
-        .start()
-        .await?;
+    let config = ClusterConfig::new(name).with_links();
+    let cluster = config.setting("testing-without", "reconfiguration-check").start().await?;
     let leader = cluster.leader(TIMEOUT).await?;
     let others = cluster.others(leader);
     let (removed, remaining) = (others[0], others[1]);
@@ -56,11 +54,7 @@ async fn start_removal(name: &str) -> Result<(Cluster, NodeIndex, NodeIndex, Nod
 
 /// Check that two other changes are rejected while the first one is pending. Otherwise, two disjoint
 /// majorities could exist.
-async fn check_other_changes_rejected(
-    cluster: &Cluster,
-    leader: NodeIndex,
-    remaining: NodeIndex,
-) -> Result<()> {
+async fn check_changes_rejected(cluster: &Cluster, leader: NodeIndex, remaining: NodeIndex) -> Result<()> {
     let client = cluster.node(leader).client();
     let before = client.configuration().await?;
     let (mut removing, mut adding) = (client.raft_admin(), client.raft_admin());
@@ -70,10 +64,8 @@ async fn check_other_changes_rejected(
     let add = pb::RaftAdminAddLearnerRequest { id, address, previous_index: 0 };
     let requests = async { tokio::join!(removing.remove_server(remove), adding.add_learner(add)) };
     let (removed, added) = tokio::time::timeout(TIMEOUT, requests).await.context("no response")?;
-    for response in [removed, added] {
-        let error = CallError::from(response.err().context("another change was accepted")?);
-        ensure!(error.is("ChangeInProgress"), "unexpected error: {error}");
-    }
+    rejected(removed, "ChangeInProgress")?;
+    rejected(added, "ChangeInProgress")?;
     ensure!(client.configuration().await? == before, "a rejected change modified the membership");
     Ok(())
 }

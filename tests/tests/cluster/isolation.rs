@@ -6,13 +6,14 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use bytes::Bytes;
 use elastickv_proto::{ResyncSidecarRequest, v1};
-use elastickv_tests::client::Consistency::{Linearizable, Stale};
+use elastickv_tests::client::Consistency::Stale;
 use elastickv_tests::client::{CallError, Client, ErrorOutcome};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::links::{LinkState, NodeIndex};
 use elastickv_tests::wait::{self, TIMEOUT};
+
+use crate::common::{get, put, rejected};
 
 /// Long enough to avoid elections that are caused by a busy machine.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -22,20 +23,12 @@ const GRACE: Duration = Duration::from_millis(500);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partitioned_leader_rejects_requests_and_rejoins_as_a_follower() -> Result<()> {
-    partition_and_heal("cut-off", |cluster, leader| {
-        cluster.links()?.set_between(&[leader], &cluster.others(leader), LinkState::Silent);
-        Ok(())
-    })
-    .await
+    partition_and_heal("cut-off", LinkState::Silent).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_whose_connections_are_reset_rejects_requests() -> Result<()> {
-    partition_and_heal("reset", |cluster, leader| {
-        cluster.links()?.set_between(&[leader], &cluster.others(leader), LinkState::Reset);
-        Ok(())
-    })
-    .await
+    partition_and_heal("reset", LinkState::Reset).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -57,7 +50,6 @@ async fn a_leader_that_receives_no_messages_rejects_requests() -> Result<()> {
     }
     ensure!(cluster.links()?.stats().held > 0, "the partition had no effect");
     cluster.links()?.heal();
-    cluster.settle(TIMEOUT).await?;
     cluster.check_digests().await?;
     cluster.finish().await
 }
@@ -75,28 +67,25 @@ async fn sidecar_state_errors(client: &Client) -> Result<[Option<CallError>; 2]>
     Ok([state, resync].map(|status| status.map(CallError::from)))
 }
 
-async fn partition_and_heal(
-    label: &str,
-    partition: impl FnOnce(&Cluster, NodeIndex) -> Result<()>,
-) -> Result<()> {
+async fn partition_and_heal(label: &str, state: LinkState) -> Result<()> {
     let cluster = ClusterConfig::new(label).with_links().election_timeout(ELECTION_TIMEOUT).start().await?;
     let old_leader = cluster.leader(TIMEOUT).await?;
-    put(&cluster.node(old_leader).client(), "before").await?;
+    put(&cluster.node(old_leader).client(), "before", "value").await?;
 
-    partition(&cluster, old_leader)?;
+    let others = cluster.others(old_leader);
+    cluster.links()?.set_between(&[old_leader], &others, state);
     check_rejects_within_two_timeouts(&cluster, old_leader).await?;
     let link_stats = cluster.links()?.stats();
     ensure!(link_stats.held + link_stats.reset > 0, "the partition had no effect");
 
-    let others = cluster.others(old_leader);
     let new = cluster.leader_among(&others, TIMEOUT).await?;
-    put(&cluster.node(new).client(), "meanwhile").await?;
+    put(&cluster.node(new).client(), "meanwhile", "value").await?;
     let term = cluster.node(new).client().status().await?.term;
 
     cluster.links()?.heal();
     ensure!(cluster.settle(TIMEOUT).await? == new, "the old leader became the leader again");
     check_leader_unchanged(&cluster, new, term).await?;
-    let found = cluster.node(old_leader).client().get("meanwhile".into(), Linearizable).await?;
+    let found = get(&cluster.node(old_leader).client(), "meanwhile").await?;
     ensure!(found.is_some(), "the old leader does not return a value that was written during the partition");
     cluster.check_digests().await?;
     cluster.finish().await
@@ -109,49 +98,23 @@ async fn check_rejects_within_two_timeouts(cluster: &Cluster, leader: NodeIndex)
     let node = cluster.node(leader);
     let limit = 2 * ELECTION_TIMEOUT + GRACE;
     let client = node.client();
-    let (write, read) = tokio::join!(first_write_error(&client), first_read_error(&client));
+    let writes = async { while put(&client, "during", "value").await.is_ok() {} };
+    let reads = async { while get(&client, "before").await.is_ok() {} };
+    tokio::join!(writes, reads);
     let took = partitioned_at.elapsed();
-    println!("{}: write rejected with {write}, read with {read} after {took:?}", node.name);
     ensure!(took <= limit, "both were rejected only after {took:?}");
 
     let status = client.status().await?;
     ensure!(!status.has_quorum, "the isolated leader reports a quorum");
     let ready = node.http("/readyz").await?;
-    ensure!(ready.status == 503, "/readyz returned status {}", ready.status);
-    ensure!(
-        ready.body.to_lowercase().contains("no quorum"),
-        "/readyz does not mention the lost quorum: {:?}",
-        ready.body
-    );
+    ensure!(ready.status == 503 && ready.body.to_lowercase().contains("no quorum"), "/readyz: {ready:?}");
     ensure!(client.get("before".into(), Stale).await.is_ok(), "a stale read needs no quorum");
 
     let retried_at = Instant::now();
-    let error = client.put("again".into(), Bytes::new(), Bytes::new()).await.err();
-    let error = error.ok_or_else(|| anyhow::anyhow!("a later write was accepted"))?;
+    let error = put(&client, "again", "").await.err().context("a later write was accepted")?;
     ensure!(error.outcome() == ErrorOutcome::NotProposed, "a later write: {error}");
     ensure!(retried_at.elapsed() <= limit, "a later write waited {:?}", retried_at.elapsed());
     Ok(())
-}
-
-/// Write until a write fails, and return the kind of its error. The outcome of this write can be unknown.
-async fn first_write_error(client: &Client) -> String {
-    loop {
-        if let Err(error) = put(client, "during").await {
-            return error.kind();
-        }
-    }
-}
-
-async fn first_read_error(client: &Client) -> String {
-    loop {
-        if let Err(error) = client.get("before".into(), Linearizable).await {
-            return error.kind();
-        }
-    }
-}
-
-async fn put(client: &Client, key: &'static str) -> elastickv_tests::client::CallResult<()> {
-    client.put(Bytes::from_static(key.as_bytes()), "value".into(), Bytes::new()).await.map(|_| ())
 }
 
 /// Check for several election timeouts that leader and term do not change.
@@ -161,24 +124,16 @@ async fn check_leader_unchanged(cluster: &Cluster, leader: NodeIndex, term: u64)
     while started_at.elapsed() < 3 * ELECTION_TIMEOUT {
         for node in cluster.nodes() {
             let status = node.client().status().await?;
-            ensure!(
-                status.term == term && status.leader_id == *name,
-                "{} follows {:?} in term {}, expected {name} in term {term}",
-                node.name,
-                status.leader_id,
-                status.term
-            );
+            let found = (&status.leader_id, status.term);
+            ensure!(found == (name, term), "{} follows {found:?}, expected {name} in term {term}", node.name);
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    wait::until_true("readyz to succeed again", TIMEOUT, || async {
-        let mut ready = true;
-        for node in cluster.nodes() {
-            ready &= node.http("/readyz").await.is_ok_and(|page| page.status == 200);
-        }
-        ready
-    })
-    .await
+    for node in cluster.nodes() {
+        let is_ready = async || node.http("/readyz").await.is_ok_and(|page| page.status == 200);
+        wait::until_true("readyz to succeed again", TIMEOUT, is_ready).await?;
+    }
+    Ok(())
 }
 
 /// A disconnected leader must not report keys that the new leader may have replaced.
@@ -195,9 +150,7 @@ async fn a_deposed_leader_reports_no_keys() -> Result<()> {
     let request = v1::SidecarStateRequest { node_name, store_id, ..Default::default() };
     cluster.links()?.set_between(&[old_leader], &others, LinkState::Silent);
     cluster.leader_among(&others, TIMEOUT).await?;
-    let result = client.encryption().sidecar_state(request).await;
-    let error = CallError::from(result.err().context("the old leader reports keys that may be outdated")?);
-    ensure!(error.is("NoQuorum"), "{error}");
+    rejected(client.encryption().sidecar_state(request).await, "NoQuorum")?;
     cluster.links()?.heal();
     cluster.settle(TIMEOUT).await?;
     cluster.finish().await

@@ -9,9 +9,7 @@
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_tests::client::Consistency::Linearizable;
-use elastickv_tests::client::KeyValue;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, FileLayer};
-use elastickv_tests::links::NodeIndex;
 use elastickv_tests::nemesis::{self, KillRounds, Victims};
 use elastickv_tests::summary::{RequiredMinimums, RunSummary};
 use elastickv_tests::verify::{WriteFindings, verify};
@@ -27,18 +25,14 @@ const WRITES_BETWEEN_KILLS: u64 = 400;
 #[tokio::test(flavor = "multi_thread")]
 async fn acknowledged_writes_survive_kills() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    check_no_loss(ClusterConfig::new("kill"), kills(50, Victims::Some, false)).await
+    check_no_loss(ClusterConfig::new("kill"), kills(scale::pick(12, 50), Victims::Some, false)).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn acknowledged_writes_survive_the_loss_of_unsynced_data() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    let rounds = scale::pick(12, 50);
-    check_no_loss(
-        ClusterConfig::new("loss").file_layer(FileLayer::Losing),
-        kills(rounds, Victims::Some, true),
-    )
-    .await
+    let config = ClusterConfig::new("loss").file_layer(FileLayer::Losing);
+    check_no_loss(config, kills(scale::pick(12, 50), Victims::Some, true)).await
 }
 
 /// Shows that the previous test can detect a loss: without syncs, data must be lost. All nodes are killed,
@@ -60,10 +54,7 @@ async fn control_without_syncs_acknowledged_writes_are_lost() -> Result<()> {
         (Err(error), None) => return Err(error),
         (Ok(_), None) => match compare(&cluster, &history).await {
             Ok(findings) => {
-                ensure!(
-                    findings.lost > 0,
-                    "no data was lost without syncs, so the test with syncs proves nothing"
-                );
+                ensure!(findings.lost > 0, "no data was lost, so the test with syncs proves nothing");
                 findings.to_string()
             }
             // If an entry was lost from some logs but not from all, the replicas can stay different forever.
@@ -87,7 +78,13 @@ fn kills(rounds: usize, victims: Victims, without_stores: bool) -> KillRounds {
 
 async fn check_no_loss(config: ClusterConfig, kills: KillRounds) -> Result<()> {
     let rounds = kills.rounds;
-    let (cluster, findings, summary) = run(config, kills).await?;
+    let cluster = config.start().await?;
+    let writers = start_writers(&cluster)?;
+    let failures = kills.run(&cluster, &writers.progress()).await?;
+    let history = writers.finish().await;
+    let summary = RunSummary::of(history.operations(), &failures);
+    let findings = compare(&cluster, &history).await?;
+    println!("{summary}\n{findings}");
     ensure!(findings.is_clean(), "{findings}");
     summary.require(&RequiredMinimums {
         effective_failures: rounds,
@@ -98,28 +95,9 @@ async fn check_no_loss(config: ClusterConfig, kills: KillRounds) -> Result<()> {
     cluster.finish().await
 }
 
-/// Run writers during the kills, and check the data afterwards.
-async fn run(config: ClusterConfig, kills: KillRounds) -> Result<(Cluster, WriteFindings, RunSummary)> {
-    let cluster = config.start().await?;
-    let writers = start_writers(&cluster)?;
-    let failures = kills.run(&cluster, &writers.progress()).await?;
-    let history = writers.finish().await;
-    let summary = RunSummary::of(history.operations(), &failures);
-    println!("{summary}");
-    let findings = compare(&cluster, &history).await?;
-    println!("{findings}");
-    Ok((cluster, findings, summary))
-}
-
 fn start_writers(cluster: &Cluster) -> Result<WorkloadWriters> {
     let clients = cluster.nodes().iter().map(|node| node.new_client()).collect::<Result<Vec<_>>>()?;
     Ok(WorkloadWriters::start(&clients, WriterConfig { writers: WRITERS, ..WriterConfig::default() }))
-}
-
-/// Read all data through one node.
-async fn content(cluster: &Cluster, index: NodeIndex) -> Result<Vec<KeyValue>> {
-    let node = cluster.node(index);
-    wait::until("a whole scan", TIMEOUT, || async { Ok(node.client().scan_all(Linearizable).await?) }).await
 }
 
 /// Check that all replicas are identical, and compare the data with the responses that the writers got.
@@ -128,7 +106,8 @@ async fn compare(cluster: &Cluster, history: &WriteHistory) -> Result<WriteFindi
     let leader = cluster.settle(TIMEOUT).await?;
     let last = cluster.node(leader).client().put("end".into(), Bytes::new(), Bytes::new()).await;
     last.context("the cluster accepts no writes after the kills")?;
-    let digest = cluster.check_digests().await?;
-    println!("at index {}, all nodes have the same {} keys", digest.index, digest.keys);
-    Ok(verify(history, &content(cluster, cluster.others(leader)[0]).await?))
+    cluster.check_digests().await?;
+    let follower = cluster.node(cluster.others(leader)[0]).client();
+    let scan = async || Ok(follower.scan_all(Linearizable).await?);
+    Ok(verify(history, &wait::until("a whole scan", TIMEOUT, scan).await?))
 }

@@ -2,9 +2,7 @@
 
 mod lossy_proxy;
 
-use std::io::{BufRead, BufReader, Write};
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -12,85 +10,44 @@ use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::workspace;
 use serde_json::Value;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{Child, Command};
+use uuid::Uuid;
+
+use crate::admin::{list, text};
+use crate::common::{follower, put, rejected};
 
 /// The number of pairs that `kv export` reads with one call.
 const EXPORT_PAGE: usize = 1000;
 
 /// `elastickv-admin` with the address of one node.
-#[derive(Clone)]
 struct Admin {
-    binary: PathBuf,
     endpoint: String,
 }
 
-/// The result of a command.
-struct Ended {
-    code: i32,
-    out: Vec<u8>,
-    err: String,
-}
-
 impl Admin {
-    async fn at(endpoint: String) -> Result<Self> {
-        let binary = tokio::task::spawn_blocking(workspace::admin).await??;
-        Ok(Self { binary, endpoint })
-    }
-
     /// Use a follower.
     async fn of(cluster: &Cluster) -> Result<Self> {
-        let leader = cluster.leader(TIMEOUT).await?;
-        Self::at(cluster.node(cluster.others(leader)[0]).address.to_string()).await
+        Ok(Self { endpoint: follower(cluster).await?.address.to_string() })
     }
 
-    async fn run(&self, arguments: &[&str], input: &str) -> Result<Ended> {
-        let (admin, input) = (self.clone(), input.to_owned());
-        let arguments: Vec<String> = arguments.iter().map(|&argument| argument.to_owned()).collect();
-        tokio::task::spawn_blocking(move || admin.run_here(&arguments, &input)).await?
+    fn spawn(&self, arguments: &[&str]) -> Result<Child> {
+        let mut command = Command::new(workspace::admin()?);
+        command.args(["--endpoint", &self.endpoint]).args(arguments).env_remove("ELASTICKV_ENDPOINT");
+        Ok(command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?)
     }
 
-    fn run_here(&self, arguments: &[String], input: &str) -> Result<Ended> {
-        let mut child = Command::new(&self.binary)
-            .args(["--endpoint", &self.endpoint])
-            .args(arguments)
-            .env_remove("ELASTICKV_ENDPOINT")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()?;
-        child.stdin.take().context("no pipe")?.write_all(input.as_bytes())?;
-        let ended = child.wait_with_output()?;
-        let err = String::from_utf8_lossy(&ended.stderr).into_owned();
-        Ok(Ended { code: ended.status.code().unwrap_or(-1), out: ended.stdout, err })
-    }
-
-    /// Run a command and read its output slowly: one page of an export per `pace`.
-    fn read_slowly(&self, arguments: &[String], pace: Duration) -> Result<Ended> {
-        let mut child = Command::new(&self.binary)
-            .args(["--endpoint", &self.endpoint])
-            .args(arguments)
-            .env_remove("ELASTICKV_ENDPOINT")
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()?;
-        let mut from = BufReader::new(child.stdout.take().context("no pipe")?);
-        let (mut out, mut lines) = (Vec::new(), 0);
-        while from.read_until(b'\n', &mut out)? > 0 {
-            lines += 1;
-            if lines % EXPORT_PAGE == 0 {
-                std::thread::sleep(pace);
-            }
-        }
-        let ended = child.wait_with_output()?;
-        let err = String::from_utf8_lossy(&ended.stderr).into_owned();
-        Ok(Ended { code: ended.status.code().unwrap_or(-1), out, err })
+    async fn run(&self, arguments: &[&str], input: &str) -> Result<Output> {
+        let mut child = self.spawn(arguments)?;
+        child.stdin.take().context("no pipe")?.write_all(input.as_bytes()).await?;
+        Ok(child.wait_with_output().await?)
     }
 
     /// Run a command with JSON output, which must end with this exit code.
     async fn json(&self, code: i32, arguments: &[&str], input: &str) -> Result<Value> {
         let ended = self.run(&[arguments, &["-o", "json"]].concat(), input).await?;
-        ensure!(ended.code == code, "{arguments:?} ended with {}: {}", ended.code, ended.err);
-        Ok(serde_json::from_slice(&ended.out)?)
+        ensure!(ended.status.code() == Some(code), "{arguments:?}: {ended:?}");
+        Ok(serde_json::from_slice(&ended.stdout)?)
     }
 
     async fn put(&self, key: &str, value: &str) -> Result<String> {
@@ -100,18 +57,24 @@ impl Admin {
 
     async fn get(&self, key: &str) -> Result<Option<String>> {
         let ended = self.run(&["kv", "get", key], "").await?;
-        match ended.code {
-            0 => Ok(Some(String::from_utf8(ended.out)?.trim_end().to_owned())),
-            15 if ended.err.contains("EK-1906") => Ok(None),
-            code => bail!("kv get ended with {code}: {}", ended.err),
+        match ended.status.code() {
+            Some(0) => Ok(Some(String::from_utf8(ended.stdout)?.trim_end().to_owned())),
+            Some(15) if String::from_utf8_lossy(&ended.stderr).contains("EK-1906") => Ok(None),
+            _ => bail!("kv get: {ended:?}"),
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn kv_commands_support_versions_conditions_and_ttls() -> Result<()> {
-    let cluster = ClusterConfig::new("kv-versions").start().await?;
+async fn kv_commands_support_versions_conditions_ttls_and_transactions() -> Result<()> {
+    let cluster = ClusterConfig::new("kv-commands").start().await?;
     let admin = Admin::of(&cluster).await?;
+    check_single_keys(&admin).await?;
+    check_transactions(&admin).await?;
+    cluster.finish().await
+}
+
+async fn check_single_keys(admin: &Admin) -> Result<()> {
     let first = admin.put("k", "one").await?;
     let second = admin.put("k", "two").await?;
     let told = admin.json(0, &["kv", "get", "k", "--at", &first], "").await?;
@@ -119,7 +82,7 @@ async fn kv_commands_support_versions_conditions_and_ttls() -> Result<()> {
 
     let refused = admin.json(3, &["kv", "put", "k", "x", "--if-version", &first], "").await?;
     ensure!(refused["error"]["code"] == "EK-1910" && refused["changed"] == false, "{refused}");
-    ensure!(refused["error"]["message"].as_str().is_some_and(|text| text.contains(&second)), "{refused}");
+    ensure!(text(&refused["error"]["message"]).contains(&second), "{refused}");
     admin.json(0, &["kv", "put", "k", "three", "--if-version", &second], "").await?;
     admin.json(3, &["kv", "put", "k", "x", "--if-version", "absent"], "").await?;
     admin.json(3, &["kv", "delete", "k", "--if-version", &second], "").await?;
@@ -132,18 +95,14 @@ async fn kv_commands_support_versions_conditions_and_ttls() -> Result<()> {
     }
 
     let told = admin.json(0, &["kv", "history", "k"], "").await?;
-    let versions: Vec<Option<&str>> = told["data"]["versions"]
-        .as_array()
-        .context("no list")?
-        .iter()
-        .map(|version| version["value"]["text"].as_str())
-        .collect();
+    let versions = list(&told["data"]["versions"]).iter();
+    let versions: Vec<_> = versions.map(|version| version["value"]["text"].as_str()).collect();
     ensure!(versions == [None, Some("three"), Some("two"), Some("one")], "{versions:?}");
     let told = admin.json(0, &["kv", "history", "k", "--limit", "2", "--from", &second], "").await?;
-    ensure!(told["data"]["versions"].as_array().is_some_and(|list| list.len() == 2), "{told}");
+    ensure!(list(&told["data"]["versions"]).len() == 2, "{told}");
 
     // Repeat a write with the same operation id.
-    let id = new_operation_id();
+    let id = Uuid::now_v7().to_string();
     let line = ["kv", "put", "once", "1", "--op-id", &id];
     let one = admin.json(0, &line, "").await?;
     admin.put("once", "2").await?;
@@ -155,20 +114,10 @@ async fn kv_commands_support_versions_conditions_and_ttls() -> Result<()> {
         admin.json(0, line, value).await?;
         ensure!(admin.get("piped").await?.as_deref() == Some(value));
     }
-    cluster.finish().await
+    Ok(())
 }
 
-/// An operation id with the current time.
-fn new_operation_id() -> String {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    let digits = format!("{:012x}", since.as_millis());
-    format!("{}-{}-7000-8000-000000000001", &digits[..8], &digits[8..])
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn kv_txn_is_atomic() -> Result<()> {
-    let cluster = ClusterConfig::new("kv-txn").start().await?;
-    let admin = Admin::of(&cluster).await?;
+async fn check_transactions(admin: &Admin) -> Result<()> {
     admin.put("a", "1").await?;
     let script = "# moves a to b\ncheck a exists\ncheck b absent\nget a\nput b \"it was \\x31\" ttl=1h\n\
                   get b\ndelete a\nget a\nget none\n";
@@ -189,21 +138,16 @@ async fn kv_txn_is_atomic() -> Result<()> {
     ensure!(told["error"]["code"] == "EK-1918" && message.starts_with("line 2: "), "{told}");
 
     // Concurrent transactions on one key are retried until each has committed.
-    let ends = (0..6).map(|number| {
-        let (admin, key) = (admin.clone(), format!("mark/{number}"));
-        async move {
-            let script = format!("get turn\nput turn {number}\nput {key} 1\n");
-            admin.json(0, &["kv", "txn", "-", "--retries", "100", "--deadline", "60s"], &script).await
-        }
+    let writers = (0..6).map(async |number| {
+        let script = format!("get turn\nput turn {number}\nput mark/{number} 1\n");
+        admin.json(0, &["kv", "txn", "-", "--retries", "100", "--deadline", "60s"], &script).await
     });
-    for end in futures_util::future::join_all(ends).await {
-        end?;
-    }
+    futures_util::future::try_join_all(writers).await?;
     let marks = admin.json(0, &["kv", "scan", "mark/"], "").await?;
     ensure!(marks["data"]["count"] == "6", "{marks}");
     let turns = admin.json(0, &["kv", "history", "turn"], "").await?;
-    ensure!(turns["data"]["versions"].as_array().is_some_and(|list| list.len() == 6), "{turns}");
-    cluster.finish().await
+    ensure!(list(&turns["data"]["versions"]).len() == 6, "{turns}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -226,22 +170,17 @@ async fn interrupted_exports_and_imports_can_be_resumed() -> Result<()> {
     // A truncated export continues at its original timestamp and ignores newer writes.
     admin.put("user/9999", "later").await?;
     std::fs::write(&file, &whole[..whole.len() / 3])?;
-    ensure!(
-        admin.json(3, &export, "").await?["error"]["code"] == "EK-1920",
-        "an existing file must not be overwritten"
-    );
+    let told = admin.json(3, &export, "").await?;
+    ensure!(told["error"]["code"] == "EK-1920", "an existing file must not be overwritten");
     let told = admin.json(0, &["kv", "export", "--file", &path, "--resume"], "").await?;
     ensure!(told["data"]["pairs"] == "1801" && told["data"]["resumed_behind"] != "0", "{told}");
     ensure!(std::fs::read(&file)? == whole, "the resumed export differs from the complete one");
     let piped = admin.run(&["kv", "export", "--prefix", "user/"], "").await?;
-    ensure!(piped.code == 0 && piped.out.iter().filter(|byte| **byte == b'\n').count() == 1_804);
+    ensure!(piped.status.success() && piped.stdout.iter().filter(|byte| **byte == b'\n').count() == 1_804);
 
     let before = admin.json(0, &["kv", "scan", "--prefix", "user/", "--limit", "0"], "").await?;
     let gone = ["kv", "delete-range", "--prefix", "user/"];
-    ensure!(
-        admin.json(2, &gone, "").await?["error"]["code"] == "EK-0006",
-        "a deletion requires confirmation"
-    );
+    ensure!(admin.json(2, &gone, "").await?["error"]["code"] == "EK-0006", "no confirmation was required");
     let confirmed = [&gone[..], &["--yes", "--expect-cluster", "test"]].concat();
     let told = admin.json(0, &confirmed, "").await?;
     ensure!(told["data"]["deleted"] == "1803", "expired values must be deleted as well: {told}");
@@ -285,6 +224,7 @@ async fn interrupted_exports_and_imports_can_be_resumed() -> Result<()> {
 async fn the_timestamp_of_a_slow_export_remains_readable() -> Result<()> {
     const PAGES: usize = 20;
     const PAIRS: usize = PAGES * EXPORT_PAGE;
+    const LINES_PER_PAUSE: usize = 200;
     const RETENTION: Duration = Duration::from_secs(4);
     let cluster = ClusterConfig::new("kv-long-export").setting("gc-retention", "4s").start().await?;
     let leader = cluster.node(cluster.leader(TIMEOUT).await?);
@@ -297,36 +237,39 @@ async fn the_timestamp_of_a_slow_export_remains_readable() -> Result<()> {
         admin.json(0, &["kv", "txn", "-"], &puts.collect::<String>()).await?;
     }
     let last_key = format!("big/{}/999", PAGES - 1);
-    let overwrite = || client.put(last_key.clone().into(), "overwritten".into(), Default::default());
+    let overwrite = || put(&client, &last_key, "overwritten");
     let holds = async |count: u8| {
         let metric = format!("elastickv_held_moments{{group=\"1\"}} {count}");
         ensure!(leader.http("/metrics").await?.body.contains(&metric), "no {metric}");
         Ok(())
     };
 
-    let export = ["kv", "export", "--prefix", "big/"].map(str::to_owned);
-    let slow = tokio::task::spawn_blocking(move || admin.read_slowly(&export, 2 * RETENTION / PAGES as u32));
-    wait::until("the export to hold its timestamp", TIMEOUT, || holds(1)).await?;
-    let mut ticks = tokio::time::interval(Duration::from_millis(50));
-    while !slow.is_finished() {
-        overwrite().await?;
-        ticks.tick().await;
-    }
-    let ended = slow.await??;
-    ensure!(ended.code == 0, "{}", ended.err);
-    let text = String::from_utf8(ended.out)?;
-    ensure!(text.lines().count() == PAIRS + 2, "{} lines", text.lines().count());
-    ensure!(!text.contains("overwritten"), "the export contains newer values");
+    let mut export = admin.spawn(&["kv", "export", "--prefix", "big/"])?;
+    let mut output = BufReader::new(export.stdout.take().context("no pipe")?).lines();
+    let mut lines = Vec::new();
+    // Reading everything takes twice as long as the retention.
+    let read_slowly = async {
+        while let Some(line) = output.next_line().await? {
+            lines.push(line);
+            if lines.len() % LINES_PER_PAUSE == 0 {
+                overwrite().await?;
+                tokio::time::sleep(2 * RETENTION / (PAIRS / LINES_PER_PAUSE) as u32).await;
+            }
+        }
+        Ok(())
+    };
+    tokio::try_join!(read_slowly, wait::until("the export to hold its timestamp", TIMEOUT, || holds(1)))?;
+    let ended = export.wait_with_output().await?;
+    ensure!(ended.status.success(), "{ended:?}");
+    ensure!(lines.len() == PAIRS + 2, "{} lines", lines.len());
+    ensure!(!lines.concat().contains("overwritten"), "the export contains newer values");
 
-    let header: Value = serde_json::from_str(text.lines().next().context("no header")?)?;
+    let header: Value = serde_json::from_str(&lines[0])?;
     let read_ts = header["read_ts"].as_str().context("no timestamp")?.parse()?;
     wait::until("its timestamp to be released", TIMEOUT, || async {
         overwrite().await?;
         holds(0).await?;
-        match client.read(read_ts, vec![last_key.clone().into()]).await {
-            Err(refusal) if refusal.is("ReadTimestampCompacted") => Ok(()),
-            other => bail!("{:?}", other.map(|answer| answer.ts)),
-        }
+        rejected(client.read(read_ts, vec![last_key.clone().into()]).await, "ReadTimestampCompacted")
     })
     .await?;
     cluster.finish().await
@@ -338,12 +281,12 @@ async fn a_write_is_idempotent_if_its_response_is_lost() -> Result<()> {
     let cluster = ClusterConfig::new("kv-lost-answers").start().await?;
     let leader = cluster.leader(TIMEOUT).await?;
     let proxy = lossy_proxy::start(cluster.node(leader), 2).await?;
-    let admin = Admin::at(proxy.address.clone()).await?;
+    let admin = Admin { endpoint: proxy.address.clone() };
     let told = admin.json(0, &["kv", "put", "seat", "ada", "--if-version", "absent"], "").await?;
     ensure!(told["data"]["already_applied"] == true, "{told}");
     ensure!(proxy.lost() == 2, "expected two lost responses");
     let versions = admin.json(0, &["kv", "history", "seat"], "").await?;
-    ensure!(versions["data"]["versions"].as_array().is_some_and(|list| list.len() == 1), "{versions}");
+    ensure!(list(&versions["data"]["versions"]).len() == 1, "{versions}");
 
     // If the endpoint never answers, the command uses another member.
     proxy.lose(usize::MAX);

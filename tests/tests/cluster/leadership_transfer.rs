@@ -1,9 +1,10 @@
 //! Each leadership transfer succeeds with a single election.
 
 use anyhow::{Result, ensure};
-use bytes::Bytes;
 use elastickv_tests::cluster::ClusterConfig;
 use elastickv_tests::wait::{TIMEOUT, until};
+
+use crate::common::put;
 
 const TRANSFERS: u64 = 9;
 
@@ -16,8 +17,7 @@ async fn each_leadership_transfer_needs_one_election() -> Result<()> {
         let others = cluster.others(leader);
         let successor = others[round as usize % others.len()];
         // The successor needs the complete log, and this write is still being replicated.
-        let key = Bytes::from(format!("k{round}"));
-        cluster.node(leader).client().put(key, Bytes::from_static(b"v"), Bytes::new()).await?;
+        put(&cluster.node(leader).client(), &format!("k{round}"), "v").await?;
         let name = cluster.node(successor).name.clone();
         let response = cluster.node(leader).client().transfer_leadership(&name).await?;
         ensure!(response.leader_id == name, "{} leads instead of {name}", response.leader_id);

@@ -10,6 +10,8 @@ use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{test_slots, workspace};
 use tokio::process::Command;
 
+use crate::admin::endpoints;
+
 /// Increments a counter with separate calls for the read and the write, so that only the lock protects it.
 ///
 /// With an argument, it first sends this signal to its `kv lock`, which then cannot renew the lease. After the
@@ -32,9 +34,12 @@ async fn fifty_clients_lose_no_update_although_holders_are_paused_and_killed() -
     const CLIENTS: usize = 50;
     let _slot = test_slots::acquire().await?;
     let cluster = ClusterConfig::new("lock-fencing").start().await?;
-    let signals =
-        (0..CLIENTS).map(|client| [(3, "STOP"), (8, "KILL")].into_iter().find(|(at, _)| client % 16 == *at));
-    let signals: Vec<_> = signals.map(|signal| signal.map(|(_, name)| name)).collect();
+    let signal = |client| match client % 16 {
+        3 => Some("STOP"),
+        8 => Some("KILL"),
+        _ => None,
+    };
+    let signals: Vec<_> = (0..CLIENTS).map(signal).collect();
     let kill_leader = async {
         wait::until_true("some increments", TIMEOUT, async || results(&cluster).len() >= 10).await?;
         let leader = cluster.leader(TIMEOUT).await?;
@@ -47,7 +52,6 @@ async fn fifty_clients_lose_no_update_although_holders_are_paused_and_killed() -
     let count = |wanted: &str| results.iter().filter(|result| *result == wanted).count();
     // Exit status 3 is a failed check. If the first attempt was lost with the leader, it is reported as 13.
     let counts = [count("healthy 0"), count("STOP 3") + count("STOP 13"), count("KILL 3") + count("KILL 13")];
-    println!("counter {counter}; increments, and fenced writes of paused and killed holders: {counts:?}");
     ensure!(counts == [CLIENTS, 3, 3] && counter == CLIENTS, "counter {counter}, {results:?}");
     cluster.finish().await
 }
@@ -56,11 +60,8 @@ async fn fifty_clients_lose_no_update_although_holders_are_paused_and_killed() -
 async fn control_without_the_fencing_token_a_paused_holder_overwrites_an_update() -> Result<()> {
     let cluster = ClusterConfig::new("lock-control").nodes(1).start().await?;
     let counter = compete(&cluster, &[Some("STOP")], "off").await?;
-    ensure!(
-        results(&cluster) == ["healthy 0", "STOP 0"] && counter == 1,
-        "{counter}, {:?}",
-        results(&cluster)
-    );
+    let results = results(&cluster);
+    ensure!(results == ["healthy 0", "STOP 0"] && counter == 1, "{counter}, {results:?}");
     cluster.finish().await
 }
 
@@ -132,10 +133,9 @@ async fn the_lease_is_renewed_and_a_failed_renewal_stops_the_command() -> Result
 }
 
 fn admin(cluster: &Cluster, arguments: &[&str]) -> Result<Command> {
-    let endpoints: Vec<_> = cluster.nodes().iter().map(|node| node.address.to_string()).collect();
     let mut command = Command::new(workspace::admin()?);
     command.args(arguments).current_dir(cluster.scratch()).env("admin", workspace::admin()?);
-    command.env("ELASTICKV_ENDPOINT", endpoints.join(",")).env("XDG_CONFIG_HOME", cluster.scratch());
+    command.env("ELASTICKV_ENDPOINT", endpoints(cluster)).env("XDG_CONFIG_HOME", cluster.scratch());
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     Ok(command)
 }

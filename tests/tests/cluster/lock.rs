@@ -1,16 +1,16 @@
 //! A data directory belongs to one user and, while a node runs, to one process.
 
-use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use bytes::Bytes;
 use elastickv_tests::cluster::ClusterConfig;
 use elastickv_tests::file_modes::ensure_private;
 use elastickv_tests::wait::{self, TIMEOUT};
+
+use crate::common::{put, run_before_server};
 
 const WRITES: usize = 200;
 const POLL_INTERVAL: Duration = Duration::from_micros(100);
@@ -24,22 +24,15 @@ async fn a_data_directory_is_private_and_locked_until_the_process_has_ended() ->
     let cluster = config.prepare().await?;
     let node = &cluster.nodes()[0];
     DirBuilder::new().mode(0o777).create(&node.data_dir)?;
-    node.process.change(|config| {
-        let script = ["-c", "umask 000; exec \"$0\" \"$@\""].map(OsString::from);
-        let server = std::mem::replace(&mut config.binary, "sh".into());
-        config.arguments.splice(0..0, script.into_iter().chain([server.into_os_string()]));
-    });
+    run_before_server(&node.process, "umask 000");
     cluster.start_all()?;
     cluster.settle(TIMEOUT).await?;
     for number in 0..WRITES {
-        node.client().put(format!("key-{number}").into(), "value".into(), Bytes::new()).await?;
+        put(&node.client(), &format!("key-{number}"), "value").await?;
     }
     let snapshots = node.data_dir.join("groups/1/snapshots");
-    wait::until("a snapshot", TIMEOUT, || async {
-        ensure!(fs::read_dir(&snapshots)?.next().is_some(), "no snapshot yet");
-        Ok(())
-    })
-    .await?;
+    wait::until("a snapshot", TIMEOUT, async || Ok(fs::read_dir(&snapshots)?.next().context("none")??))
+        .await?;
     ensure_private(&node.data_dir)?;
     let log = node.process.log();
     ensure!(log.contains("other users had access to the data directory"), "{log}");

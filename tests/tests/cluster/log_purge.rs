@@ -20,7 +20,6 @@ async fn a_log_of_large_entries_is_purged_by_its_size() -> Result<()> {
         let group = control_group(&description)?;
         let (first, applied) = (group.first_log_index, group.applied_index);
         ensure!(group.snapshot_index > 0 && first > 1, "the log of {applied} entries begins at {first}");
-        println!("{applied} entries were applied; the log begins at {first}");
         Ok(())
     })
     .await?;

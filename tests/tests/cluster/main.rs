@@ -16,6 +16,8 @@
 )]
 
 mod access;
+mod admin;
+mod common;
 mod diagnostics;
 mod failover;
 mod interrupted_change;

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use bytes::Bytes;
 use elastickv_proto::{RaftAdminAddLearnerRequest, RaftAdminRemoveServerRequest};
-use elastickv_tests::client::CallError;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::transcripts::Operator;
 use elastickv_tests::wait::{self, TIMEOUT};
+use tokio::time::timeout;
+use tonic::Status;
+
+use crate::common::{put, rejected};
 
 /// More than the size of any disk. With this reserve, the store applies no entries.
 const UNLIMITED_RESERVE: &str = "--storage-reserve=1048576GiB";
@@ -24,15 +26,12 @@ async fn try_add_learner(
     via: NodeIndex,
     new_node: NodeIndex,
     previous_index: u64,
-) -> Result<Option<CallError>> {
+) -> Result<Result<(), Status>> {
     let node = cluster.node(new_node);
     let (id, address) = (node.name.clone(), node.advertised.to_string());
     let mut admin = cluster.node(via).client().raft_admin();
     let request = admin.add_learner(RaftAdminAddLearnerRequest { id, address, previous_index });
-    let response = tokio::time::timeout(RESPONSE_TIMEOUT, request)
-        .await
-        .context("no response to the membership change")?;
-    Ok(response.err().map(CallError::from))
+    Ok(timeout(RESPONSE_TIMEOUT, request).await.context("no response to the membership change")?.map(drop))
 }
 
 async fn is_member(cluster: &Cluster, via: NodeIndex, node: NodeIndex) -> Result<bool> {
@@ -48,19 +47,10 @@ async fn a_rejected_membership_change_has_no_effect_on_the_new_node() -> Result<
     cluster.start(new_node)?;
     cluster.wait_for_answer(new_node, TIMEOUT).await?;
     let membership_index = cluster.node(leader).client().configuration().await?.configuration_index;
-    let error = try_add_learner(&cluster, leader, new_node, membership_index + 1)
-        .await?
-        .context("a wrong index was accepted")?;
-    ensure!(error.is("MembershipConflict"), "unexpected error: {error}");
+    rejected(try_add_learner(&cluster, leader, new_node, membership_index + 1).await?, "MembershipConflict")?;
     let description = cluster.wait_for_answer(new_node, TIMEOUT).await?;
-    ensure!(
-        description.cluster_id.is_empty(),
-        "a rejected change bound the node to the cluster {}",
-        description.cluster_name
-    );
-    if let Some(error) = try_add_learner(&cluster, leader, new_node, membership_index).await? {
-        bail!("the correct index was rejected: {error}");
-    }
+    ensure!(description.cluster_id.is_empty(), "a rejected change bound the node to the cluster");
+    try_add_learner(&cluster, leader, new_node, membership_index).await??;
     cluster.settle(TIMEOUT).await?;
     ensure!(!cluster.wait_for_answer(new_node, TIMEOUT).await?.cluster_id.is_empty());
     cluster.promote(&[leader], new_node).await?;
@@ -104,7 +94,12 @@ async fn a_lagging_leader_does_not_admit_a_removed_node_again() -> Result<()> {
     let lagging = founders.iter().copied().find(|index| *index != leader).context("no follower")?;
 
     ensure!(cluster.terminate(lagging).await?.success());
-    let original_reserve = set_reserve(&cluster, lagging, UNLIMITED_RESERVE);
+    let process = &cluster.node(lagging).process;
+    let original = process.config();
+    process.change(|config| {
+        config.arguments.retain(|argument| !argument.to_string_lossy().starts_with("--storage-reserve="));
+        config.arguments.push(UNLIMITED_RESERVE.into());
+    });
     cluster.start(lagging)?;
     cluster.remove(&founders, removed).await?;
     wait::until("the removal to arrive", TIMEOUT, || async {
@@ -114,9 +109,7 @@ async fn a_lagging_leader_does_not_admit_a_removed_node_again() -> Result<()> {
     .await?;
     cluster.transfer_leadership_among(&founders, lagging, TIMEOUT).await?;
     cluster.leader_among(&founders, TIMEOUT).await?;
-    let error =
-        try_add_learner(&cluster, lagging, removed, 0).await?.context("a removed node was admitted again")?;
-    ensure!(error.is("ChangeInProgress"), "unexpected error: {error}");
+    rejected(try_add_learner(&cluster, lagging, removed, 0).await?, "ChangeInProgress")?;
     let mut operator = Operator::of(&cluster)?;
     let line = format!("cluster add-learner n4 {} --deadline 20s", cluster.node(removed).address);
     operator.expect_error_concurrently("EK-1212", &line, 11)?;
@@ -125,12 +118,10 @@ async fn a_lagging_leader_does_not_admit_a_removed_node_again() -> Result<()> {
     }
 
     cluster.kill(&[lagging, removed])?;
-    set_reserve(&cluster, lagging, &original_reserve);
+    process.change(|config| *config = original);
     cluster.start(lagging)?;
     let leader = cluster.settle(TIMEOUT).await?;
-    let error =
-        try_add_learner(&cluster, leader, removed, 0).await?.context("a removed node was admitted again")?;
-    ensure!(error.is("NodeNameUsed"), "unexpected error: {error}");
+    rejected(try_add_learner(&cluster, leader, removed, 0).await?, "NodeNameUsed")?;
     cluster.check_digests().await?;
     check_removal_keeps_majority(&cluster, &founders, &mut operator).await?;
     operator.compare_with_golden()?;
@@ -152,27 +143,14 @@ async fn check_removal_keeps_majority(
         let mut admin = cluster.node(first).client().raft_admin();
         let removing = admin.remove_server(RaftAdminRemoveServerRequest { id, previous_index: 0 });
         // An accepted removal would get no response, because it needs the stopped voter.
-        let response =
-            tokio::time::timeout(RESPONSE_TIMEOUT, removing).await.context("the removal was accepted")?;
-        let error = CallError::from(response.err().context("a needed voter was removed")?);
-        ensure!(error.is("QuorumLoss"), "unexpected error: {error}");
+        rejected(
+            timeout(RESPONSE_TIMEOUT, removing).await.context("the removal was accepted")?,
+            "QuorumLoss",
+        )?;
     }
     operator.expect_error("EK-1230", "cluster remove n2 --yes --expect-cluster test", 3)?;
     cluster.remove(&[first, second], dead).await?;
-    let written = cluster.node(second).client().put("after".into(), "removal".into(), Bytes::new()).await?;
+    let written = put(&cluster.node(second).client(), "after", "removal").await?;
     ensure!(written.success, "the remaining voters accept no writes");
     Ok(())
-}
-
-/// Change the storage reserve for the next start. Returns the previous argument.
-fn set_reserve(cluster: &Cluster, index: NodeIndex, argument: &str) -> String {
-    let mut before = String::new();
-    cluster.node(index).process.change(|config| {
-        for existing in &mut config.arguments {
-            if existing.to_string_lossy().starts_with("--storage-reserve=") {
-                before = std::mem::replace(existing, argument.into()).to_string_lossy().into_owned();
-            }
-        }
-    });
-    before
 }

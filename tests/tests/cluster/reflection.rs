@@ -1,19 +1,19 @@
 //! A Python client that gets all message definitions by gRPC reflection.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, ensure};
 use elastickv_tests::cluster::ClusterConfig;
-use elastickv_tests::wait::TIMEOUT;
 use elastickv_tests::{python, workspace};
+use tokio::process::Command;
+
+use crate::common::follower;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_python_client_learns_the_services_by_reflection() -> Result<()> {
     let Some(interpreter) = python::environment()? else { return Ok(()) };
     let cluster = ClusterConfig::new("reflection").start().await?;
-    let follower = cluster.others(cluster.leader(TIMEOUT).await?)[0];
-    run_python_client(interpreter, &cluster.node(follower).address.to_string(), &[]).await?;
+    run_python_client(interpreter, &follower(&cluster).await?.address.to_string(), &[]).await?;
     cluster.finish().await
 }
 
@@ -21,13 +21,8 @@ async fn a_python_client_learns_the_services_by_reflection() -> Result<()> {
 /// in this order: the CA certificate, the client's private key and the client's certificate.
 pub async fn run_python_client(interpreter: PathBuf, address: &str, files: &[&Path]) -> Result<()> {
     let script = workspace::root().join("tests/python/reflect_client.py");
-    let mut client = Command::new(interpreter);
-    client.arg(script).arg(address).args(files);
-    let output = tokio::task::spawn_blocking(move || client.output()).await?.context("cannot run Python")?;
+    let output = Command::new(interpreter).arg(script).arg(address).args(files).output().await?;
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    if !output.status.success() {
-        bail!("the Python client failed:\n{out}{err}");
-    }
-    ensure!(out.trim_end().ends_with("all as expected"), "{out}");
+    ensure!(output.status.success() && out.trim_end().ends_with("all as expected"), "{out}{err}");
     Ok(())
 }

@@ -23,20 +23,12 @@ async fn concurrent_snapshots_leave_no_gap_between_snapshot_and_log() -> Result<
     let clients = (0..CONCURRENT_REQUESTS).map(|_| node.new_client()).collect::<Result<Vec<_>>>()?;
     for round in 0..scale::pick(10, 100) {
         let snapshots = try_join_all(clients.iter().map(|client| client.snapshot(true))).await?;
-        let description = node.client().describe().await?;
-        let group = control_group(&description)?;
-        let (first, snapshot_index) = (group.first_log_index, group.snapshot_index);
-        ensure!(
-            first <= snapshot_index + 1,
-            "round {round}: the log begins at {first}, the snapshot ends at {snapshot_index}"
-        );
+        let group = control_group(&node.client().describe().await?)?;
+        let (first, kept) = (group.first_log_index, group.snapshot_index);
+        ensure!(first <= kept + 1, "round {round}: the log begins at {first}, the snapshot ends at {kept}");
         let newest = snapshots.iter().map(|snapshot| snapshot.index).max().unwrap_or_default();
-        ensure!(
-            snapshot_index >= newest,
-            "round {round}: the newest snapshot ends at {newest}, but the one at {snapshot_index} was kept"
-        );
+        ensure!(kept >= newest, "round {round}: the snapshot at {kept} was kept instead of that at {newest}");
     }
-    let history = writers.finish().await;
-    println!("{} writes acknowledged", history.acknowledged());
+    writers.finish().await;
     cluster.finish().await
 }

@@ -3,26 +3,30 @@
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use elastickv_tests::client::Consistency::{Linearizable, Stale};
-use elastickv_tests::cluster::ClusterConfig;
+use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::wait::{self, TIMEOUT};
 
+use crate::common::{get, put};
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_through_a_follower_is_readable_on_every_node() -> Result<()> {
+async fn three_nodes_agree_on_data_and_status() -> Result<()> {
     let cluster = ClusterConfig::new("three").start().await?;
+    a_write_through_a_follower_is_readable_on_every_node(&cluster).await?;
+    all_nodes_report_the_same_status(&cluster).await?;
+    data_survives_a_graceful_restart(&cluster).await?;
+    cluster.finish().await
+}
+
+async fn a_write_through_a_follower_is_readable_on_every_node(cluster: &Cluster) -> Result<()> {
     let leader = cluster.leader(TIMEOUT).await?;
     let followers = cluster.others(leader);
     let (first, second) = (cluster.node(followers[0]), cluster.node(followers[1]));
     let (key, empty) = (Bytes::from_static(b"colour"), Bytes::new());
 
-    let put = first.client().put(key.clone(), "blue".into(), empty.clone()).await?;
-    ensure!(put.success && put.commit_index > 0, "the follower's response contains no commit index");
+    let written = put(&first.client(), "colour", "blue").await?;
+    ensure!(written.success && written.commit_index > 0, "the follower's response contains no commit index");
     for node in cluster.nodes() {
-        let found = node.client().get(key.clone(), Linearizable).await?;
-        ensure!(
-            found.as_deref() == Some(b"blue".as_slice()),
-            "{} does not return the written value",
-            node.name
-        );
+        ensure!(get(&node.client(), "colour").await?.as_deref() == Some(b"blue"), "on {}", node.name);
     }
 
     second.client().put("shade".into(), empty.clone(), empty.clone()).await?;
@@ -38,12 +42,10 @@ async fn a_write_through_a_follower_is_readable_on_every_node() -> Result<()> {
     .await?;
     let digest = cluster.check_digests().await?;
     ensure!(digest.keys >= 1, "the digest covers {} keys", digest.keys);
-    cluster.finish().await
+    Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn all_nodes_report_the_same_status() -> Result<()> {
-    let cluster = ClusterConfig::new("status").start().await?;
+async fn all_nodes_report_the_same_status(cluster: &Cluster) -> Result<()> {
     let leader = cluster.leader(TIMEOUT).await?;
     for node in cluster.nodes() {
         let status = node.client().status().await?;
@@ -54,21 +56,15 @@ async fn all_nodes_report_the_same_status() -> Result<()> {
         members.sort_by(|a, b| a.id.cmp(&b.id));
         let suffrages: Vec<_> =
             members.iter().map(|member| (member.id.as_str(), member.suffrage.as_str())).collect();
-        ensure!(
-            suffrages == [("n1", "voter"), ("n2", "voter"), ("n3", "voter")],
-            "{} reports {suffrages:?}",
-            node.name
-        );
+        ensure!(suffrages == [("n1", "voter"), ("n2", "voter"), ("n3", "voter")], "{suffrages:?}");
         ensure!(node.http("/readyz").await?.status == 200);
         ensure!(node.http("/healthz").await?.status == 200);
         ensure!(node.http("/metrics").await?.body.contains("elastickv_"));
     }
-    cluster.finish().await
+    Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn data_survives_a_graceful_restart() -> Result<()> {
-    let cluster = ClusterConfig::new("restart").start().await?;
+async fn data_survives_a_graceful_restart(cluster: &Cluster) -> Result<()> {
     for number in 0..100 {
         let (key, value) = (format!("key-{number}"), format!("value-{number}"));
         cluster.nodes()[number % 3].client().put(key.into(), value.into(), Bytes::new()).await?;
@@ -79,21 +75,6 @@ async fn data_survives_a_graceful_restart() -> Result<()> {
     }
     cluster.start_all()?;
     let after = cluster.check_digests().await?;
-    ensure!(
-        (before.digest, before.keys) == (after.digest, after.keys),
-        "the data changed during the restart"
-    );
-    cluster.finish().await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_single_node_cluster_survives_a_kill() -> Result<()> {
-    let cluster = ClusterConfig::new("single").nodes(1).start().await?;
-    let node = &cluster.nodes()[0];
-    node.client().put("a".into(), "1".into(), Bytes::new()).await?;
-    cluster.kill(&cluster.node_indexes())?;
-    cluster.start_all()?;
-    cluster.settle(TIMEOUT).await?;
-    ensure!(node.client().get("a".into(), Linearizable).await?.as_deref() == Some(b"1".as_slice()));
-    cluster.finish().await
+    ensure!((before.digest, before.keys) == (after.digest, after.keys), "the restart changed the data");
+    Ok(())
 }

@@ -13,10 +13,12 @@ use elastickv_tests::links::{LinkState, NodeIndex};
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{scale, test_slots, workspace};
 use futures_util::future::try_join_all;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Signal, kill_process};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 use tonic::Streaming;
+
+use crate::common::{pid, put, rejected};
 
 const PREFIX: &str = "watched/";
 const KEYS: usize = 500;
@@ -63,10 +65,6 @@ async fn each_change_is_printed_once_and_in_order_despite_faults() -> Result<()>
         ensure!(differing.is_none(), "{}: printed and expected: {differing:?}", output.display());
         ensure!(printed.lines().count() == changes, "{} lines", printed.lines().count());
     }
-    println!(
-        "{changes} changes during {rounds} faults and {} client restarts: each once, in order",
-        rounds / 2
-    );
     cluster.finish().await
 }
 
@@ -142,8 +140,7 @@ fn start_watcher(cluster: &Cluster, after: u64, output: &Path) -> Result<Child> 
 
 /// Sends Ctrl-C to a watcher. Returns the timestamp after which it can be resumed.
 async fn interrupt(watcher: Child) -> Result<u64> {
-    let id = watcher.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)).context("no process")?;
-    kill_process(id, Signal::INT)?;
+    kill_process(pid(watcher.id())?, Signal::INT)?;
     let ended = watcher.wait_with_output().await?;
     let messages = String::from_utf8_lossy(&ended.stderr);
     ensure!(ended.status.success(), "the watcher ended with {}: {messages}", ended.status);
@@ -197,12 +194,9 @@ async fn stalled_readers_need_little_memory_and_miss_nothing() -> Result<()> {
 async fn a_watch_from_before_the_retention_fails_with_the_oldest_readable_timestamp() -> Result<()> {
     let cluster = ClusterConfig::new("watch-old").nodes(1).setting("gc-retention", "1s").start().await?;
     let client = cluster.nodes()[0].client();
-    let written = client.put("a".into(), "1".into(), Bytes::new()).await?.commit_ts;
-    let error = wait::until("the timestamp to become too old", TIMEOUT, || async {
-        watch_all(&client, written - 1).await.err().context("it is still readable")
-    })
-    .await?;
-    ensure!(error.is("ReadTimestampCompacted"), "{error}");
+    let written = put(&client, "a", "1").await?.commit_ts;
+    let is_too_old = async || rejected(watch_all(&client, written - 1).await, "ReadTimestampCompacted");
+    let error = wait::until("the timestamp to become too old", TIMEOUT, is_too_old).await?;
     let oldest: u64 = error.metadata.get("limit").context("no oldest timestamp")?.parse()?;
     ensure!(oldest >= written, "{error}");
     cluster.finish().await
@@ -215,9 +209,9 @@ async fn a_watch_on_a_follower_ends_during_a_partition_and_resumes_across_a_snap
     let leader = cluster.leader(TIMEOUT).await?;
     let follower = cluster.others(leader)[0];
     let client = cluster.node(leader).client();
-    client.put("before".into(), "1".into(), Bytes::new()).await?;
+    put(&client, "before", "1").await?;
     let mut stream = watch_all(&cluster.node(follower).client(), 0).await?;
-    client.put("after".into(), "1".into(), Bytes::new()).await?;
+    put(&client, "after", "1").await?;
     ensure!(read_changes(&mut stream, 1).await? == ["after"]);
 
     // Heartbeats advance the resolved timestamp without any write.
@@ -237,7 +231,7 @@ async fn a_watch_on_a_follower_ends_during_a_partition_and_resumes_across_a_snap
     ensure!(matches!(status.code(), tonic::Code::Unavailable | tonic::Code::FailedPrecondition), "{status}");
 
     let leader = cluster.node(cluster.leader_among(&cluster.others(follower), TIMEOUT).await?);
-    leader.client().put("in-snapshot".into(), "1".into(), Bytes::new()).await?;
+    put(&leader.client(), "in-snapshot", "1").await?;
     for other in cluster.others(follower) {
         let client = cluster.node(other).client();
         wait::until("the write to be applied", TIMEOUT, || async {
@@ -249,11 +243,8 @@ async fn a_watch_on_a_follower_ends_during_a_partition_and_resumes_across_a_snap
     cluster.links()?.heal();
     let leader = cluster.node(cluster.settle(TIMEOUT).await?);
     let metrics = cluster.node(follower).http("/metrics").await?.body;
-    ensure!(
-        !metrics.contains("snapshot_received_bytes{group=\"1\"} 0"),
-        "the follower has needed no snapshot"
-    );
-    leader.client().put("in-log".into(), "1".into(), Bytes::new()).await?;
+    ensure!(!metrics.contains("snapshot_received_bytes{group=\"1\"} 0"), "no snapshot was needed");
+    put(&leader.client(), "in-log", "1").await?;
     let mut stream = watch_all(&cluster.node(follower).client(), later).await?;
     ensure!(read_changes(&mut stream, 2).await? == ["in-snapshot", "in-log"]);
     cluster.finish().await

@@ -1,4 +1,5 @@
-//! A damaged snapshot is never installed, whether it was damaged on the sender's disk or on the receiver's.
+//! A damaged snapshot is never installed, whether it was damaged on the sender's disk or on the receiver's. An I/O
+//! error late in the installation of the intact snapshot does not cost the receiver its data.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -6,12 +7,16 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::client::Consistency;
-use elastickv_tests::cluster::ClusterConfig;
+use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::large_data::LargeData;
+use elastickv_tests::links::NodeIndex;
 use elastickv_tests::test_slots;
 use elastickv_tests::wait::TIMEOUT;
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
-use super::snapshot_transfer::{catch_up, purge_all_logs, snapshot_file, wait_until_received};
+use super::snapshot_transfer::{
+    TRANSFER_TIMEOUT, catch_up, purge_all_logs, snapshot_file, wait_until_received,
+};
 
 const DATA_MIB: u64 = 12;
 
@@ -19,8 +24,8 @@ const DATA_MIB: u64 = 12;
 async fn damaged_snapshots_are_neither_sent_nor_installed() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let large_data = LargeData::of_mib(DATA_MIB);
-    let mut cluster =
-        ClusterConfig::new("damaged-transfer").nodes(1).setting("snapshot-entries", 0).start().await?;
+    let config = ClusterConfig::new("damaged-transfer").nodes(1).with_fault_points();
+    let mut cluster = config.setting("snapshot-entries", 0).start().await?;
     let (founders, leader) = (cluster.node_indexes(), cluster.leader(TIMEOUT).await?);
     large_data.write(&cluster.node(leader).client()).await?;
     purge_all_logs(&cluster).await?;
@@ -31,28 +36,39 @@ async fn damaged_snapshots_are_neither_sent_nor_installed() -> Result<()> {
     cluster.start(learner)?;
     cluster.add_learner(&founders, learner).await?;
     let part = wait_until_received(&cluster, learner, None, large_data.bytes() / 2).await?;
-    ensure!(
-        cluster.node(leader).process.log().contains("replacing a damaged snapshot"),
-        "the damage was not detected"
-    );
+    let replacements = || cluster.node(leader).process.log().matches("replacing a damaged snapshot").count();
+    ensure!(replacements() == 1, "the sender did not detect the damage");
     cluster.kill(&[learner])?;
     flip_bit(&part.path, part.bytes / 4)?;
+    fail_late_in_the_installation(&cluster, learner).await?;
     cluster.start(learner)?;
     catch_up(&cluster, learner).await?;
-    let leader_log = cluster.node(leader).process.log();
-    println!(
-        "damaged transfer: {} bytes written again by the sender, {} received bytes damaged and sent again",
-        sender_file.bytes, part.bytes
-    );
     large_data.check(&cluster.node(learner).client().scan_all(Consistency::Stale).await?)?;
     cluster.check_digests().await?;
-    ensure!(
-        leader_log.matches("replacing a damaged snapshot").count() == 1,
-        "the snapshot was written more than once"
-    );
+    ensure!(replacements() == 1, "the snapshot was written more than once");
     let receiver_log = cluster.node(learner).process.log();
     ensure!(receiver_log.contains("it will be sent again"), "the receiver did not detect the damage");
     cluster.finish().await
+}
+
+/// Start the node. When its store has switched to the snapshot, forbid it to open files. The removal of the old
+/// generation then fails. The snapshot must be kept, because the next start refuses a store that is ahead of both the
+/// log and the snapshot.
+async fn fail_late_in_the_installation(cluster: &Cluster, index: NodeIndex) -> Result<()> {
+    const POINT: &str = "snapshot-durable";
+    let node = cluster.node(index);
+    node.fault_points.pause_at(POINT, 1)?;
+    cluster.start(index)?;
+    node.fault_points.wait_for_pause(POINT, 1, TRANSFER_TIMEOUT).await?;
+    let id = node.process.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)).context("no process")?;
+    prlimit(Some(id), Resource::Nofile, Rlimit { current: Some(0), maximum: Some(0) })?;
+    node.fault_points.release(POINT)?;
+    let status = node.process.wait_for_exit(TIMEOUT).await?;
+    let has_failed = status.code() == Some(4) && node.process.log().contains("Too many open files");
+    ensure!(has_failed, "the node exited with {status}");
+    let kept = snapshot_file(cluster, index)?;
+    ensure!(kept.is_some_and(|file| file.name.ends_with(".snap")), "the snapshot was removed");
+    Ok(())
 }
 
 fn flip_bit(path: &Path, at: u64) -> Result<()> {

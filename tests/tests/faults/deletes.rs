@@ -4,6 +4,7 @@
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 use elastickv_proto::{Kv, v1};
+use elastickv_tests::client::CallResult;
 use elastickv_tests::cluster::Node;
 use elastickv_tests::large_data::LargeData;
 use elastickv_tests::tmpfs::Tmpfs;
@@ -26,35 +27,22 @@ pub async fn free_a_full_disk(node: &Node, disk: &Tmpfs) -> Result<()> {
     ensure!(client.lock(start_ts, 0, vec![locked]).await?.is_empty());
     disk.fill_except(WITHIN_RESERVE)?;
     wait_until_full(node, true).await?;
-    check_puts_rejected(node).await?;
+    expect_storage_full(client.put("more".into(), "value".into(), Bytes::new()).await)?;
     // A commit writes the locked values again, but a rollback removes them.
-    match client.commit_locked(start_ts, vec!["locked".into()]).await.map(drop) {
-        Err(error) if error.is("StorageFull") => {}
-        other => bail!("a commit below the reserve: {other:?}"),
-    }
+    expect_storage_full(client.commit_locked(start_ts, vec!["locked".into()]).await)?;
     ensure!(client.roll_back(start_ts).await?);
-    client.delete("bulk/".into(), Bytes::new()).await?;
+    let delete = || client.delete("bulk/".into(), Bytes::new());
+    delete().await?;
 
     // The last part of the reserve is available only to the store itself.
     disk.fill_except(BELOW_FLOOR)?;
-    wait::until("deletes to be rejected", TIMEOUT, || async {
-        match client.delete("bulk/".into(), Bytes::new()).await.map(drop) {
-            Err(error) if error.is("StorageFull") => Ok(()),
-            other => bail!("{other:?}"),
-        }
-    })
-    .await?;
+    wait::until("deletes to be rejected", TIMEOUT, async || expect_storage_full(delete().await)).await?;
     disk.fill_except(WITHIN_RESERVE)?;
-    wait::until("deletes to be accepted again", TIMEOUT, || async {
-        Ok(client.delete("bulk/".into(), Bytes::new()).await.map(drop)?)
-    })
-    .await?;
+    wait::until("deletes to be accepted again", TIMEOUT, async || Ok(delete().await?)).await?;
 
     let purged = client.snapshot(true).await?;
     ensure!(purged.first_log_index > purged.index, "the log begins at {}", purged.first_log_index);
     wait_until_full(node, false).await?;
-    let freed = disk.free()?.saturating_sub(WITHIN_RESERVE);
-    println!("purging the log freed {} MiB", freed / MIB);
 
     // Fill the disk again. Now the only way to free space is to delete data from the store.
     disk.fill_except(WITHIN_RESERVE)?;
@@ -66,15 +54,14 @@ pub async fn free_a_full_disk(node: &Node, disk: &Tmpfs) -> Result<()> {
         start = (!page.next_start.is_empty()).then_some(page.next_start);
     }
     wait_until_full(node, false).await?;
-    println!("deleting {CONTENT_MIB} MiB freed {} MiB", disk.free()?.saturating_sub(WITHIN_RESERVE) / MIB);
     client.put("colour".into(), "blue".into(), Bytes::new()).await?;
     disk.remove_filler()
 }
 
-async fn check_puts_rejected(node: &Node) -> Result<()> {
-    match node.client().put("more".into(), "value".into(), Bytes::new()).await.map(drop) {
+fn expect_storage_full<T>(result: CallResult<T>) -> Result<()> {
+    match result.map(drop) {
         Err(error) if error.is("StorageFull") => Ok(()),
-        other => bail!("a put below the reserve: {other:?}"),
+        other => bail!("expected StorageFull: {other:?}"),
     }
 }
 

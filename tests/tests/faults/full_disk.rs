@@ -8,17 +8,17 @@
 //! `ELASTICKV_SCALE=full cargo test --release -p elastickv-tests --test faults full_disk` fills the disks
 //! eighty times instead of ten times.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::symlink;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use elastickv_tests::client::Consistency;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, control_group};
 use elastickv_tests::large_data::LargeData;
 use elastickv_tests::links::NodeIndex;
-use elastickv_tests::process::describe_exit;
 use elastickv_tests::read_monitor::ReadMonitor;
 use elastickv_tests::scale;
 use elastickv_tests::summary::{InjectedFault, RequiredMinimums, RunSummary};
@@ -28,6 +28,7 @@ use elastickv_tests::verify::verify;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::workload::{WorkloadProgress, WorkloadWriters, WriterConfig};
 
+use super::snapshot_transfer::{catch_up, wait_until_received};
 use super::start_on_full_disk::check_waiting_start;
 
 const DISK_BYTES: u64 = 768 << 20;
@@ -86,14 +87,9 @@ async fn round() -> Result<()> {
     let leader = cluster.settle(TIMEOUT).await?;
     let content = cluster.node(leader).client().scan_all(Consistency::Linearizable).await?;
     let findings = verify(&history, &content);
-    let digest = cluster.check_digests().await?;
+    cluster.check_digests().await?;
     let summary = RunSummary::of(history.operations(), &failures);
-    println!(
-        "full disk: {findings}; same digest of {} keys at index {} on {} nodes; {read_report}; {summary}",
-        digest.keys,
-        digest.index,
-        cluster.nodes().len(),
-    );
+    println!("full disk: {findings}; {read_report}; {summary}");
     ensure!(findings.is_clean(), "{findings}");
     read_report.require(MAX_READ_GAP, 500)?;
     summary.require(&RequiredMinimums {
@@ -114,22 +110,15 @@ async fn round() -> Result<()> {
 async fn restart_while_full(cluster: &Cluster, disks: &[Tmpfs], index: NodeIndex) -> Result<()> {
     disks[index.0].fill()?;
     wait_until_reported(cluster, disks, &[index], true).await?;
-    let status = cluster.terminate(index).await?;
-    ensure!(status.success(), "the node exited with {} after SIGTERM", describe_exit(status));
-    disks[index.0].fill()?;
-    cluster.start(index)?;
-    check_waiting_start(cluster, index).await?;
-    let status = cluster.terminate(index).await?;
-    ensure!(
-        status.success(),
-        "the node exited with {} after SIGTERM with a full disk",
-        describe_exit(status)
-    );
-    disks[index.0].fill()?;
-    cluster.start(index)?;
-    check_waiting_start(cluster, index).await?;
+    // The second shutdown happens while the start waits for space.
+    for _ in 0..2 {
+        let status = cluster.terminate(index).await?;
+        ensure!(status.success(), "the node exited with {status} after SIGTERM");
+        disks[index.0].fill()?;
+        cluster.start(index)?;
+        check_waiting_start(cluster, index).await?;
+    }
     disks[index.0].remove_filler()?;
-    cluster.settle(TIMEOUT).await?;
     cluster.check_digests().await.map(|_| ())
 }
 
@@ -142,18 +131,19 @@ async fn fill_disks(
     let founders = cluster.node_indexes();
     let all_activities = [DiskActivity::LogGrows, DiskActivity::StoreFlushes, DiskActivity::SnapshotIsBuilt];
     let mut failures = Vec::new();
+    // The victims are selected from a list that begins with the leader.
     for (selection, activities) in [
-        (FullDiskNodes::OneFollower, &all_activities[..]),
-        (FullDiskNodes::Leader, &all_activities[..]),
-        (FullDiskNodes::LeaderAndFollower, &all_activities[..1]),
-        (FullDiskNodes::All, &all_activities[..]),
+        (1..2, &all_activities[..]),
+        (0..1, &all_activities[..]),
+        (0..2, &all_activities[..1]),
+        (0..3, &all_activities[..]),
     ] {
         for &activity in activities {
-            let leader = cluster.leader_among(&founders, TIMEOUT).await?;
-            let victims = selection.of(&founders, leader);
-            let failure = fill(cluster, disks, &victims, activity, progress).await;
+            let leader = cluster.leader(TIMEOUT).await?;
+            let victims = &[vec![leader], cluster.others(leader)].concat()[selection.clone()];
+            let failure = fill(cluster, disks, victims, activity, progress).await;
             failures.push(
-                failure.with_context(|| format!("{selection:?} ({victims:?}) full while {activity:?}"))?,
+                failure.with_context(|| format!("{victims:?} full while {activity:?}, leader {leader:?}"))?,
             );
         }
     }
@@ -162,27 +152,6 @@ async fn fill_disks(
     cluster.start(learner)?;
     failures.push(fill_receiver(cluster, disks, &founders, learner, progress).await?);
     Ok(failures)
-}
-
-/// The nodes whose disks are filled.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum FullDiskNodes {
-    OneFollower,
-    Leader,
-    LeaderAndFollower,
-    All,
-}
-
-impl FullDiskNodes {
-    fn of(self, founders: &[NodeIndex], leader: NodeIndex) -> Vec<NodeIndex> {
-        let followers = founders.iter().copied().filter(|index| *index != leader);
-        match self {
-            FullDiskNodes::OneFollower => followers.take(1).collect(),
-            FullDiskNodes::Leader => vec![leader],
-            FullDiskNodes::LeaderAndFollower => [leader].into_iter().chain(followers).take(2).collect(),
-            FullDiskNodes::All => founders.to_vec(),
-        }
-    }
 }
 
 /// What the node writes when the disk becomes full.
@@ -212,11 +181,10 @@ async fn fill(
     }
     progress.wait_for_acknowledged(30, TIMEOUT).await?;
     let first = victims[0];
-    let snapshot_task = tokio::spawn({
-        let (client, needs_snapshot) =
-            (cluster.node(first).client(), activity == DiskActivity::SnapshotIsBuilt);
-        async move { if needs_snapshot { Some(client.snapshot(true).await) } else { None } }
-    });
+    // This snapshot may succeed or fail.
+    let client = cluster.node(first).client();
+    let snapshot_task = (activity == DiskActivity::SnapshotIsBuilt)
+        .then(|| tokio::spawn(async move { client.snapshot(true).await.is_ok() }));
     wait_for_activity(cluster, first, activity).await?;
     let begun = Instant::now();
     for victim in victims {
@@ -229,24 +197,15 @@ async fn fill(
     }
     wait_until_reported(cluster, disks, victims, false).await?;
     progress.wait_for_acknowledged(30, RECOVERY_TIMEOUT).await?;
-    let snapshot = snapshot_task.await?;
-    let failure = InjectedFault {
+    if let Some(task) = snapshot_task {
+        task.await?;
+    }
+    Ok(InjectedFault {
         what: format!("{victims:?} full while {activity:?}"),
         hits,
         begun,
         ended: Instant::now(),
-    };
-    println!(
-        "{}: for {} ms{}",
-        failure.what,
-        (failure.ended - begun).as_millis(),
-        match snapshot {
-            None => String::new(),
-            Some(Ok(snapshot)) => format!(", the snapshot was written, {} bytes", snapshot.bytes),
-            Some(Err(error)) => format!(", the snapshot failed: {}", error.kind()),
-        }
-    );
-    Ok(failure)
+    })
 }
 
 /// Wait until the files of the node show this activity. New log segments are rare, so the wait for
@@ -266,31 +225,22 @@ async fn wait_for_activity(cluster: &Cluster, index: NodeIndex, activity: DiskAc
 }
 
 /// The files that the activity changes, with their sizes.
-fn relevant_files(dir: &std::path::Path, activity: DiskActivity) -> Vec<(PathBuf, u64)> {
-    let mut found = Vec::new();
-    let is_relevant = |path: &std::path::Path| match activity {
-        DiskActivity::LogGrows => path.components().any(|part| part.as_os_str() == "log"),
-        DiskActivity::StoreFlushes => path.components().any(|part| part.as_os_str() == "tables"),
+fn relevant_files(dir: &Path, activity: DiskActivity) -> BTreeMap<PathBuf, u64> {
+    let is_relevant = |path: &Path| match activity {
+        DiskActivity::LogGrows => path.iter().any(|part| part == "log"),
+        DiskActivity::StoreFlushes => path.iter().any(|part| part == "tables"),
         DiskActivity::SnapshotIsBuilt => path.extension().is_some_and(|extension| extension == "building"),
     };
-    collect(dir, &is_relevant, &mut found);
-    found.sort();
-    found
-}
-
-fn collect(
-    dir: &std::path::Path,
-    is_relevant: &dyn Fn(&std::path::Path) -> bool,
-    found: &mut Vec<(PathBuf, u64)>,
-) {
+    let mut found = BTreeMap::new();
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
         match entry.metadata() {
-            Ok(metadata) if metadata.is_dir() => collect(&path, is_relevant, found),
-            Ok(metadata) if is_relevant(&path) => found.push((path, metadata.len())),
+            Ok(metadata) if metadata.is_dir() => found.extend(relevant_files(&path, activity)),
+            Ok(metadata) if is_relevant(&path) => drop(found.insert(path, metadata.len())),
             _ => {}
         }
     }
+    found
 }
 
 /// Wait until all victims report that their disk is full, or is not full anymore. Fill a disk again if its node
@@ -326,10 +276,8 @@ async fn check_writes_while_full(
 ) -> Result<()> {
     let leader = cluster.leader_among(&cluster.node_indexes(), TIMEOUT).await?;
     if victims.len() == 1 && !victims.contains(&leader) {
-        return progress
-            .wait_for_acknowledged(WRITES_WHILE_FULL, RECOVERY_TIMEOUT)
-            .await
-            .context("while a follower's disk is full");
+        let acknowledged = progress.wait_for_acknowledged(WRITES_WHILE_FULL, RECOVERY_TIMEOUT).await;
+        return acknowledged.context("while a follower's disk is full");
     }
     let rejected = || progress.finished() - progress.acknowledged();
     let goal = rejected() + WRITES_WHILE_FULL;
@@ -353,42 +301,14 @@ async fn fill_receiver(
     cluster.node(leader).client().snapshot(true).await?;
     disks[learner.0].fill_except(INITIAL_FREE_BYTES)?;
     cluster.add_learner(founders, learner).await?;
-    let dir = cluster.node(learner).data_dir.join("groups/1/snapshots");
     let begun = Instant::now();
-    let received_bytes = loop {
-        let mut found = Vec::new();
-        collect(&dir, &|path| path.extension().is_some_and(|extension| extension == "incoming"), &mut found);
-        if let Some((_, bytes)) = found.first().filter(|(_, bytes)| *bytes > 2 << 20) {
-            break *bytes;
-        }
-        if begun.elapsed() > TIMEOUT {
-            bail!("the learner received no snapshot data\n{}", cluster.log_tails());
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    };
+    wait_until_received(cluster, learner, None, 2 << 20).await?;
     disks[learner.0].fill()?;
     let hits = wait_until_reported(cluster, disks, &[learner], true).await?;
     progress.wait_for_acknowledged(30, TIMEOUT).await.context("while the learner's disk is full")?;
     let group = control_group(&cluster.wait_for_answer(learner, TIMEOUT).await?)?;
     ensure!(group.snapshot_index == 0, "the snapshot was installed on a full disk");
     disks[learner.0].remove_filler()?;
-    wait::until("the learner to catch up", TIMEOUT, || async {
-        let learner_group = control_group(&cluster.wait_for_answer(learner, TIMEOUT).await?)?;
-        let leader = cluster.leader_among(founders, TIMEOUT).await?;
-        let leader_group = control_group(&cluster.wait_for_answer(leader, TIMEOUT).await?)?;
-        let caught_up = learner_group.snapshot_index > 0
-            && learner_group.applied_index + 1_000 >= leader_group.committed_index;
-        if caught_up {
-            Ok(())
-        } else {
-            Err(anyhow!(
-                "the learner has applied {} of {}",
-                learner_group.applied_index,
-                leader_group.committed_index
-            ))
-        }
-    })
-    .await?;
-    println!("the receiver's disk was filled after {received_bytes} bytes of a snapshot");
+    catch_up(cluster, learner).await?;
     Ok(InjectedFault { what: "receiver's disk full".to_owned(), hits, begun, ended: Instant::now() })
 }

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail, ensure};
 use elastickv_proto::v1;
 use elastickv_proto::v1::peer_client::PeerClient;
 use elastickv_tests::client::{CONTROL_GROUP, CallError, Consistency};
-use elastickv_tests::cluster::{Cluster, ClusterConfig, control_group};
+use elastickv_tests::cluster::{Cluster, ClusterConfig, Node, control_group};
 use elastickv_tests::large_data::LargeData;
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::scale;
@@ -22,9 +22,7 @@ use elastickv_tests::verify::verify;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::workload::{WorkloadWriters, WriterConfig};
 
-use super::snapshot_transfer::{
-    CHUNK_BYTES, SnapshotOnDisk, catch_up, purge_all_logs, snapshot_file, wait_until_received,
-};
+use super::snapshot_transfer::{CHUNK_BYTES, catch_up, purge_all_logs, snapshot_file, wait_until_received};
 
 const SIZE_VAR: &str = "ELASTICKV_SNAPSHOT_MIB";
 const SNAPSHOT_MIB: (u64, u64) = (24, 256);
@@ -49,37 +47,38 @@ async fn a_snapshot_transfer_survives_kills_of_sender_and_receiver() -> Result<(
     let learner = cluster.add_joining_node().await?;
     cluster.start(learner)?;
     cluster.add_learner(&founders, learner).await?;
-    let mut sender = kill_the_sender(&cluster, &founders, learner, large_data.bytes()).await?;
-    let mut receiver = kill_the_receiver(&cluster, learner, &sender.part, large_data.bytes()).await?;
+    let sender = cluster.leader_among(&founders, TIMEOUT).await?;
+    let first_part = wait_until_received(&cluster, learner, None, large_data.bytes() / 4).await?;
+    let sender_kill = kill(&cluster, sender)?;
+    // The data from the first sender cannot be used anymore, because the new leader has a different snapshot.
+    wait_until_received(&cluster, learner, Some(&first_part), large_data.bytes() / 2).await?;
+    let receiver_kill = kill(&cluster, learner)?;
+    let part = snapshot_file(&cluster, learner)?.context("the killed receiver has no snapshot file")?;
+    // A newer snapshot must neither abort this transfer nor purge the log entries that follow the transferred
+    // snapshot.
+    let taken = cluster.node(cluster.leader(TIMEOUT).await?).client().snapshot(true).await?;
+    ensure!(taken.first_log_index <= taken.index, "the log was purged up to {}", taken.index);
+    cluster.start(learner)?;
     progress.wait_for_acknowledged(50, TIMEOUT).await?;
-    (sender.failure.ended, receiver.failure.ended) = (Instant::now(), Instant::now());
+    let kills = [sender_kill, receiver_kill].map(|kill| InjectedFault { ended: Instant::now(), ..kill });
     catch_up(&cluster, learner).await?;
-    let transfer = check_resumed_transfer(&cluster, learner, &receiver).await?;
-    cluster.start(sender.index)?;
+    check_resumed_transfer(cluster.node(learner), part.bytes).await?;
+    cluster.start(sender)?;
 
     cluster.promote(&founders, learner).await?;
     cluster.transfer_leadership(learner, TIMEOUT).await?;
-    let removed = sender.index;
+    let removed = sender;
     let members: Vec<_> = cluster.others(removed);
     cluster.remove(&members, removed).await?;
     progress.wait_for_acknowledged(50, TIMEOUT).await?;
-    check_removed_node(&mut cluster, &members, removed).await?;
+    check_removed_node(&cluster, &members, removed).await?;
 
     let history = writers.finish().await;
     let content = cluster.node(learner).client().scan_all(Consistency::Linearizable).await?;
     let findings = verify(&history, &content);
-    let digest = cluster.check_digests().await?;
-    let summary = RunSummary::of(history.operations(), &[sender.failure, receiver.failure]);
-    println!(
-        "late learner: {mib} MiB, snapshot of {} bytes; resumed at byte {}, received {} after the kill; \
-         {findings}; same digest of {} keys at index {} on {} nodes; {summary}",
-        transfer.total_bytes,
-        transfer.continued_at,
-        transfer.received,
-        digest.keys,
-        digest.index,
-        members.len(),
-    );
+    cluster.check_digests().await?;
+    let summary = RunSummary::of(history.operations(), &kills);
+    println!("late learner: {findings}; {summary}");
     ensure!(findings.is_clean(), "{findings}");
     large_data.check(&content)?;
     summary.require(&RequiredMinimums {
@@ -91,85 +90,28 @@ async fn a_snapshot_transfer_survives_kills_of_sender_and_receiver() -> Result<(
     cluster.finish().await
 }
 
-/// A node that was killed in the middle of a transfer.
-struct KilledNode {
-    index: NodeIndex,
-    failure: InjectedFault,
-    /// The snapshot file of the receiver.
-    part: SnapshotOnDisk,
-}
-
-async fn kill_the_sender(
-    cluster: &Cluster,
-    founders: &[NodeIndex],
-    learner: NodeIndex,
-    bytes: u64,
-) -> Result<KilledNode> {
-    let sender = cluster.leader_among(founders, TIMEOUT).await?;
-    let part = wait_until_received(cluster, learner, None, bytes / 4).await?;
+fn kill(cluster: &Cluster, index: NodeIndex) -> Result<InjectedFault> {
     let begun = Instant::now();
-    let hits = cluster.kill(&[sender])?;
-    let failure = InjectedFault { what: "kill of the sender".to_owned(), hits, begun, ended: begun };
-    println!("killed the sender when {} bytes had arrived", part.bytes);
-    Ok(KilledNode { index: sender, failure, part })
-}
-
-/// The data from the first sender cannot be used anymore, because the new leader has a different snapshot.
-async fn kill_the_receiver(
-    cluster: &Cluster,
-    learner: NodeIndex,
-    first: &SnapshotOnDisk,
-    bytes: u64,
-) -> Result<KilledNode> {
-    wait_until_received(cluster, learner, Some(first), bytes / 2).await?;
-    let begun = Instant::now();
-    let hits = cluster.kill(&[learner])?;
-    let part = snapshot_file(cluster, learner)?.context("the killed receiver has no snapshot file")?;
-    // A newer snapshot must neither abort this transfer nor purge the log entries that follow the transferred
-    // snapshot.
-    let sender = cluster.leader_among(&cluster.others(learner), TIMEOUT).await?;
-    let taken = cluster.node(sender).client().snapshot(true).await?;
-    ensure!(taken.first_log_index <= taken.index, "the log was purged up to {}", taken.index);
-    cluster.start(learner)?;
-    let failure = InjectedFault { what: "kill of the receiver".to_owned(), hits, begun, ended: begun };
-    println!("killed the receiver when it had {} bytes", part.bytes);
-    Ok(KilledNode { index: learner, failure, part })
-}
-
-/// The part of the transfer after the receiver's restart.
-struct ResumedTransfer {
-    total_bytes: u64,
-    continued_at: u64,
-    received: u64,
+    Ok(InjectedFault { what: format!("kill {index:?}"), hits: cluster.kill(&[index])?, begun, ended: begun })
 }
 
 /// Check in log and metrics of the receiver that the transfer did not start from the beginning.
-async fn check_resumed_transfer(
-    cluster: &Cluster,
-    learner: NodeIndex,
-    killed: &KilledNode,
-) -> Result<ResumedTransfer> {
-    let node = cluster.node(learner);
+async fn check_resumed_transfer(node: &Node, bytes_before: u64) -> Result<()> {
     let log = node.process.log();
     let (_, second_start) = log.rsplit_once("---- start ----").context("the log has no start")?;
     let offer = second_start.lines().find(|line| line.contains("receiving a snapshot"));
     let offer = offer.context("the receiver got no snapshot after its restart")?;
     let (total_bytes, continued_at) = (field(offer, "bytes")?, field(offer, "continued_at")?);
-    let durable = killed.part.bytes.saturating_sub(1) / CHUNK_BYTES * CHUNK_BYTES;
-    ensure!(
-        durable >= CHUNK_BYTES && continued_at == durable,
-        "{} bytes existed, but the transfer continued at {continued_at}",
-        killed.part.bytes
-    );
+    let durable = bytes_before.saturating_sub(1) / CHUNK_BYTES * CHUNK_BYTES;
+    ensure!(durable >= CHUNK_BYTES && continued_at == durable, "{bytes_before} bytes existed, but: {offer}");
     let page = node.http("/metrics").await?.body;
     let received = page.lines().find(|line| line.starts_with("elastickv_snapshot_received_bytes{"));
-    let received =
-        received.and_then(|line| line.rsplit(' ').next()).context("the metric is missing")?.parse()?;
+    let received = received.and_then(|line| line.rsplit(' ').next()).context("the metric is missing")?;
     ensure!(
-        received == total_bytes - continued_at,
-        "{received} bytes were received, expected {total_bytes} - {continued_at}"
+        received.parse() == Ok(total_bytes - continued_at),
+        "{received} bytes were received after: {offer}"
     );
-    Ok(ResumedTransfer { total_bytes, continued_at, received })
+    Ok(())
 }
 
 /// The number after `name=` in a log line.
@@ -180,7 +122,7 @@ fn field(line: &str, name: &str) -> Result<u64> {
 
 /// Check that the removed node reports its removal, gets no votes, and cannot join again under its name, even with
 /// a new store.
-async fn check_removed_node(cluster: &mut Cluster, members: &[NodeIndex], removed: NodeIndex) -> Result<()> {
+async fn check_removed_node(cluster: &Cluster, members: &[NodeIndex], removed: NodeIndex) -> Result<()> {
     cluster.kill(&[removed])?;
     cluster.start(removed)?;
     wait::until("the removed node to report its removal", TIMEOUT, || async {
@@ -229,10 +171,7 @@ async fn check_no_vote(cluster: &Cluster, member: NodeIndex, candidate: &v1::Des
     };
     let mut peer = PeerClient::new(node.client().channel());
     for response in [peer.pre_vote(request.clone()).await, peer.vote(request).await] {
-        let status = response
-            .err()
-            .with_context(|| format!("{} accepted a vote request of a removed node", node.name))?;
-        let error = CallError::from(status);
+        let error = CallError::from(response.err().context("a removed node may request votes")?);
         ensure!(error.is("Removed"), "{} rejected it with {error}", node.name);
     }
     let after = control_group(&node.client().describe().await?)?.term;

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
-use elastickv_tests::client::CONTROL_GROUP;
 use elastickv_tests::cluster::{Cluster, control_group};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::wait::{self, TIMEOUT};
@@ -16,7 +15,7 @@ const INCOMING_SUFFIX: &str = ".incoming";
 const COMPLETE_SUFFIX: &str = ".snap";
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Time limit to send, check and install a snapshot on a busy machine.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(240);
+pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Purge the log of every member, so that any leader must send a snapshot.
 pub async fn purge_all_logs(cluster: &Cluster) -> Result<()> {
@@ -46,11 +45,7 @@ pub async fn wait_until_received(
             }
             Some(part) if part.bytes >= bytes => return Ok(part),
             part if started_at.elapsed() > TRANSFER_TIMEOUT => {
-                let received = part.map_or(0, |part| part.bytes);
-                bail!(
-                    "waited {TRANSFER_TIMEOUT:?} for {bytes} bytes, but received only {received}\n{}",
-                    cluster.log_tails()
-                )
+                bail!("expected {bytes} bytes, found {part:?}")
             }
             _ => tokio::time::sleep(POLL_INTERVAL).await,
         }
@@ -67,17 +62,14 @@ pub struct SnapshotOnDisk {
 
 /// The snapshot file of a node, complete or not.
 pub fn snapshot_file(cluster: &Cluster, index: NodeIndex) -> Result<Option<SnapshotOnDisk>> {
-    let dir = cluster.node(index).data_dir.join("groups").join(CONTROL_GROUP.to_string()).join("snapshots");
+    let dir = cluster.node(index).data_dir.join("groups/1/snapshots");
     let Ok(entries) = fs::read_dir(&dir) else { return Ok(None) };
     for entry in entries {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
         if name.ends_with(INCOMING_SUFFIX) || name.ends_with(COMPLETE_SUFFIX) {
-            return Ok(entry.metadata().ok().map(|metadata| SnapshotOnDisk {
-                name,
-                path: entry.path(),
-                bytes: metadata.len(),
-            }));
+            let path = entry.path();
+            return Ok(entry.metadata().ok().map(|found| SnapshotOnDisk { name, path, bytes: found.len() }));
         }
     }
     Ok(None)
@@ -86,17 +78,11 @@ pub fn snapshot_file(cluster: &Cluster, index: NodeIndex) -> Result<Option<Snaps
 /// Wait until the node has installed a snapshot and is close to the leader's log index.
 pub async fn catch_up(cluster: &Cluster, learner: NodeIndex) -> Result<()> {
     wait::until("the learner to catch up", TRANSFER_TIMEOUT, || async {
-        let learner_group = control_group(&cluster.node(learner).client().describe().await?)?;
-        let leader = cluster.leader_among(&cluster.node_indexes(), TIMEOUT).await?;
-        let leader_group = control_group(&cluster.node(leader).client().describe().await?)?;
-        let caught_up = learner_group.snapshot_index > 0
-            && learner_group.applied_index + 1_000 >= leader_group.committed_index;
-        ensure!(
-            caught_up,
-            "the learner has applied {} of {}",
-            learner_group.applied_index,
-            leader_group.committed_index
-        );
+        let group = control_group(&cluster.wait_for_answer(learner, TIMEOUT).await?)?;
+        let leader = cluster.node(cluster.leader(TIMEOUT).await?);
+        let committed = control_group(&leader.client().describe().await?)?.committed_index;
+        ensure!(group.snapshot_index > 0, "no snapshot is installed");
+        ensure!(group.applied_index + 1_000 >= committed, "{} of {committed} applied", group.applied_index);
         Ok(())
     })
     .await

@@ -56,12 +56,7 @@ async fn leave_an_entry_unapplied(cluster: &Cluster, disk: &Tmpfs, index: NodeIn
     cluster.start(index)?;
     wait::until("an entry to be committed and not applied", TIMEOUT, || async {
         let status = cluster.node(index).client().status().await?;
-        ensure!(
-            status.fsm_pending > 0,
-            "{} of {} entries are applied",
-            status.applied_index,
-            status.commit_index
-        );
+        ensure!(status.fsm_pending > 0, "all {} entries are applied", status.applied_index);
         Ok(())
     })
     .await?;
@@ -89,14 +84,8 @@ pub async fn check_waiting_start(cluster: &Cluster, index: NodeIndex) -> Result<
     let (_, last_start) = log.rsplit_once("---- start ----").context("the log has no start")?;
     match node.new_client()?.describe().await {
         Err(error) => {
-            ensure!(
-                error.is("NotReady") && error.message.contains("free disk space"),
-                "unexpected error: {error}"
-            );
-            ensure!(
-                last_start.matches(WAITING_MESSAGE).count() == 1,
-                "expected one message about the wait:\n{last_start}"
-            );
+            ensure!(error.is("NotReady") && error.message.contains("free disk space"), "{error}");
+            ensure!(last_start.matches(WAITING_MESSAGE).count() == 1, "expected one message:\n{last_start}");
         }
         // The commit index is written without a sync. If the node was killed before that write, it had nothing to
         // apply at its start and is already running.

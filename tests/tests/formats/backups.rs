@@ -10,7 +10,7 @@ use bytes::Bytes;
 use elastickv_proto::DekPurpose;
 use elastickv_tests::client::Consistency::Linearizable;
 use elastickv_tests::cluster::{ClusterConfig, kek};
-use elastickv_tests::{python, workspace};
+use elastickv_tests::{process, python, workspace};
 
 fn check_error(output: &Output, expected: &str) -> Result<()> {
     let message = String::from_utf8_lossy(&output.stderr);
@@ -43,8 +43,7 @@ async fn a_script_can_read_a_backup_with_only_the_kek() -> Result<()> {
     let endpoint = cluster.nodes()[0].address.to_string();
     let mut create = Command::new(workspace::admin()?);
     create.args(["backup", "create", "--endpoint", &endpoint]).arg(&dir);
-    let created = tokio::task::spawn_blocking(move || create.output()).await??;
-    ensure!(created.status.success(), "{}", String::from_utf8_lossy(&created.stderr));
+    tokio::task::spawn_blocking(move || process::run(&mut create)).await??;
     let script = workspace::root().join("tests/python/backup.py");
     let run = |kek: &Path| Command::new(&interpreter).arg(&script).arg(&dir).arg(kek).output();
     let read = run(&cluster.kek_file())?;

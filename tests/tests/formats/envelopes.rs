@@ -4,13 +4,13 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use bytes::BytesMut;
 use elastickv_crypto::{
     Dek, EntryContext, KeyMaterial, NonceSalt, NonceSource, ROW_HEADER_BYTES, Raft, RowContext, Storage,
     Usage, WrapContext, WrappingKey,
 };
-use elastickv_tests::{python, workspace};
+use elastickv_tests::{process, python, workspace};
 use elastickv_types::{ClusterId, FullNodeId, GroupId, KeyId, LocalEpoch, Purpose, WrappedKey};
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 #[serde(transparent)]
 struct Hex(#[serde(with = "hex::serde")] Vec<u8>);
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 struct TestVectors {
     rows: Vec<RowVector>,
     entries: Vec<EntryVector>,
@@ -121,20 +121,13 @@ fn wrap_key(number: usize) -> Result<WrappedKeyVector> {
 }
 
 fn encrypt_vectors() -> Result<TestVectors> {
-    let values = values();
-    Ok(TestVectors {
-        rows: values
-            .iter()
-            .enumerate()
-            .map(|(number, value)| encrypt_row(number, value))
-            .collect::<Result<_>>()?,
-        entries: values
-            .iter()
-            .enumerate()
-            .map(|(number, command)| encrypt_entry(number, command))
-            .collect::<Result<_>>()?,
-        wrapped: (0..8).map(wrap_key).collect::<Result<_>>()?,
-    })
+    let mut vectors = TestVectors::default();
+    for (number, value) in values().iter().enumerate() {
+        vectors.rows.push(encrypt_row(number, value)?);
+        vectors.entries.push(encrypt_entry(number, value)?);
+    }
+    vectors.wrapped = (0..8).map(wrap_key).collect::<Result<_>>()?;
+    Ok(vectors)
 }
 
 fn check_row(row: &RowVector) -> Result<()> {
@@ -161,33 +154,29 @@ fn check_wrapped_key(vector: &WrappedKeyVector) -> Result<()> {
     let wrapped = WrappedKey::new(vector.wrapped.0.clone().into()).context("an empty wrapped key")?;
     let dek_material = wrapping_key(&vector.kek)?.unwrap(context, &wrapped)?;
     ensure!(dek_material.commitment().as_bytes()[..] == vector.commitment.0, "wrong commitment");
-    ensure!(
-        dek_material.commitment() == material(&vector.key, vector.key_id, vector.purpose)?.commitment(),
-        "wrong key"
-    );
+    let expected = material(&vector.key, vector.key_id, vector.purpose)?;
+    ensure!(dek_material.commitment() == expected.commitment(), "wrong key");
     Ok(())
 }
 
 fn run(interpreter: &Path, action: &str, file: &Path) -> Result<String> {
     let script = workspace::root().join("tests/python/envelopes.py");
-    let output =
-        Command::new(interpreter).arg(script).arg(action).arg(file).output().context("cannot run Python")?;
-    if !output.status.success() {
-        bail!("{action} failed: {}", String::from_utf8_lossy(&output.stderr));
-    }
-    Ok(String::from_utf8(output.stdout)?)
+    process::run(Command::new(interpreter).arg(script).arg(action).arg(file))
+}
+
+/// Let the script decrypt the vectors, and return its output.
+fn open_in_python(interpreter: &Path, vectors: &TestVectors) -> Result<String> {
+    let file = tempfile::NamedTempFile::new()?;
+    fs::write(&file, serde_json::to_vec(vectors)?)?;
+    run(interpreter, "open", file.path())
 }
 
 #[test]
 fn python_decrypts_what_rust_encrypts() -> Result<()> {
     let Some(interpreter) = python::environment()? else { return Ok(()) };
-    let dir = tempfile::tempdir()?;
-    let file = dir.path().join("ours.json");
     let vectors = encrypt_vectors()?;
     let compressed = vectors.rows.iter().filter(|row| row.row.0[ROW_HEADER_BYTES + 1] == 1).count();
-    fs::write(&file, serde_json::to_vec(&vectors)?)?;
-    let output = run(&interpreter, "open", &file)?;
-    print!("{output}");
+    let output = open_in_python(&interpreter, &vectors)?;
     ensure!(output.contains("'rows': 22, 'entries': 22, 'wrapped': 8"), "{output}");
     ensure!(compressed > 3 && output.contains(&format!("{compressed} of the rows compressed")), "{output}");
     Ok(())
@@ -197,8 +186,6 @@ fn python_decrypts_what_rust_encrypts() -> Result<()> {
 #[test]
 fn python_rejects_modified_data() -> Result<()> {
     let Some(interpreter) = python::environment()? else { return Ok(()) };
-    let dir = tempfile::tempdir()?;
-    let file = dir.path().join("changed.json");
     let changes: [fn(&mut TestVectors); 4] = [
         |vectors| vectors.rows[5].row.0[0] ^= 1,
         |vectors| vectors.entries[5].envelope.0[20] ^= 1,
@@ -208,8 +195,7 @@ fn python_rejects_modified_data() -> Result<()> {
     for change in changes {
         let mut vectors = encrypt_vectors()?;
         change(&mut vectors);
-        fs::write(&file, serde_json::to_vec(&vectors)?)?;
-        ensure!(run(&interpreter, "open", &file).is_err());
+        ensure!(open_in_python(&interpreter, &vectors).is_err());
     }
     Ok(())
 }

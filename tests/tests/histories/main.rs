@@ -15,5 +15,6 @@
 )]
 
 mod locking;
+mod run;
 mod serializable;
 mod timestamps;

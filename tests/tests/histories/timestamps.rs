@@ -20,7 +20,8 @@ const TIMESTAMPS_PER_SECOND: u32 = 200_000;
 const CLIENTS: u32 = 8;
 const TIMESTAMPS_PER_CALL: u32 = 1_000;
 
-const LEADER_CHANGES: usize = 20;
+const ROUNDS: usize = 20;
+const CLOCK_JUMP_ROUND: usize = 10;
 
 /// One in this many leader changes is caused by a kill. The others are leadership transfers.
 const KILL_INTERVAL: usize = 4;
@@ -35,12 +36,7 @@ async fn a_leader_hands_out_200_000_timestamps_per_second() -> Result<()> {
     let origin = Instant::now();
     let mut clients = JoinSet::new();
     for id in 0..CLIENTS {
-        clients.spawn(request_batches(
-            client.clone(),
-            id,
-            TIMESTAMPS_PER_SECOND / CLIENTS / TIMESTAMPS_PER_CALL,
-            origin,
-        ));
+        clients.spawn(request_batches(client.clone(), id, origin));
     }
     let batches: Vec<_> = clients.join_all().await.into_iter().collect::<Result<Vec<_>>>()?.concat();
     let took = origin.elapsed();
@@ -53,14 +49,9 @@ async fn a_leader_hands_out_200_000_timestamps_per_second() -> Result<()> {
     cluster.finish().await
 }
 
-async fn request_batches(
-    client: Client,
-    id: u32,
-    calls: u32,
-    origin: Instant,
-) -> Result<Vec<TimestampBatch>> {
+async fn request_batches(client: Client, id: u32, origin: Instant) -> Result<Vec<TimestampBatch>> {
     let mut batches = Vec::new();
-    for _ in 0..calls {
+    for _ in 0..TIMESTAMPS_PER_SECOND / CLIENTS / TIMESTAMPS_PER_CALL {
         let sent_at = origin.elapsed();
         let (first, count) = client.timestamps(TIMESTAMPS_PER_CALL).await?;
         batches.push(batch(id, sent_at, origin.elapsed(), first, count));
@@ -87,12 +78,12 @@ async fn timestamps_are_monotonic_across_leader_changes_and_clock_jumps() -> Res
 #[tokio::test(flavor = "multi_thread")]
 async fn control_without_the_ceiling_timestamps_go_backwards() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    let (cluster, findings) =
-        change_leaders(ClusterConfig::new("falling").setting("testing-without", "ceiling")).await?;
+    let config = ClusterConfig::new("falling").setting("testing-without", "ceiling");
+    let (cluster, findings) = change_leaders(config).await?;
     cluster.abandon();
     ensure!(
         findings.has(Anomaly::DecreasingTimestamp),
-        "no timestamp went backwards, so the run with the ceiling proves nothing"
+        "the run with the ceiling proves nothing: {findings}"
     );
     Ok(())
 }
@@ -108,18 +99,13 @@ async fn change_leaders(config: ClusterConfig) -> Result<(Cluster, Findings)> {
         nodes.rotate_left(id as usize % cluster.nodes().len());
         clients.spawn(request_until_stopped(nodes, id, Arc::clone(&stop), origin));
     }
-    let mut changes = 0;
-    for round in 0..LEADER_CHANGES {
-        let set_clock_back = round == LEADER_CHANGES / 2;
-        let result = change_leader(&cluster, round, set_clock_back).await;
-        changes += result.with_context(|| format!("in round {round}"))?;
+    for round in 0..ROUNDS {
+        change_leader(&cluster, round).await.with_context(|| format!("in round {round}"))?;
     }
     stop.store(true, Ordering::Relaxed);
     let batches = clients.join_all().await.concat();
-    let timestamps: u64 = batches.iter().map(|batch| batch.count).sum();
     let findings = check(&batches);
-    println!("{changes} leader changes, {} calls, {timestamps} timestamps: {findings}", batches.len());
-    ensure!(changes >= LEADER_CHANGES, "only {changes} leader changes");
+    println!("{} calls: {findings}", batches.len());
     Ok((cluster, findings))
 }
 
@@ -144,8 +130,9 @@ async fn request_until_stopped(
     batches
 }
 
-/// Change the leader by a kill or a leadership transfer. Returns the number of leader changes.
-async fn change_leader(cluster: &Cluster, round: usize, set_clock_back: bool) -> Result<usize> {
+/// Change the leader by a kill or a leadership transfer.
+async fn change_leader(cluster: &Cluster, round: usize) -> Result<()> {
+    let set_clock_back = round == CLOCK_JUMP_ROUND;
     let leader = cluster.leader(TIMEOUT).await?;
     let before = term(cluster, leader).await?;
     let others = cluster.others(leader);
@@ -162,14 +149,12 @@ async fn change_leader(cluster: &Cluster, round: usize, set_clock_back: bool) ->
         cluster.transfer_leadership(next, TIMEOUT).await?;
     }
     let now = cluster.leader(TIMEOUT).await?;
-    let after = wait::until("a new term", TIMEOUT, || async {
-        let after = term(cluster, now).await?;
-        ensure!(after > before, "the term is still {after}");
-        Ok(after)
+    ensure!(now != leader || set_clock_back, "the leader has not changed");
+    wait::until("a new term", TIMEOUT, || async {
+        ensure!(term(cluster, now).await? > before, "the term is still {before}");
+        Ok(())
     })
-    .await?;
-    println!("round {round}: {leader:?} to {now:?}, term {after}");
-    Ok(usize::from(now != leader || set_clock_back))
+    .await
 }
 
 async fn restart(cluster: &Cluster, index: NodeIndex) -> Result<()> {

@@ -44,10 +44,6 @@ impl DataDirectory {
         Self { path: node.data_dir.clone(), node: node.name.clone() }
     }
 
-    fn node_id(&self) -> FullNodeId {
-        FullNodeId::of_name(&self.node)
-    }
-
     pub fn sidecar_path(&self) -> PathBuf {
         self.path.join("encryption/keys.json")
     }
@@ -93,7 +89,8 @@ impl DataDirectory {
     pub async fn add_keys(&self, kek: &Path) -> Result<()> {
         let kek = Kek::open(&KekUri::File(kek.to_owned()), SystemRandom::shared())?;
         let token = self.token()?;
-        let writer = EncryptionWriter { node: self.node_id(), epoch: LocalEpoch::ZERO, token };
+        let writer =
+            EncryptionWriter { node: FullNodeId::of_name(&self.node), epoch: LocalEpoch::ZERO, token };
         let (storage, storage_row) = self.key(&kek, STORAGE, Purpose::Storage, writer).await?;
         let (raft, raft_row) = self.key(&kek, RAFT, Purpose::Raft, writer).await?;
         let applied = self.apply_commands(storage, raft)?;

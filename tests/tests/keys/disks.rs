@@ -8,51 +8,34 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use bytes::Bytes;
 use elastickv_engine::{Direction, Engine, FjallEngine, FjallOptions, KeyRange};
 use elastickv_log::{Log, LogOptions};
 use elastickv_sys::files::SystemFiles;
-use elastickv_tests::client::Consistency::Linearizable;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::links::NodeIndex;
-use elastickv_tests::process::{Process, describe_exit};
+use elastickv_tests::process::{Process, ProcessConfig, describe_exit};
 use elastickv_tests::wait::TIMEOUT;
 use elastickv_tests::{nonces, ports};
 use elastickv_types::{GroupId, LogIndex};
 
+use crate::common::{
+    ENCRYPTION_FLAGS, EXIT_START_REFUSED, any_follower, check_value, encrypt, log_since_start, logged_error,
+    put, refused_start, replace_flags, set_keks, start_and_settle, stop,
+};
 use crate::data_directory::DataDirectory;
 
 mod parts;
 
-const EXIT_START_REFUSED: i32 = 3;
 const EXIT_NOT_ADMITTED: i32 = 5;
-
-async fn put(cluster: &Cluster, among: &[NodeIndex], key: &str) -> Result<()> {
-    let leader = cluster.leader_among(among, TIMEOUT).await?;
-    cluster.node(leader).client().put(key.to_owned().into(), "value".into(), Bytes::new()).await?;
-    Ok(())
-}
-
-async fn check_value(cluster: &Cluster, among: &[NodeIndex], key: &str) -> Result<()> {
-    let leader = cluster.leader_among(among, TIMEOUT).await?;
-    let found = cluster.node(leader).client().get(key.to_owned().into(), Linearizable).await?;
-    ensure!(found.as_deref() == Some(b"value"), "unexpected value of {key}: {found:?}");
-    Ok(())
-}
 
 /// A cluster with encrypted rows and log entries. All salts are identical, because different salts would hide a
 /// repeated epoch.
-async fn encrypted_cluster(config: ClusterConfig) -> Result<Cluster> {
-    let cluster = config.encrypted().setting("testing-without", "fresh-salts").start().await?;
-    let leader = cluster.node(cluster.leader(TIMEOUT).await?).client();
-    leader.enable_storage().await?;
-    leader.enable_raft().await?;
-    put(&cluster, &cluster.node_indexes(), "sealed").await?;
+async fn encrypted_cluster(label: &str) -> Result<Cluster> {
+    let cluster =
+        ClusterConfig::new(label).encrypted().setting("testing-without", "fresh-salts").start().await?;
+    encrypt(&cluster).await?;
+    put(&cluster, "sealed", "value").await?;
     Ok(cluster)
-}
-
-async fn follower(cluster: &Cluster) -> Result<NodeIndex> {
-    Ok(cluster.others(cluster.leader(TIMEOUT).await?)[0])
 }
 
 fn copy(from: &Path, to: &Path) -> Result<()> {
@@ -64,7 +47,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-const STATE: &str = "groups/1/state";
+const STORE: &str = "groups/1/state";
 const LOG: &str = "groups/1/log";
 
 fn hash_of(what: &(impl Hash + ?Sized)) -> u64 {
@@ -77,7 +60,7 @@ fn hash_of(what: &(impl Hash + ?Sized)) -> u64 {
 /// other files. Store and log are not compared as files, because their files are repaired when they are opened
 /// after a kill.
 fn contents(dir: &Path) -> Result<BTreeMap<PathBuf, u64>> {
-    let (state, log) = (dir.join(STATE), dir.join(LOG));
+    let (state, log) = (dir.join(STORE), dir.join(LOG));
     let mut found = pairs(&state)?;
     found.extend(entries(&log)?);
     add_files(dir, &[state, log], &mut found)?;
@@ -126,16 +109,11 @@ fn pairs(state: &Path) -> Result<BTreeMap<PathBuf, u64>> {
     for keyspace in engine.keyspaces()? {
         for pair in view.range(&keyspace, KeyRange::ALL, Direction::Forward)? {
             let (key, value) = pair?;
-            let name = format!("{STATE} {keyspace} {}", hex::encode(&key));
+            let name = format!("{STORE} {keyspace} {}", hex::encode(&key));
             found.insert(name.into(), hash_of(&value[..]));
         }
     }
     Ok(found)
-}
-
-fn differences(before: &BTreeMap<PathBuf, u64>, after: &BTreeMap<PathBuf, u64>) -> Vec<String> {
-    let all = before.keys().chain(after.keys().filter(|path| !before.contains_key(*path)));
-    all.filter(|path| before.get(*path) != after.get(*path)).map(|path| path.display().to_string()).collect()
 }
 
 /// Check that a start is rejected and does not change the directory.
@@ -144,33 +122,23 @@ async fn check_start_refused(
     dir: &Path,
     code: i32,
     name: &str,
-    expected_reason: &str,
+    reason: &str,
 ) -> Result<()> {
     let before = contents(dir)?;
-    process.start()?;
-    let status = process.wait_for_exit(TIMEOUT).await?;
-    let log = process.log();
-    let last_run = log.rsplit_once("---- start ----").map_or("", |(_, last_run)| last_run);
-    ensure!(status.code() == Some(code), "expected {name}: {}\n{last_run}", describe_exit(status));
-    let line = last_run.lines().find(|line| line.starts_with("error: ")).context("no error was logged")?;
-    ensure!(line.starts_with(&format!("error: {name}: ")) && line.contains(expected_reason), "{line}");
-    ensure!(line.contains(" \u{b7} "), "the error contains no next step: {line}");
-    ensure!(!last_run.contains("serving"), "the node served before it was rejected\n{last_run}");
-    let changed = differences(&before, &contents(dir)?);
-    ensure!(changed.is_empty(), "{name}: a rejected start modified {changed:?}");
+    let error = refused_start(process, code, name).await?;
+    ensure!(error.contains(reason), "{error}");
+    ensure!(error.contains(" · "), "the error contains no next step: {error}");
+    let log = log_since_start(process);
+    ensure!(!log.contains("serving"), "the node served before it was rejected\n{log}");
+    let after = contents(dir)?;
+    let changed = before.keys().chain(after.keys()).find(|path| before.get(*path) != after.get(*path));
+    ensure!(changed.is_none(), "{name}: a rejected start modified {changed:?}");
     Ok(())
 }
 
-async fn check_not_admitted(cluster: &Cluster, index: NodeIndex, expected_reason: &str) -> Result<()> {
+async fn check_not_admitted(cluster: &Cluster, index: NodeIndex, reason: &str) -> Result<()> {
     let node = cluster.node(index);
-    check_start_refused(
-        &node.process,
-        &node.data_dir,
-        EXIT_NOT_ADMITTED,
-        "DataDirRolledBack",
-        expected_reason,
-    )
-    .await
+    check_start_refused(&node.process, &node.data_dir, EXIT_NOT_ADMITTED, "DataDirRolledBack", reason).await
 }
 
 /// An earlier and a current copy of a member's data directory.
@@ -181,11 +149,6 @@ struct DataDirCopies {
 }
 
 impl DataDirCopies {
-    fn of(cluster: &Cluster, index: NodeIndex) -> Self {
-        let scratch = cluster.scratch();
-        Self { index, earlier: scratch.join("earlier"), later: scratch.join("later") }
-    }
-
     fn save_earlier(&self, cluster: &Cluster) -> Result<()> {
         copy(&cluster.node(self.index).data_dir, &self.earlier)
     }
@@ -204,20 +167,20 @@ impl DataDirCopies {
 
 /// Stop a follower, copy its data directory, and start the follower again.
 async fn restart_after_copy(cluster: &Cluster) -> Result<DataDirCopies> {
-    let copies = DataDirCopies::of(cluster, follower(cluster).await?);
-    ensure!(cluster.terminate(copies.index).await?.success());
+    let (earlier, later) = (cluster.scratch().join("earlier"), cluster.scratch().join("later"));
+    let copies = DataDirCopies { index: any_follower(cluster).await?, earlier, later };
+    stop(cluster, copies.index).await?;
     copies.save_earlier(cluster)?;
-    cluster.start(copies.index)?;
-    cluster.settle(TIMEOUT).await?;
+    start_and_settle(cluster, copies.index).await?;
     Ok(copies)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_directory_is_rejected_and_the_node_can_join_under_a_new_name() -> Result<()> {
-    let mut cluster = encrypted_cluster(ClusterConfig::new("whole-put-back")).await?;
+    let mut cluster = encrypted_cluster("whole-put-back").await?;
     let copies = restart_after_copy(&cluster).await?;
     let (index, others) = (copies.index, cluster.others(copies.index));
-    ensure!(cluster.terminate(index).await?.success());
+    stop(&cluster, index).await?;
     copies.restore_earlier(&cluster)?;
     check_not_admitted(&cluster, index, "LocalEpochRollback").await?;
 
@@ -230,14 +193,13 @@ async fn a_restored_directory_is_rejected_and_the_node_can_join_under_a_new_name
 
     // Copy the directory while the node runs, and restore this copy before the node starts again.
     copies.undo(&cluster)?;
-    cluster.start(index)?;
-    cluster.settle(TIMEOUT).await?;
+    start_and_settle(&cluster, index).await?;
     let node = cluster.node(index);
     node.process.suspend()?;
     copies.save_earlier(&cluster)?;
     node.process.resume()?;
     for number in 0..20 {
-        put(&cluster, &cluster.node_indexes(), &format!("acknowledged-{number}")).await?;
+        put(&cluster, &format!("acknowledged-{number}"), "value").await?;
     }
     cluster.settle(TIMEOUT).await?;
     cluster.kill(&[index])?;
@@ -251,12 +213,10 @@ async fn a_restored_directory_is_rejected_and_the_node_can_join_under_a_new_name
     cluster.start(new_member)?;
     cluster.add_learner(&others, new_member).await?;
     cluster.promote(&others, new_member).await?;
-    let members = [&others[..], &[new_member]].concat();
     cluster.kill(&others[..1])?;
-    put(&cluster, &members, "with the new one").await?;
-    check_value(&cluster, &members, "acknowledged-19").await?;
-    cluster.start(others[0])?;
-    cluster.settle(TIMEOUT).await?;
+    put(&cluster, "with the new one", "value").await?;
+    check_value(&cluster, "acknowledged-19", "value").await?;
+    start_and_settle(&cluster, others[0]).await?;
     cluster.check_digests().await?;
     cluster.finish().await
 }
@@ -265,7 +225,7 @@ async fn a_restored_directory_is_rejected_and_the_node_can_join_under_a_new_name
 /// accepted, these two members would form a majority that has lost acknowledged writes.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lagging_follower_rejects_a_restored_directory() -> Result<()> {
-    let cluster = encrypted_cluster(ClusterConfig::new("put-back-lagging")).await?;
+    let cluster = encrypted_cluster("put-back-lagging").await?;
     let copies = restart_after_copy(&cluster).await?;
     let index = copies.index;
     let leader = cluster.leader(TIMEOUT).await?;
@@ -273,7 +233,7 @@ async fn a_lagging_follower_rejects_a_restored_directory() -> Result<()> {
         cluster.others(index).into_iter().find(|other| *other != leader).context("no third node")?;
     cluster.kill(&[lagging])?;
     for number in 0..20 {
-        put(&cluster, &[leader, index], &format!("acknowledged-{number}")).await?;
+        put(&cluster, &format!("acknowledged-{number}"), "value").await?;
     }
     cluster.kill(&[leader, index])?;
     copies.restore_earlier(&cluster)?;
@@ -282,9 +242,8 @@ async fn a_lagging_follower_rejects_a_restored_directory() -> Result<()> {
     check_not_admitted(&cluster, index, "LocalEpochRollback").await?;
     copies.undo(&cluster)?;
     cluster.start(index)?;
-    check_value(&cluster, &[lagging, index], "acknowledged-19").await?;
-    cluster.start(leader)?;
-    cluster.settle(TIMEOUT).await?;
+    check_value(&cluster, "acknowledged-19", "value").await?;
+    start_and_settle(&cluster, leader).await?;
     cluster.check_digests().await?;
     cluster.finish().await
 }
@@ -292,24 +251,18 @@ async fn a_lagging_follower_rejects_a_restored_directory() -> Result<()> {
 /// If a member and a copy of it run at the same time, the copy is rejected.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copied_directory_at_another_address_is_rejected() -> Result<()> {
-    let cluster = encrypted_cluster(ClusterConfig::new("copied")).await?;
-    let index = follower(&cluster).await?;
+    let cluster = encrypted_cluster("copied").await?;
+    let index = any_follower(&cluster).await?;
     let node = cluster.node(index);
-    ensure!(cluster.terminate(index).await?.success());
+    stop(&cluster, index).await?;
     let dir = cluster.scratch().join("copy");
     copy(&node.data_dir, &dir)?;
-    cluster.start(index)?;
-    cluster.settle(TIMEOUT).await?;
-    let mut config = node.process.config();
+    start_and_settle(&cluster, index).await?;
+    let clone =
+        Process::new(ProcessConfig { log: cluster.scratch().join("copy.log"), ..node.process.config() });
     let flag = |name: &str, value: String| format!("--{name}={value}").into();
-    let flags =
-        ["data-dir", "listen", "advertise", "http-listen", "bootstrap-members", "testing-nonces-file"];
-    let is_node_specific = |argument: &std::ffi::OsString| {
-        flags.iter().any(|flag| argument.to_string_lossy().starts_with(&format!("--{flag}=")))
-    };
-    config.arguments.retain(|argument| !is_node_specific(argument));
     let address = ports::free()?.to_string();
-    config.arguments.extend([
+    let flags = vec![
         flag("data-dir", dir.display().to_string()),
         flag("listen", address.clone()),
         flag("advertise", address),
@@ -317,9 +270,10 @@ async fn a_copied_directory_at_another_address_is_rejected() -> Result<()> {
         // The copy gets its own nonce file, which is checked together with all others. In a shared file, the two
         // processes would overwrite each other's records.
         flag("testing-nonces-file", dir.with_extension(nonces::SUFFIX).display().to_string()),
-    ]);
-    config.log = cluster.scratch().join("copy.log");
-    let clone = Process::new(config);
+    ];
+    let replaced =
+        ["--data-dir=", "--listen=", "--advertise=", "--http-listen=", "--bootstrap", "--testing-nonces"];
+    replace_flags(&clone, &replaced, flags);
     check_start_refused(&clone, &dir, EXIT_NOT_ADMITTED, "DataDirRolledBack", "").await?;
     // A copy of the current state.
     node.process.suspend()?;
@@ -341,7 +295,7 @@ fn check_unused(dir: &Path) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_emptied_directory_cannot_use_the_name_of_a_member() -> Result<()> {
-    let cluster = encrypted_cluster(ClusterConfig::new("emptied")).await?;
+    let cluster = encrypted_cluster("emptied").await?;
     let leader = cluster.leader(TIMEOUT).await?;
     // The node that created the cluster can also detect on its own that its directory was emptied, by asking the other
     // members.
@@ -351,24 +305,21 @@ async fn an_emptied_directory_cannot_use_the_name_of_a_member() -> Result<()> {
         [(other, ["DataDirRolledBack"].as_slice()), (founder, &["WrongNode", "DataDirRolledBack"])]
     {
         let node = cluster.node(index);
-        ensure!(cluster.terminate(index).await?.success());
+        stop(&cluster, index).await?;
         let saved = cluster.scratch().join("kept");
         copy(&node.data_dir, &saved)?;
         fs::remove_dir_all(&node.data_dir)?;
         cluster.start(index)?;
         let status = node.process.wait_for_exit(TIMEOUT).await?;
-        let tail = node.process.log_tail();
-        ensure!(status.code() == Some(EXIT_START_REFUSED), "{}\n{tail}", describe_exit(status));
-        let line =
-            tail.lines().rev().find(|line| line.starts_with("error: ")).context("no error was logged")?;
-        let named = names.iter().any(|name| line.starts_with(&format!("error: {name}: ")));
+        let line = logged_error(&node.process)?;
+        ensure!(status.code() == Some(EXIT_START_REFUSED), "{}: {line}", describe_exit(status));
+        let named = names.iter().any(|name| line.starts_with(&format!("{name}: ")));
         ensure!(named && line.contains("under a new name"), "{line}");
         check_unused(&node.data_dir)?;
         copy(&saved, &node.data_dir)?;
-        cluster.start(index)?;
-        cluster.settle(TIMEOUT).await?;
+        start_and_settle(&cluster, index).await?;
     }
-    check_value(&cluster, &cluster.node_indexes(), "sealed").await?;
+    check_value(&cluster, "sealed", "value").await?;
     cluster.check_digests().await?;
     cluster.finish().await
 }
@@ -377,17 +328,17 @@ async fn an_emptied_directory_cannot_use_the_name_of_a_member() -> Result<()> {
 /// were keys.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_lost_or_foreign_sidecar_is_rejected() -> Result<()> {
-    let cluster = encrypted_cluster(ClusterConfig::new("sidecar")).await?;
+    let cluster = encrypted_cluster("sidecar").await?;
     let copies = restart_after_copy(&cluster).await?;
     let index = copies.index;
     let (node, directory) = (cluster.node(index), DataDirectory::of(cluster.node(index)));
     let (dir, sidecar) = (&node.data_dir, directory.sidecar_path());
-    ensure!(cluster.terminate(index).await?.success());
+    stop(&cluster, index).await?;
     let newest = fs::read(&sidecar)?;
     let relative = sidecar.strip_prefix(dir)?;
     let foreign = cluster.node(cluster.others(index)[0]).data_dir.join(relative);
-    let check_refused = async |name: &str, expected_reason: &str| {
-        check_start_refused(&node.process, dir, EXIT_START_REFUSED, name, expected_reason).await
+    let check_refused = async |name: &str, reason: &str| {
+        check_start_refused(&node.process, dir, EXIT_START_REFUSED, name, reason).await
     };
     fs::copy(copies.earlier.join(relative), &sidecar)?;
     check_refused("DataDirRolledBack", "the sidecar names another start").await?;
@@ -400,40 +351,19 @@ async fn an_old_lost_or_foreign_sidecar_is_rejected() -> Result<()> {
     node.remove_state()?;
     check_refused("SidecarMissing", "the log contains entries of a cluster with keys").await?;
     fs::write(&sidecar, &newest)?;
-    cluster.start(index)?;
-    cluster.settle(TIMEOUT).await?;
+    start_and_settle(&cluster, index).await?;
     node.client().snapshot(true).await?;
-    ensure!(cluster.terminate(index).await?.success());
+    stop(&cluster, index).await?;
     let newest = fs::read(&sidecar)?;
     fs::remove_file(&sidecar)?;
     node.remove_state()?;
     check_refused("SidecarMissing", "the last snapshot shows").await?;
     // A start without encryption must be rejected as well.
-    let arguments = node.process.config().arguments;
-    let is_encryption_flag = |argument: &std::ffi::OsString| {
-        let argument = argument.to_string_lossy();
-        argument.starts_with("--kek=") || argument == "--encryption-enabled"
-    };
-    node.process.change(|config| config.arguments.retain(|argument| !is_encryption_flag(argument)));
+    replace_flags(&node.process, ENCRYPTION_FLAGS, Vec::new());
     check_refused("EncryptionNotEnabled", "the last snapshot shows").await?;
-    node.process.change(|config| config.arguments = arguments);
+    set_keks(&cluster, &cluster.kek_file(), None);
     fs::write(&sidecar, &newest)?;
-    cluster.start(index)?;
-    cluster.settle(TIMEOUT).await?;
+    start_and_settle(&cluster, index).await?;
     cluster.check_digests().await?;
-    cluster.finish().await
-}
-
-/// Without keys, a lost store is simply rebuilt.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_lost_store_without_keys_is_rebuilt() -> Result<()> {
-    let cluster = ClusterConfig::new("store-gone-clear").nodes(1).encrypted().start().await?;
-    let index = cluster.node_indexes()[0];
-    put(&cluster, &[index], "clear").await?;
-    ensure!(cluster.terminate(index).await?.success());
-    ensure!(cluster.node(index).remove_state()? == 1);
-    cluster.start(index)?;
-    cluster.settle(TIMEOUT).await?;
-    check_value(&cluster, &[index], "clear").await?;
     cluster.finish().await
 }

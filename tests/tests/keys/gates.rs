@@ -8,27 +8,22 @@
 //! admitted. Second, if a leader without the first rule has admitted the node, the preflight checks report both
 //! members. Third, no other member starts while both are in the cluster.
 
-use std::ffi::OsString;
-
 use anyhow::{Context, Result, ensure};
 use elastickv_proto::v1;
-use elastickv_tests::client::CallError;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
 use elastickv_tests::links::NodeIndex;
-use elastickv_tests::process::{ProcessConfig, describe_exit};
+use elastickv_tests::process::ProcessConfig;
 use elastickv_tests::test_slots;
 use elastickv_tests::transcripts::Operator;
 use elastickv_tests::wait::TIMEOUT;
 use elastickv_types::FullNodeId;
-use serde_json::Value;
 
-use crate::admin::{self, encryption};
+use crate::admin::{Blocker, CONFIRM_FLAGS, admin, blocker, blockers_in, encryption};
+use crate::common::{ENCRYPTION_FLAGS, EXIT_START_REFUSED, refused_start, replace_flags};
 
 const SKEW_MS: i64 = 60_000;
 /// The check for equal short ids, and its result.
 const SHORT_IDS: (&str, &str) = ("short-id-unique", "NodeIdCollision");
-/// The exit status of a rejected start.
-const EXIT_START_REFUSED: i32 = 3;
 
 /// A problem of a member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -74,23 +69,16 @@ impl MemberProblem {
     /// Change the configuration of a stopped node.
     fn inject(self, cluster: &Cluster, index: NodeIndex) -> Result<()> {
         let process = &cluster.node(index).process;
-        let change = |removed: &'static [&'static str], new: Vec<OsString>| {
-            process.change(move |config: &mut ProcessConfig| {
-                let is_removed = |argument: &OsString| {
-                    removed.iter().any(|removed| argument.to_string_lossy().starts_with(removed))
-                };
-                config.arguments.retain(|argument| !is_removed(argument));
-                config.arguments.extend(new);
-            });
-        };
         match self {
             MemberProblem::Unreachable => {}
-            MemberProblem::OldFormats => change(&[], vec!["--testing-lacks-format=envelopes".into()]),
-            MemberProblem::EncryptionDisabled => change(&["--encryption-enabled", "--kek"], Vec::new()),
+            MemberProblem::OldFormats => {
+                replace_flags(process, &[], vec!["--testing-lacks-format=envelopes".into()])
+            }
+            MemberProblem::EncryptionDisabled => replace_flags(process, ENCRYPTION_FLAGS, Vec::new()),
             MemberProblem::WrongKek => {
                 let other = cluster.scratch().join(format!("{}.kek", cluster.node(index).name));
                 kek::create(&other)?;
-                change(&["--encryption-enabled", "--kek"], kek::arguments(&other));
+                replace_flags(process, ENCRYPTION_FLAGS, kek::arguments(&other));
             }
             MemberProblem::ClockSkew => cluster.set_clock_offset(index, SKEW_MS)?,
         }
@@ -110,30 +98,10 @@ async fn restart_with(cluster: &Cluster, index: NodeIndex, problems: &[MemberPro
     Ok(())
 }
 
-/// The member (empty for problems of the whole cluster), the check, and the reason.
-type GateBlocker = (String, String, String);
-
-fn blocker(member: &str, check: &str, reason: &str) -> GateBlocker {
-    (member.to_owned(), check.to_owned(), reason.to_owned())
-}
-
-fn blockers(findings: &[v1::Finding]) -> Vec<GateBlocker> {
+pub fn blockers(findings: &[v1::Finding]) -> Vec<Blocker> {
     let blocking = findings.iter().filter(|finding| finding.verdict() == v1::Verdict::Blocks);
     let mut found: Vec<_> =
         blocking.map(|finding| blocker(&finding.member, &finding.check, &finding.reason)).collect();
-    found.sort();
-    found
-}
-
-/// The blockers in the output of the command line.
-fn blockers_in(document: &Value) -> Vec<GateBlocker> {
-    let findings =
-        document["data"]["findings"].as_array().or(document["data"]["judgement"]["findings"].as_array());
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let blocking = findings.into_iter().flatten().filter(|finding| finding["verdict"] == "blocks");
-    let mut found: Vec<_> = blocking
-        .map(|finding| (text(&finding["member"]), text(&finding["check"]), text(&finding["reason"])))
-        .collect();
     found.sort();
     found
 }
@@ -160,59 +128,35 @@ async fn protected_state(
 }
 
 /// Run the checks with each RPC and command, and compare the results.
-async fn check_rejected(cluster: &Cluster, leader: NodeIndex, expected: &[GateBlocker]) -> Result<()> {
+async fn check_rejected(cluster: &Cluster, leader: NodeIndex, expected: &[Blocker]) -> Result<()> {
     let client = cluster.node(leader).client();
     let (before, history) = protected_state(cluster, leader).await?;
     let log = client.status().await?.last_log_index;
 
     let result = client.check_gate(v1::OperationKind::EnableStorage).await?;
-    ensure!(
-        !result.passed && blockers(&result.findings) == expected,
-        "check: {:?}",
-        blockers(&result.findings)
-    );
-    let checked = encryption(cluster, "check storage-envelope").await?.expect_status(3)?;
-    ensure!(blockers_in(&checked) == expected, "encryption check: {checked}");
-    let confirm_flags = "--yes --expect-cluster test";
-    let rejected =
-        encryption(cluster, &format!("enable-storage-envelope {confirm_flags}")).await?.expect_status(3)?;
-    ensure!(
-        blockers_in(&rejected) == expected && rejected["changed"] == false,
-        "enable-storage-envelope: {rejected}"
-    );
+    let found = blockers(&result.findings);
+    ensure!(!result.passed && found == expected, "check: {found:?}");
+    let checked = encryption(cluster, "check storage-envelope", 3).await?;
+    ensure!(blockers_in(&checked)? == expected, "encryption check: {checked}");
+    let rejected = encryption(cluster, &format!("enable-storage-envelope {CONFIRM_FLAGS}"), 3).await?;
+    ensure!(blockers_in(&rejected)? == expected && rejected["changed"] == false, "enable: {rejected}");
     ensure!(client.status().await?.last_log_index == log, "a check proposed a log entry");
 
     let error = client.enable_storage().await.err().context("the checks passed")?;
     ensure!(error.is("GateRefused"), "{error}");
-    ensure!(refused_members(&error) == members(expected), "{:?}", error.metadata);
+    let mut members: Vec<_> = expected.iter().map(|(member, ..)| member.as_str()).collect();
+    members.retain(|member| !member.is_empty());
+    members.dedup();
+    ensure!(error.metadata.get("members") == Some(&members.join(",")), "{:?}", error.metadata);
     let (after, records) = protected_state(cluster, leader).await?;
     ensure!(after == before, "{after:?}, expected {before:?}");
-    ensure!(
-        records.len() == history.len() + 1,
-        "{} new records in the history",
-        records.len() - history.len()
-    );
+    ensure!(records.len() == history.len() + 1, "expected one new record in the history");
     let record = records.first().context("no record")?;
-    ensure!(
-        record.state() == v1::OperationState::Refused,
-        "the record does not say that the operation was rejected"
-    );
+    ensure!(record.state() == v1::OperationState::Refused, "the record shows no rejection");
     let found = record.judgement.as_ref().context("the record contains no result of the checks")?;
     ensure!(blockers(&found.findings) == expected, "record: {:?}", blockers(&found.findings));
     ensure!(record.actor == "anonymous@127.0.0.1", "{}", record.actor);
     Ok(())
-}
-
-fn members(blockers: &[GateBlocker]) -> Vec<String> {
-    let mut names: Vec<_> =
-        blockers.iter().map(|(member, _, _)| member.clone()).filter(|name| !name.is_empty()).collect();
-    names.dedup();
-    names
-}
-
-fn refused_members(error: &CallError) -> Vec<String> {
-    let listed = error.metadata.get("members").map(String::as_str).unwrap_or_default();
-    listed.split(',').map(str::to_owned).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -239,7 +183,6 @@ async fn preflight_checks_find_all_problems_and_change_nothing() -> Result<()> {
         let metric = format!("elastickv_encryption_gate_refusals_total{{check=\"{check}\"}} 1");
         ensure!(page.lines().any(|line| line == metric), "missing metric: {metric}");
     }
-    println!("found: {:?}", MemberProblem::ALL);
 
     let colliding = check_colliding_name(&cluster, leader).await?;
     let new_node = cluster.add_joining_node().await?;
@@ -247,7 +190,7 @@ async fn preflight_checks_find_all_problems_and_change_nothing() -> Result<()> {
     cluster.start(new_node)?;
     cluster.wait_for_answer(new_node, TIMEOUT).await?;
     let address = cluster.node(new_node).address.to_string();
-    admin::admin(&cluster, &format!("cluster add-learner n4 {address}")).await?.expect_status(0)?;
+    admin(&cluster, &format!("cluster add-learner n4 {address}"), 0).await?;
     let lenient = |config: &mut ProcessConfig| config.arguments.push("--testing-without=short-ids".into());
     cluster.node(third).process.change(lenient);
     restart_with(&cluster, third, &[]).await?;
@@ -268,13 +211,14 @@ async fn preflight_checks_find_all_problems_and_change_nothing() -> Result<()> {
     }
     all.sort();
     check_rejected(&cluster, leader, &all).await.context("all problems together")?;
-    println!("{} problems reported together", all.len());
     let check = "encryption check storage-envelope";
     let ended = operator.terminal_in(check, &[("COLUMNS", "120")])?.wait_for_exit(3).await?;
     operator.capture("encryption-check-problems", check, &[&ended.screen]);
     operator.compare_with_golden()?;
 
-    check_start_refused(&cluster, third, colliding).await?;
+    // A member refuses to start and names both nodes. Running members continue.
+    let error = refused_start(&cluster.node(third).process, EXIT_START_REFUSED, SHORT_IDS.1).await?;
+    ensure!(error.contains("n1") && error.contains(&cluster.node(colliding).name), "{error}");
     cluster.kill(&[colliding])?;
     cluster.remove(&[leader, second], colliding).await?;
     let result = cluster.node(leader).client().check_gate(v1::OperationKind::EnableStorage).await?;
@@ -291,9 +235,7 @@ async fn check_colliding_name(cluster: &Cluster, leader: NodeIndex) -> Result<St
     let colliding =
         names.find(|name| FullNodeId::of_name(name).short() == short).context("no colliding name")?;
     let configured = cluster.node(leader).client().status().await?.configuration_index;
-    let rejected = admin::admin(cluster, &format!("cluster add-learner {colliding} 127.0.0.1:1"))
-        .await?
-        .expect_status(3)?;
+    let rejected = admin(cluster, &format!("cluster add-learner {colliding} 127.0.0.1:1"), 3).await?;
     let text = rejected["error"]["message"].as_str().unwrap_or_default();
     ensure!(text.contains("short id"), "{rejected}");
     let now = cluster.node(leader).client().status().await?.configuration_index;
@@ -310,18 +252,4 @@ async fn admit(cluster: &mut Cluster, lenient: NodeIndex, name: &str) -> Result<
     cluster.add_learner(&members, colliding).await?;
     cluster.settle(TIMEOUT).await?;
     Ok(colliding)
-}
-
-/// Check that a member refuses to start and names both nodes. Running members continue.
-async fn check_start_refused(cluster: &Cluster, index: NodeIndex, colliding: NodeIndex) -> Result<()> {
-    let node = cluster.node(index);
-    cluster.start(index)?;
-    let status = node.process.wait_for_exit(TIMEOUT).await?;
-    let tail = node.process.log_tail();
-    ensure!(status.code() == Some(EXIT_START_REFUSED), "{}\n{tail}", describe_exit(status));
-    let line = tail.lines().rev().find(|line| line.starts_with("error: ")).context("no error was logged")?;
-    let names = [&cluster.node(NodeIndex(0)).name, &cluster.node(colliding).name];
-    let named = names.iter().all(|name| line.contains(name.as_str()));
-    ensure!(line.starts_with("error: NodeIdCollision: ") && named, "{line}");
-    Ok(())
 }

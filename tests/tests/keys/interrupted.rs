@@ -11,17 +11,15 @@ use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::wait::{self, TIMEOUT};
 use uuid::Uuid;
 
+use crate::common::{encrypt, leader_client};
+
 /// When to kill the leader: from before the first log entry to after the last.
 const DELAYS_MS: [u64; 8] = [0, 4, 8, 15, 30, 60, 120, 250];
 
 /// Send the request to the current leader until it returns a result.
-async fn rotate(cluster: &Cluster, purpose: DekPurpose, id: Uuid) -> Result<u64> {
-    let operation_id = Bytes::copy_from_slice(id.as_bytes());
-    let request = RotateDekRequest { purpose: purpose.into(), operation_id, ..Default::default() };
+async fn rotate(cluster: &Cluster, request: &RotateDekRequest) -> Result<u64> {
     wait::until("the rotation to end", TIMEOUT * 3, || async {
-        let leader = cluster.leader(TIMEOUT).await?;
-        let response = cluster.node(leader).client().rotate_dek(request.clone()).await?;
-        Ok(response.applied_index)
+        Ok(leader_client(cluster).await?.rotate_dek(request.clone()).await?.applied_index)
     })
     .await
 }
@@ -29,32 +27,26 @@ async fn rotate(cluster: &Cluster, purpose: DekPurpose, id: Uuid) -> Result<u64>
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rotation_with_a_killed_leader_creates_one_key() -> Result<()> {
     let cluster = ClusterConfig::new("killed-rotation").encrypted().start().await?;
-    let leader = cluster.leader(TIMEOUT).await?;
-    cluster.node(leader).client().enable_storage().await?;
-    cluster.node(leader).client().enable_raft().await?;
+    encrypt(&cluster).await?;
     for (round, delay) in DELAYS_MS.into_iter().enumerate() {
         let purpose = if round % 2 == 0 { DekPurpose::Storage } else { DekPurpose::Raft };
-        let (leader, id) = (cluster.leader(TIMEOUT).await?, Uuid::now_v7());
-        let client = cluster.node(leader).client();
-        let operation_id = Bytes::copy_from_slice(id.as_bytes());
+        let leader = cluster.leader(TIMEOUT).await?;
+        let operation_id = Uuid::now_v7().as_bytes().to_vec().into();
         let request = RotateDekRequest { purpose: purpose.into(), operation_id, ..Default::default() };
-        let in_flight = tokio::spawn(async move { client.rotate_dek(request).await });
+        let (client, first_attempt) = (cluster.node(leader).client(), request.clone());
+        let in_flight = tokio::spawn(async move { client.rotate_dek(first_attempt).await });
         tokio::time::sleep(Duration::from_millis(delay)).await;
         ensure!(cluster.kill(&[leader])? == 1);
         drop(in_flight.await?);
         cluster.start(leader)?;
-        let first = rotate(&cluster, purpose, id).await?;
-        ensure!(rotate(&cluster, purpose, id).await? == first, "a repeated request returned another result");
+        let first = rotate(&cluster, &request).await?;
+        ensure!(rotate(&cluster, &request).await? == first, "a repeated request returned another result");
         cluster.settle(TIMEOUT).await?;
-        let status = cluster.node(cluster.leader(TIMEOUT).await?).client().encryption_status().await?;
+        let status = leader_client(&cluster).await?.encryption_status().await?;
         ensure!(status.keys.len() == 3 + round, "{} keys after {} rotations", status.keys.len(), round + 1);
         ensure!(status.keys.iter().all(|key| key.state() != KeyState::Installed));
         ensure!(status.running.is_none());
-        cluster
-            .node(leader)
-            .client()
-            .put(Bytes::from(format!("round-{round}")), "kept".into(), Bytes::new())
-            .await?;
+        cluster.node(leader).client().put(format!("{round}").into(), "kept".into(), Bytes::new()).await?;
     }
     cluster.check_digests().await?;
     cluster.finish().await

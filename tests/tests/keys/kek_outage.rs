@@ -5,24 +5,23 @@
 //! the KEK is available again, or be refused with a specific error. After a refusal, repeating the operation must
 //! succeed.
 
-use std::fmt;
 use std::fs;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
-use bytes::Bytes;
+use anyhow::{Context, Result, ensure};
 use elastickv_proto::DekPurpose;
 use elastickv_tests::client::Consistency::Linearizable;
 use elastickv_tests::client::{CallError, Client};
-use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
+use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::verify::verify;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::workload::{WorkloadWriters, WriterConfig};
 use elastickv_tests::{scale, test_slots};
-use elastickv_types::{FullNodeId, NodeName};
+use elastickv_types::FullNodeId;
 use futures_util::future::try_join_all;
 
+use crate::common::{all_clients, check_value, encrypt, leader_client, put, stop, stop_all};
 use crate::data_directory::DataDirectory;
 
 const OUTAGE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(90));
@@ -54,123 +53,83 @@ impl EncryptionOperation {
             EncryptionOperation::Rewrap => client.rewrap().await.map(drop),
         }
     }
-
-    /// Run the operations that must be completed before this one.
-    async fn prepare(self, client: &Client) -> Result<()> {
-        if !matches!(self, EncryptionOperation::EncryptRows) {
-            client.enable_storage().await?;
-            client.enable_raft().await?;
-        }
-        Ok(())
-    }
-}
-
-async fn leader(cluster: &Cluster) -> Result<Client> {
-    Ok(cluster.node(cluster.leader(TIMEOUT).await?).client())
 }
 
 fn set_kek_faults(cluster: &Cluster, fault: Option<&str>) -> Result<()> {
     cluster.node_indexes().into_iter().try_for_each(|index| cluster.set_kek_fault(index, fault))
 }
 
-fn failed_calls(cluster: &Cluster) -> Vec<String> {
-    cluster.node_indexes().into_iter().flat_map(|index| cluster.failed_kek_calls(index)).collect()
+fn failed_calls(cluster: &Cluster) -> usize {
+    cluster.node_indexes().into_iter().map(|index| cluster.failed_kek_calls(index).len()).sum()
 }
 
 /// Check that there are no temporary files next to the sidecar, and that the sidecar is valid.
-fn check_sidecar_files(cluster: &Cluster, index: NodeIndex) -> Result<()> {
-    let directory = DataDirectory::of(cluster.node(index));
-    let dir = directory.sidecar_path().parent().context("the sidecar has no parent directory")?.to_owned();
-    let names = |dir| -> Result<Vec<_>> { fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name())).collect() };
-    let found = if dir.exists() { names(dir)? } else { Vec::new() };
-    ensure!(found.iter().all(|name| name == "keys.json"), "{found:?}");
-    if !found.is_empty() {
-        directory.sidecar()?;
+fn check_sidecar_files(cluster: &Cluster) -> Result<()> {
+    for node in cluster.nodes() {
+        let dir = node.data_dir.join("encryption");
+        if !dir.exists() {
+            continue;
+        }
+        for entry in fs::read_dir(dir)? {
+            let name = entry?.file_name();
+            ensure!(name == "keys.json", "{} has the file {name:?}", node.name);
+            DataDirectory::of(node).sidecar()?;
+        }
     }
     Ok(())
 }
 
-/// The result of an outage.
-struct Outage {
-    failed_calls: Vec<String>,
-    acknowledged: usize,
-    refused: Option<String>,
-}
-
-impl fmt::Display for Outage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let first = self.failed_calls.first().map_or("", String::as_str);
-        let outcome = self.refused.as_deref().unwrap_or("done");
-        write!(
-            f,
-            "{} calls failed, the first at {first:?}; {} writes were acknowledged; {outcome}",
-            self.failed_calls.len(),
-            self.acknowledged
-        )
-    }
-}
-
-/// Run an operation during a KEK outage that begins at a certain call. Returns `None` if the operation ends before that
-/// call.
+/// Run an operation during a KEK outage that begins at a certain call. Returns the number of acknowledged writes, or
+/// `None` if the operation ends before that call.
 async fn run_during_outage(
     cluster: &Cluster,
     operation: EncryptionOperation,
     fault: &str,
-) -> Result<Option<Outage>> {
-    let client = leader(cluster).await?;
-    operation.prepare(&client).await?;
-    let clients: Vec<_> = cluster.nodes().iter().map(|node| node.client()).collect();
-    let writers = WorkloadWriters::start(&clients, WriterConfig { writers: 4, ..WriterConfig::default() });
+) -> Result<Option<usize>> {
+    if !matches!(operation, EncryptionOperation::EncryptRows) {
+        encrypt(cluster).await?;
+    }
+    let client = leader_client(cluster).await?;
+    let load = WriterConfig { writers: 4, ..WriterConfig::default() };
+    let writers = WorkloadWriters::start(&all_clients(cluster), load);
     let progress = writers.progress();
     progress.wait_for_acknowledged(MIN_WRITES, TIMEOUT).await?;
-    let before = failed_calls(cluster).len();
+    let before = failed_calls(cluster);
     set_kek_faults(cluster, Some(fault))?;
     let operation_client = client.clone();
     let mut running = tokio::spawn(async move { operation.run(&operation_client).await });
     let started_at = Instant::now();
     let mut result = None;
     while started_at.elapsed() < outage_duration() {
-        progress
-            .wait_for_acknowledged(MIN_WRITES, TIMEOUT)
-            .await
-            .with_context(|| format!("{operation:?}, {fault}"))?;
+        progress.wait_for_acknowledged(MIN_WRITES, TIMEOUT).await?;
         if result.is_none()
             && let Ok(outcome) = tokio::time::timeout(CHECK_INTERVAL, &mut running).await
         {
             result = Some(outcome?);
         }
-        if result.is_some() && failed_calls(cluster).len() == before {
+        if result.is_some() && failed_calls(cluster) == before {
             set_kek_faults(cluster, None)?;
             writers.finish().await;
             return Ok(None);
         }
     }
-    for index in cluster.node_indexes() {
-        check_sidecar_files(cluster, index)?;
-    }
+    check_sidecar_files(cluster)?;
     set_kek_faults(cluster, None)?;
     let result = match result {
         Some(result) => result,
         None => running.await?,
     };
-    let refused = match result {
-        Ok(()) => None,
-        Err(error) => {
-            ensure!(!error.reason.is_empty(), "{operation:?}, {fault}: the error has no name: {error}");
-            leader(cluster).await?;
-            operation.run(&client).await.with_context(|| format!("{operation:?}, {fault}: repeated"))?;
-            Some(error.to_string())
-        }
-    };
+    if let Err(error) = result {
+        ensure!(!error.reason.is_empty(), "the error has no name: {error}");
+        cluster.leader(TIMEOUT).await?;
+        operation.run(&client).await.context("the repeated operation failed")?;
+    }
     let history = writers.finish().await;
     let content = client.scan_all(Linearizable).await?;
     let findings = verify(&history, &content);
-    ensure!(findings.is_clean(), "{operation:?}, {fault}: {findings}");
-    for index in cluster.node_indexes() {
-        check_sidecar_files(cluster, index)?;
-    }
-    let failed_calls = failed_calls(cluster).split_off(before);
-    Ok(Some(Outage { failed_calls, acknowledged: history.acknowledged(), refused }))
+    ensure!(findings.is_clean(), "{findings}");
+    check_sidecar_files(cluster)?;
+    Ok(Some(history.acknowledged()))
 }
 
 /// On a slow machine, the preflight checks may run again, because a member does not respond in time.
@@ -187,28 +146,17 @@ async fn test_every_call(operation: EncryptionOperation, calls: usize) -> Result
         cases.extend(modes.iter().map(|mode| format!("{mode} {call}")));
     }
     cases.push(format!("fail {}", calls + REPEATED_CHECKS * CALLS_PER_CHECK));
-    let outages = try_join_all(cases.iter().map(async |fault| {
+    let outages = cases.iter().map(async |fault| {
         let label = format!("away-{operation:?}-{}", fault.replace(' ', "-"));
         let cluster = ClusterConfig::new(&label).nodes(1).encrypted().start().await?;
-        let outage = run_during_outage(&cluster, operation, fault).await?;
-        cluster.finish().await?;
-        anyhow::Ok(outage)
-    }))
-    .await?;
-    for (number, (fault, outage)) in cases.iter().zip(&outages).enumerate() {
-        match outage {
-            Some(outage) => println!("{operation:?}, {fault}: {outage}"),
-            None => println!("{operation:?}, {fault}: no call failed"),
-        }
-        let is_last = number + 1 == cases.len();
-        ensure!(
-            outage.is_some() != is_last,
-            "{operation:?} should make {calls} calls, but not with {fault:?}"
-        );
-        let has_enough_writes = |outage: &Outage| outage.acknowledged as u64 >= 3 * MIN_WRITES;
-        ensure!(outage.as_ref().is_none_or(has_enough_writes), "{fault}: the writes did not continue");
-    }
-    Ok(())
+        let writes = run_during_outage(&cluster, operation, fault).await.with_context(|| label.clone())?;
+        println!("{label}: acknowledged writes: {writes:?}");
+        let is_last = Some(fault) == cases.last();
+        ensure!(writes.is_some() != is_last, "{label}: the operation should make {calls} calls");
+        ensure!(writes.is_none_or(|writes| writes as u64 >= 3 * MIN_WRITES), "{label}: the writes stopped");
+        cluster.finish().await
+    });
+    try_join_all(outages).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -241,8 +189,7 @@ async fn three_nodes_continue_during_a_kek_outage() -> Result<()> {
     {
         // Each case needs a new cluster, because the check of the data would not expect the writes of the other case.
         let cluster = ClusterConfig::new(&format!("away-from-all-{operation:?}")).encrypted().start().await?;
-        let outage = run_during_outage(&cluster, operation, fault).await?.context("no call failed")?;
-        println!("three nodes, {operation:?}: {outage}");
+        run_during_outage(&cluster, operation, fault).await?.context("no call failed")?;
         cluster.check_digests().await?;
         cluster.finish().await?;
     }
@@ -254,23 +201,21 @@ async fn three_nodes_continue_during_a_kek_outage() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn leaders_without_the_kek_hand_over_to_a_node_that_can_encrypt() -> Result<()> {
     let cluster = ClusterConfig::new("away-leader").encrypted().start().await?;
-    EncryptionOperation::Rotate.prepare(&leader(&cluster).await?).await?;
+    encrypt(&cluster).await?;
     // A leader tries this node last when it chooses a successor.
-    let with_kek = cluster.nodes().iter().max_by_key(|node| id_of(node)).context("no nodes")?.index;
+    let with_kek =
+        cluster.nodes().iter().max_by_key(|node| FullNodeId::of_name(&node.name)).context("no nodes")?.index;
     let without_kek = cluster.others(with_kek);
     for &index in &without_kek {
-        ensure!(cluster.terminate(index).await?.success());
+        stop(&cluster, index).await?;
         cluster.set_kek_fault(index, Some("fail"))?;
         cluster.start(index)?;
         wait_until_waiting_for_key(&cluster, index).await?;
     }
     cluster.transfer_leadership(without_kek[0], TIMEOUT).await?;
     for number in 0..MIN_WRITES {
-        wait::until("a write to be acknowledged", TIMEOUT, || async {
-            let key = Bytes::from(format!("number-{number}"));
-            Ok(leader(&cluster).await?.put(key, "value".into(), Bytes::new()).await?)
-        })
-        .await?;
+        let key = format!("number-{number}");
+        wait::until("a write to be acknowledged", TIMEOUT, || put(&cluster, &key, "value")).await?;
     }
     ensure!(cluster.leader(TIMEOUT).await? == with_kek, "the leader cannot encrypt");
     check_restart_while_waiting(&cluster, without_kek[0]).await?;
@@ -290,20 +235,10 @@ async fn check_restart_while_waiting(cluster: &Cluster, index: NodeIndex) -> Res
         Ok(())
     })
     .await?;
-    let started_at = Instant::now();
-    ensure!(
-        cluster.terminate(index).await?.success(),
-        "the node did not stop cleanly\n{}",
-        node.process.log_tail()
-    );
-    println!("a node that waited for a key stopped within {:.1?}", started_at.elapsed());
+    stop(cluster, index).await?;
     ensure!(!node.process.log().contains("the shutdown took too long"), "the shutdown was aborted");
     cluster.start(index)?;
     wait_until_waiting_for_key(cluster, index).await
-}
-
-fn id_of(node: &Node) -> Option<FullNodeId> {
-    node.name.parse().ok().map(|name: NodeName| name.full_id())
 }
 
 /// Wait until the node reports that it waits for a key.
@@ -322,13 +257,11 @@ async fn wait_until_waiting_for_key(cluster: &Cluster, index: NodeIndex) -> Resu
 async fn a_cluster_that_starts_without_the_kek_waits_and_reports_it() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = ClusterConfig::new("away-start").encrypted().start().await?;
-    EncryptionOperation::Rotate.prepare(&leader(&cluster).await?).await?;
-    leader(&cluster).await?.put("kept".into(), "value".into(), Bytes::new()).await?;
+    encrypt(&cluster).await?;
+    put(&cluster, "kept", "value").await?;
     for fault in ["fail 0", "hang 0", "fail 1", "hang 1"] {
-        for index in cluster.node_indexes() {
-            ensure!(cluster.terminate(index).await?.success());
-        }
-        let before = failed_calls(&cluster).len();
+        stop_all(&cluster).await?;
+        let before = failed_calls(&cluster);
         set_kek_faults(&cluster, Some(fault))?;
         cluster.start_all()?;
         let started_at = Instant::now();
@@ -338,8 +271,8 @@ async fn a_cluster_that_starts_without_the_kek_waits_and_reports_it() -> Result<
         loop {
             for index in cluster.node_indexes() {
                 wait_until_waiting_for_key(&cluster, index).await?;
-                check_sidecar_files(&cluster, index)?;
             }
+            check_sidecar_files(&cluster)?;
             if started_at.elapsed() >= length {
                 break;
             }
@@ -347,14 +280,10 @@ async fn a_cluster_that_starts_without_the_kek_waits_and_reports_it() -> Result<
         }
         set_kek_faults(&cluster, None)?;
         cluster.settle(TIMEOUT).await?;
-        let failed_calls = failed_calls(&cluster).len() - before;
-        println!("a start, {fault}: {failed_calls} calls failed in {:.1?}", started_at.elapsed());
+        let failed_calls = failed_calls(&cluster) - before;
         ensure!(failed_calls >= 3, "{fault}: only {failed_calls} calls failed");
-        let found = leader(&cluster).await?.get("kept".into(), Linearizable).await?;
-        if found.as_deref() != Some(b"value") {
-            bail!("{fault}: the value is {found:?}");
-        }
-        leader(&cluster).await?.put(fault.to_owned().into(), "value".into(), Bytes::new()).await?;
+        check_value(&cluster, "kept", "value").await?;
+        put(&cluster, fault, "value").await?;
     }
     cluster.check_digests().await?;
     cluster.finish().await

@@ -17,7 +17,6 @@ use elastickv_proto::v1::Role as RaftRole;
 use elastickv_proto::v1::encryption_stage::Name;
 use elastickv_sys::failpoints::{Failpoint, Misbehavior};
 use elastickv_tests::canaries::{Canary, CanarySearch, FoundCanaries};
-use elastickv_tests::client::Client;
 use elastickv_tests::client::Consistency::Linearizable;
 use elastickv_tests::client::request_id;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node, control_group};
@@ -27,8 +26,9 @@ use elastickv_tests::wait::{self, PermanentError, TIMEOUT};
 use elastickv_tests::{nemesis, scale, test_slots};
 use elastickv_types::Timestamp;
 
+use crate::common::{leader_client, stop_all};
 use crate::failpoints::cluster_under_load::{ClusterUnderLoad, FailureKind, NodeFailure};
-use crate::failpoints::command::KeyCommand;
+use crate::failpoints::command::{KeyCommand, run_once_commands};
 use crate::failpoints::encryption_state::wait_for_same_state;
 use crate::failpoints::failures_at_each_hit;
 use crate::failpoints::table::NodeRole;
@@ -59,32 +59,21 @@ async fn cutovers_and_rotations_survive_a_leader_change_at_every_point() -> Resu
     let _slot = test_slots::acquire().await?;
     let seed = nemesis::seed();
     let failures = if scale::pick(false, true) { all_failures().await? } else { default_failures() };
-    let mut remaining: Vec<Vec<NodeFailure>> = COMMANDS
-        .map(|command| failures.iter().copied().filter(|failure| failure.command == command).collect())
-        .into();
-    let mut hits = 0;
-    while remaining.iter().any(|failures| !failures.is_empty()) {
+    let (mut remaining, mut hits) = (failures.clone(), 0);
+    while !remaining.is_empty() {
         let mut running = ClusterUnderLoad::start_with_transactions("leaders", seed).await?;
         KeyCommand::Bootstrap.run_until_done(&running.cluster).await?;
-        for (failures, command) in remaining.iter_mut().zip(COMMANDS) {
-            match failures.pop() {
-                Some(failure) => running.inject(failure).await?,
-                None if KeyCommand::ONCE.contains(&command) => {
-                    command.run_until_done(&running.cluster).await?;
-                }
-                None => {}
-            }
-        }
+        running.inject_one_per_command(&COMMANDS, &mut remaining).await?;
         let summary = running.finish().await?;
         println!("{summary}");
         summary.require(&RequiredMinimums {
             acknowledged_share: 30.0,
             overlapping_share: 1.0,
-            ..RequiredMinimums::default()
+            ..Default::default()
         })?;
         hits += summary.effective_failures;
     }
-    println!("the leader was lost at {hits} points");
+
     ensure!(hits == failures.len(), "only {hits} of {} failures took effect", failures.len());
     Ok(())
 }
@@ -112,8 +101,8 @@ async fn all_failures() -> Result<Vec<NodeFailure>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_applies_the_cutover_before_it_proposes() -> Result<()> {
-    let (cluster, found) = change_leader_before_cutover(ClusterConfig::new("late-marker"), TIMEOUT).await?;
-    let found = found?;
+    let cluster = ClusterConfig::new("late-marker").encrypted().with_fault_points().start().await?;
+    let found = write_to_lagging_leader(&cluster, TIMEOUT).await?;
     ensure!(found.canaries() == 0, "plaintext after the cutover: {found}");
     cluster.finish().await
 }
@@ -121,9 +110,8 @@ async fn a_new_leader_applies_the_cutover_before_it_proposes() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn control_without_the_readiness_wait_a_new_leader_writes_plaintext() -> Result<()> {
     let config = ClusterConfig::new("no-readiness").setting("testing-without", "readiness");
-    let (cluster, found) = change_leader_before_cutover(config, TIMEOUT).await?;
-    let found = found?;
-    println!("control, without readiness: {found}");
+    let cluster = config.encrypted().with_fault_points().start().await?;
+    let found = write_to_lagging_leader(&cluster, TIMEOUT).await?;
     ensure!(found.canaries() > 0, "the control run must write plaintext: {found}");
     cluster.abandon();
     Ok(())
@@ -132,14 +120,11 @@ async fn control_without_the_readiness_wait_a_new_leader_writes_plaintext() -> R
 #[tokio::test(flavor = "multi_thread")]
 async fn control_a_cutover_whose_own_entry_must_be_encrypted_never_completes() -> Result<()> {
     let config = ClusterConfig::new("not-strictly").setting("testing-without", "strictly-above");
-    let (cluster, found) = change_leader_before_cutover(config, CONTROL_TIMEOUT).await?;
+    let cluster = config.encrypted().with_fault_points().start().await?;
+    let result = write_to_lagging_leader(&cluster, CONTROL_TIMEOUT).await;
     cluster.abandon();
-    let error = match found {
-        Ok(found) => bail!("the control run must not reach the cutover: {found}"),
-        Err(error) => format!("{error:#}"),
-    };
-    println!("control, without strictly-above: {error}");
-    ensure!(error.contains(NO_CUTOVER_MESSAGE), "{error}");
+    let error = result.err().context("the control run must not reach the cutover")?;
+    ensure!(format!("{error:#}").contains(NO_CUTOVER_MESSAGE), "{error:#}");
     Ok(())
 }
 
@@ -148,20 +133,8 @@ const NO_CUTOVER_MESSAGE: &str = "the cutover did not happen";
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Pause a follower before it applies the cutover, make it the leader, and write to it. Then search all files for the
-/// written values, and return the result.
-async fn change_leader_before_cutover(
-    config: ClusterConfig,
-    limit: Duration,
-) -> Result<(Cluster, Result<FoundCanaries>)> {
-    let cluster = config.encrypted().with_fault_points().start().await?;
-    let found = match write_to_lagging_leader(&cluster, limit).await {
-        Ok(canaries) => search(&cluster, &canaries).await,
-        Err(error) => Err(error),
-    };
-    Ok((cluster, found))
-}
-
-async fn write_to_lagging_leader(cluster: &Cluster, limit: Duration) -> Result<Vec<Canary>> {
+/// written values.
+async fn write_to_lagging_leader(cluster: &Cluster, limit: Duration) -> Result<FoundCanaries> {
     KeyCommand::EnableStorage.run_until_done(cluster).await?;
     let leader = cluster.settle(TIMEOUT).await?;
     let lagging = cluster.others(leader)[0];
@@ -177,12 +150,8 @@ async fn write_to_lagging_leader(cluster: &Cluster, limit: Duration) -> Result<V
     make_leader(cluster, leader, lagging).await?;
     let canaries: Vec<Canary> = (0..CANARIES).map(|_| rand::random()).collect();
     let rejected = AtomicUsize::new(0);
-    let written = futures_util::future::try_join_all(
-        canaries
-            .iter()
-            .enumerate()
-            .map(|(number, canary)| write_canary(cluster, lagging, number, canary, &rejected)),
-    );
+    let write = |(number, canary)| write_canary(cluster.node(lagging), number, canary, &rejected);
+    let written = futures_util::future::try_join_all(canaries.iter().enumerate().map(write));
     let released = async {
         wait::until("the new leader to reject or propose a write", TIMEOUT, || async {
             let mut count = rejected.load(Ordering::Relaxed);
@@ -202,21 +171,12 @@ async fn write_to_lagging_leader(cluster: &Cluster, limit: Duration) -> Result<V
     let encryption_state = wait_for_same_state(cluster).await?;
     ensure!(encryption_state.stage == Name::FullySealed, "the stage is {encryption_state:?}");
     for (number, canary) in canaries.iter().enumerate() {
-        let leader = cluster.leader(TIMEOUT).await?;
-        let stored = cluster.node(leader).client().get(key_of(number), Linearizable).await?;
+        let stored = leader_client(cluster).await?.get(key_of(number), Linearizable).await?;
         ensure!(stored.as_deref() == Some(canary.as_slice()), "write {number} is lost");
     }
     cluster.check_digests().await?;
-    let mut wrong_forms = 0;
-    for node in cluster.nodes() {
-        wrong_forms += node.fault_points.count(wrong_form, "passed")?;
-    }
-    println!(
-        "{} values were written through {}; {wrong_forms} entries were in the wrong form",
-        CANARIES,
-        cluster.node(lagging).name
-    );
-    Ok(canaries)
+    stop_all(cluster).await?;
+    CanarySearch::of(&canaries)?.below(cluster.scratch())
 }
 
 /// Wait until the leader has applied the cutover. Fails if the operation ends without it.
@@ -224,13 +184,9 @@ async fn wait_for_cutover(leader: &Node) -> Result<()> {
     let cutover = wait::until("the leader to apply the cutover", TIMEOUT, || async {
         let status = leader.client().encryption_status().await?;
         let stage = status.facts.and_then(|facts| facts.stage).unwrap_or_default().name();
-        if stage != Name::FullySealed && status.running.is_none() {
-            bail!(PermanentError(format!(
-                "the operation has ended, and the stage is {}",
-                stage.as_str_name()
-            )));
-        }
-        ensure!(stage == Name::FullySealed, "the stage is {}", stage.as_str_name());
+        let is_done = stage == Name::FullySealed;
+        ensure!(is_done || status.running.is_some(), PermanentError("the operation has ended".to_owned()));
+        ensure!(is_done, "the stage is {}", stage.as_str_name());
         Ok(())
     });
     cutover.await.context(NO_CUTOVER_MESSAGE)
@@ -254,14 +210,8 @@ fn key_of(number: usize) -> Bytes {
 }
 
 /// Write a value through one node, and repeat the request with the same id until it is acknowledged.
-async fn write_canary(
-    cluster: &Cluster,
-    via: NodeIndex,
-    number: usize,
-    canary: &Canary,
-    rejected: &AtomicUsize,
-) -> Result<()> {
-    let client: Client = cluster.node(via).new_client()?;
+async fn write_canary(via: &Node, number: usize, canary: &Canary, rejected: &AtomicUsize) -> Result<()> {
+    let client = via.new_client()?;
     let id = request_id();
     wait::until("the value to be acknowledged", TIMEOUT, || async {
         let put = client.put(key_of(number), Bytes::copy_from_slice(canary), id.clone()).await;
@@ -274,20 +224,11 @@ async fn write_canary(
     .await
 }
 
-async fn search(cluster: &Cluster, canaries: &[Canary]) -> Result<FoundCanaries> {
-    for index in cluster.node_indexes() {
-        ensure!(cluster.terminate(index).await?.success());
-    }
-    CanarySearch::of(canaries)?.below(cluster.scratch())
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_plaintext_entry_after_the_cutover_is_proposed_again_encrypted() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let running = ClusterUnderLoad::start_with_transactions("forced-clear", nemesis::seed()).await?;
-    for command in KeyCommand::ONCE {
-        command.run_until_done(&running.cluster).await?;
-    }
+    run_once_commands(&running.cluster).await?;
     for round in 1..=PLAINTEXT_ENTRIES {
         let leader = running.cluster.settle(TIMEOUT).await?;
         propose_plaintext(&running.cluster, leader).await?;
@@ -309,13 +250,8 @@ async fn a_plaintext_entry_after_the_cutover_is_proposed_again_encrypted() -> Re
         let group = control_group(&node.client().describe().await?)?;
         ensure!([RaftRole::Leader, RaftRole::Follower].contains(&group.role()), "{} has stopped", node.name);
     }
-    let summary = running.finish().await?;
-    println!("{} entries were proposed as plaintext after the cutover; {summary}", PLAINTEXT_ENTRIES + 1);
-    summary.require(&RequiredMinimums {
-        acknowledged: 50,
-        acknowledged_share: 90.0,
-        ..RequiredMinimums::default()
-    })
+    let minimums = RequiredMinimums { acknowledged: 50, acknowledged_share: 90.0, ..Default::default() };
+    running.finish().await?.require(&minimums)
 }
 
 /// The entry is proposed again with a new timestamp, because a client may have read at a timestamp after the
@@ -325,9 +261,7 @@ async fn a_write_that_is_proposed_again_gets_a_timestamp_after_concurrent_reads(
     // The timestamps of a single node follow the clock of this machine, because no other leader has raised
     // them.
     let cluster = ClusterConfig::new("turned-away").nodes(1).encrypted().with_fault_points().start().await?;
-    for command in KeyCommand::ONCE {
-        command.run_until_done(&cluster).await?;
-    }
+    run_once_commands(&cluster).await?;
     for attempt in 1..=ATTEMPTS {
         if read_first(&cluster.nodes()[0], attempt).await? {
             return cluster.finish().await;

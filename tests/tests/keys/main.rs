@@ -11,6 +11,7 @@
 mod admin;
 mod all_steps;
 mod bad_requests;
+mod common;
 mod data_directory;
 mod disks;
 mod enabling;

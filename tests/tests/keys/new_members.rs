@@ -3,17 +3,17 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_proto::DekPurpose;
 use elastickv_tests::canaries::{Canary, CanarySearch, FoundCanaries};
-use elastickv_tests::client::Client;
 use elastickv_tests::client::Consistency::Stale;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::wait::{self, TIMEOUT};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
+use crate::common::{any_follower, encrypt, leader_client, stop, stop_all};
 use crate::data_directory::DataDirectory;
 use crate::rewrite::setup::RowCounts;
 
@@ -31,13 +31,9 @@ fn key(prefix: &str, number: usize) -> Bytes {
     format!("{prefix}/{number:04}").into()
 }
 
-async fn leader(cluster: &Cluster) -> Result<Client> {
-    Ok(cluster.node(cluster.leader(TIMEOUT).await?).client())
-}
-
 impl WrittenValues {
     async fn new(cluster: &Cluster, prefix: &'static str) -> Result<Self> {
-        let client = leader(cluster).await?;
+        let client = leader_client(cluster).await?;
         let values: Vec<Canary> = (0..CANARIES).map(|_| rand::random()).collect();
         let puts = values.iter().enumerate().map(|(number, value)| {
             let (key, value) = (key(prefix, number), Bytes::copy_from_slice(value));
@@ -69,13 +65,10 @@ impl WrittenValues {
 
 /// Add a new node as a learner, optionally without one of its safety rules.
 async fn join(cluster: &mut Cluster, disabled_rule: Option<&str>) -> Result<NodeIndex> {
-    let members: Vec<NodeIndex> =
-        cluster.nodes().iter().filter(|node| node.is_running()).map(|node| node.index).collect();
+    let members = cluster.node_indexes();
     let index = cluster.add_joining_node().await?;
-    cluster.node(index).process.change(|config| {
-        config.arguments.retain(|argument| !argument.to_string_lossy().starts_with("--testing-without="));
-        config.arguments.extend(disabled_rule.map(|rule| format!("--testing-without={rule}").into()));
-    });
+    let flag = disabled_rule.map(|rule| format!("--testing-without={rule}").into());
+    cluster.node(index).process.change(|config| config.arguments.extend(flag));
     cluster.start(index)?;
     cluster.add_learner(&members, index).await?;
     Ok(index)
@@ -114,99 +107,60 @@ async fn new_members_of_an_encrypted_cluster_never_store_plaintext() -> Result<(
     let mut cluster = ClusterConfig::new("join-stages").encrypted().start().await?;
     let clear = WrittenValues::new(&cluster, "clear").await?;
     let mut joined = vec![join(&mut cluster, None).await?];
-    leader(&cluster).await?.bootstrap_encryption(Default::default()).await?;
+    leader_client(&cluster).await?.bootstrap_encryption(Default::default()).await?;
     let bootstrapped = WrittenValues::new(&cluster, "bootstrapped").await?;
     joined.push(join(&mut cluster, None).await?);
-    leader(&cluster).await?.enable_storage().await?;
+    leader_client(&cluster).await?.enable_storage().await?;
     let rows = WrittenValues::new(&cluster, "rows").await?;
     joined.push(join(&mut cluster, None).await?);
-    leader(&cluster).await?.enable_raft().await?;
+    leader_client(&cluster).await?.enable_raft().await?;
     let entries = WrittenValues::new(&cluster, "entries").await?;
     joined.push(join(&mut cluster, None).await?);
     let members = cluster.node_indexes();
     cluster.promote(&members, joined[2]).await?;
     cluster.promote(&members, joined[3]).await?;
     let last = WrittenValues::new(&cluster, "last").await?;
-    for &index in &joined {
-        for written in [&clear, &bootstrapped, &rows, &entries, &last] {
-            written.wait_until_stored(&cluster, index).await?;
-        }
-        check_same_keys(&cluster, index).await?;
-    }
-    cluster.check_digests().await?;
-    let written = [&clear, &bootstrapped, &rows, &entries, &last];
-    check_plaintext_rows(&cluster, &joined).await?;
-    stop_all(&cluster).await?;
-    check_found_values(&cluster, &joined, written, "before a restart")?;
+    check_new_members(&cluster, &joined, [&clear, &bootstrapped, &rows, &entries, &last]).await?;
 
     cluster.start_all()?;
     cluster.settle(TIMEOUT).await?;
     let later = WrittenValues::new(&cluster, "later").await?;
-    for &index in &joined {
-        later.wait_until_stored(&cluster, index).await?;
-        check_same_keys(&cluster, index).await?;
-    }
-    cluster.check_digests().await?;
-    check_plaintext_rows(&cluster, &joined).await?;
-    stop_all(&cluster).await?;
     let written = [&clear, &bootstrapped, &rows, &entries, &later];
-    check_found_values(&cluster, &joined, written, "after a restart")?;
+    check_new_members(&cluster, &joined, written).await.context("after a restart")?;
     cluster.finish().await
 }
 
 /// The stage of the cluster when each of the new nodes joined.
 const STAGES: [&str; 4] = ["clear", "bootstrapped", "rows encrypted", "log encrypted"];
 
-fn is_encrypted(stage: &str) -> bool {
-    stage.ends_with("encrypted")
-}
-
-async fn stop_all(cluster: &Cluster) -> Result<()> {
-    for index in cluster.node_indexes() {
-        ensure!(cluster.terminate(index).await?.success());
-    }
-    Ok(())
-}
-
-/// Count the plaintext rows of the new nodes. A node that joined after the cutover of the rows must have no
-/// plaintext rows, not even for older data. The other nodes show that the count does find plaintext rows.
-async fn check_plaintext_rows(cluster: &Cluster, joined: &[NodeIndex]) -> Result<()> {
-    let row_counts = RowCounts::all(cluster).await?;
-    for (&index, stage) in joined.iter().zip(STAGES) {
-        let name = &cluster.node(index).name;
-        let member_counts = row_counts.iter().find(|counts| counts.member() == name);
-        let (rows, clear) = member_counts.map_or(Ok((0, 0)), |member_counts| {
-            anyhow::Ok((member_counts.rows()?, member_counts.clear()?))
-        })?;
-        println!("joined {stage}: {clear} of {rows} rows are plaintext");
-        // On a node that joined before the cutover, exactly the rows from before the cutover are plaintext.
-        let expected = if is_encrypted(stage) { 0 } else { 2 * CANARIES as u64 };
-        ensure!(
-            rows > 0 && clear == expected,
-            "{stage}: {clear} of {rows} rows are plaintext, expected {expected}"
-        );
-    }
-    Ok(())
-}
-
-/// Search the files of the new nodes for the values of each stage.
-fn check_found_values(
+/// Count the plaintext rows of the new nodes. Then stop the cluster, and search their files for the values of each
+/// stage. A node that joined after the cutover of the rows must have no plaintext rows, not even for older data. The
+/// other nodes show that the count and the search do find plaintext.
+async fn check_new_members(
     cluster: &Cluster,
     joined: &[NodeIndex],
     written: [&WrittenValues; 5],
-    when: &str,
 ) -> Result<()> {
+    for &index in joined {
+        for values in written {
+            values.wait_until_stored(cluster, index).await?;
+        }
+        check_same_keys(cluster, index).await?;
+    }
+    cluster.check_digests().await?;
+    let row_counts = RowCounts::all(cluster).await?;
+    stop_all(cluster).await?;
     for (&index, stage) in joined.iter().zip(STAGES) {
-        let found = written.map(|written| anyhow::Ok(written.find_in_files(cluster, index)?.canaries()));
-        let [clear, bootstrapped, rows, entries, last] = found;
-        let found = [clear?, bootstrapped?, rows?, entries?, last?];
-        println!("joined {stage}, {when}: found {found:?} of {CANARIES} each");
-        let expected = if is_encrypted(stage) { [0, 0] } else { [CANARIES; 2] };
-        ensure!(found[..2] == expected, "{stage}, {when}: {found:?}");
-        // Log entries were plaintext until their cutover. Nodes that joined later never received such an
-        // entry.
-        ensure!(found[3..] == [0, 0], "{stage}, {when}: {found:?}");
-        ensure!(stage != "log encrypted" || found[2] == 0, "{stage}, {when}: {found:?}");
+        // The expected plaintext of each of the two stages before the cutover of the rows.
+        let expected = if stage.ends_with("encrypted") { 0 } else { CANARIES };
+        let name = &cluster.node(index).name;
+        let counts = row_counts.iter().find(|counts| counts.member() == name).context("no row counts")?;
+        ensure!(counts.rows()? > 0 && counts.clear()? == 2 * expected as u64, "{stage}: {counts:?}");
+        let search = |values: &&WrittenValues| Ok(values.find_in_files(cluster, index)?.canaries());
+        let found = written.iter().map(search).collect::<Result<Vec<_>>>()?;
+        ensure!(found[..2] == [expected; 2] && found[3..] == [0, 0], "{stage}: {found:?}");
+        // Log entries were plaintext until their cutover. Nodes that joined later never received such an entry.
+        ensure!(stage != "log encrypted" || found[2] == 0, "{stage}: {found:?}");
     }
     Ok(())
 }
@@ -217,8 +171,7 @@ fn check_found_values(
 async fn a_new_member_accepts_no_entries_before_its_first_snapshot() -> Result<()> {
     let mut cluster = ClusterConfig::new("first-snapshot").encrypted().start().await?;
     let clear = WrittenValues::new(&cluster, "clear").await?;
-    leader(&cluster).await?.enable_storage().await?;
-    leader(&cluster).await?.enable_raft().await?;
+    encrypt(&cluster).await?;
     let encrypted = WrittenValues::new(&cluster, "sealed").await?;
     let without_rule = join(&mut cluster, Some("first-snapshot")).await?;
     // This node cannot continue. It must apply its own registration before it can encrypt entries, but the
@@ -229,18 +182,12 @@ async fn a_new_member_accepts_no_entries_before_its_first_snapshot() -> Result<(
     encrypted.wait_until_stored(&cluster, with_rule).await?;
     clear.wait_until_stored(&cluster, with_rule).await?;
     check_same_keys(&cluster, with_rule).await?;
-    ensure!(
-        !cluster.node(without_rule).process.log().contains(SNAPSHOT_LOG_MESSAGE),
-        "the node without the rule received a snapshot first"
-    );
-    ensure!(
-        cluster.node(with_rule).process.log().contains(SNAPSHOT_LOG_MESSAGE),
-        "the node received no snapshot"
-    );
-    ensure!(cluster.terminate(with_rule).await?.success());
-    let (control, found) =
-        (clear.find_in_files(&cluster, without_rule)?, clear.find_in_files(&cluster, with_rule)?);
-    println!("without the rule: {control}\nwith it: {found}");
+    let has_snapshot = |index| cluster.node(index).process.log().contains(SNAPSHOT_LOG_MESSAGE);
+    ensure!(!has_snapshot(without_rule), "the node without the rule received a snapshot first");
+    ensure!(has_snapshot(with_rule), "the node received no snapshot");
+    stop(&cluster, with_rule).await?;
+    let control = clear.find_in_files(&cluster, without_rule)?;
+    let found = clear.find_in_files(&cluster, with_rule)?;
     ensure!(control.canaries() == CANARIES, "the control run must find the values: {control}");
     ensure!(found.canaries() == 0, "{found}");
 
@@ -255,16 +202,15 @@ async fn a_new_member_accepts_no_entries_before_its_first_snapshot() -> Result<(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_missed_rotations_and_a_purge_catches_up_with_a_snapshot() -> Result<()> {
     let cluster = ClusterConfig::new("slept").encrypted().start().await?;
-    leader(&cluster).await?.enable_storage().await?;
-    leader(&cluster).await?.enable_raft().await?;
+    encrypt(&cluster).await?;
     let before = WrittenValues::new(&cluster, "before").await?;
-    let offline = cluster.others(cluster.leader(TIMEOUT).await?)[0];
+    let offline = any_follower(&cluster).await?;
     before.wait_until_stored(&cluster, offline).await?;
-    ensure!(cluster.terminate(offline).await?.success());
+    stop(&cluster, offline).await?;
     for prefix in ["first", "second"] {
         for purpose in [DekPurpose::Storage, DekPurpose::Raft] {
             // A rotation waits for members that do not answer.
-            leader(&cluster).await?.with_deadline(TIMEOUT).rotate(purpose).await?;
+            leader_client(&cluster).await?.with_deadline(TIMEOUT).rotate(purpose).await?;
         }
         WrittenValues::new(&cluster, prefix).await?;
     }
@@ -278,17 +224,11 @@ async fn a_member_that_missed_rotations_and_a_purge_catches_up_with_a_snapshot()
         written.wait_until_stored(&cluster, offline).await?;
     }
     cluster.check_digests().await?;
-    ensure!(
-        cluster.node(offline).process.log().contains(SNAPSHOT_LOG_MESSAGE),
-        "the member caught up without a snapshot"
-    );
+    ensure!(!received_snapshots(&cluster, offline).is_empty(), "the member caught up without a snapshot");
     let sidecar = DataDirectory::of(cluster.node(offline)).sidecar()?;
     ensure!(sidecar.keys.len() == 6, "{} keys", sidecar.keys.len());
     let active = [sidecar.active.storage, sidecar.active.raft];
-    ensure!(
-        active.iter().all(|key| sidecar.keys[key].epoch.get() == 0),
-        "the first local epoch under a new key must be 0"
-    );
+    ensure!(active.iter().all(|key| sidecar.keys[key].epoch.get() == 0), "new keys must begin at epoch 0");
     let row_counts = RowCounts::all(&cluster).await?;
     for member in &row_counts {
         ensure!(member.rows()? > 0 && member.clear()? == 0, "{} stores {member:?}", member.member());

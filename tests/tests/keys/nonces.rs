@@ -2,11 +2,10 @@
 //! safety rule, to show that the check can fail.
 
 use anyhow::{Result, ensure};
-use bytes::Bytes;
-use elastickv_tests::client::Consistency::Linearizable;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::nonces::NonceReport;
-use elastickv_tests::wait::TIMEOUT;
+
+use crate::common::{check_value, encrypt, put, start_and_settle, stop};
 
 const STARTS: usize = 3;
 const WRITES: usize = 20;
@@ -15,23 +14,19 @@ const WRITES: usize = 20;
 /// the other rounds kill it.
 async fn write_after_restarts(config: ClusterConfig) -> Result<(Cluster, NonceReport)> {
     let cluster = config.nodes(1).encrypted().start().await?;
-    let (index, node) = (cluster.node_indexes()[0], &cluster.nodes()[0]);
-    node.client().enable_storage().await?;
-    node.client().enable_raft().await?;
+    let index = cluster.node_indexes()[0];
+    encrypt(&cluster).await?;
     for start in 0..STARTS {
         for number in 0..WRITES {
-            let key = Bytes::from(format!("{start}/{number}"));
-            node.client().put(key, "value".into(), Bytes::new()).await?;
+            put(&cluster, &format!("{start}/{number}"), "value").await?;
         }
         match start {
-            0 => ensure!(cluster.terminate(index).await?.success()),
+            0 => stop(&cluster, index).await?,
             _ => ensure!(cluster.kill(&[index])? == 1),
         }
-        cluster.start(index)?;
-        cluster.settle(TIMEOUT).await?;
+        start_and_settle(&cluster, index).await?;
     }
-    let found = node.client().get("1/7".into(), Linearizable).await?;
-    ensure!(found.as_deref() == Some(b"value"), "{found:?}");
+    check_value(&cluster, "1/7", "value").await?;
     let report = cluster.nonces()?;
     Ok((cluster, report))
 }
@@ -44,7 +39,6 @@ async fn repeated_nonces_are_detected() -> Result<()> {
     cluster.finish().await?;
     let without_rule = ClusterConfig::new("nonces-again").setting("testing-without", "fresh-nonces");
     let (cluster, report) = write_after_restarts(without_rule).await?;
-    println!("without the rule: {report}");
     ensure!(report.repeats >= (STARTS - 1) * WRITES, "the control run must repeat nonces: {report}");
     cluster.abandon();
     Ok(())

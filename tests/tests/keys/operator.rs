@@ -1,19 +1,20 @@
 //! Encrypt a cluster as an operator would: only with `elastickv-admin`.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
-use bytes::Bytes;
 use elastickv_tests::canaries::CanarySearch;
-use elastickv_tests::client::Consistency::Linearizable;
-use elastickv_tests::cluster::{Cluster, ClusterConfig};
-use elastickv_tests::links::NodeIndex;
-use elastickv_tests::wait::TIMEOUT;
+use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
 use elastickv_tests::workspace;
+use serde_json::Value;
 
-use crate::admin::{self, AdminCommandOutput, encryption};
+use crate::admin::{
+    CONFIRM_FLAGS, admin_command, encryption, endpoints, expect_status, listed_keys, output_of,
+};
 use crate::all_steps::canaries::WrittenCanaries;
+use crate::common::{all_clients, any_follower, check_value, put, start_and_settle};
 use crate::rewrite::leaks;
 
 /// Written before anything is encrypted.
@@ -28,87 +29,62 @@ const CLAIMS: [(&str, &str); 5] = [
     ("doctor", "no problems found"),
 ];
 
-async fn check_value(cluster: &Cluster, key: &str) -> Result<()> {
-    let leader = cluster.leader(TIMEOUT).await?;
-    let found = cluster.node(leader).client().get(key.to_owned().into(), Linearizable).await?;
-    ensure!(found.as_deref() == Some(key.as_bytes()), "unexpected value of {key}: {found:?}");
-    Ok(())
-}
-
-async fn put(cluster: &Cluster, key: &str) -> Result<()> {
-    let leader = cluster.leader(TIMEOUT).await?;
-    let (key, value): (Bytes, Bytes) = (key.to_owned().into(), key.to_owned().into());
-    cluster.node(leader).client().put(key, value, Bytes::new()).await?;
-    Ok(())
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_encrypts_a_cluster_and_rotates_with_a_member_down() -> Result<()> {
     let cluster = ClusterConfig::new("operator").nodes(3).encrypted().start().await?;
-    cluster.settle(TIMEOUT).await?;
-    let clients: Vec<_> = cluster.nodes().iter().map(|node| node.client()).collect();
     let mut written = WrittenCanaries::of("early");
-    written.write(&clients, CANARIES).await?;
-    put(&cluster, "clear").await?;
+    written.write(&all_clients(&cluster), CANARIES).await?;
+    put(&cluster, "clear", "clear").await?;
 
-    encryption(&cluster, "check storage-envelope").await?.expect_status(0)?;
-    encryption(&cluster, "rotate-dek --purpose raft").await?.expect_status(3)?;
-    encryption(&cluster, "enable-storage-envelope").await?.expect_status(2)?;
+    encryption(&cluster, "check storage-envelope", 0).await?;
+    encryption(&cluster, "rotate-dek --purpose raft", 3).await?;
+    encryption(&cluster, "enable-storage-envelope", 2).await?;
     follow_the_hints(&cluster, &written).await?;
-    let again = encryption(&cluster, "enable-storage-envelope").await?.expect_status(0)?;
+    let again = encryption(&cluster, "enable-storage-envelope", 0).await?;
     ensure!(again["changed"] == false, "{again}");
-    put(&cluster, "entries").await?;
+    put(&cluster, "entries", "entries").await?;
 
-    let leader = cluster.leader(TIMEOUT).await?;
-    let offline = cluster.others(leader)[0];
-    let history =
-        from_one_endpoint(&cluster, offline, "known", "encryption history").await?.expect_status(0)?;
+    let offline = any_follower(&cluster).await?;
+    let (node, home) = (cluster.node(offline), cluster.scratch().join("known"));
+    let history = from_one_endpoint(node, &home, "encryption history", 0).await?;
     // Pretend that these addresses once belonged to another cluster. A read must notice the different cluster id.
     let id = history["cluster_id"].as_str().context("no cluster id")?;
-    let members = cluster.scratch().join("known/elastickv/members.json");
+    let members = home.join("elastickv/members.json");
     let remembered = fs::read_to_string(&members)?;
     fs::write(&members, remembered.replace(id, "08080808-0808-0808-0808-080808080808"))?;
-    from_one_endpoint(&cluster, offline, "known", "kv get clear").await?.expect_status(0)?;
+    from_one_endpoint(node, &home, "kv get clear", 0).await?;
     ensure!(fs::read_to_string(&members)?.contains(id), "{id} is not remembered");
     cluster.kill(&[offline])?;
-    let name = cluster.node(offline).name.to_string();
-    let rejected = encryption(&cluster, "check raft-envelope").await?.expect_status(3)?;
+    let rejected = encryption(&cluster, "check raft-envelope", 3).await?;
     let blocking = rejected["error"]["blocking"].as_array().context("no blockers")?;
-    ensure!(!blocking.is_empty() && blocking.iter().all(|entry| entry["member"] == name), "{rejected}");
-    let rotated = encryption(&cluster, "rotate-dek --purpose storage").await?.expect_status(0)?;
+    ensure!(!blocking.is_empty() && blocking.iter().all(|entry| entry["member"] == node.name), "{rejected}");
+    let rotated = encryption(&cluster, "rotate-dek --purpose storage", 0).await?;
     ensure!(rotated["changed"] == true && rotated["data"]["settled"] == false, "{rotated}");
-    put(&cluster, "rotated").await?;
-    encryption(&cluster, "status").await?.expect_status(7)?;
+    put(&cluster, "rotated", "rotated").await?;
+    encryption(&cluster, "status", 7).await?;
     let rotate = "encryption rotate-dek --purpose raft";
-    let rotated_via_cache = from_one_endpoint(&cluster, offline, "known", rotate).await?.expect_status(0)?;
+    let rotated_via_cache = from_one_endpoint(node, &home, rotate, 0).await?;
     ensure!(rotated_via_cache["changed"] == true, "{rotated_via_cache}");
     ensure!(rotated_via_cache["warnings"].to_string().contains("EK-1224"), "{rotated_via_cache}");
-    let rejected = from_one_endpoint(&cluster, offline, "unknown", rotate).await?.expect_status(5)?;
+    let rejected = from_one_endpoint(node, &home.with_file_name("unknown"), rotate, 5).await?;
     let message = rejected["error"]["message"].as_str().unwrap_or_default();
     ensure!(message.ends_with("; endpoint source: --endpoint"), "{rejected}");
 
-    cluster.start(offline)?;
-    cluster.settle(TIMEOUT).await?;
+    start_and_settle(&cluster, offline).await?;
     let id = rotated["op_id"].as_str().context("no id")?;
-    let retried = encryption(&cluster, &format!("rotate-dek --purpose storage --op-id {id}"))
-        .await?
-        .expect_status(0)?;
+    let retried = encryption(&cluster, &format!("rotate-dek --purpose storage --op-id {id}"), 0).await?;
     ensure!(retried["data"]["key_id"] == rotated["data"]["key_id"], "{retried}");
-    let keys = encryption(&cluster, "keys list").await?.expect_status(0)?;
-    ensure!(keys["data"]["keys"].as_array().is_some_and(|keys| keys.len() == 4), "{keys}");
-    let history = encryption(&cluster, "history").await?.expect_status(0)?;
+    ensure!(listed_keys(&cluster).await?.len() == 4);
+    let history = encryption(&cluster, "history", 0).await?;
     let kinds: Vec<&str> = history["data"]["operations"]
         .as_array()
         .context("no history")?
         .iter()
         .filter_map(|entry| entry["kind"].as_str().filter(|_| entry["state"] == "done"))
         .collect();
-    ensure!(
-        kinds == ["rotate-dek", "rotate-dek", "enable-raft-envelope", "enable-storage-envelope"],
-        "{kinds:?}"
-    );
+    ensure!(kinds == ["rotate-dek", "rotate-dek", "enable-raft-envelope", "enable-storage-envelope"]);
     for key in ["clear", "entries", "rotated"] {
-        check_value(&cluster, key).await?;
+        check_value(&cluster, key, key).await?;
     }
     for scanned in leaks::scan(&cluster, &cluster.node_indexes(), &written.canaries).await? {
         ensure!(scanned.status == 0 && scanned.canaries == 0, "{scanned}");
@@ -117,16 +93,10 @@ async fn an_operator_encrypts_a_cluster_and_rotates_with_a_member_down() -> Resu
 }
 
 /// Run a command with a single endpoint. The settings and the known members of the user are in the directory `home`.
-async fn from_one_endpoint(
-    cluster: &Cluster,
-    index: NodeIndex,
-    home: &str,
-    line: &str,
-) -> Result<AdminCommandOutput> {
-    let mut command = Command::new(workspace::admin()?);
-    command.env("XDG_CONFIG_HOME", cluster.scratch().join(home));
-    command.args(line.split(' ')).args(["--endpoint", &cluster.node(index).address.to_string()]);
-    admin::run_command(line, command).await
+async fn from_one_endpoint(node: &Node, home: &Path, line: &str, status: i32) -> Result<Value> {
+    let mut command = admin_command(&node.address.to_string(), line)?;
+    command.env("XDG_CONFIG_HOME", home);
+    expect_status(command, status).await
 }
 
 /// Start with `encryption status`, and run each command that the output suggests after `Next:`, until the output
@@ -158,10 +128,7 @@ async fn check_all_encrypted(cluster: &Cluster, followed: &[String]) -> Result<(
     let steps = ["status", "enable-storage-envelope", "enable-raft-envelope", "rewrite"];
     ensure!(followed == steps.map(|step| format!("encryption {step}")), "{followed:?}");
     let claims = claims(cluster).await?;
-    ensure!(
-        claims.len() == CLAIMS.len(),
-        "only these commands claim that everything is encrypted: {claims:?}"
-    );
+    ensure!(claims.len() == CLAIMS.len(), "only these claims are made: {claims:?}");
     Ok(())
 }
 
@@ -183,12 +150,11 @@ fn next_command(output: &str) -> Option<String> {
 /// The text output of a command. Irreversible steps are confirmed.
 async fn text_output(cluster: &Cluster, line: &str) -> Result<String> {
     let mut command = Command::new(workspace::admin()?);
-    let endpoints: Vec<String> = cluster.nodes().iter().map(|node| node.address.to_string()).collect();
-    command.args(line.split(' ')).env("ELASTICKV_ENDPOINT", endpoints.join(","));
+    command.args(line.split(' ')).env("ELASTICKV_ENDPOINT", endpoints(cluster));
     if line.contains("encryption enable-") {
-        command.args(["--yes", "--expect-cluster", "test"]);
+        command.args(CONFIRM_FLAGS.split(' '));
     }
-    let output = tokio::task::spawn_blocking(move || command.output()).await??;
+    let output = output_of(command).await?;
     ensure!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?)
 }

@@ -1,84 +1,56 @@
-//! A node registers as a writer when it starts. These tests also check when a node must refuse to start.
+//! A node registers as a writer when it starts. If its epochs run out, a rotation gives it new ones.
 
-use std::time::Instant;
-
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use elastickv_proto as pb;
-use elastickv_tests::client::Consistency::Linearizable;
+use elastickv_proto::DekPurpose;
+use elastickv_proto::v1::OperationState;
+use elastickv_sys::failpoints::Failpoint;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_types::LocalEpoch;
-use pb::encryption_admin_client::EncryptionAdminClient;
-use tonic::transport::Channel;
 
+use crate::common::{
+    EXIT_START_REFUSED, any_follower, check_value, leader_client, log_since_start, put, refused_start,
+    restart, start_and_settle, stop, stop_all,
+};
 use crate::data_directory::DataDirectory;
+use crate::failpoints::encryption_state::wait_for_same_state;
 
 const REGISTERED_MESSAGE: &str = "registered as a writer";
 
-async fn admin(cluster: &Cluster) -> Result<EncryptionAdminClient<Channel>> {
-    let leader = cluster.leader(TIMEOUT).await?;
-    let address = format!("http://{}", cluster.node(leader).address);
-    Ok(EncryptionAdminClient::connect(address).await?)
-}
-
-async fn put(cluster: &Cluster, key: &str) -> Result<()> {
-    let leader = cluster.leader(TIMEOUT).await?;
-    cluster.node(leader).client().put(key.to_owned().into(), "value".into(), Bytes::new()).await?;
-    Ok(())
-}
-
 /// Three nodes that encrypt their rows.
 async fn encrypted_cluster(label: &str) -> Result<Cluster> {
-    let cluster = ClusterConfig::new(label).encrypted().start().await?;
-    admin(&cluster).await?.enable_storage_envelope(pb::EnableStorageEnvelopeRequest::default()).await?;
-    put(&cluster, "sealed").await?;
+    let cluster = ClusterConfig::new(label).encrypted().with_fault_points().start().await?;
+    leader_client(&cluster).await?.enable_storage().await?;
+    put(&cluster, "sealed", "value").await?;
     Ok(cluster)
-}
-
-async fn follower(cluster: &Cluster) -> Result<NodeIndex> {
-    Ok(cluster.others(cluster.leader(TIMEOUT).await?)[0])
-}
-
-fn directory(cluster: &Cluster, index: NodeIndex) -> DataDirectory {
-    DataDirectory::of(cluster.node(index))
-}
-
-/// The server log of a node since its last start.
-fn log_since_start(cluster: &Cluster, index: NodeIndex) -> String {
-    let log = cluster.node(index).process.log();
-    log.rsplit_once("---- start ----").map_or(String::new(), |(_, log)| log.to_owned())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_registers_before_it_serves_and_a_restarted_cluster_does_not_block_itself() -> Result<()> {
     let cluster = encrypted_cluster("register").await?;
-    let index = follower(&cluster).await?;
-    let before = directory(&cluster, index).epochs()?;
-    ensure!(cluster.terminate(index).await?.success());
-    cluster.start(index)?;
-    cluster.settle(TIMEOUT).await?;
-    let after = directory(&cluster, index).epochs()?;
+    let index = any_follower(&cluster).await?;
+    let before = DataDirectory::of(cluster.node(index)).epochs()?;
+    restart(&cluster, index).await?;
+    let after = DataDirectory::of(cluster.node(index)).epochs()?;
     ensure!(after.iter().zip(&before).all(|(after, before)| *after == before + 1), "{before:?}, {after:?}");
-    let log = log_since_start(&cluster, index);
+    let log = log_since_start(&cluster.node(index).process);
     let (registered, serving) = (log.find(REGISTERED_MESSAGE), log.find("serving"));
     ensure!(registered.is_some() && registered < serving, "{log}");
 
-    for index in cluster.node_indexes() {
-        ensure!(cluster.terminate(index).await?.success());
-    }
+    stop_all(&cluster).await?;
     cluster.start_all()?;
     cluster.settle(TIMEOUT).await?;
     for index in cluster.node_indexes() {
         wait::until("all nodes to be registered", TIMEOUT, || async {
-            let log = log_since_start(&cluster, index);
+            let log = log_since_start(&cluster.node(index).process);
             ensure!(log.matches(REGISTERED_MESSAGE).count() == 2, "{log}");
             Ok(())
         })
         .await?;
     }
-    put(&cluster, "after").await?;
+    put(&cluster, "after", "value").await?;
     check_registration_by_the_next_leader(&cluster).await?;
     cluster.check_digests().await?;
     cluster.finish().await
@@ -90,19 +62,17 @@ async fn check_registration_by_the_next_leader(cluster: &Cluster) -> Result<()> 
     let hanging = cluster.settle(TIMEOUT).await?;
     let remaining = cluster.others(hanging);
     let node = cluster.node(remaining[0]);
-    ensure!(cluster.terminate(node.index).await?.success());
+    stop(cluster, node.index).await?;
     cluster.node(hanging).process.suspend()?;
-    let started_at = Instant::now();
     cluster.start(node.index)?;
     cluster.leader_among(&remaining, TIMEOUT).await?;
     wait::until("the node to serve and to be registered", TIMEOUT, || async {
         ensure!(node.client().describe().await?.ready, "the node is not ready");
-        let log = log_since_start(cluster, node.index);
+        let log = log_since_start(&node.process);
         ensure!(log.contains(REGISTERED_MESSAGE), "{log}");
         Ok(())
     })
     .await?;
-    println!("while the leader hung, a node was registered {:.1?} after its start", started_at.elapsed());
     node.client().put("beside".into(), "value".into(), Bytes::new()).await?;
     cluster.node(hanging).process.resume()
 }
@@ -113,18 +83,15 @@ async fn check_registration_by_the_next_leader(cluster: &Cluster) -> Result<()> 
 async fn a_lost_encrypted_store_is_rebuilt_from_the_log() -> Result<()> {
     let cluster = ClusterConfig::new("rebuilt-store").nodes(1).encrypted().start().await?;
     let index = cluster.node_indexes()[0];
-    put(&cluster, "clear").await?;
-    admin(&cluster).await?.enable_storage_envelope(pb::EnableStorageEnvelopeRequest::default()).await?;
-    put(&cluster, "sealed").await?;
-    ensure!(cluster.terminate(index).await?.success());
+    put(&cluster, "clear", "value").await?;
+    leader_client(&cluster).await?.enable_storage().await?;
+    put(&cluster, "sealed", "value").await?;
+    stop(&cluster, index).await?;
     ensure!(cluster.node(index).remove_state()? == 1);
-    cluster.start(index)?;
-    cluster.settle(TIMEOUT).await?;
-    ensure!(directory(&cluster, index).epochs()? == [1, 1]);
-    for key in ["clear", "sealed"] {
-        let found = cluster.node(index).client().get(key.into(), Linearizable).await?;
-        ensure!(found.as_deref() == Some(b"value".as_slice()), "unexpected value of {key}: {found:?}");
-    }
+    start_and_settle(&cluster, index).await?;
+    ensure!(DataDirectory::of(cluster.node(index)).epochs()? == [1, 1]);
+    check_value(&cluster, "clear", "value").await?;
+    check_value(&cluster, "sealed", "value").await?;
     cluster.finish().await
 }
 
@@ -133,24 +100,17 @@ async fn a_lost_encrypted_store_is_rebuilt_from_the_log() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_registers_for_keys_that_were_created_while_it_was_down() -> Result<()> {
     let cluster = encrypted_cluster("late-key").await?;
-    let index = follower(&cluster).await?;
-    ensure!(cluster.terminate(index).await?.success());
-    let request = pb::RotateDekRequest { purpose: pb::DekPurpose::Storage.into(), ..Default::default() };
-    admin(&cluster).await?.rotate_dek(request).await?;
-    cluster.start(index)?;
-    cluster.settle(TIMEOUT).await?;
-    let sidecar = directory(&cluster, index).sidecar()?;
+    let index = any_follower(&cluster).await?;
+    stop(&cluster, index).await?;
+    rotate_with_member_down(&cluster, DekPurpose::Storage).await?;
+    start_and_settle(&cluster, index).await?;
+    let sidecar = DataDirectory::of(cluster.node(index)).sidecar()?;
     ensure!(sidecar.keys.len() == 3, "the node has not received the key: {:?}", sidecar.keys.keys());
     let active = sidecar.active.storage;
     ensure!(sidecar.keys[&active].epoch.get() == 0, "the first local epoch under a new key must be 0");
     let metric = format!("elastickv_encryption_seal_dek_id{{purpose=\"storage\"}} {active}");
     wait::until("the node to encrypt under the new key", TIMEOUT, || async {
-        let page = cluster.node(index).http("/metrics").await?;
-        ensure!(
-            page.body.contains(&metric),
-            "{:?}",
-            page.body.lines().find(|line| line.contains("seal_dek"))
-        );
+        ensure!(cluster.node(index).http("/metrics").await?.body.contains(&metric), "missing: {metric}");
         Ok(())
     })
     .await?;
@@ -164,7 +124,58 @@ async fn a_node_registers_for_keys_that_were_created_while_it_was_down() -> Resu
     ] {
         ensure!(metrics.contains(&line), "the metrics do not contain {line}");
     }
+    check_exhausted_epochs(&cluster, index).await?;
     cluster.finish().await
+}
+
+/// A rotation waits for a member that does not answer, so it needs a longer deadline.
+async fn rotate_with_member_down(cluster: &Cluster, purpose: DekPurpose) -> Result<()> {
+    leader_client(cluster).await?.with_deadline(TIMEOUT).rotate(purpose).await?;
+    Ok(())
+}
+
+/// A member uses up its epochs and stays down. The leader finds the high epoch of the storage key in the registry, and
+/// rotates this key automatically. The member never registers its high epoch of the raft key, so the test rotates
+/// that key. Then the member starts again without any other repair.
+async fn check_exhausted_epochs(cluster: &Cluster, index: NodeIndex) -> Result<()> {
+    let (node, begin) = (cluster.node(index), Failpoint::BeginDue.name());
+    let directory = DataDirectory::of(node);
+    // The rotation must not begin before the member is down.
+    for other in cluster.others(index) {
+        cluster.node(other).fault_points.pause_at(begin, 1)?;
+    }
+    stop(cluster, index).await?;
+    let (mut sidecar, last_epoch) = (directory.sidecar()?, LocalEpoch::RESERVED_ABOVE);
+    let storage_key = sidecar.keys.get_mut(&sidecar.active.storage).context("no storage key")?;
+    storage_key.epoch = LocalEpoch::new(last_epoch.get() - 1);
+    directory.write_sidecar(sidecar)?;
+    start_and_settle(cluster, index).await?;
+    wait_for_same_state(cluster).await?;
+    stop(cluster, index).await?;
+    let mut sidecar = directory.sidecar()?;
+    sidecar.keys.values_mut().for_each(|key| key.epoch = last_epoch);
+    directory.write_sidecar(sidecar)?;
+    refused_start(&node.process, EXIT_START_REFUSED, "LocalEpochExhausted").await?;
+
+    for other in cluster.others(index) {
+        cluster.node(other).fault_points.release(begin)?;
+    }
+    // While the automatic rotation runs, this one is rejected.
+    wait::until("a new raft key", TIMEOUT * 2, || rotate_with_member_down(cluster, DekPurpose::Raft)).await?;
+    let reason = format!("{} is at local epoch {last_epoch} under storage key", node.name);
+    wait::until("the automatic rotation", TIMEOUT, || async {
+        let operations = leader_client(cluster).await?.operations().await?;
+        let mut done = operations.iter().filter(|operation| operation.state() == OperationState::Done);
+        ensure!(done.any(|operation| operation.reason.starts_with(&reason)), "missing: {reason}");
+        Ok(())
+    })
+    .await?;
+    start_and_settle(cluster, index).await?;
+    for _ in 0..2 {
+        put(cluster, "after the rotation", "value").await?;
+        restart(cluster, index).await?;
+    }
+    Ok(())
 }
 
 /// Restart all nodes with `--rotate-on-startup`, the leader last. Followers serve immediately and remember the
@@ -172,48 +183,19 @@ async fn a_node_registers_for_keys_that_were_created_while_it_was_down() -> Resu
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolling_restart_can_rotate_the_keys() -> Result<()> {
     let cluster = ClusterConfig::new("rotate-at-start").encrypted().start().await?;
-    admin(&cluster).await?.enable_storage_envelope(pb::EnableStorageEnvelopeRequest::default()).await?;
+    leader_client(&cluster).await?.enable_storage().await?;
     let leader = cluster.leader(TIMEOUT).await?;
-    let first = directory(&cluster, leader).sidecar()?.active;
+    let first = DataDirectory::of(cluster.node(leader)).sidecar()?.active;
     for index in [cluster.others(leader), vec![leader]].concat() {
-        ensure!(cluster.terminate(index).await?.success());
-        let process = &cluster.node(index).process;
-        process.change(|config| config.arguments.push("--rotate-on-startup".into()));
-        cluster.start(index)?;
-        cluster.settle(TIMEOUT).await?;
-        put(&cluster, "served").await?;
+        cluster.node(index).process.change(|config| config.arguments.push("--rotate-on-startup".into()));
+        restart(&cluster, index).await?;
+        put(&cluster, "served", "value").await?;
     }
     wait::until("both keys to be replaced", TIMEOUT, || async {
-        let second = directory(&cluster, cluster.leader(TIMEOUT).await?).sidecar()?.active;
+        let second = DataDirectory::of(cluster.node(cluster.leader(TIMEOUT).await?)).sidecar()?.active;
         ensure!(first.storage != second.storage && first.raft != second.raft, "{first:?}, {second:?}");
         Ok(())
     })
     .await?;
-    check_start_after_exhausted_epochs(&cluster).await?;
     cluster.finish().await
-}
-
-async fn check_start_after_exhausted_epochs(cluster: &Cluster) -> Result<()> {
-    let index = follower(cluster).await?;
-    ensure!(cluster.terminate(index).await?.success());
-    let mut sidecar = directory(cluster, index).sidecar()?;
-    sidecar.keys.values_mut().for_each(|key| key.epoch = LocalEpoch::RESERVED_ABOVE);
-    directory(cluster, index).write_sidecar(sidecar)?;
-    cluster.start(index)?;
-    let status = cluster.node(index).process.wait_for_exit(TIMEOUT).await?;
-    let log = log_since_start(cluster, index);
-    ensure!(status.code() == Some(3) && log.contains("error: LocalEpochExhausted: "), "{log}");
-    for purpose in [pb::DekPurpose::Storage, pb::DekPurpose::Raft] {
-        let request = pb::RotateDekRequest { purpose: purpose.into(), ..Default::default() };
-        admin(cluster).await?.rotate_dek(request).await?;
-    }
-    for _ in 0..2 {
-        cluster.start(index)?;
-        cluster.settle(TIMEOUT).await?;
-        put(cluster, "after the rotation").await?;
-        ensure!(cluster.terminate(index).await?.success());
-    }
-    cluster.start(index)?;
-    cluster.settle(TIMEOUT).await?;
-    Ok(())
 }

@@ -2,64 +2,51 @@
 
 use std::ffi::OsString;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use elastickv_keyring::{LoadMark, Sidecar};
+use elastickv_keyring::LoadMark;
 use elastickv_sys::failpoints::Failpoint;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
-use elastickv_tests::process::describe_exit;
+use elastickv_tests::links::NodeIndex;
 use elastickv_tests::transcripts::Operator;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_types::{LoadToken, LocalEpoch, LogIndex};
 
+use crate::common::{
+    ENCRYPTION_FLAGS, EXIT_START_REFUSED, put, refused_start, replace_flags, set_keks, start_and_settle, stop,
+};
 use crate::data_directory::{DataDirectory, RAFT, STORAGE, key};
+
+const NODE: NodeIndex = NodeIndex(0);
 
 /// A stopped cluster of one node whose store contains keys.
 async fn cluster_with_keys(label: &str) -> Result<(Cluster, DataDirectory)> {
     let cluster = ClusterConfig::new(label).nodes(1).encrypted().with_fault_points().start().await?;
     for number in 0..5 {
-        let key = format!("key-{number}");
-        cluster.nodes()[0].client().put(key.into(), "value".into(), bytes::Bytes::new()).await?;
+        put(&cluster, &format!("key-{number}"), "value").await?;
     }
-    ensure!(cluster.terminate(cluster.node_indexes()[0]).await?.success());
+    stop(&cluster, NODE).await?;
     let directory = DataDirectory::of(&cluster.nodes()[0]);
     directory.add_keys(&cluster.kek_file()).await?;
     Ok((cluster, directory))
 }
 
 /// Replace the encryption flags of the node.
-fn set_encryption_flags(cluster: &Cluster, arguments: Vec<OsString>) {
-    cluster.nodes()[0].process.change(|config| {
-        let flags = ["--encryption-enabled", "--kek", "--accept-exhausted-epoch", "--rotate-on-startup"];
-        let is_encryption_flag =
-            |argument: &OsString| flags.iter().any(|flag| argument.to_string_lossy().starts_with(flag));
-        config.arguments.retain(|argument| !is_encryption_flag(argument));
-        config.arguments.extend(arguments);
-    });
-}
-
-/// The files that a node modifies when it starts.
-fn modified_files(directory: &DataDirectory) -> Vec<Option<Vec<u8>>> {
-    [directory.sidecar_path(), directory.log_mark_path()].map(|path| fs::read(path).ok()).into()
+fn set_encryption_flags(cluster: &Cluster, flags: Vec<OsString>) {
+    replace_flags(&cluster.nodes()[0].process, ENCRYPTION_FLAGS, flags);
 }
 
 /// Start the node, which must refuse with this error and leave all files unchanged.
-async fn check_refused(cluster: &Cluster, directory: &DataDirectory, name: &str) -> Result<String> {
+async fn check_refused(cluster: &Cluster, name: &str) -> Result<String> {
     let node = &cluster.nodes()[0];
-    let before = modified_files(directory);
-    cluster.start(node.index)?;
-    let status = node.process.wait_for_exit(TIMEOUT).await?;
-    let tail = node.process.log_tail();
-    ensure!(status.code() == Some(3), "expected {name}: {}\n{tail}", describe_exit(status));
-    let line = tail.lines().rev().find(|line| line.starts_with("error: ")).context("no error was logged")?;
-    ensure!(line.starts_with(&format!("error: {name}: ")) && line.contains(" · "), "expected {name}: {line}");
-    ensure!(modified_files(directory) == before, "{name}: a rejected start modified a file");
-    Ok(line.to_owned())
-}
-
-fn with_kek(path: &Path) -> Vec<OsString> {
-    kek::arguments(path)
+    let directory = DataDirectory::of(node);
+    let read_files = || [directory.sidecar_path(), directory.log_mark_path()].map(|path| fs::read(path).ok());
+    let before = read_files();
+    let error = refused_start(&node.process, EXIT_START_REFUSED, name).await?;
+    ensure!(error.contains(" · "), "the error contains no next step: {error}");
+    ensure!(read_files() == before, "{name}: a rejected start modified a file");
+    Ok(error)
 }
 
 /// Begin with all problems, and solve them one after the other. The error names the next problem in a fixed order.
@@ -67,45 +54,41 @@ fn with_kek(path: &Path) -> Vec<OsString> {
 async fn start_checks_run_in_a_fixed_order() -> Result<()> {
     let (cluster, directory) = cluster_with_keys("refusal-order").await?;
     let good = directory.sidecar()?;
-    let kek_file = cluster.kek_file();
     let missing = PathBuf::from("/nowhere/kek.bin");
     let other = cluster.scratch().join("other.bin");
     kek::create(&other)?;
-    let bad = |sidecar: &Sidecar| {
-        let mut bad = sidecar.clone();
-        bad.keys.values_mut().for_each(|key| key.epoch = LocalEpoch::new(0xFFFE));
-        bad.load = LoadMark::Settled { token: LoadToken::new(sidecar.load.token().get() ^ 1) };
-        bad.applied = LogIndex::new(1);
-        bad
-    };
+    let mut bad = good.clone();
+    bad.keys.values_mut().for_each(|key| key.epoch = LocalEpoch::new(0xFFFE));
+    bad.load = LoadMark::Settled { token: LoadToken::new(good.load.token().get() ^ 1) };
+    bad.applied = LogIndex::new(1);
     fs::remove_file(directory.sidecar_path())?;
 
-    set_encryption_flags(&cluster, vec![format!("--kek={}", kek::uri(&missing)).into()]);
-    check_refused(&cluster, &directory, "EncryptionFlags").await?;
-    set_encryption_flags(&cluster, with_kek(&missing));
-    check_refused(&cluster, &directory, "KekUnusable").await?;
-    set_encryption_flags(&cluster, Vec::new());
-    check_refused(&cluster, &directory, "EncryptionNotEnabled").await?;
-    set_encryption_flags(&cluster, vec!["--encryption-enabled".into()]);
-    check_refused(&cluster, &directory, "KekMissing").await?;
-    set_encryption_flags(&cluster, with_kek(&other));
-    check_refused(&cluster, &directory, "SidecarMissing").await?;
+    for (flags, error) in [
+        (vec![format!("--kek={}", kek::uri(&missing)).into()], "EncryptionFlags"),
+        (kek::arguments(&missing), "KekUnusable"),
+        (Vec::new(), "EncryptionNotEnabled"),
+        (vec!["--encryption-enabled".into()], "KekMissing"),
+        (kek::arguments(&other), "SidecarMissing"),
+    ] {
+        set_encryption_flags(&cluster, flags);
+        check_refused(&cluster, error).await?;
+    }
     fs::write(directory.sidecar_path(), b"{}")?;
-    check_refused(&cluster, &directory, "SidecarDamaged").await?;
-    directory.write_sidecar(bad(&good))?;
-    let line = check_refused(&cluster, &directory, "KekMismatch").await?;
+    check_refused(&cluster, "SidecarDamaged").await?;
+    directory.write_sidecar(bad)?;
+    let line = check_refused(&cluster, "KekMismatch").await?;
     ensure!(line.contains(&STORAGE.to_string()) && !line.contains(&RAFT.to_string()), "{line}");
-    set_encryption_flags(&cluster, with_kek(&kek_file));
-    check_refused(&cluster, &directory, "LocalEpochExhausted").await?;
+    set_encryption_flags(&cluster, kek::arguments(&cluster.kek_file()));
+    check_refused(&cluster, "LocalEpochExhausted").await?;
     let mut sidecar = directory.sidecar()?;
     for (id, entry) in &mut sidecar.keys {
         entry.epoch = good.keys[id].epoch;
     }
     directory.write_sidecar(sidecar.clone())?;
-    check_refused(&cluster, &directory, "DataDirRolledBack").await?;
+    check_refused(&cluster, "DataDirRolledBack").await?;
     sidecar.load = good.load;
     directory.write_sidecar(sidecar.clone())?;
-    check_refused(&cluster, &directory, "SidecarBehindRaftLog").await?;
+    check_refused(&cluster, "SidecarBehindRaftLog").await?;
     let doctor = format!("doctor --data-dir {}", cluster.nodes()[0].data_dir.display());
     let mut operator = Operator::at(&cluster.scratch().join("operator"))?;
     operator.add_placeholder(cluster.scratch().display(), "/var/lib/elastickv");
@@ -118,8 +101,7 @@ async fn start_checks_run_in_a_fixed_order() -> Result<()> {
     operator.expect_error("EK-1407", &doctor, 9)?;
     fs::write(directory.sidecar_path(), original)?;
     operator.compare_with_golden()?;
-    cluster.start_all()?;
-    cluster.settle(TIMEOUT).await?;
+    start_and_settle(&cluster, NODE).await?;
     ensure!(directory.epochs()? == [1, 1], "rejected starts have used epochs: {:?}", directory.epochs()?);
     cluster.finish().await
 }
@@ -127,29 +109,22 @@ async fn start_checks_run_in_a_fixed_order() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn restored_parts_of_a_directory_are_rejected() -> Result<()> {
     let (cluster, directory) = cluster_with_keys("put-back").await?;
-    let index = cluster.node_indexes()[0];
     let parts = [directory.sidecar_path(), directory.log_mark_path()];
     let older = parts.each_ref().map(fs::read);
-    cluster.start(index)?;
-    cluster.settle(TIMEOUT).await?;
-    ensure!(cluster.terminate(index).await?.success());
+    start_and_settle(&cluster, NODE).await?;
+    stop(&cluster, NODE).await?;
     for (path, older) in parts.iter().zip(older) {
         let newer = fs::read(path)?;
         fs::write(path, older?)?;
-        check_refused(&cluster, &directory, "DataDirRolledBack").await?;
+        check_refused(&cluster, "DataDirRolledBack").await?;
         fs::write(path, newer)?;
     }
-    let line = {
-        let foreign = fs::read_to_string(directory.sidecar_path())?.replace("\"n1\"", "\"n2\"");
-        let newer = fs::read(directory.sidecar_path())?;
-        fs::write(directory.sidecar_path(), foreign)?;
-        let line = check_refused(&cluster, &directory, "SidecarDamaged").await?;
-        fs::write(directory.sidecar_path(), newer)?;
-        line
-    };
+    let original = fs::read_to_string(directory.sidecar_path())?;
+    fs::write(directory.sidecar_path(), original.replace("\"n1\"", "\"n2\""))?;
+    let line = check_refused(&cluster, "SidecarDamaged").await?;
     ensure!(line.contains("keys.json"), "{line}");
-    cluster.start(index)?;
-    cluster.settle(TIMEOUT).await?;
+    fs::write(directory.sidecar_path(), original)?;
+    start_and_settle(&cluster, NODE).await?;
     cluster.finish().await
 }
 
@@ -158,13 +133,11 @@ async fn restored_parts_of_a_directory_are_rejected() -> Result<()> {
 async fn a_lost_store_is_rebuilt_but_still_requires_encryption() -> Result<()> {
     let (cluster, directory) = cluster_with_keys("store-gone").await?;
     cluster.nodes()[0].remove_state()?;
-    let arguments = cluster.nodes()[0].process.config().arguments;
     set_encryption_flags(&cluster, Vec::new());
-    let line = check_refused(&cluster, &directory, "EncryptionNotEnabled").await?;
+    let line = check_refused(&cluster, "EncryptionNotEnabled").await?;
     ensure!(line.contains("keys.json"), "{line}");
-    cluster.nodes()[0].process.change(|config| config.arguments = arguments);
-    cluster.start_all()?;
-    cluster.settle(TIMEOUT).await?;
+    set_keks(&cluster, &cluster.kek_file(), None);
+    start_and_settle(&cluster, NODE).await?;
     ensure!(directory.epochs()? == [1, 1]);
     cluster.finish().await
 }
@@ -176,16 +149,15 @@ async fn a_node_with_exhausted_epochs_starts_only_with_the_override_flag() -> Re
     sidecar.keys.get_mut(&key(STORAGE)).context("the sidecar has no storage key")?.epoch =
         LocalEpoch::new(0xFFFE);
     directory.write_sidecar(sidecar)?;
-    let line = check_refused(&cluster, &directory, "LocalEpochExhausted").await?;
+    let line = check_refused(&cluster, "LocalEpochExhausted").await?;
     ensure!(line.contains(&STORAGE.to_string()), "{line}");
-    let mut accepting = with_kek(&cluster.kek_file());
+    let mut accepting = kek::arguments(&cluster.kek_file());
     accepting.push("--accept-exhausted-epoch".into());
     set_encryption_flags(&cluster, accepting);
     // Pause the automatic rotation of the exhausted key, to see the state before the rotation.
     let (points, begin) = (&cluster.nodes()[0].fault_points, Failpoint::BeginDue.name());
     points.pause_at(begin, 1)?;
-    cluster.start_all()?;
-    cluster.settle(TIMEOUT).await?;
+    start_and_settle(&cluster, NODE).await?;
     ensure!(directory.epochs()? == [0xFFFF, 1], "{:?}", directory.epochs()?);
     let mut operator = Operator::of(&cluster)?;
     operator.expect_error("EK-1306", "encryption status", 0)?;
@@ -210,13 +182,9 @@ async fn the_previous_kek_unwraps_older_keys() -> Result<()> {
     let (cluster, _directory) = cluster_with_keys("previous-kek").await?;
     let newer = cluster.scratch().join("newer.bin");
     kek::create(&newer)?;
-    let mut both = with_kek(&newer);
-    both.push(format!("--kek-previous={}", kek::uri(&cluster.kek_file())).into());
-    set_encryption_flags(&cluster, both);
-    cluster.start_all()?;
-    cluster.settle(TIMEOUT).await?;
-    let node = &cluster.nodes()[0];
-    node.client().put("key".into(), "value".into(), bytes::Bytes::new()).await?;
+    set_keks(&cluster, &newer, Some(&cluster.kek_file()));
+    start_and_settle(&cluster, NODE).await?;
+    put(&cluster, "key", "value").await?;
     let mut operator = Operator::of(&cluster)?;
     operator.run_successfully("encryption rewrap-deks")?;
     operator.expect_error("EK-1509", "encryption status", 0)?;

@@ -6,10 +6,10 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
-use elastickv_tests::wait::TIMEOUT;
 use elastickv_tests::{debian, workspace};
 
-use crate::admin::encryption;
+use crate::admin::{encryption, endpoints, listed_keys, output_of};
+use crate::common::leader_client;
 
 const SHELLS: [&str; 3] = ["bash", "zsh", "fish"];
 /// Key ids are random, so after this many rotations they almost certainly start with different digits.
@@ -19,29 +19,25 @@ const ROTATIONS: usize = 20;
 async fn shells_complete_key_ids_and_member_names() -> Result<()> {
     SHELLS.into_iter().try_for_each(|shell| debian::ensure(shell, shell))?;
     let cluster = ClusterConfig::new("shells").nodes(1).encrypted().start().await?;
-    let leader = cluster.settle(TIMEOUT).await?;
-    cluster.node(leader).client().enable_storage().await?;
-    encryption(&cluster, "rotate-dek --purpose storage").await?.expect_status(0)?;
+    leader_client(&cluster).await?.enable_storage().await?;
+    encryption(&cluster, "rotate-dek --purpose storage", 0).await?;
     let retiring = key_ids(&cluster, "retiring").await?.pop().context("no key is retiring")?;
 
-    let line = |words: &str| format!("elastickv-admin --endpoint {} {words}", address(&cluster));
+    let line = |words: &str| format!("elastickv-admin --endpoint {} {words}", endpoints(&cluster));
     for shell in SHELLS {
         let prefix = &retiring[..3];
         let to_retire = format!("encryption retire-dek --key-id {prefix}");
         press_tab(shell, &line(&to_retire), Some(&retiring[3..])).await?;
         press_tab(shell, &line("cluster drain n"), Some("1")).await?;
     }
-    let retiring = rotate_until_ids_differ(&cluster, "retiring").await?;
+    let retiring = rotate_until_ids_differ(&cluster).await?;
     let active = key_ids(&cluster, "active").await?;
     for shell in SHELLS {
         let shown =
             press_tab(shell, &line("encryption retire-dek --key-id "), retiring.last().map(String::as_str))
                 .await?;
         ensure!(retiring.iter().all(|id| shown.contains(id)), "{shell} does not show {retiring:?}: {shown}");
-        ensure!(
-            shown.matches(", retiring").count() >= retiring.len(),
-            "{shell} shows no key states: {shown}"
-        );
+        ensure!(shown.matches(", retiring").count() >= retiring.len(), "{shell} shows no states: {shown}");
         ensure!(!active.iter().any(|id| shown.contains(id)), "{shell} offers an active key: {shown}");
         let shown =
             press_tab(shell, &line("encryption keys show "), active.last().map(String::as_str)).await?;
@@ -58,27 +54,22 @@ async fn shells_complete_key_ids_and_member_names() -> Result<()> {
 }
 
 async fn key_ids(cluster: &Cluster, state: &str) -> Result<Vec<String>> {
-    let keys = encryption(cluster, "keys list").await?.expect_status(0)?;
-    let keys = keys["data"]["keys"].as_array().context("no keys")?;
+    let keys = listed_keys(cluster).await?;
     Ok(keys.iter().filter(|key| key["state"] == state).map(|key| key["key_id"].to_string()).collect())
 }
 
 /// Rotate until the key ids start with different digits. A shell inserts a common prefix before it lists the
 /// ids.
-async fn rotate_until_ids_differ(cluster: &Cluster, state: &str) -> Result<Vec<String>> {
+async fn rotate_until_ids_differ(cluster: &Cluster) -> Result<Vec<String>> {
     for _ in 0..ROTATIONS {
-        encryption(cluster, "rotate-dek --purpose storage").await?.expect_status(0)?;
-        let keys = key_ids(cluster, state).await?;
+        encryption(cluster, "rotate-dek --purpose storage", 0).await?;
+        let keys = key_ids(cluster, "retiring").await?;
         let first: std::collections::BTreeSet<_> = keys.iter().map(|id| id.chars().next()).collect();
-        if keys.len() > 1 && first.len() > 1 {
+        if first.len() > 1 {
             return Ok(keys);
         }
     }
     anyhow::bail!("all key ids start with the same digit")
-}
-
-fn address(cluster: &Cluster) -> String {
-    cluster.node(cluster.node_indexes()[0]).address.to_string()
 }
 
 /// Press the tab key after this line, and return the content of the screen. Waits until the screen contains
@@ -96,7 +87,7 @@ async fn press_tab(shell: &str, line: &str, expected: Option<&str>) -> Result<St
     let mut command = Command::new("python3");
     command.arg(workspace::root().join("tests/python/press_tab.py")).env("PATH", path);
     command.args([shell, &setup, line]).args(expected);
-    let output = tokio::task::spawn_blocking(move || command.output()).await??;
+    let output = output_of(command).await?;
     let err = String::from_utf8_lossy(&output.stderr).into_owned();
     ensure!(output.status.success(), "{shell}, {line:?}: {err}");
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())

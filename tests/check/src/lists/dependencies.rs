@@ -32,14 +32,7 @@ pub(super) enum Dependency {
 impl Dependency {
     /// The length of the edge in a cycle. A path through time nodes counts as one step.
     pub fn length(self) -> u32 {
-        match self {
-            Dependency::WriteWrite(..)
-            | Dependency::WriteRead(..)
-            | Dependency::ReadWrite(..)
-            | Dependency::Ended
-            | Dependency::RealTime => 1,
-            Dependency::Passed | Dependency::Begun => 0,
-        }
+        if matches!(self, Dependency::Passed | Dependency::Begun) { 0 } else { 1 }
     }
 }
 

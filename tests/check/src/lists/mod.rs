@@ -81,15 +81,11 @@ pub fn check(history: &[Transaction]) -> Findings {
 /// serious anomaly, and a shorter cycle is easier to understand. So the first cycle is always returned. Later
 /// cycles are returned only if they are shorter.
 fn cycles(dependencies: &Dependencies) -> Vec<(Anomaly, Vec<DependencyEdge>)> {
+    use Dependency::{ReadWrite, WriteRead, WriteWrite};
     let levels: [fn(Dependency) -> bool; 4] = [
-        |label| matches!(label, Dependency::WriteWrite(..)),
-        |label| matches!(label, Dependency::WriteWrite(..) | Dependency::WriteRead(..)),
-        |label| {
-            matches!(
-                label,
-                Dependency::WriteWrite(..) | Dependency::WriteRead(..) | Dependency::ReadWrite(..)
-            )
-        },
+        |label| matches!(label, WriteWrite(..)),
+        |label| matches!(label, WriteWrite(..) | WriteRead(..)),
+        |label| matches!(label, WriteWrite(..) | WriteRead(..) | ReadWrite(..)),
         |_| true,
     ];
     let mut reported: Vec<(Anomaly, Vec<DependencyEdge>)> = Vec::new();

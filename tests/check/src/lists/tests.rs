@@ -1,17 +1,11 @@
 //! Hand-written histories with and without anomalies.
 
 use super::*;
-use crate::{CommitOutcome, ElapsedNanos};
+use crate::CommitOutcome;
 
 /// A committed transaction without reads and appends.
 fn during(begun: u64, ended: u64) -> Transaction {
-    let call = ClientCall {
-        client: 0,
-        begun: ElapsedNanos(begun),
-        ended: ElapsedNanos(ended),
-        outcome: CommitOutcome::Committed,
-    };
-    Transaction { call, reads: Vec::new(), appends: Vec::new() }
+    Transaction { call: ClientCall::committed(0, begun, ended), reads: Vec::new(), appends: Vec::new() }
 }
 
 impl Transaction {
@@ -32,6 +26,7 @@ impl Transaction {
 }
 
 /// Checks that the history has only anomalies of this kind, and returns their description.
+#[track_caller]
 fn assert_only(kind: Anomaly, history: &[Transaction]) -> String {
     let findings = check(history);
     let text = findings.to_string();
@@ -64,14 +59,12 @@ fn valid_histories_have_no_findings() {
 
 #[test]
 fn write_skew_is_found() {
-    let text = assert_only(
-        Anomaly::WriteSkew,
-        &[
-            during(0, 9).read(1, &[]).append(2, 1),
-            during(0, 9).read(2, &[]).append(1, 1),
-            during(10, 11).read(1, &[1]).read(2, &[1]),
-        ],
-    );
+    let history = [
+        during(0, 9).read(1, &[]).append(2, 1),
+        during(0, 9).read(2, &[]).append(1, 1),
+        during(10, 11).read(1, &[1]).read(2, &[1]),
+    ];
+    let text = assert_only(Anomaly::WriteSkew, &history);
     assert!(text.contains("a cycle of 2 transactions"), "{text}");
     assert!(text.contains("T0 before T1: it read k1 without 1"), "{text}");
     assert!(text.contains("T1 before T0: it read k2 without 1"), "{text}");
@@ -79,23 +72,19 @@ fn write_skew_is_found() {
 
 #[test]
 fn write_skew_of_unread_appends_is_found() {
-    assert_only(
-        Anomaly::WriteSkew,
-        &[during(0, 9).read(1, &[]).append(2, 1), during(0, 9).read(2, &[]).append(1, 1)],
-    );
+    let history = [during(0, 9).read(1, &[]).append(2, 1), during(0, 9).read(2, &[]).append(1, 1)];
+    assert_only(Anomaly::WriteSkew, &history);
 }
 
 #[test]
 fn read_skew_is_found() {
     // The snapshot has one append of a transaction, but not the other.
-    let text = assert_only(
-        Anomaly::ReadSkew,
-        &[
-            during(0, 9).append(1, 1).append(2, 1),
-            during(0, 9).read(1, &[1]).read(2, &[]),
-            during(10, 11).read(2, &[1]),
-        ],
-    );
+    let history = [
+        during(0, 9).append(1, 1).append(2, 1),
+        during(0, 9).read(1, &[1]).read(2, &[]),
+        during(10, 11).read(2, &[1]),
+    ];
+    let text = assert_only(Anomaly::ReadSkew, &history);
     assert!(text.contains("T0 before T1: its 1 in k1 was read"), "{text}");
 }
 
@@ -112,35 +101,29 @@ fn lost_update_is_found() {
 
 #[test]
 fn write_cycle_is_found() {
-    assert_only(
-        Anomaly::WriteCycle,
-        &[
-            during(0, 9).append(1, 1).append(2, 1),
-            during(0, 9).append(1, 2).append(2, 2),
-            during(10, 11).read(1, &[1, 2]).read(2, &[2, 1]),
-        ],
-    );
+    let history = [
+        during(0, 9).append(1, 1).append(2, 1),
+        during(0, 9).append(1, 2).append(2, 2),
+        during(10, 11).read(1, &[1, 2]).read(2, &[2, 1]),
+    ];
+    assert_only(Anomaly::WriteCycle, &history);
 }
 
 #[test]
 fn read_cycle_is_found() {
-    assert_only(
-        Anomaly::ReadCycle,
-        &[during(0, 9).read(2, &[1]).append(1, 1), during(0, 9).read(1, &[1]).append(2, 1)],
-    );
+    let history = [during(0, 9).read(2, &[1]).append(1, 1), during(0, 9).read(1, &[1]).append(2, 1)];
+    assert_only(Anomaly::ReadCycle, &history);
 }
 
 #[test]
 fn stale_read_is_found_by_real_time() {
-    let text = assert_only(
-        Anomaly::RealTimeCycle,
-        &[
-            during(0, 1_000).append(1, 1),
-            during(5_000, 6_000).append(1, 2),
-            during(7_000, 8_000).read(1, &[1]),
-            during(9_000, 9_001).read(1, &[1, 2]),
-        ],
-    );
+    let history = [
+        during(0, 1_000).append(1, 1),
+        during(5_000, 6_000).append(1, 2),
+        during(7_000, 8_000).read(1, &[1]),
+        during(9_000, 9_001).read(1, &[1, 2]),
+    ];
+    let text = assert_only(Anomaly::RealTimeCycle, &history);
     assert!(text.contains("T1 before T2: it ended 1 µs before the other began"), "{text}");
     assert!(text.contains("T2 before T1: it read k1 without 2"), "{text}");
 }
@@ -148,56 +131,47 @@ fn stale_read_is_found_by_real_time() {
 #[test]
 fn stale_snapshot_is_found_through_other_transactions() {
     // T3 read no element of T0. Only real time orders them, by way of other keys.
-    assert_only(
-        Anomaly::RealTimeCycle,
-        &[
-            during(0, 1).append(1, 1),
-            during(2, 3).append(2, 1),
-            during(2, 6).read(2, &[1]).append(3, 1),
-            during(4, 9).read(3, &[1]).read(1, &[]),
-            during(10, 11).read(1, &[1]),
-        ],
-    );
+    let history = [
+        during(0, 1).append(1, 1),
+        during(2, 3).append(2, 1),
+        during(2, 6).read(2, &[1]).append(3, 1),
+        during(4, 9).read(3, &[1]).read(1, &[]),
+        during(10, 11).read(1, &[1]),
+    ];
+    assert_only(Anomaly::RealTimeCycle, &history);
 }
 
 #[test]
 fn lost_append_is_found() {
     let history = [during(0, 1).append(1, 1), during(2, 3).append(1, 2), during(4, 5).read(1, &[1])];
     let findings = check(&history);
-    assert_eq!(
-        (findings.count(Anomaly::LostAppend), findings.count(Anomaly::RealTimeCycle)),
-        (1, 1),
-        "{findings}"
-    );
+    assert_eq!(findings.count(Anomaly::LostAppend), 1, "{findings}");
+    assert_eq!(findings.count(Anomaly::RealTimeCycle), 1, "{findings}");
     let overlapping = [during(0, 1).append(1, 1), during(2, 5).append(1, 2), during(4, 5).read(1, &[1])];
     assert_clean(&overlapping);
 }
 
 #[test]
 fn duplicate_append_is_found() {
-    let text = assert_only(
-        Anomaly::DuplicateAppend,
-        &[
-            during(0, 1).append(1, 1),
-            during(0, 1).append(1, 2),
-            during(2, 3).read(1, &[1, 2, 1]),
-            during(4, 5).read(1, &[1, 2, 1]),
-        ],
-    );
+    let history = [
+        during(0, 1).append(1, 1),
+        during(0, 1).append(1, 2),
+        during(2, 3).read(1, &[1, 2, 1]),
+        during(4, 5).read(1, &[1, 2, 1]),
+    ];
+    let text = assert_only(Anomaly::DuplicateAppend, &history);
     assert!(text.contains("k1: 1, appended once, by T0, is twice in the list that T3 read"), "{text}");
 }
 
 #[test]
 fn diverged_lists_are_found() {
-    let text = assert_only(
-        Anomaly::DivergedLists,
-        &[
-            during(0, 9).append(1, 1),
-            during(0, 9).append(1, 2),
-            during(0, 9).read(1, &[1, 2]),
-            during(0, 9).read(1, &[2]),
-        ],
-    );
+    let history = [
+        during(0, 9).append(1, 1),
+        during(0, 9).append(1, 2),
+        during(0, 9).read(1, &[1, 2]),
+        during(0, 9).read(1, &[2]),
+    ];
+    let text = assert_only(Anomaly::DivergedLists, &history);
     assert!(text.contains("k1, after 0 elements: T2 read 1, T3 read 2"), "{text}");
 }
 
@@ -303,11 +277,8 @@ fn shorter_cycles_are_reported_too() {
     ];
     let findings = check(&history);
     let reported = findings.to_string();
-    assert_eq!(
-        (findings.count(Anomaly::WriteCycle), findings.count(Anomaly::RealTimeCycle)),
-        (1, 1),
-        "{reported}"
-    );
+    assert_eq!(findings.count(Anomaly::WriteCycle), 1, "{reported}");
+    assert_eq!(findings.count(Anomaly::RealTimeCycle), 1, "{reported}");
     assert!(reported.contains("G0, write cycle: a cycle of 3 transactions"), "{reported}");
     assert!(reported.contains("real-time cycle: a cycle of 2 transactions"), "{reported}");
 }

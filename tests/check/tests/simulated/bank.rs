@@ -1,7 +1,7 @@
 //! Transfers between accounts, and snapshots of all accounts.
 
 use elastickv_check::bank::{Bank, Snapshot};
-use elastickv_check::{ClientCall, CommitOutcome, ElapsedNanos, Findings};
+use elastickv_check::{ClientCall, Findings};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
@@ -24,7 +24,7 @@ enum BankBug {
 
 fn run(bug: Option<BankBug>, mut random: StdRng) -> (Findings, bool) {
     let bank = Bank { accounts: ACCOUNTS, total: ACCOUNTS as i64 * INITIAL_BALANCE };
-    let mut store = SimulatedStore::new();
+    let mut store = SimulatedStore::default();
     store.write((0..ACCOUNTS).map(|account| (account, INITIAL_BALANCE)).collect());
     let steps_before_bug = random.random_range(50..STEPS / 2);
     let (mut injected, mut snapshots) = (false, Vec::new());
@@ -36,12 +36,7 @@ fn run(bug: Option<BankBug>, mut random: StdRng) -> (Findings, bool) {
         };
         let now = store.newest();
         if random.random_ratio(1, 3) {
-            let call = ClientCall {
-                client: 0,
-                begun: ElapsedNanos(step),
-                ended: ElapsedNanos(step),
-                outcome: CommitOutcome::Committed,
-            };
+            let call = ClientCall::committed(0, step, step);
             let mut balances: Vec<_> =
                 (0..ACCOUNTS).map(|account| (account, store.read(account, now))).collect();
             let before = store.read(0, CommitNumber(now.0.saturating_sub(10)));

@@ -60,8 +60,6 @@ struct ListSimulation {
 
 fn run(bug: Option<ListBug>, mut random: StdRng) -> (Findings, bool) {
     let steps_before_bug = random.random_range(100..STEPS / 2);
-    let store = SimulatedStore::new();
-    let (late, history) = (Vec::new(), Vec::new());
     let mut simulation = ListSimulation {
         random,
         bug,
@@ -69,9 +67,9 @@ fn run(bug: Option<ListBug>, mut random: StdRng) -> (Findings, bool) {
         injected: false,
         time: 0,
         element: 0,
-        store,
-        late,
-        history,
+        store: SimulatedStore::default(),
+        late: Vec::new(),
+        history: Vec::new(),
     };
     let mut clients: Vec<_> = (0..CLIENTS).map(|_| TransactionPhase::Idle).collect();
     for _ in 0..STEPS {
@@ -109,8 +107,7 @@ impl ListSimulation {
     }
 
     fn begin(&mut self, client: u32) -> TransactionPhase {
-        let (begun, ended) = (ElapsedNanos(self.time), ElapsedNanos(self.time));
-        let call = ClientCall { client, begun, ended, outcome: CommitOutcome::Committed };
+        let call = ClientCall::committed(client, self.time, self.time);
         let first = self.random.random_range(0..KEYS);
         let keys: Vec<_> = (0..self.random.random_range(1..=3)).map(|more| (first + more) % KEYS).collect();
         let appended = self.random.random_range(0..=keys.len());
@@ -154,7 +151,7 @@ impl ListSimulation {
                 if first == CommitOutcome::Committed && self.bug_happens(ListBug::ForgottenRequest) {
                     transaction.call.outcome = CommitOutcome::Aborted;
                 } else if first == CommitOutcome::Committed && self.bug_happens(ListBug::AppliedTwice) {
-                    self.push(&transaction);
+                    self.append(&transaction, self.store.newest());
                 }
             }
         }
@@ -171,7 +168,7 @@ impl ListSimulation {
             if applied.appends.len() > 1 && self.bug_happens(ListBug::PartialCommit) {
                 applied.appends.pop();
             }
-            self.put(&applied);
+            self.append(&applied, at);
             return CommitOutcome::Committed;
         }
         if transaction.call.outcome == CommitOutcome::Unknown {
@@ -179,38 +176,23 @@ impl ListSimulation {
         }
         let overwritten = transaction.appends.iter().any(|(key, _)| self.store.written(key.0) > at);
         if overwritten && self.bug_happens(ListBug::NoValidation) {
-            self.put(transaction);
+            self.append(transaction, at);
             return CommitOutcome::Committed;
         }
         if self.bug_happens(ListBug::AbortedButApplied) {
-            self.push(transaction);
+            self.append(transaction, self.store.newest());
         }
         CommitOutcome::Aborted
     }
 
-    /// Writes the lists that were read, with the new elements appended.
-    fn put(&mut self, transaction: &Transaction) {
-        let list = |key: Key| {
-            let read = transaction.reads.iter().find(|(other, _)| *other == key);
-            read.map(|(_, list)| list.clone()).unwrap_or_default()
-        };
+    /// Appends the new elements to the lists as they were at this commit.
+    fn append(&mut self, transaction: &Transaction, at: CommitNumber) {
         let writes = transaction.appends.iter().map(|&(key, element)| {
-            let mut list = list(key);
+            let mut list = self.store.read(key.0, at);
             list.push(element);
             (key.0, list)
         });
         self.store.write(writes.collect());
-    }
-
-    /// Appends the new elements to the current lists.
-    fn push(&mut self, transaction: &Transaction) {
-        let writes = transaction.appends.iter().map(|&(key, element)| {
-            let mut list = self.store.read(key.0, self.store.newest());
-            list.push(element);
-            (key.0, list)
-        });
-        let writes = writes.collect();
-        self.store.write(writes);
     }
 
     fn apply_late(&mut self) {
@@ -228,12 +210,7 @@ impl ListSimulation {
             }
         }
         self.time += 10;
-        let call = ClientCall {
-            client: 0,
-            begun: ElapsedNanos(self.time),
-            ended: ElapsedNanos(self.time + 1),
-            outcome: CommitOutcome::Committed,
-        };
+        let call = ClientCall::committed(0, self.time, self.time + 1);
         let at = self.store.newest();
         let reads = (0..KEYS).map(|key| (Key(key), self.store.read(key, at))).collect();
         self.history.push(Transaction { call, reads, appends: Vec::new() });

@@ -53,8 +53,6 @@ struct RegisterSimulation {
 
 fn run(bug: Option<RegisterBug>, max_injections: usize, mut random: StdRng) -> (Findings, bool) {
     let steps_before_bug = random.random_range(100..STEPS / 2);
-    let store = SimulatedStore::new();
-    let (late, history) = (Vec::new(), Vec::new());
     let mut simulation = RegisterSimulation {
         random,
         bug,
@@ -63,9 +61,9 @@ fn run(bug: Option<RegisterBug>, max_injections: usize, mut random: StdRng) -> (
         injected: 0,
         time: 0,
         value: 0,
-        store,
-        late,
-        history,
+        store: SimulatedStore::default(),
+        late: Vec::new(),
+        history: Vec::new(),
     };
     let mut clients: Vec<_> = (0..CLIENTS).map(|_| CallPhase::Idle).collect();
     for _ in 0..STEPS {
@@ -108,8 +106,7 @@ impl RegisterSimulation {
     }
 
     fn request(&mut self, client: u32) -> RegisterOperation {
-        let (begun, ended) = (ElapsedNanos(self.time), ElapsedNanos(self.time));
-        let call = ClientCall { client, begun, ended, outcome: CommitOutcome::Committed };
+        let call = ClientCall::committed(client, self.time, self.time);
         let action = match self.random.random_range(0..10) {
             0 => RegisterAction::Delete,
             1..3 => {
@@ -138,11 +135,10 @@ impl RegisterSimulation {
             self.apply(&operation);
         } else if !self.bug_happens(RegisterBug::LostWrite) {
             self.apply(&operation);
-            if self.overwritten_long_ago(operation.key).is_some()
+            if let Some(old) = self.overwritten_long_ago(operation.key)
                 && self.bug_happens(RegisterBug::AppliedTwice)
             {
-                let old = self.overwritten_long_ago(operation.key);
-                self.store.write(vec![(operation.key, old.flatten())]);
+                self.store.write(vec![(operation.key, old)]);
             }
         }
         operation
@@ -178,7 +174,7 @@ fn correct_store_has_no_findings() {
 }
 
 #[test]
-fn single_bugs_are_found_if_visible() {
+fn single_bugs_are_found_if_visible_and_repeated_bugs_always() {
     for (bug, at_least) in [
         (RegisterBug::StaleRead, 90),
         (RegisterBug::LostWrite, 30),
@@ -186,17 +182,6 @@ fn single_bugs_are_found_if_visible() {
         (RegisterBug::RefusedButApplied, 30),
     ] {
         assert_found(&format!("{bug:?}"), at_least, |random| run(Some(bug), 1, random));
-    }
-}
-
-#[test]
-fn repeated_bugs_are_found() {
-    for bug in [
-        RegisterBug::StaleRead,
-        RegisterBug::LostWrite,
-        RegisterBug::AppliedTwice,
-        RegisterBug::RefusedButApplied,
-    ] {
         assert_found(&format!("{bug:?}, repeated"), 100, |random| run(Some(bug), 20, random));
     }
 }

@@ -6,17 +6,13 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct CommitNumber(pub u64);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct SimulatedStore<V> {
     newest: CommitNumber,
     versions: BTreeMap<u64, Vec<(CommitNumber, V)>>,
 }
 
 impl<V: Clone + Default> SimulatedStore<V> {
-    pub fn new() -> Self {
-        Self { newest: CommitNumber(0), versions: BTreeMap::new() }
-    }
-
     pub fn newest(&self) -> CommitNumber {
         self.newest
     }
@@ -28,10 +24,8 @@ impl<V: Clone + Default> SimulatedStore<V> {
 
     /// The last commit that wrote the key, or zero.
     pub fn written(&self, key: u64) -> CommitNumber {
-        self.versions
-            .get(&key)
-            .and_then(|versions| versions.last())
-            .map_or(CommitNumber(0), |(commit, _)| *commit)
+        let last = self.versions.get(&key).and_then(|versions| versions.last());
+        last.map_or(CommitNumber(0), |(commit, _)| *commit)
     }
 
     /// Writes all values in one commit.

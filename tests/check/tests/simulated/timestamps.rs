@@ -1,7 +1,7 @@
 //! Timestamps from a shared counter with concurrent clients.
 
 use elastickv_check::timestamps::{TimestampBatch, check};
-use elastickv_check::{ClientCall, CommitOutcome, ElapsedNanos, Findings};
+use elastickv_check::{ClientCall, ElapsedNanos, Findings};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
@@ -24,11 +24,9 @@ fn run(set_back: bool, mut random: StdRng) -> (Findings, bool) {
             counter -= SET_BACK_BY;
         }
         let client = random.random_range(0..CLIENTS);
-        let (begun, ended) = (ElapsedNanos(step), ElapsedNanos(step));
         match in_flight[client].take() {
             None => {
-                let call =
-                    ClientCall { client: client as u32, begun, ended, outcome: CommitOutcome::Committed };
+                let call = ClientCall::committed(client as u32, step, step);
                 in_flight[client] = Some(TimestampBatch { call, first: 0, count: random.random_range(1..5) });
             }
             Some(mut batch) if batch.first == 0 => {
@@ -36,7 +34,7 @@ fn run(set_back: bool, mut random: StdRng) -> (Findings, bool) {
                 in_flight[client] = Some(batch);
             }
             Some(mut batch) => {
-                batch.call.ended = ended;
+                batch.call.ended = ElapsedNanos(step);
                 batches.push(batch);
             }
         }

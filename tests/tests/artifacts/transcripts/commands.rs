@@ -12,7 +12,7 @@ use elastickv_tests::links::NodeIndex;
 use elastickv_tests::transcripts::Operator;
 use elastickv_tests::wait::TIMEOUT;
 
-use super::new_nodes;
+use super::{YES, new_nodes};
 
 /// Has the same length as a real commit id, and sorts before every real one.
 const OTHER_BUILD: &str = "00000a1b2c3d";
@@ -115,16 +115,15 @@ async fn cluster_commands(operator: &mut Operator, cluster: &mut Cluster) -> Res
 }
 
 async fn encryption_commands(operator: &mut Operator) -> Result<()> {
-    let yes = "--yes --expect-cluster test";
     operator.record("encryption status", 0)?;
     operator.record("encryption check storage-envelope", 0)?;
     operator.capture_until_exit("encryption-check", "encryption check storage-envelope", 0).await?;
     operator.record("encryption probe-node-id --members", 0)?;
-    operator.record_text(&format!("encryption bootstrap {yes} --reason TICKET-17"), 0)?;
-    operator.record_json(&format!("encryption bootstrap {yes}"), 0)?;
-    operator.record_text(&format!("encryption enable-storage-envelope {yes}"), 0)?;
+    operator.record_text(&format!("encryption bootstrap {YES} --reason TICKET-17"), 0)?;
+    operator.record_json(&format!("encryption bootstrap {YES}"), 0)?;
+    operator.record_text(&format!("encryption enable-storage-envelope {YES}"), 0)?;
     operator.record_json("encryption enable-storage-envelope", 0)?;
-    operator.record_text(&format!("encryption enable-raft-envelope {yes}"), 0)?;
+    operator.record_text(&format!("encryption enable-raft-envelope {YES}"), 0)?;
     operator.record_json("encryption enable-raft-envelope", 0)?;
     operator.record_text("encryption rotate-dek --purpose storage --reason quarterly", 0)?;
     operator.record_json("encryption rotate-dek --purpose raft", 0)?;
@@ -160,12 +159,8 @@ async fn rewrite_commands(operator: &mut Operator) -> Result<()> {
     let unconfirmed = operator.run_json(&format!("encryption retire-dek --key-id {retiring} --prepare"))?;
     let hint = unconfirmed["error"]["try"].as_str().unwrap_or_default();
     ensure!(hint.ends_with(" --prepare --yes --expect-cluster test"), "{unconfirmed}");
-    operator.record_text(
-        &format!("encryption retire-dek --key-id {retiring} --prepare --yes --expect-cluster test"),
-        0,
-    )?;
-    operator
-        .record_json(&format!("encryption retire-dek --key-id {retiring} --yes --expect-cluster test"), 0)?;
+    operator.record_text(&format!("encryption retire-dek --key-id {retiring} --prepare {YES}"), 0)?;
+    operator.record_json(&format!("encryption retire-dek --key-id {retiring} {YES}"), 0)?;
     operator.run_successfully("encryption rotate-dek --purpose storage")?;
     let retiring = key(operator, "retiring")?;
     let line = format!("encryption retire-dek --key-id {retiring} --prepare");
@@ -271,21 +266,12 @@ fn damaged_directories(operator: &mut Operator, cluster: &Cluster, index: NodeIn
 }
 
 /// Invert every bit of every file.
-fn invert_all_files(directory: &Path) -> Result<()> {
-    for file in files(directory)? {
-        let bytes = fs::read(&file)?;
-        fs::write(&file, bytes.iter().map(|byte| !byte).collect::<Vec<u8>>())?;
+fn invert_all_files(path: &Path) -> Result<()> {
+    if path.is_dir() {
+        return fs::read_dir(path)?.try_for_each(|entry| invert_all_files(&entry?.path()));
     }
-    Ok(())
-}
-
-fn files(directory: &Path) -> Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(directory).with_context(|| directory.display().to_string())? {
-        let path = entry?.path();
-        if path.is_dir() { found.extend(files(&path)?) } else { found.push(path) }
-    }
-    Ok(found)
+    let inverted: Vec<u8> = fs::read(path)?.iter().map(|byte| !byte).collect();
+    Ok(fs::write(path, inverted)?)
 }
 
 /// The same server binary with another commit id.

@@ -10,9 +10,9 @@ use elastickv_tests::certificates::{CertificateSpec, replace_file};
 use elastickv_tests::cluster::{Cluster, kek};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::transcripts::{Operator, tls_flags};
-use elastickv_tests::wait::{self, TIMEOUT};
+use elastickv_tests::wait::TIMEOUT;
 
-use super::{terminals, values};
+use super::{run_until_successful, terminals, values, wait_for_json};
 
 /// No server listens on this address.
 const UNUSED_ADDRESS: &str = "127.0.0.1:1";
@@ -105,63 +105,39 @@ async fn access_errors(operator: &mut Operator, cluster: &Cluster) -> Result<()>
     operator.expect_error("EK-1101", &format!("{connection} --tls-ca {ca} cluster status"), 6)?;
     let reader = tls_flags(authority, &authority.issue("reader", &CertificateSpec::client("reader"))?);
     authority.allow("  - { name: reader, roles: [read] }\n")?;
-    for node in cluster.nodes() {
+    // Wait until the new role has taken effect. Skip the stopped node, which has left the cluster.
+    for node in cluster.nodes().iter().filter(|node| node.is_running()) {
         let get = format!("--context none --endpoint {} {reader} kv get colour", node.address);
-        wait::until("the new role to take effect", TIMEOUT, async || {
-            // Skip the stopped node, which has left the cluster.
-            let output = operator.run(&get, "", &[])?;
-            ensure!(
-                !node.is_running() || output.status.success(),
-                "{}",
-                String::from_utf8_lossy(&output.stderr)
-            );
-            Ok(())
-        })
-        .await?;
+        run_until_successful(operator, &get).await?;
     }
     operator.expect_error("EK-1102", &format!("{connection} {reader} cluster drain n3"), 6)?;
     let expired = authority.issue("expired", &CertificateSpec::client("owner").valid(-7200..-3600))?;
-    operator.expect_error(
-        "EK-1014",
-        &format!("{connection} {} --deadline 3s cluster status", tls_flags(authority, &expired)),
-        5,
-    )?;
+    let line = format!("{connection} {} --deadline 3s cluster status", tls_flags(authority, &expired));
+    operator.expect_error("EK-1014", &line, 5)?;
     operator.expect_error("EK-1103", &format!("{connection} --tls-ca nowhere.crt cluster status"), 2)?;
-    operator
-        .expect_error(
-            "EK-1001",
-            &format!("--context none --endpoint {UNUSED_ADDRESS} --deadline 2s cluster status"),
-            5,
-        )
-        .map(drop)
+    let line = format!("--context none --endpoint {UNUSED_ADDRESS} --deadline 2s cluster status");
+    operator.expect_error_concurrently("EK-1001", &line, 5).map(drop)
 }
 
 /// Nodes that cannot load a changed access file keep using its previous version.
 async fn rejected_access_file(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
-    let file = cluster.authority()?.access_file();
-    let valid = fs::read(&file)?;
-    replace_file(&file, b"nonsense\n")?;
-    wait_for_rejected_files(operator, 3).await?;
-    operator.expect_error("EK-2019", "doctor", 9)?;
-    replace_file(&file, &valid)?;
-    wait_for_rejected_files(operator, 0).await?;
-
-    let certificate = cluster.scratch().join("certs/n3.crt");
-    let valid = fs::read(&certificate)?;
-    replace_file(&certificate, b"nonsense\n")?;
-    wait_for_rejected_files(operator, 1).await?;
-    operator.expect_error("EK-2019", "doctor", 9)?;
-    replace_file(&certificate, &valid)?;
-    wait_for_rejected_files(operator, 0).await
+    let (access_file, certificate) =
+        (cluster.authority()?.access_file(), cluster.scratch().join("certs/n3.crt"));
+    for (file, members) in [(access_file, 3), (certificate, 1)] {
+        let valid = fs::read(&file)?;
+        replace_file(&file, b"nonsense\n")?;
+        wait_for_rejected_files(operator, members).await?;
+        operator.expect_error("EK-2019", "doctor", 9)?;
+        replace_file(&file, &valid)?;
+        wait_for_rejected_files(operator, 0).await?;
+    }
+    Ok(())
 }
 
 async fn wait_for_rejected_files(operator: &Operator, members: usize) -> Result<()> {
-    wait::until("the members to check their access file", TIMEOUT, async || {
-        let document = operator.run_json("cluster status")?;
+    wait_for_json(operator, "the members to check their files", "cluster status", |document| {
         let warnings = document["warnings"].as_array().into_iter().flatten();
-        let rejected = warnings.filter(|warning| warning["code"] == "EK-2019").count();
-        ensure!(rejected == members, "{document}");
-        Ok(())
+        warnings.filter(|warning| warning["code"] == "EK-2019").count() == members
     })
     .await
 }
@@ -201,9 +177,8 @@ fn ambiguous_key_id(operator: &mut Operator) -> Result<()> {
         let mut first: Vec<String> = ids.map(|id| id[..1].to_owned()).collect();
         first.sort();
         if let Some(twice) = first.windows(2).find(|pair| pair[0] == pair[1]) {
-            return operator
-                .expect_error("EK-1302", &format!("encryption keys show {}", twice[0]), 2)
-                .map(drop);
+            let line = format!("encryption keys show {}", twice[0]);
+            return operator.expect_error("EK-1302", &line, 2).map(drop);
         }
         operator.run_successfully("encryption rotate-dek --purpose storage")?;
     }
@@ -235,11 +210,9 @@ async fn unavailable_kek(operator: &mut Operator, cluster: &Cluster) -> Result<(
     cluster.set_kek_fault(third, Some("fail"))?;
     leader.fault_points.release("gate-judged")?;
     wait_for_key_warning(operator, true).await?;
-    wait::until("only n3 to be missing", TIMEOUT, async || {
-        let document = operator.run_json("encryption status")?;
+    wait_for_json(operator, "only n3 to be missing", "encryption status", |document| {
         let waiting = document["data"]["running"]["waiting"].as_array().map(Vec::as_slice);
-        ensure!(matches!(waiting, Some([one]) if one["member"] == "n3"), "{waiting:?}");
-        Ok(())
+        matches!(waiting, Some([one]) if one["member"] == "n3")
     })
     .await?;
     operator.expect_error("EK-1307", "encryption status", 0)?;
@@ -250,10 +223,8 @@ async fn unavailable_kek(operator: &mut Operator, cluster: &Cluster) -> Result<(
 }
 
 async fn wait_for_key_warning(operator: &Operator, wanted: bool) -> Result<()> {
-    wait::until("the warning about the key to appear or disappear", TIMEOUT, async || {
-        let document = operator.run_json("encryption status")?;
-        ensure!(document["warnings"].to_string().contains("EK-1307") == wanted, "{document}");
-        Ok(())
+    wait_for_json(operator, "the warning about the key to change", "encryption status", |document| {
+        document["warnings"].to_string().contains("EK-1307") == wanted
     })
     .await
 }
@@ -311,7 +282,7 @@ async fn add_member(
     operator.add_node_placeholders(index.0, at, node.http_address);
     let line = format!("cluster add-learner {} {at}", node.name);
     cluster.start(index)?;
-    wait::until("the new node to be added", TIMEOUT, async || operator.run_successfully(&line)).await?;
+    run_until_successful(operator, &line).await?;
     Ok(index)
 }
 
@@ -358,11 +329,8 @@ async fn missing_members(operator: &mut Operator, cluster: &mut Cluster) -> Resu
     operator.expect_code_since("EK-1228", begin);
     cluster.transfer_leadership(indexes[0], TIMEOUT).await?;
     cluster.kill(&others[..1])?;
-    wait::until("the leader to report the lost majority", TIMEOUT, async || {
-        let document = operator.run_json(put)?;
-        let message = document["error"]["message"].as_str().unwrap_or_default();
-        ensure!(message.contains("has no quorum"), "{document}");
-        Ok(())
+    wait_for_json(operator, "the leader to report the lost majority", put, |document| {
+        document["error"]["message"].as_str().is_some_and(|message| message.contains("has no quorum"))
     })
     .await?;
     operator.expect_error("EK-1003", put, 5)?;
@@ -370,23 +338,8 @@ async fn missing_members(operator: &mut Operator, cluster: &mut Cluster) -> Resu
     let [leader, second] = [indexes[0], others[0]];
     cluster.kill(&[leader])?;
     cluster.start(second)?;
-    wait::until("the last node to report that there is no leader", TIMEOUT, async || {
-        let document = operator.run_json(put)?;
-        ensure!(document["error"]["code"] == "EK-1002", "{document}");
-        Ok(())
-    })
-    .await?;
+    wait_for_json(operator, "no leader", put, |document| document["error"]["code"] == "EK-1002").await?;
     operator.expect_error_concurrently("EK-1002", put, 5)?;
     [leader, others[1]].iter().try_for_each(|&other| cluster.start(other))?;
     cluster.settle(TIMEOUT).await.map(drop)
-}
-
-/// Retry a command until it succeeds, because a restarted member may not be ready yet.
-async fn run_until_successful(operator: &Operator, line: &str) -> Result<()> {
-    wait::until(line, TIMEOUT, async || {
-        let output = operator.run(line, "", &[])?;
-        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        Ok(())
-    })
-    .await
 }

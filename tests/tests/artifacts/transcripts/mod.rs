@@ -20,10 +20,13 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use elastickv_tests::cluster::ClusterConfig;
+use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::transcripts::{self, Operator};
-use elastickv_tests::wait::TIMEOUT;
+use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::workspace;
+use serde_json::Value;
+
+const YES: &str = "--yes --expect-cluster test";
 
 #[test]
 fn every_command_and_error_has_its_transcript() -> Result<()> {
@@ -62,8 +65,33 @@ async fn commands_match_their_transcripts() -> Result<()> {
     let mut operator = Operator::of(&cluster)?;
     commands::run_all(&mut operator, &mut cluster).await?;
     errors::cause_errors(&mut operator, &mut cluster).await?;
+    finish(&operator, cluster).await?;
+    transcripts::compare_commands(operator.recorded())
+}
+
+/// Stop the cluster, also if the output differs from the stored transcripts.
+async fn finish(operator: &Operator, cluster: Cluster) -> Result<()> {
     let comparison = operator.compare_with_golden();
     cluster.finish().await?;
-    comparison?;
-    transcripts::compare_commands(operator.recorded())
+    comparison
+}
+
+/// Repeat a command until its JSON document fulfils a condition.
+async fn wait_for_json(
+    operator: &Operator,
+    what: &str,
+    line: &str,
+    condition: impl Fn(&Value) -> bool,
+) -> Result<()> {
+    wait::until(what, TIMEOUT, async || {
+        let document = operator.run_json(line)?;
+        ensure!(condition(&document), "{document}");
+        Ok(())
+    })
+    .await
+}
+
+/// Repeat a command until it succeeds, because a member may not be ready yet.
+async fn run_until_successful(operator: &Operator, line: &str) -> Result<()> {
+    wait::until(line, TIMEOUT, async || operator.run_successfully(line)).await
 }

@@ -12,8 +12,7 @@ use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_types::LogIndex;
 
 use super::stopped_store::{RowId, while_stopped};
-
-const YES: &str = "--yes --expect-cluster test";
+use super::{YES, finish, run_until_successful};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn errors_of_a_modified_store_match_their_transcripts() -> Result<()> {
@@ -60,9 +59,7 @@ async fn errors_of_a_modified_store_match_their_transcripts() -> Result<()> {
     cluster.transfer_leadership(first, TIMEOUT).await?;
     operator.run_successfully("encryption rotate-dek --purpose storage")?;
     operator.expect_error("EK-1314", "encryption rewrite", 0)?;
-    let comparison = operator.compare_with_golden();
-    cluster.finish().await?;
-    comparison
+    finish(&operator, cluster).await
 }
 
 /// A leader with a damaged value refuses to create a backup and hands over to another member.
@@ -125,7 +122,7 @@ async fn uncommitted_change(operator: &mut Operator, cluster: &mut Cluster) -> R
     operator.expect_error_concurrently("EK-1223", "cluster status", 7)?;
     others.iter().try_for_each(|node| node.process.resume())?;
     removal.wait()?;
-    wait::until(&remove, TIMEOUT, async || operator.run_successfully(&remove)).await?;
+    run_until_successful(operator, &remove).await?;
     cluster.kill(&[learner])?;
     cluster.transfer_leadership(voters[0], TIMEOUT).await
 }

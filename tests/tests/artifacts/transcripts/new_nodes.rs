@@ -10,11 +10,8 @@ use elastickv_types::NodeName;
 /// A node that waits for an invitation.
 pub fn waiting_node_errors(operator: &mut Operator, cluster: &Cluster, address: &str) -> Result<()> {
     let tls_options = tls_flags(cluster.authority()?, cluster.authority()?.owner());
-    operator.expect_error(
-        "EK-1004",
-        &format!("context add new --endpoint {address} {tls_options} --pin"),
-        5,
-    )?;
+    let add_context = format!("context add new --endpoint {address} {tls_options} --pin");
+    operator.expect_error("EK-1004", &add_context, 5)?;
     operator.expect_error("EK-1010", "cluster add-learner n9 127.0.0.1:1", 5)?;
     let member = cluster.nodes()[0].address;
     let both = format!("--context none --endpoint {member},{address} {tls_options}");

@@ -19,9 +19,9 @@ use tokio::task::JoinSet;
 
 use super::stopped_store::while_stopped;
 use super::values::operation_id;
+use super::{YES, finish};
 
 const AGE: Duration = Duration::from_secs(100 * 86_400);
-const YES: &str = "--yes --expect-cluster test";
 /// The queue of waiting writes holds 128 MiB. Each write needs a little more than its value, so 127 fit.
 const LARGE_VALUE_BYTES: usize = 1 << 20;
 const WAITING_WRITES: usize = 127;
@@ -62,9 +62,7 @@ async fn errors_of_an_old_cluster_match_their_transcripts() -> Result<()> {
     exhausted_nonces(&mut operator, &cluster, index).await?;
     too_many_keys(&mut operator, &cluster, index).await?;
     full_disk(&mut operator, &mut cluster, index).await?;
-    let comparison = operator.compare_with_golden();
-    cluster.finish().await?;
-    comparison
+    finish(&operator, cluster).await
 }
 
 /// An operation that is paused until after its deadline.
@@ -153,13 +151,7 @@ fn snapshot_failure(operator: &mut Operator, cluster: &Cluster, index: NodeIndex
     let aside = directory.with_extension("aside");
     fs::rename(&directory, &aside)?;
     fs::write(&directory, "")?;
-    let create = "backup create";
-    operator.expect_error_of_each(
-        "EK-1602",
-        &format!("{create} no1.backup"),
-        &format!("{create} no2.backup"),
-        1,
-    )?;
+    operator.expect_error_of_each("EK-1602", "backup create no1.backup", "backup create no2.backup", 1)?;
     fs::remove_file(&directory)?;
     Ok(fs::rename(&aside, &directory)?)
 }

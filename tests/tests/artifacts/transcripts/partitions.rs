@@ -10,6 +10,8 @@ use elastickv_tests::transcripts::Operator;
 use elastickv_tests::wait::TIMEOUT;
 use futures_util::future::try_join_all;
 
+use super::finish;
+
 /// How long the others still follow a leader that is gone.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
 /// The number of missing entries that causes a warning.
@@ -28,9 +30,7 @@ async fn errors_during_partitions_match_their_transcripts() -> Result<()> {
     far_behind(&mut operator, &cluster).await?;
     two_leaders(&mut operator, &cluster).await?;
     leader_without_answer(&mut operator, &cluster).await?;
-    let comparison = operator.compare_with_golden();
-    cluster.finish().await?;
-    comparison
+    finish(&operator, cluster).await
 }
 
 async fn far_behind(operator: &mut Operator, cluster: &Cluster) -> Result<()> {

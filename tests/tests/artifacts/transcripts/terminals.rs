@@ -1,7 +1,7 @@
 //! Progress bars, prompts and Ctrl-C on a terminal; and commands without a terminal, or with a closed output.
 
 use anyhow::{Context, Result, ensure};
-use elastickv_tests::transcripts::{END_OF_INPUT, INTERRUPT, Operator, Terminal};
+use elastickv_tests::transcripts::{END_OF_INPUT, INTERRUPT, Operator};
 
 const MEMBERS: [&str; 3] = ["n1", "n2", "n3"];
 const WATCH: &str = "encryption rewrite status --watch";
@@ -116,11 +116,6 @@ pub async fn interrupt_operation(operator: &Operator, line: &str) -> Result<()> 
 
 /// To confirm a dangerous command, the user must type the name of the cluster.
 pub async fn prompts(operator: &Operator) -> Result<()> {
-    let start_prompt = async || -> Result<Terminal> {
-        let terminal = operator.terminal("cluster remove n3")?;
-        terminal.wait_for_screen("the prompt", |screen| screen.contains("to continue:")).await?;
-        Ok(terminal)
-    };
     for (typed, status, expected) in [
         ("y\n", 14, "to continue: y\nerror EK-0007: you typed \"y\""),
         ("n\n", 14, "to continue: n\nerror EK-0007: you typed \"n\""),
@@ -128,7 +123,8 @@ pub async fn prompts(operator: &Operator) -> Result<()> {
         (END_OF_INPUT, 14, "to continue:\nerror EK-0007: you typed no name"),
         (INTERRUPT, 130, "to continue: ^C\nerror EK-0008: "),
     ] {
-        let terminal = start_prompt().await?;
+        let terminal = operator.terminal("cluster remove n3")?;
+        terminal.wait_for_screen("the prompt", |screen| screen.contains("to continue:")).await?;
         terminal.type_text(typed)?;
         let screen = terminal.wait_for_exit(status).await?.screen;
         ensure!(screen.contains(expected), "{typed:?}: {screen}");
@@ -136,17 +132,11 @@ pub async fn prompts(operator: &Operator) -> Result<()> {
     let dumb = operator.terminal_in("cluster remove n3", &[("TERM", "dumb")])?;
     dumb.wait_for_screen("the prompt", |screen| screen.contains("to continue:")).await?;
     dumb.type_text("n\n")?;
-    ensure!(
-        !dumb.wait_for_exit(14).await?.used_escapes,
-        "escape sequences on a terminal that does not support them"
-    );
+    ensure!(!dumb.wait_for_exit(14).await?.used_escapes, "escape sequences on a dumb terminal");
     for (variables, coloured) in [(&[][..], true), (&[("NO_COLOR", "1")], false)] {
         let terminal = operator.terminal_in("cluster status --progress off", variables)?;
-        ensure!(
-            terminal.wait_for_exit(0).await?.used_escapes == coloured,
-            "{variables:?}: colours: {}",
-            !coloured
-        );
+        let used_escapes = terminal.wait_for_exit(0).await?.used_escapes;
+        ensure!(used_escapes == coloured, "{variables:?}: colours: {used_escapes}");
     }
     let document = operator.run_json("cluster members")?;
     ensure!(document["data"]["members"].as_array().is_some_and(|members| members.len() == 3), "{document}");
@@ -166,11 +156,7 @@ pub fn no_terminal(operator: &Operator) -> Result<()> {
     ] {
         let output = operator.script(&script.replace("$gone", CLOSED_PIPE))?;
         let errors = String::from_utf8_lossy(&output.stderr);
-        ensure!(
-            output.status.code() == Some(status) && errors.contains(expected),
-            "{script}: {}\n{errors}",
-            output.status
-        );
+        ensure!(output.status.code() == Some(status) && errors.contains(expected), "{script}: {output:?}");
     }
     for (line, status) in [
         ("cluster status", 0),
@@ -191,11 +177,7 @@ pub fn no_terminal(operator: &Operator) -> Result<()> {
             let output = operator.script(&script)?;
             let errors = String::from_utf8_lossy(&output.stderr);
             let is_quiet = !errors.contains("panicked") && !errors.contains("roken pipe");
-            ensure!(
-                output.status.code() == Some(status) && is_quiet,
-                "{script}: {}\n{errors}",
-                output.status
-            );
+            ensure!(output.status.code() == Some(status) && is_quiet, "{script}: {output:?}");
         }
     }
     Ok(())

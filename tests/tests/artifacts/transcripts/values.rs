@@ -64,25 +64,15 @@ fn files(operator: &mut Operator) -> Result<()> {
     let truncated = lines[..lines.len() - 1].join("\n") + "\n";
     fs::write(&file, &truncated)?;
     fs::write(operator.home().join("short2.ndjson"), &truncated)?;
-    let import = "kv import --file";
-    operator.expect_error_of_each(
-        "EK-1921",
-        &format!("{import} short.ndjson"),
-        &format!("{import} short2.ndjson"),
-        7,
-    )?;
-    operator.expect_error("EK-1922", &format!("{import} short.ndjson"), 3)?;
+    let import = |name: &str| format!("kv import --file {name}.ndjson");
+    operator.expect_error_of_each("EK-1921", &import("short"), &import("short2"), 7)?;
+    operator.expect_error("EK-1922", &import("short"), 3)?;
     // The first batch is complete. The invalid line follows in the second one.
     let many = fs::read_to_string(operator.home().join("many.ndjson"))?;
     let begin: String = many.lines().take(1 + IMPORT_BATCH).map(|line| line.to_owned() + "\n").collect();
     fs::write(operator.home().join("spoiled.ndjson"), begin.clone() + "nonsense\n")?;
     fs::write(operator.home().join("spoiled2.ndjson"), begin + "nonsense\n")?;
-    operator.expect_error_of_each(
-        "EK-1925",
-        &format!("{import} spoiled.ndjson"),
-        &format!("{import} spoiled2.ndjson"),
-        7,
-    )?;
+    operator.expect_error_of_each("EK-1925", &import("spoiled"), &import("spoiled2"), 7)?;
     operator.run_successfully("kv delete-range --prefix many/ --yes --expect-cluster test")
 }
 

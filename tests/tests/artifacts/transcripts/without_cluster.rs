@@ -67,8 +67,8 @@ fn listeners(operator: &mut Operator) -> Result<()> {
     let silent = TcpListener::bind("127.0.0.1:0")?;
     let address = silent.local_addr()?;
     operator.add_placeholder(address, "10.0.0.99:50051");
-    operator.expect_error("EK-1006", &format!("kv get colour --endpoint {address} --deadline 1s"), 5)?;
-    Ok(())
+    let line = format!("kv get colour --endpoint {address} --deadline 1s");
+    operator.expect_error_concurrently("EK-1006", &line, 5).map(drop)
 }
 
 /// A server that answers every call with an unknown error.

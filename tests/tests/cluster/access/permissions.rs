@@ -2,11 +2,10 @@
 //! in the table is an error. A row without an RPC is an error too.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use anyhow::{Context, Result, bail, ensure};
 use elastickv_proto::v1;
-use elastickv_tests::certificates::{CertificateSpec, TestCa};
+use elastickv_tests::certificates::CertificateSpec;
 use elastickv_tests::client::{CallError, Client};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::wait::{self, TIMEOUT};
@@ -17,6 +16,7 @@ use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
 use super::unauthenticated;
+use crate::common::tls_client;
 
 const ROLES: [&str; 4] = ["read", "write", "operate", "admin"];
 const SNAPSHOT: &str = "/elastickv.v1.Cluster/Snapshot";
@@ -60,21 +60,7 @@ enum AccessResult {
     Failed(String),
 }
 
-impl fmt::Display for AccessResult {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            AccessResult::Allowed => write!(f, "allowed"),
-            AccessResult::Rejected(code, reason) => write!(f, "rejected with {reason} ({code:?})"),
-            AccessResult::Failed(message) => write!(f, "failed: {message}"),
-        }
-    }
-}
-
 impl AccessResult {
-    fn rejected(code: Code, reason: &str) -> Self {
-        Self::Rejected(code, reason.to_owned())
-    }
-
     fn of(response: Result<(), Status>) -> Self {
         let Err(status) = response else { return Self::Allowed };
         let (code, text) = (status.code(), status.to_string());
@@ -103,12 +89,12 @@ impl TestCaller {
     fn expected_result(&self, call: &str, requirement: &str) -> AccessResult {
         match requirement {
             "nothing" => AccessResult::Allowed,
-            _ if self.grants.is_empty() => AccessResult::rejected(Code::Unauthenticated, "Unauthenticated"),
-            "known" => AccessResult::Allowed,
-            requirement if self.grants.contains(&requirement) || self.grants.contains(&call) => {
-                AccessResult::Allowed
+            _ if self.grants.is_empty() => {
+                AccessResult::Rejected(Code::Unauthenticated, "Unauthenticated".into())
             }
-            _ => AccessResult::rejected(Code::PermissionDenied, "NotPermitted"),
+            "known" => AccessResult::Allowed,
+            _ if self.grants.contains(&requirement) || self.grants.contains(&call) => AccessResult::Allowed,
+            _ => AccessResult::Rejected(Code::PermissionDenied, "NotPermitted".into()),
         }
     }
 
@@ -134,35 +120,26 @@ impl TestCaller {
     }
 }
 
-fn callers(cluster: &Cluster, authority: &TestCa) -> Result<Vec<TestCaller>> {
-    let address = cluster.nodes()[0].address.to_string();
-    let caller = |description, grants: &[&'static str], certificate: Option<&CertificateSpec>, node| {
-        let certificate = certificate.map(|subject| authority.issue(description, subject)).transpose()?;
-        let client = Client::with_tls(&address, &authority.dialer(certificate.as_ref())?)?;
+fn callers(cluster: &Cluster) -> Result<Vec<TestCaller>> {
+    let authority = cluster.authority()?;
+    let caller = |description, grants: &[&'static str], spec: Option<CertificateSpec>, node| {
+        let certificate = spec.map(|spec| authority.issue(description, &spec)).transpose()?;
+        let client = tls_client(cluster, &cluster.nodes()[0], certificate.as_ref())?;
         anyhow::Ok(TestCaller { description, grants: grants.to_vec(), node, client })
+    };
+    let node = |description, grants, name| {
+        caller(description, grants, Some(CertificateSpec::node(name)), Some(name))
     };
     let mut callers = vec![
         caller("no certificate", &[], None, None)?,
-        caller("an unlisted client", &[], Some(&CertificateSpec::client("stranger")), None)?,
-        caller("a node outside the cluster", &["node"], Some(&CertificateSpec::node("n2")), Some("n2"))?,
-        caller(
-            "a member",
-            &["node", "read", "write", SNAPSHOT],
-            Some(&CertificateSpec::node("n1")),
-            Some("n1"),
-        )?,
+        caller("an unlisted client", &[], Some(CertificateSpec::client("stranger")), None)?,
+        node("a node outside the cluster", &["node"], "n2")?,
+        node("a member", &["node", "read", "write", SNAPSHOT], "n1")?,
     ];
     for role in ROLES {
-        callers.push(caller(role, &[role], Some(&CertificateSpec::client(role)), None)?);
+        callers.push(caller(role, &[role], Some(CertificateSpec::client(role)), None)?);
     }
     Ok(callers)
-}
-
-/// The number of RPCs, and how many times a call was allowed or rejected.
-struct RpcCounts {
-    calls: usize,
-    allowed: usize,
-    rejected: usize,
 }
 
 /// Give each client this role in the access file.
@@ -177,12 +154,12 @@ async fn set_roles(cluster: &Cluster, roles_of: impl Fn(&'static str) -> &'stati
 }
 
 /// Let every caller call every RPC. Fails at the first difference from the table.
-async fn check_all(cluster: &Cluster) -> Result<RpcCounts> {
+async fn check_all(cluster: &Cluster) -> Result<()> {
     let (requirements, calls) = (documented_requirements()?, all_rpcs()?);
     if let Some(row) = requirements.keys().find(|row| !calls.contains(row)) {
         bail!("docs/security.md lists {row}, but there is no such RPC");
     }
-    let callers = callers(cluster, cluster.authority()?)?;
+    let callers = callers(cluster)?;
     let (mut allowed, mut rejected) = (0, 0);
     for call in &calls {
         let requirement =
@@ -191,7 +168,7 @@ async fn check_all(cluster: &Cluster) -> Result<RpcCounts> {
             let (found, expected) = (caller.try_call(call).await?, caller.expected_result(call, requirement));
             ensure!(
                 found == expected,
-                "{} calls {call}, which requires {requirement}: {found}, expected {expected}",
+                "{} calls {call}, which requires {requirement}: {found:?}, expected {expected:?}",
                 caller.description
             );
             match found {
@@ -200,27 +177,22 @@ async fn check_all(cluster: &Cluster) -> Result<RpcCounts> {
             }
         }
     }
-    Ok(RpcCounts { calls: calls.len(), allowed, rejected })
+    let calls = calls.len();
+    ensure!(calls >= 60, "only {calls} RPCs");
+    ensure!(allowed >= calls && rejected >= 4 * calls, "{allowed} calls allowed, {rejected} rejected");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_rpc_requires_its_documented_role() -> Result<()> {
-    let config = ClusterConfig::new("table")
-        .nodes(1)
-        .with_tls()
-        .setting("max-connections", unauthenticated::MAX_CONNECTIONS);
-    let cluster = config.start().await?;
+    let config = ClusterConfig::new("table").nodes(1).with_tls();
+    let cluster = config.setting("max-connections", unauthenticated::MAX_CONNECTIONS).start().await?;
     // Control: the caller `operate` gets only the role `read`. The check must detect this.
     set_roles(&cluster, |name| if name == "operate" { "read" } else { name }).await?;
     let found = check_all(&cluster).await.err().context("a missing role was not detected")?;
     ensure!(found.to_string().starts_with("operate calls "), "{found:#}");
     set_roles(&cluster, |name| name).await?;
-    let RpcCounts { calls, allowed, rejected } = check_all(&cluster).await?;
-    println!("{calls} RPCs: {allowed} calls allowed, {rejected} rejected");
-    ensure!(
-        calls >= 60 && allowed >= calls && rejected >= 4 * calls,
-        "{calls} RPCs: {allowed} calls allowed, {rejected} rejected"
-    );
+    check_all(&cluster).await?;
     unauthenticated::unauthenticated_callers_do_not_block_others(&cluster).await?;
     super::secrets::check_no_core_dump(&cluster.nodes()[0]).await?;
     cluster.finish().await
@@ -228,16 +200,12 @@ async fn every_rpc_requires_its_documented_role() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn control_missing_role_checks_are_detected() -> Result<()> {
-    let cluster = ClusterConfig::new("no-roles")
-        .nodes(1)
-        .with_tls()
-        .setting("testing-without", "roles")
-        .start()
-        .await?;
+    let config = ClusterConfig::new("no-roles").nodes(1).with_tls();
+    let cluster = config.setting("testing-without", "roles").start().await?;
     set_roles(&cluster, |name| name).await?;
-    let found = check_all(&cluster).await;
-    let error = found.err().context("the missing role checks were not detected")?;
-    ensure!(error.to_string().contains("allowed, expected rejected with NotPermitted"), "{error:#}");
+    let error = check_all(&cluster).await.err().context("the missing role checks were not detected")?;
+    let expected = r#"Allowed, expected Rejected(PermissionDenied, "NotPermitted")"#;
+    ensure!(error.to_string().contains(expected), "{error:#}");
     cluster.abandon();
     Ok(())
 }

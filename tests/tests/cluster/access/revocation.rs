@@ -3,34 +3,31 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use elastickv_proto::v1;
 use elastickv_tests::certificates::CertificateSpec;
-use elastickv_tests::client::{CallError, Client};
+use elastickv_tests::client::Client;
 use elastickv_tests::cluster::Cluster;
 use elastickv_tests::large_data::LargeData;
 use elastickv_tests::wait::{self, TIMEOUT};
 use tonic::{Code, Streaming};
+
+use crate::common::rejected_as;
 
 /// More than the buffers between server and client can hold, so that the server still has data to send.
 const DATA_MIB: u64 = 16;
 
 pub async fn revoked_roles_end_running_calls(cluster: &Cluster) -> Result<()> {
     let (authority, node) = (cluster.authority()?, cluster.node(cluster.leader(TIMEOUT).await?));
-    let address = node.address.to_string();
-    let owner = Client::with_tls(&address, &authority.dialer(Some(authority.owner()))?)?;
-    LargeData::of_mib(DATA_MIB).write(&owner).await?;
+    LargeData::of_mib(DATA_MIB).write(&node.client()).await?;
 
-    let operator = authority.issue("keeper", &CertificateSpec::client("keeper"))?;
+    let dialer = authority.dialer(Some(&authority.issue("keeper", &CertificateSpec::client("keeper"))?))?;
     authority.allow("  - { name: keeper, roles: [operate] }\n")?;
     let connections = Arc::new(AtomicUsize::new(0));
-    let operator = Client::with_tls_counting_connections(
-        &address,
-        &authority.dialer(Some(&operator))?,
-        connections.clone(),
-    )?;
-    wait::until("the new role to take effect", TIMEOUT, || async { Ok(call_operator_rpc(&operator).await?) })
-        .await?;
+    let operator =
+        Client::with_tls_counting_connections(&node.address.to_string(), &dialer, connections.clone())?;
+    let inspect = async || operator.cluster().inspect(v1::InspectRequest {}).await;
+    wait::until("the new role to take effect", TIMEOUT, async || Ok(inspect().await?)).await?;
     let backup = operator.backup().prepare(v1::PrepareBackupRequest::default()).await?.into_inner();
     let part = backup.parts.first().context("the backup has no parts")?;
     ensure!(part.bytes > DATA_MIB << 20, "a backup of {} bytes", part.bytes);
@@ -39,27 +36,14 @@ pub async fn revoked_roles_end_running_calls(cluster: &Cluster) -> Result<()> {
     ensure!(received == part.bytes, "received {received} of {} bytes", part.bytes);
 
     let mut interrupted = fetch(&operator, part).await?;
-    let received_before = read(&mut interrupted, 1).await?;
+    read(&mut interrupted, 1).await?;
     authority.allow("  - { name: keeper, roles: [read] }\n")?;
-    wait::until("the next call to be rejected", TIMEOUT, || async {
-        let error = call_operator_rpc(&operator).await.err().context("the call was accepted")?;
-        ensure!(error.is("NotPermitted") && error.code == Code::PermissionDenied, "{error}");
-        Ok(())
-    })
-    .await?;
-    let Err(status) = read(&mut interrupted, u64::MAX).await else { bail!("the response was completed") };
-    let error = CallError::from(status);
-    ensure!(error.is("NotPermitted") && error.code == Code::PermissionDenied, "{error}");
+    let is_rejected = async || rejected_as(inspect().await, Code::PermissionDenied, "NotPermitted");
+    wait::until("the next call to be rejected", TIMEOUT, is_rejected).await?;
+    rejected_as(read(&mut interrupted, u64::MAX).await, Code::PermissionDenied, "NotPermitted")?;
     let connections = connections.load(Ordering::SeqCst);
     ensure!(connections == 1, "{connections} connections");
-    println!(
-        "{received} bytes received with the role; without it, new calls are rejected, and a running response ended after {received_before} bytes"
-    );
     authority.allow("")
-}
-
-async fn call_operator_rpc(client: &Client) -> Result<(), CallError> {
-    client.cluster().inspect(v1::InspectRequest {}).await.map(drop).map_err(CallError::from)
 }
 
 type BackupStream = Streaming<v1::FetchBackupResponse>;

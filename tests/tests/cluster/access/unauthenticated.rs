@@ -2,9 +2,10 @@
 
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::certificates::CertificateSpec;
-use elastickv_tests::client::Client;
 use elastickv_tests::cluster::Cluster;
 use elastickv_tests::wait::{self, TIMEOUT};
+
+use crate::common::{rejected, tls_client};
 
 /// The connection limit of the server.
 pub const MAX_CONNECTIONS: usize = 40;
@@ -14,31 +15,20 @@ const VALIDITY_SECONDS: i64 = 4;
 /// Check that callers without credentials get at most half of the connections, and that the server closes these
 /// connections if the callers send nothing. A client with a certificate can always connect.
 pub async fn unauthenticated_callers_do_not_block_others(cluster: &Cluster) -> Result<()> {
-    let (authority, address) = (cluster.authority()?, cluster.nodes()[0].address.to_string());
+    let (authority, node) = (cluster.authority()?, &cluster.nodes()[0]);
     let short_lived =
         authority.issue("short", &CertificateSpec::client("owner").valid(-3600..VALIDITY_SECONDS))?;
-    let expiring = Client::with_tls(&address, &authority.dialer(Some(&short_lived))?)?;
+    let expiring = tls_client(cluster, node, Some(&short_lived))?;
     expiring.describe().await?;
 
-    let anonymous_dialer = authority.dialer(None)?;
-    let anonymous_clients = (0..2 * MAX_CONNECTIONS)
-        .map(|_| Client::with_tls(&address, &anonymous_dialer))
-        .collect::<Result<Vec<_>>>()?;
-    let is_served = async |client: &Client| {
-        let error = client.describe().await.err();
-        error.is_some_and(|error| error.reason == "Unauthenticated")
-    };
-    let mut served = 0;
-    for client in &anonymous_clients {
-        served += usize::from(is_served(client).await);
+    let (mut anonymous_clients, mut served) = (Vec::new(), 0);
+    for _ in 0..2 * MAX_CONNECTIONS {
+        let client = tls_client(cluster, node, None)?;
+        served += usize::from(rejected(client.describe().await, "Unauthenticated").is_ok());
+        anonymous_clients.push(client);
     }
-    println!("{served} of {} unauthenticated callers got a connection", anonymous_clients.len());
-    ensure!(
-        (1..=MAX_CONNECTIONS / 2).contains(&served),
-        "{served} of {} unauthenticated callers got a connection",
-        anonymous_clients.len()
-    );
-    let owner = Client::with_tls(&address, &authority.dialer(Some(authority.owner()))?)?;
+    ensure!((1..=MAX_CONNECTIONS / 2).contains(&served), "{served} unauthenticated callers got a connection");
+    let owner = tls_client(cluster, node, Some(authority.owner()))?;
     owner.describe().await?;
 
     wait::until("the certificate of an open connection to expire", TIMEOUT, || async {
@@ -48,11 +38,9 @@ pub async fn unauthenticated_callers_do_not_block_others(cluster: &Cluster) -> R
     })
     .await?;
     // The callers still keep their connections open, but the server has closed its ends.
-    wait::until_true("connections of unauthenticated callers to be closed", TIMEOUT, || async {
-        is_served(&Client::with_tls(&address, &anonymous_dialer).expect("a client needs no connection")).await
-    })
-    .await?;
-    ensure!(anonymous_clients.len() == 2 * MAX_CONNECTIONS);
+    let is_served = async || rejected(tls_client(cluster, node, None)?.describe().await, "Unauthenticated");
+    wait::until("connections of unauthenticated callers to be closed", TIMEOUT, is_served).await?;
+    drop(anonymous_clients);
     owner.describe().await?;
     Ok(())
 }

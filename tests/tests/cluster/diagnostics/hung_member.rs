@@ -2,7 +2,6 @@
 //! all other members within their deadline. They must also show how old the information about the suspended member
 //! is.
 
-use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -11,7 +10,7 @@ use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::workspace;
 use serde_json::Value;
 
-use crate::access::admin::run;
+use crate::admin::{self, list, run, text};
 
 /// The default deadline of a command.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -43,24 +42,22 @@ async fn check_commands(cluster: &Cluster, hung: &Node) -> Result<()> {
         ("doctor", 9),
     ] {
         let started_at = Instant::now();
-        let output = run(cluster, "", line).await?;
+        let with_text = admin::command(cluster, line)?.env("COLUMNS", "80").output();
+        let (with_json, output) = tokio::join!(run(cluster, line), with_text);
+        let ((code, report), output) = (with_json?, output?);
         let took = started_at.elapsed();
-        ensure!(output.code == exit, "{line}: {output:?}");
+        ensure!(code == exit && report["data"].is_object(), "{line}: exit {code}, {report}");
         ensure!(took < DEADLINE, "{line} took {took:?} while a member hangs");
-        ensure!(output.document["data"].is_object(), "{line}: {output:?}");
-        let result = match line.contains("check") {
-            true => check_preflight_result(&output.document, &hung.name),
-            false => check_status(&output.document, &hung.name),
+        let shown = String::from_utf8([output.stdout, output.stderr].concat())?;
+        let is_shown = if line.contains("check") {
+            check_preflight_result(&report, &hung.name).context(line)?;
+            shown.lines().any(|line| line.contains(&hung.name) && line.contains("answer"))
+        } else {
+            check_status(&report, &hung.name).context(line)?;
+            let words: Vec<&str> = shown.split_whitespace().collect();
+            words.join(" ").contains("the leader has not heard from it for")
         };
-        result.with_context(|| line.to_owned())?;
-        let (code, text) = run_with_text_output(cluster, line).await?;
-        let words: Vec<&str> = text.split_whitespace().collect();
-        let is_shown = match line.contains("check") {
-            true => text.lines().any(|line| line.contains(&hung.name) && line.contains("answer")),
-            false => words.join(" ").contains("the leader has not heard from it for"),
-        };
-        ensure!(code == exit && is_shown, "{line} ended with {code}:\n{text}");
-        println!("{line} while a member hangs: {} ms", took.as_millis());
+        ensure!(output.status.code() == Some(exit) && is_shown, "{line}: {}\n{shown}", output.status);
     }
     check_completion(cluster).await
 }
@@ -70,31 +67,14 @@ async fn check_commands(cluster: &Cluster, hung: &Node) -> Result<()> {
 async fn check_completion(cluster: &Cluster) -> Result<()> {
     wait::until("completion to offer all names", TIMEOUT, async || {
         let mut command = tokio::process::Command::new(workspace::admin()?);
-        command
-            .args(["--", "elastickv-admin"])
-            .args(endpoint_arguments(cluster))
-            .args(["cluster", "drain", ""]);
-        command.env("ELASTICKV_ADMIN_COMPLETE", "fish");
+        command.args(["--", "elastickv-admin", "--endpoint", &admin::endpoints(cluster)]);
+        command.args(["cluster", "drain", ""]).env("ELASTICKV_ADMIN_COMPLETE", "fish");
         let offered = String::from_utf8(command.output().await?.stdout)?;
         let missing = cluster.nodes().iter().find(|node| !offered.contains(&node.name));
         ensure!(missing.is_none(), "offered while a member hangs: {offered:?}");
         Ok(())
     })
     .await
-}
-
-/// Run a command with text output, 80 columns wide.
-async fn run_with_text_output(cluster: &Cluster, line: &str) -> Result<(i32, String)> {
-    let mut command = tokio::process::Command::new(workspace::admin()?);
-    command.args(endpoint_arguments(cluster)).args(line.split(' ')).env("COLUMNS", "80");
-    let output = command.stdin(Stdio::null()).output().await?;
-    let text = String::from_utf8([output.stdout, output.stderr].concat())?;
-    Ok((output.status.code().context("the command was killed by a signal")?, text))
-}
-
-fn endpoint_arguments(cluster: &Cluster) -> [String; 2] {
-    let endpoints: Vec<_> = cluster.nodes().iter().map(|node| node.address.to_string()).collect();
-    ["--endpoint".to_owned(), endpoints.join(",")]
 }
 
 /// Check that the result contains the response times of all members except the one that hangs.
@@ -106,7 +86,7 @@ fn check_preflight_result(report: &Value, name: &str) -> Result<()> {
         ensure!(member["answered"] == !is_hung && member["took_ms"].is_null() == is_hung, "{member}");
         let of_member =
             |finding: &&Value| finding["check"] == "reachable" && finding["member"] == member["name"];
-        let found = report["data"]["findings"].as_array().into_iter().flatten().find(of_member);
+        let found = list(&report["data"]["findings"]).iter().find(of_member);
         let verdict = &found.context("no reachability check")?["verdict"];
         ensure!((verdict == "passes") != is_hung, "{member}: {verdict}");
     }
@@ -121,11 +101,8 @@ fn check_status(report: &Value, name: &str) -> Result<()> {
         ensure!(member["reachable"] == !is_hung && member["age_ms"].is_u64(), "{member}");
         ensure!(member["last_error"].is_string() == is_hung, "{member}");
     }
-    let warnings = report["warnings"].as_array().into_iter().flatten();
-    let texts: Vec<&str> = warnings.filter_map(|warning| warning["message"].as_str()).collect();
-    let findings = report["data"]["findings"].as_array().into_iter().flatten();
-    let found: Vec<&str> = findings.filter_map(|finding| finding["message"].as_str()).collect();
-    let mentions_member = |text: &&str| text.starts_with(name) && text.contains("does not answer");
-    ensure!(texts.iter().chain(&found).any(mentions_member), "{report}");
+    let problems = list(&report["warnings"]).iter().chain(list(&report["data"]["findings"]));
+    let mut messages = problems.map(|problem| text(&problem["message"]));
+    ensure!(messages.any(|text| text.starts_with(name) && text.contains("does not answer")), "{report}");
     Ok(())
 }

@@ -1,34 +1,30 @@
 //! Log levels, and log lines for slow requests.
 
 use anyhow::{Result, ensure};
-use bytes::Bytes;
 use elastickv_tests::cluster::Cluster;
 use elastickv_tests::wait::{self, TIMEOUT};
 
-use crate::access::admin::run;
+use crate::admin::{expect, list, succeed};
+use crate::common::{put, wait_for_log};
 
 const KEY: &str = "a-key-that-no-log-shows";
 const VALUE: &str = "a-value-that-no-log-shows";
 
 pub async fn log_levels_are_reset_after_their_duration(cluster: &Cluster) -> Result<()> {
-    let set = run(cluster, "", "cluster log-level debug --node n2 --for 400ms").await?.expect_exit(0, "")?;
+    let set = succeed(cluster, "cluster log-level debug --node n2 --for 400ms").await?;
     let row = &set["data"]["members"][0];
     ensure!(set["changed"] == true && row["before"] == "info" && row["log"]["level"] == "debug", "{set}");
     ensure!(row["name"] == "n2" && row["log"]["until"].is_string(), "{set}");
-    let node = cluster.named("n2")?;
-    wait::until_true("the log level to be reset", TIMEOUT, || async {
-        node.process.log().contains("the log level was reset")
-    })
-    .await?;
-    let levels = run(cluster, "", "cluster log-level").await?.expect_exit(0, "")?;
-    let members = levels["data"]["members"].as_array().map(Vec::as_slice).unwrap_or_default();
+    wait_for_log(&cluster.named("n2")?.process, "the log level was reset").await?;
+    let levels = succeed(cluster, "cluster log-level").await?;
+    let members = list(&levels["data"]["members"]);
     ensure!(members.len() == 3 && members.iter().all(|row| row["log"]["level"] == "info"), "{levels}");
 
-    run(cluster, "", "cluster log-level elastickv_log=trace --until-restart").await?.expect_exit(0, "")?;
-    let reset = run(cluster, "", "cluster log-level --reset").await?.expect_exit(0, "")?;
+    succeed(cluster, "cluster log-level elastickv_log=trace --until-restart").await?;
+    let reset = succeed(cluster, "cluster log-level --reset").await?;
     ensure!(reset["data"]["members"][0]["before"] == "elastickv_log=trace", "{reset}");
     for invalid in ["chatty", "h2=trace", "debug --for 25h"] {
-        run(cluster, "", &format!("cluster log-level {invalid}")).await?.expect_exit(2, "EK-0020")?;
+        expect(cluster, &format!("cluster log-level {invalid}"), 2, "EK-0020").await?;
     }
     let audited = |node: &elastickv_tests::cluster::Node| {
         let log = node.process.log();
@@ -40,24 +36,14 @@ pub async fn log_levels_are_reset_after_their_duration(cluster: &Cluster) -> Res
 
 pub async fn slow_requests_are_logged(cluster: &Cluster) -> Result<()> {
     let leader = cluster.node(cluster.leader(TIMEOUT).await?);
-    let client = leader.client();
     for level in ["info", "trace"] {
-        run(cluster, "", &format!("cluster log-level {level} --until-restart")).await?.expect_exit(0, "")?;
-        client.put(KEY.into(), VALUE.into(), Bytes::new()).await?;
+        succeed(cluster, &format!("cluster log-level {level} --until-restart")).await?;
+        put(&leader.client(), KEY, VALUE).await?;
     }
-    run(cluster, "", "cluster log-level --reset").await?.expect_exit(0, "")?;
-    let is_slow_request_line = |line: &str| {
-        [
-            "slow request",
-            "call=\"/RawKV/RawPut\"",
-            "duration_ms=",
-            "stages_ms=",
-            "result=\"Ok\"",
-            "request_id=",
-        ]
-        .iter()
-        .all(|part| line.contains(part))
-    };
+    succeed(cluster, "cluster log-level --reset").await?;
+    let fields = ["call=\"/RawKV/RawPut\"", "duration_ms=", "stages_ms=", "result=\"Ok\"", "request_id="];
+    let is_slow_request_line =
+        |line: &str| line.contains("slow request") && fields.iter().all(|field| line.contains(field));
     wait::until_true("the log line of a slow request", TIMEOUT, || async {
         leader.process.log().lines().any(is_slow_request_line)
     })
@@ -75,7 +61,7 @@ pub async fn slow_requests_are_logged(cluster: &Cluster) -> Result<()> {
 pub async fn long_streams_are_not_slow_requests(cluster: &Cluster) -> Result<()> {
     // The server may omit log lines if there are many in a second.
     let watch_lines = wait::until("a log line about the watched rewrite", TIMEOUT, || async {
-        run(cluster, "", "encryption rewrite").await?.expect_exit(0, "")?;
+        succeed(cluster, "encryption rewrite").await?;
         let logs: String = cluster.nodes().iter().map(|node| node.process.log()).collect();
         let watched = |line: &&str| line.contains("call=\"/elastickv.v1.Jobs/Watch\"");
         let watch_lines: Vec<String> = logs.lines().filter(watched).map(str::to_owned).collect();
@@ -83,8 +69,7 @@ pub async fn long_streams_are_not_slow_requests(cluster: &Cluster) -> Result<()>
         Ok(watch_lines)
     })
     .await?;
-    let slow_starts =
-        watch_lines.iter().filter(|line| line.contains("slow start of a response stream")).count();
-    ensure!(slow_starts == watch_lines.len(), "{watch_lines:#?}");
+    let is_slow_start = |line: &String| line.contains("slow start of a response stream");
+    ensure!(watch_lines.iter().all(is_slow_start), "{watch_lines:#?}");
     Ok(())
 }

@@ -5,18 +5,18 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use bytes::Bytes;
 use elastickv_tests::cluster::Cluster;
 use elastickv_tests::wait::TIMEOUT;
 use serde_json::Value;
 
-use crate::access::admin::run;
+use crate::admin::{expect, list, run, succeed, text};
+use crate::common::put;
 
 const KEY: &str = "canary-key-7f3a9b";
 const VALUE: &str = "canary-value-55ec01";
 
 pub async fn forecast_shows_dates_for_known_rates(cluster: &Cluster) -> Result<()> {
-    let report = run(cluster, "", "encryption forecast --fail-on warn").await?.expect_exit(0, "")?;
+    let report = succeed(cluster, "encryption forecast --fail-on warn").await?;
     let budgets = report["data"]["budgets"].as_array().context("no budgets")?;
     ensure!(budgets.len() == 6, "expected three budgets for each of two keys: {report}");
     let epochs = budgets.iter().find(|budget| budget["budget"] == "epochs").context("no epochs")?;
@@ -24,12 +24,9 @@ pub async fn forecast_shows_dates_for_known_rates(cluster: &Cluster) -> Result<(
     let age = budgets.iter().find(|budget| budget["budget"] == "age").context("no age")?;
     ensure!(age["full_at"].is_string() && age["limit"] == "90", "{age}");
     // At this rate, the nonces of a node are used up within a day.
-    let busy = run(cluster, "", "encryption forecast --seals-per-second 100000 --fail-on warn").await?;
-    ensure!(busy.code == 4, "{busy:?}");
-    let nonces = busy.document["data"]["budgets"].as_array().into_iter().flatten();
-    ensure!(
-        nonces.filter(|budget| budget["rate_is"] == "given" && budget["full_at"].is_string()).count() == 2
-    );
+    let (exit, busy) = run(cluster, "encryption forecast --seals-per-second 100000 --fail-on warn").await?;
+    let has_date = |budget: &&Value| budget["rate_is"] == "given" && budget["full_at"].is_string();
+    ensure!(exit == 4 && list(&busy["data"]["budgets"]).iter().filter(has_date).count() == 2, "{busy}");
     Ok(())
 }
 
@@ -42,17 +39,12 @@ pub async fn report_contains_the_encryption_state(cluster: &Cluster) -> Result<(
     };
     std::fs::write(&scan, scan_report("0"))?;
     let line = format!("encryption report --leak-scan {}", scan.display());
-    let report = run(cluster, "", &line).await?.expect_exit(0, "")?;
+    let report = succeed(cluster, &line).await?;
     let data = &report["data"];
     ensure!(data["stage"] == "fully-sealed" && data["members_agree"] == true, "{report}");
     let members = data["members"].as_array().context("no members")?;
     ensure!(members.len() == 3 && members.iter().all(|member| member["attested"] == true), "{report}");
-    let kinds: Vec<_> = data["operations"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .map(|operation| operation["kind"].clone())
-        .collect();
+    let kinds: Vec<_> = list(&data["operations"]).iter().map(|operation| text(&operation["kind"])).collect();
     ensure!(kinds == ["enable-storage-envelope", "enable-raft-envelope"], "{kinds:?}");
     let markdown = markdown(cluster, &line).await?;
     for part in [
@@ -77,23 +69,21 @@ pub async fn report_contains_the_encryption_state(cluster: &Cluster) -> Result<(
         "two reports of the same state differ"
     );
     std::fs::write(&scan, scan_report("2"))?;
-    run(cluster, "", &line).await?.expect_exit(9, "EK-2002")?;
+    expect(cluster, &line, 9, "EK-2002").await?;
     std::fs::write(&scan, "{}")?;
-    run(cluster, "", &line).await?.expect_exit(2, "EK-0004")?;
+    expect(cluster, &line, 2, "EK-0004").await?;
     Ok(())
 }
 
 async fn markdown(cluster: &Cluster, line: &str) -> Result<String> {
-    let mut command = Command::new(elastickv_tests::workspace::admin()?);
-    let endpoint = cluster.nodes()[0].address.to_string();
-    command.args(line.split(' ')).args(["--endpoint", &endpoint]);
-    let output = tokio::task::spawn_blocking(move || command.output()).await??;
-    Ok(String::from_utf8(output.stdout)?)
+    let mut command = tokio::process::Command::new(elastickv_tests::workspace::admin()?);
+    command.args(line.split(' ')).arg(format!("--endpoint={}", cluster.nodes()[0].address));
+    Ok(String::from_utf8(command.output().await?.stdout)?)
 }
 
 pub async fn support_bundle_contains_no_user_data(cluster: &Cluster) -> Result<()> {
     let leader = cluster.node(cluster.leader(TIMEOUT).await?);
-    leader.client().put(KEY.into(), VALUE.into(), Bytes::new()).await?;
+    put(&leader.client(), KEY, VALUE).await?;
     let log = cluster.scratch().join("n1-copy.log");
     let foreign_lines = format!(
         "thread 'main' panicked: {KEY}={VALUE}\n2026-11-01T08:14:03.007Z DEBUG elastickv::rpc: {VALUE}\n\
@@ -102,21 +92,14 @@ pub async fn support_bundle_contains_no_user_data(cluster: &Cluster) -> Result<(
     std::fs::write(&log, leader.process.log() + &foreign_lines)?;
     let out = cluster.scratch().join("bundle.tar.gz");
     let line = format!("support-bundle --out {} --log {}", out.display(), log.display());
-    let report = run(cluster, "", &line).await?.expect_exit(0, "")?;
-    ensure!(
-        std::fs::metadata(&out)?.permissions().mode() & 0o777 == 0o600,
-        "other users can read the bundle"
-    );
-    run(cluster, "", &line).await?.expect_exit(1, "EK-0011")?;
+    let report = succeed(cluster, &line).await?;
+    let mode = std::fs::metadata(&out)?.permissions().mode();
+    ensure!(mode & 0o777 == 0o600, "other users can read the bundle");
+    expect(cluster, &line, 1, "EK-0011").await?;
 
     let dir = cluster.scratch().join("bundle");
     unpack(&out, &dir)?;
-    let names: Vec<&str> = report["data"]["files"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(|file| file["name"].as_str())
-        .collect();
+    let names: Vec<&str> = list(&report["data"]["files"]).iter().map(|file| text(&file["name"])).collect();
     for expected in [
         "status.json",
         "doctor.json",
@@ -138,21 +121,14 @@ pub async fn support_bundle_contains_no_user_data(cluster: &Cluster) -> Result<(
     }
     ensure!(bytes > 50_000, "the bundle has only {bytes} bytes");
     let manifest = std::fs::read_to_string(dir.join("MANIFEST.md"))?;
-    for part in ["2 lines of", "locations of KEKs", "DEKs, wrapped or not", "nodes/n1/metrics.txt"] {
-        ensure!(
-            manifest.contains(part) || part == "2 lines of" && manifest.contains("lines of"),
-            "no {part} in\n{manifest}"
-        );
+    for part in ["lines of", "locations of KEKs", "DEKs, wrapped or not", "nodes/n1/metrics.txt"] {
+        ensure!(manifest.contains(part), "no {part} in\n{manifest}");
     }
     check_manifest(&dir, &manifest, names.len())?;
     let bundled_log = std::fs::read_to_string(dir.join("logs/1-n1-copy.log"))?;
     ensure!(bundled_log.lines().count() > 5, "the log lines of the server are missing:\n{bundled_log}");
     let status: Value = serde_json::from_slice(&std::fs::read(dir.join("encryption-status.json"))?)?;
     ensure!(status["ok"] == true && status["data"]["stage"] == "fully-sealed", "{status}");
-    println!(
-        "a bundle with {} files and {bytes} bytes, without keys, values and the location of the KEK",
-        names.len()
-    );
     Ok(())
 }
 

@@ -6,10 +6,14 @@ use anyhow::{Context, Result, ensure};
 use elastickv_tests::cluster::Cluster;
 use elastickv_tests::wait::TIMEOUT;
 use elastickv_tests::workspace;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Signal, kill_process};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
+use tokio::time::timeout;
+
+use crate::admin;
+use crate::common::{follower, pid};
 
 struct WatchCommand {
     child: Child,
@@ -18,10 +22,7 @@ struct WatchCommand {
 
 impl WatchCommand {
     fn start(cluster: &Cluster, line: &str) -> Result<Self> {
-        let endpoints: Vec<_> = cluster.nodes().iter().map(|node| node.address.to_string()).collect();
-        let mut command = Command::new(workspace::admin()?);
-        command.args(["--endpoint", &endpoints.join(",")]).args(line.split(' '));
-        let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
+        let mut child = admin::command(cluster, line)?.stdout(Stdio::piped()).spawn()?;
         let lines = BufReader::new(child.stdout.take().context("no output")?).lines();
         Ok(Self { child, lines })
     }
@@ -36,17 +37,13 @@ impl WatchCommand {
             }
             anyhow::bail!("the output ended before it showed {what}")
         };
-        tokio::time::timeout(TIMEOUT, reading)
-            .await
-            .with_context(|| format!("the output never showed {what}"))?
+        timeout(TIMEOUT, reading).await.with_context(|| format!("the output never showed {what}"))?
     }
 
     /// Send SIGINT, as Ctrl-C does.
     async fn interrupt(mut self) -> Result<Option<i32>> {
-        let id = self.child.id().context("the command has exited")?;
-        let pid = i32::try_from(id).ok().and_then(Pid::from_raw).context("invalid process id")?;
-        kill_process(pid, Signal::INT)?;
-        Ok(tokio::time::timeout(TIMEOUT, self.child.wait()).await??.code())
+        kill_process(pid(self.child.id())?, Signal::INT)?;
+        Ok(timeout(TIMEOUT, self.child.wait()).await??.code())
     }
 }
 
@@ -55,7 +52,7 @@ pub async fn watch_continues_while_a_member_is_down(cluster: &Cluster) -> Result
     let mut documents = WatchCommand::start(cluster, "encryption status --watch --interval 100ms -o ndjson")?;
     let all_ready = |line: &str| line.contains("ready=3/3") && line.contains("warnings=0");
     lines.wait_for("three members", all_ready).await?;
-    let victim = cluster.others(cluster.leader(TIMEOUT).await?)[0];
+    let victim = follower(cluster).await?.index;
     cluster.kill(&[victim])?;
     lines.wait_for("two members", |line| line.contains("ready=2/3") && !line.contains("warnings=0")).await?;
     let exit = |line: &str| serde_json::from_str::<Value>(line).ok()?["exit_code"].as_i64();
@@ -69,8 +66,8 @@ pub async fn watch_continues_while_a_member_is_down(cluster: &Cluster) -> Result
         ensure!(status == Some(0), "the command exited with {status:?} after Ctrl-C");
     }
     check_terminal_output(cluster).await?;
-    let rejected = crate::access::admin::run(cluster, "", "cluster status --watch").await?;
-    ensure!(rejected.code == 2, "{rejected:?}");
+    let (exit, report) = admin::run(cluster, "cluster status --watch").await?;
+    ensure!(exit == 2, "{report}");
     Ok(())
 }
 

@@ -18,11 +18,6 @@ type Answer<T> = Result<Response<T>, Status>;
 
 pub struct LossyProxy {
     pub address: String,
-    proxy: Arc<Proxy>,
-}
-
-struct Proxy {
-    own: String,
     real: Channel,
     real_address: String,
     to_lose: AtomicUsize,
@@ -31,19 +26,19 @@ struct Proxy {
 
 impl LossyProxy {
     pub fn lost(&self) -> usize {
-        self.proxy.lost.load(Ordering::SeqCst)
+        self.lost.load(Ordering::SeqCst)
     }
 
     /// Drop the responses to the next commits.
     pub fn lose(&self, answers: usize) {
-        self.proxy.to_lose.store(answers, Ordering::SeqCst);
+        self.to_lose.store(answers, Ordering::SeqCst);
     }
 }
 
-pub async fn start(node: &Node, answers: usize) -> Result<LossyProxy> {
+pub async fn start(node: &Node, answers: usize) -> Result<Arc<LossyProxy>> {
     let listen = ports::free()?;
-    let proxy = Arc::new(Proxy {
-        own: listen.to_string(),
+    let proxy = Arc::new(LossyProxy {
+        address: listen.to_string(),
         real: node.client().channel(),
         real_address: node.advertised.to_string(),
         to_lose: AtomicUsize::new(answers),
@@ -55,11 +50,11 @@ pub async fn start(node: &Node, answers: usize) -> Result<LossyProxy> {
     let listener = tokio::net::TcpListener::bind(listen).await?;
     let incoming = tonic::transport::server::TcpIncoming::from(listener);
     tokio::spawn(server.serve_with_incoming(incoming));
-    Ok(LossyProxy { address: listen.to_string(), proxy })
+    Ok(proxy)
 }
 
 #[tonic::async_trait]
-impl Txn for Proxy {
+impl Txn for LossyProxy {
     async fn begin(&self, request: Request<BeginRequest>) -> Answer<BeginResponse> {
         TxnClient::new(self.real.clone()).begin(request.into_inner()).await
     }
@@ -99,13 +94,13 @@ impl Txn for Proxy {
 
 /// The proxy replaces the address of the node with its own, so that clients continue to use the proxy.
 #[tonic::async_trait]
-impl Cluster for Proxy {
+impl Cluster for LossyProxy {
     async fn describe(&self, _request: Request<DescribeRequest>) -> Answer<DescribeResponse> {
         let mut told = ClusterClient::new(self.real.clone()).describe(DescribeRequest {}).await?.into_inner();
-        told.address.clone_from(&self.own);
+        told.address.clone_from(&self.address);
         let members = told.groups.iter_mut().flat_map(|group| &mut group.members);
         for member in members.filter(|member| member.address == self.real_address) {
-            member.address.clone_from(&self.own);
+            member.address.clone_from(&self.address);
         }
         Ok(Response::new(told))
     }

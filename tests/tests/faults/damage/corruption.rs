@@ -1,101 +1,126 @@
 //! Modify a random file in a random way, repeatable with a seed.
 
-use std::fmt;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail};
 use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 
+use super::files::FileKind::{Segment, Snapshot, StoreJournal, StoreTable};
 use super::files::{FileKind, NodeFile, node_files};
 
-const PAGE_BYTES: u64 = 4096;
+const PAGE_BYTES: usize = 4096;
 const MIN_LARGE_FILE_BYTES: u64 = 1 << 20;
 /// Attempts to find a modification that changes a file.
 const MAX_ATTEMPTS: usize = 20;
 
 /// Files that a running node reads, mostly tables.
-const READ_WHILE_RUNNING: [FileKind; 6] = [
-    FileKind::StoreTable,
-    FileKind::StoreTable,
-    FileKind::StoreTable,
-    FileKind::StoreJournal,
-    FileKind::Segment,
-    FileKind::Snapshot,
-];
+const READ_WHILE_RUNNING: [FileKind; 6] =
+    [StoreTable, StoreTable, StoreTable, StoreJournal, Segment, Snapshot];
 
-/// How a file is modified.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Debug)]
 enum Modification {
-    FlipBit { at: u64, bit: u8 },
-    Overwrite { at: u64, bytes: usize },
-    Truncate { to: u64 },
+    FlipBit { at: usize, bit: u8 },
+    Overwrite { at: usize, bytes: usize },
+    Truncate { to: usize },
     Extend { by: usize },
-    ZeroPage { at: u64 },
+    ZeroPage { at: usize },
     Delete,
     Swap { with: PathBuf },
-    RestoreOlder,
+    RestoreOlder { from: PathBuf },
 }
 
-/// A modified file.
-#[derive(Clone, Debug)]
+use Modification::*;
+
+#[derive(Debug)]
 pub struct FileDamage {
-    pub kind: FileKind,
-    /// Relative to the data directory.
-    pub path: PathBuf,
+    pub file: NodeFile,
     modification: Modification,
-    /// Whether the content of the file is different now.
-    pub changed: bool,
 }
 
 impl FileDamage {
-    pub fn none() -> Self {
-        Self {
-            kind: FileKind::Lock,
-            path: PathBuf::from("LOCK"),
-            modification: Modification::Truncate { to: 0 },
-            changed: false,
-        }
-    }
-
-    /// All modified files.
+    /// All modified files, relative to the data directory.
     pub fn files(&self) -> Vec<&Path> {
         match &self.modification {
-            Modification::Swap { with } => vec![&self.path, with],
-            _ => vec![&self.path],
+            Swap { with } => vec![&self.file.path, with],
+            _ => vec![&self.file.path],
         }
     }
-}
 
-impl fmt::Display for FileDamage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let note = if self.changed { "" } else { " (content unchanged)" };
-        write!(f, "{:?} of {}{note}", self.modification, self.path.display())
+    /// Returns whether the content of the file has changed. `before` is its current content.
+    fn apply(&self, random: &mut StdRng, dir: &Path, before: &[u8]) -> io::Result<bool> {
+        let path = dir.join(&self.file.path);
+        let open = || File::options().write(true).open(&path);
+        let write_at = |at: usize, bytes: &[u8]| open()?.write_all_at(bytes, at as u64);
+        match &self.modification {
+            FlipBit { at, bit } => write_at(*at, &[before[*at] ^ (1 << bit)])?,
+            Overwrite { at, bytes } => {
+                let mut garbage = vec![0; (before.len() - at).min(*bytes)];
+                random.fill_bytes(&mut garbage);
+                // At least the first byte must change.
+                garbage[0] = before[*at].wrapping_add(random.random_range(1..=255));
+                write_at(*at, &garbage)?;
+            }
+            Truncate { to } => open()?.set_len(*to as u64)?,
+            Extend { by } => {
+                let mut garbage = vec![0; *by];
+                random.fill_bytes(&mut garbage);
+                write_at(before.len(), &garbage)?;
+            }
+            ZeroPage { at } => {
+                let page = &before[*at..before.len().min(at + PAGE_BYTES)];
+                if page.iter().all(|byte| *byte == 0) {
+                    return Ok(false);
+                }
+                write_at(*at, &vec![0; page.len()])?;
+            }
+            Delete => fs::remove_file(&path)?,
+            Swap { with } if fs::read(dir.join(with))? == before => return Ok(false),
+            Swap { with } => {
+                let (other, aside) = (dir.join(with), dir.join(".aside"));
+                fs::rename(&path, &aside)?;
+                fs::rename(&other, &path)?;
+                fs::rename(&aside, &other)?;
+            }
+            RestoreOlder { from } if fs::read(from)? == before => return Ok(false),
+            RestoreOlder { from } => drop(fs::copy(from, &path)?),
+        }
+        Ok(true)
     }
 }
 
 /// Modify a random file in the data directory `dir`. `older` is an older copy of the directory.
 pub fn corrupt_file(random: &mut StdRng, number: usize, dir: &Path, older: &Path) -> Result<FileDamage> {
     let files = node_files(dir)?;
-    let mut last = None;
+    let of_kind = |kind: FileKind| files.iter().filter(|file| file.kind == kind).collect::<Vec<_>>();
+    let kinds: Vec<_> = FileKind::ALL.into_iter().filter(|kind| !of_kind(*kind).is_empty()).collect();
     for _ in 0..MAX_ATTEMPTS {
-        let kind = choose_kind(random, number, &files);
-        let of_kind: Vec<_> = files.iter().filter(|file| file.kind == kind).collect();
-        let file = of_kind[random.random_range(0..of_kind.len())];
+        // The first cases use each kind of file once. All later cases select a kind by its weight.
+        let kind = match FileKind::ALL.get(number).filter(|kind| kinds.contains(kind)) {
+            Some(kind) => kind,
+            None => kinds.choose_weighted(random, |kind| kind.weight())?,
+        };
+        let file = *of_kind(*kind).choose(random).context("no file")?;
         let before = fs::read(dir.join(&file.path))?;
-        let modification = choose_modification(random, file, &files, &before, older);
-        if !would_change(&modification, dir, file, &before, older)? {
-            last = Some(FileDamage { kind, path: file.path.clone(), modification, changed: false });
-            continue;
+        let from = older.join(&file.path);
+        let modification = match random.random_range(0..9) {
+            0..=3 if !before.is_empty() => in_place(random, &before),
+            4 if !before.is_empty() => Truncate { to: random.random_range(0..before.len()) },
+            5 => Delete,
+            6 => Swap { with: swap_partner(random, file, &files)? },
+            7 if from.exists() => RestoreOlder { from },
+            _ => Extend { by: random.random_range(1..=2 * PAGE_BYTES) },
+        };
+        let damage = FileDamage { file: file.clone(), modification };
+        if damage.apply(random, dir, &before).with_context(|| format!("{damage:?}"))? {
+            return Ok(damage);
         }
-        apply(random, &modification, dir, file, &before, older)
-            .with_context(|| format!("{modification:?} of {}", file.path.display()))?;
-        return Ok(FileDamage { kind, path: file.path.clone(), modification, changed: true });
     }
-    last.context("no file was selected")
+    bail!("no modification changed a file")
 }
 
 /// Modify bytes of a file while the node runs.
@@ -105,172 +130,45 @@ pub fn corrupt_while_running(random: &mut StdRng, dir: &Path) -> Result<FileDama
             Ok(Some(damage)) => return Ok(damage),
             Ok(None) => {}
             // The table was deleted by a compaction.
-            Err(error) if is_not_found(&error) => {}
-            Err(error) => return Err(error),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(error.into()),
         }
     }
 }
 
-fn is_not_found(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::NotFound)
-}
-
-/// One attempt. Returns `None` if there is no suitable file.
-fn try_in_place(random: &mut StdRng, dir: &Path) -> Result<Option<FileDamage>> {
-    let files = node_files(dir)?;
+/// One attempt. Returns `None` if no file was changed.
+fn try_in_place(random: &mut StdRng, dir: &Path) -> io::Result<Option<FileDamage>> {
     let kind = READ_WHILE_RUNNING[random.random_range(0..READ_WHILE_RUNNING.len())];
+    let mut files = node_files(dir)?;
     // Skip small files, because the node has already read them completely at its start.
-    let is_large = |file: &&NodeFile| {
-        file.kind == kind
-            && dir.join(&file.path).metadata().is_ok_and(|metadata| metadata.len() >= MIN_LARGE_FILE_BYTES)
-    };
-    let of_kind: Vec<_> = files.iter().filter(is_large).collect();
-    let Some(file) = of_kind.get(random.random_range(0..of_kind.len().max(1))) else { return Ok(None) };
+    files.retain(|file| file.kind == kind && file.bytes >= MIN_LARGE_FILE_BYTES);
+    let Some(file) = files.choose(random).cloned() else { return Ok(None) };
     let before = fs::read(dir.join(&file.path))?;
-    let modification = choose_modification(random, file, &files, &before, Path::new(""));
-    let in_place = matches!(
-        modification,
-        Modification::FlipBit { .. } | Modification::Overwrite { .. } | Modification::ZeroPage { .. }
-    );
-    if !in_place || !would_change(&modification, dir, file, &before, Path::new(""))? {
+    if before.is_empty() {
         return Ok(None);
     }
-    apply(random, &modification, dir, file, &before, Path::new(""))?;
-    Ok(Some(FileDamage { kind, path: file.path.clone(), modification, changed: true }))
+    let damage = FileDamage { file, modification: in_place(random, &before) };
+    Ok(damage.apply(random, dir, &before)?.then_some(damage))
 }
 
-/// The first cases use each kind of file once. All later cases select a kind by its weight.
-fn choose_kind(random: &mut StdRng, number: usize, files: &[NodeFile]) -> FileKind {
-    let is_present = |kind: &FileKind| files.iter().any(|file| file.kind == *kind);
-    if let Some(kind) = FileKind::ALL.get(number).filter(|kind| is_present(kind)) {
-        return *kind;
-    }
-    let kinds: Vec<_> = FileKind::ALL.into_iter().filter(is_present).collect();
-    let mut remaining = random.random_range(0..kinds.iter().map(|kind| kind.weight()).sum());
-    for kind in kinds {
-        match remaining.checked_sub(kind.weight()) {
-            Some(rest) => remaining = rest,
-            None => return kind,
-        }
-    }
-    unreachable!("the number is less than the sum of all weights")
-}
-
-fn choose_modification(
-    random: &mut StdRng,
-    file: &NodeFile,
-    files: &[NodeFile],
-    before: &[u8],
-    older: &Path,
-) -> Modification {
-    let len = before.len() as u64;
-    let choice = random.random_range(0..9);
-    match choice {
-        0 | 1 if len > 0 => {
-            Modification::FlipBit { at: random_offset(random, before), bit: random.random_range(0..8) }
-        }
-        2 if len > 0 => {
-            Modification::Overwrite { at: random_offset(random, before), bytes: random.random_range(1..=64) }
-        }
-        3 if len > 0 => Modification::Truncate { to: random.random_range(0..len) },
-        4 if len > 0 => {
-            Modification::ZeroPage { at: random_offset(random, before) / PAGE_BYTES * PAGE_BYTES }
-        }
-        5 => Modification::Delete,
-        6 => match swap_partner(random, file, files) {
-            Some(with) => Modification::Swap { with },
-            None => Modification::Delete,
-        },
-        7 if older.join(&file.path).exists() => Modification::RestoreOlder,
-        _ => Modification::Extend { by: random.random_range(1..=2 * PAGE_BYTES as usize) },
-    }
-}
-
-/// A random offset, mostly within the used part of the file. The rest of a preallocated file is zero.
-fn random_offset(random: &mut StdRng, before: &[u8]) -> u64 {
+/// A modification that keeps the length, mostly within the used part of the file. The rest of a preallocated file is
+/// zero.
+fn in_place(random: &mut StdRng, before: &[u8]) -> Modification {
     let used = before.iter().rposition(|byte| *byte != 0).map_or(before.len(), |last| last + 1);
     let end = if random.random_range(0..8) == 0 { before.len() } else { used };
-    random.random_range(0..end as u64)
+    let at = random.random_range(0..end);
+    match random.random_range(0..4) {
+        0 | 1 => FlipBit { at, bit: random.random_range(0..8) },
+        2 => Overwrite { at, bytes: random.random_range(1..=64) },
+        _ => ZeroPage { at: at / PAGE_BYTES * PAGE_BYTES },
+    }
 }
 
 /// Another file to swap with, of the same kind if possible.
-fn swap_partner(random: &mut StdRng, file: &NodeFile, files: &[NodeFile]) -> Option<PathBuf> {
-    let of_kind = |file: &NodeFile, kind| file.kind == kind;
-    let mut others: Vec<_> =
-        files.iter().filter(|other| of_kind(other, file.kind) && other.path != file.path).collect();
-    if others.is_empty() {
-        others = files.iter().filter(|other| other.path != file.path).collect();
+fn swap_partner(random: &mut StdRng, file: &NodeFile, files: &[NodeFile]) -> Result<PathBuf> {
+    let mut others: Vec<_> = files.iter().filter(|other| other.path != file.path).collect();
+    if others.iter().any(|other| other.kind == file.kind) {
+        others.retain(|other| other.kind == file.kind);
     }
-    (!others.is_empty()).then(|| others[random.random_range(0..others.len())].path.clone())
-}
-
-fn would_change(
-    modification: &Modification,
-    dir: &Path,
-    file: &NodeFile,
-    before: &[u8],
-    older: &Path,
-) -> Result<bool> {
-    Ok(match modification {
-        Modification::ZeroPage { at } => page(before, *at).iter().any(|byte| *byte != 0),
-        Modification::Swap { with } => fs::read(dir.join(with))? != before,
-        Modification::RestoreOlder => fs::read(older.join(&file.path))? != before,
-        _ => true,
-    })
-}
-
-fn page(bytes: &[u8], at: u64) -> &[u8] {
-    let end = bytes.len().min((at + PAGE_BYTES) as usize);
-    &bytes[at as usize..end]
-}
-
-fn apply(
-    random: &mut StdRng,
-    modification: &Modification,
-    dir: &Path,
-    file: &NodeFile,
-    before: &[u8],
-    older: &Path,
-) -> Result<()> {
-    let path = dir.join(&file.path);
-    let open = || File::options().read(true).write(true).open(&path);
-    match modification {
-        Modification::FlipBit { at, bit } => {
-            let byte = before[*at as usize] ^ (1 << bit);
-            open()?.write_all_at(&[byte], *at)?;
-        }
-        Modification::Overwrite { at, bytes } => {
-            let mut garbage = vec![0; *bytes];
-            random.fill_bytes(&mut garbage);
-            // At least the first byte must change.
-            garbage[0] = before[*at as usize].wrapping_add(random.random_range(1..=255));
-            garbage.truncate(before.len() - *at as usize);
-            open()?.write_all_at(&garbage, *at)?;
-        }
-        Modification::Truncate { to } => open()?.set_len(*to)?,
-        Modification::Extend { by } => {
-            let mut garbage = vec![0; *by];
-            random.fill_bytes(&mut garbage);
-            open()?.write_all_at(&garbage, before.len() as u64)?;
-        }
-        Modification::ZeroPage { at } => {
-            let zeroes = vec![0; page(before, *at).len()];
-            open()?.write_all_at(&zeroes, *at)?;
-        }
-        Modification::Delete => fs::remove_file(&path)?,
-        Modification::Swap { with } => {
-            let (other, aside) = (dir.join(with), dir.join(".aside"));
-            fs::rename(&path, &aside)?;
-            fs::rename(&other, &path)?;
-            fs::rename(&aside, &other)?;
-        }
-        Modification::RestoreOlder => {
-            let copied = fs::copy(older.join(&file.path), &path)?;
-            ensure!(
-                copied != before.len() as u64 || fs::read(&path)? != before,
-                "the older file is identical"
-            );
-        }
-    }
-    Ok(())
+    Ok(others.choose(random).context("no other file")?.path.clone())
 }

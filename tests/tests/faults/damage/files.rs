@@ -1,9 +1,9 @@
 //! The kinds of files in a data directory.
 
-use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use elastickv_sys::dir_tree;
 
 /// The purpose of a file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -22,29 +22,30 @@ pub enum FileKind {
     StoreTable,
 }
 
+use FileKind::*;
+
 impl FileKind {
     pub const ALL: [FileKind; 12] = [
-        FileKind::Lock,
-        FileKind::Identity,
-        FileKind::LogIdentity,
-        FileKind::Segment,
-        FileKind::Snapshot,
-        FileKind::IncomingSnapshot,
-        FileKind::StoreMarker,
-        FileKind::StoreLock,
-        FileKind::StoreJournal,
-        FileKind::StoreCurrent,
-        FileKind::StoreTableList,
-        FileKind::StoreTable,
+        Lock,
+        Identity,
+        LogIdentity,
+        Segment,
+        Snapshot,
+        IncomingSnapshot,
+        StoreMarker,
+        StoreLock,
+        StoreJournal,
+        StoreCurrent,
+        StoreTableList,
+        StoreTable,
     ];
 
     /// How often files of this kind are selected, relative to the least important ones.
     pub fn weight(self) -> u32 {
         match self {
-            FileKind::Lock | FileKind::StoreLock | FileKind::IncomingSnapshot | FileKind::StoreMarker => 1,
-            FileKind::Identity | FileKind::LogIdentity | FileKind::StoreCurrent => 2,
-            FileKind::Segment | FileKind::Snapshot | FileKind::StoreJournal => 4,
-            FileKind::StoreTableList | FileKind::StoreTable => 4,
+            Lock | StoreLock | IncomingSnapshot | StoreMarker => 1,
+            Identity | LogIdentity | StoreCurrent => 2,
+            Segment | Snapshot | StoreJournal | StoreTableList | StoreTable => 4,
         }
     }
 
@@ -53,18 +54,18 @@ impl FileKind {
         let name = path.file_name()?.to_str()?;
         let parent = path.parent()?.file_name().and_then(|parent| parent.to_str()).unwrap_or_default();
         Some(match (parent, name) {
-            ("", "LOCK") => FileKind::Lock,
-            ("", "identity.json") => FileKind::Identity,
-            ("log", "identity") => FileKind::LogIdentity,
-            ("log", name) if name.ends_with(".log") => FileKind::Segment,
-            ("snapshots", name) if name.ends_with(".snap") => FileKind::Snapshot,
-            ("snapshots", name) if name.ends_with(".incoming") => FileKind::IncomingSnapshot,
-            ("state", "version") => FileKind::StoreMarker,
-            ("state", "lock") => FileKind::StoreLock,
-            ("state", name) if name.ends_with(".jnl") => FileKind::StoreJournal,
-            ("tables", _) => FileKind::StoreTable,
-            (_, "current") => FileKind::StoreCurrent,
-            (_, name) if name.starts_with('v') => FileKind::StoreTableList,
+            ("", "LOCK") => Lock,
+            ("", "identity.json") => Identity,
+            ("log", "identity") => LogIdentity,
+            ("log", name) if name.ends_with(".log") => Segment,
+            ("snapshots", name) if name.ends_with(".snap") => Snapshot,
+            ("snapshots", name) if name.ends_with(".incoming") => IncomingSnapshot,
+            ("state", "version") => StoreMarker,
+            ("state", "lock") => StoreLock,
+            ("state", name) if name.ends_with(".jnl") => StoreJournal,
+            ("tables", _) => StoreTable,
+            (_, "current") => StoreCurrent,
+            (_, name) if name.starts_with('v') => StoreTableList,
             _ => return None,
         })
     }
@@ -75,32 +76,20 @@ impl FileKind {
 pub struct NodeFile {
     pub path: PathBuf,
     pub kind: FileKind,
+    pub bytes: u64,
 }
 
 /// List all files in a data directory, sorted by path.
-pub fn node_files(dir: &Path) -> Result<Vec<NodeFile>> {
+pub fn node_files(dir: &Path) -> io::Result<Vec<NodeFile>> {
     let mut found = Vec::new();
-    collect(dir, Path::new(""), &mut found)?;
-    found.sort_by(|a, b| a.path.cmp(&b.path));
-    Ok(found)
-}
-
-/// Temporary files of the store. They are never read.
-fn is_temporary(path: &Path) -> bool {
-    path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".tmp"))
-}
-
-fn collect(dir: &Path, relative: &Path, found: &mut Vec<NodeFile>) -> Result<()> {
-    for entry in fs::read_dir(dir.join(relative))? {
-        let entry = entry?;
-        let path = relative.join(entry.file_name());
-        if entry.file_type()?.is_dir() {
-            collect(dir, &path, found)?;
-        } else if !is_temporary(&path) {
+    for entry in dir_tree::list(dir).map_err(|failed| failed.error)? {
+        let path = entry.path.strip_prefix(dir).map_err(io::Error::other)?.to_owned();
+        // The store never reads its temporary files.
+        if !path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".tmp")) {
             let kind =
-                FileKind::of(&path).ok_or_else(|| anyhow::anyhow!("unknown file {}", path.display()))?;
-            found.push(NodeFile { path, kind });
+                FileKind::of(&path).ok_or_else(|| io::Error::other(format!("unknown file {path:?}")))?;
+            found.push(NodeFile { path, kind, bytes: entry.len });
         }
     }
-    Ok(())
+    Ok(found)
 }

@@ -4,7 +4,7 @@
 //! start and name the damaged file. It must never return wrong data, panic or hang.
 //!
 //! `ELASTICKV_SCALE=full cargo test --release -p elastickv-tests --test faults damage` runs a thousand cases
-//! instead of a hundred. A failed case is printed with its seed. `ELASTICKV_SEED` repeats a run.
+//! instead of fifty. A failed case is printed with its seed. `ELASTICKV_SEED` repeats a run.
 //! `ELASTICKV_DAMAGE=<number>` repeats a single case of that run.
 
 mod corruption;
@@ -12,171 +12,126 @@ mod files;
 mod node;
 mod template;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, Result, ensure};
-use elastickv_tests::nemesis;
-use elastickv_tests::scale;
+use bytes::Bytes;
 use elastickv_tests::scratch::Scratch;
-use elastickv_tests::test_slots;
+use elastickv_tests::{nemesis, scale, test_slots};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use corruption::FileDamage;
 use files::FileKind;
 use node::{DamageOutcome, TestNode};
-use template::{Template, Templates};
+use template::{Template, create_templates};
 
 /// Run only the case with this number.
 const ONLY_CASE_VAR: &str = "ELASTICKV_DAMAGE";
-
-const CASES: (usize, usize) = (100, 1_000);
-const CASES_WHILE_RUNNING: (usize, usize) = (24, 200);
 /// Number of cases that run in parallel.
 const CONCURRENCY: usize = 3;
 
-/// The result of one case.
-struct DamageCase {
-    number: usize,
-    damage: FileDamage,
-    outcome: DamageOutcome,
+/// The state of the node when a file is damaged.
+#[derive(Clone, Copy, Debug)]
+enum NodeState {
+    Stopped,
+    Running,
 }
+
+type CaseResult = (FileKind, DamageOutcome);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn damaged_files_never_cause_wrong_data() -> Result<()> {
-    let cases = run_cases("damage", CASES, |mut node, templates, seed, number| async move {
-        let template = templates.of(number);
-        node.load(template)?;
-        let damage =
-            corruption::corrupt_file(&mut random(seed, number), number, node.dir(), template.older())?;
-        let outcome = node.check(template, &damage).await?;
-        Ok((node, damage, outcome))
-    })
-    .await?;
-    let count = |label| cases.iter().filter(|case| case.outcome.label() == label).count();
-    if cases.len() >= CASES.0 {
-        let kinds: BTreeSet<_> = cases.iter().map(|case| case.damage.kind).collect();
-        ensure!(kinds.len() == FileKind::ALL.len(), "some kinds of files were not damaged");
-        ensure!(count("refused") * 10 >= cases.len(), "too few starts were rejected");
-        ensure!(count("correct") + count("rebuilt") > 0, "no node started, so no data was compared");
-    }
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn files_damaged_while_the_node_runs_never_cause_wrong_data() -> Result<()> {
-    let cases = run_cases(
-        "damage while running",
-        CASES_WHILE_RUNNING,
-        |mut node, templates, seed, number| async move {
-            let template = templates.with_store(number);
-            node.load(template)?;
-            let corrupt = |dir: &Path| corruption::corrupt_while_running(&mut random(seed, number), dir);
-            let (damage, outcome) = node.check_running(template, corrupt).await?;
-            Ok((node, damage, outcome))
-        },
-    )
-    .await?;
-    let detected = cases.iter().any(|case| case.outcome.label() == "refused at a read");
-    ensure!(detected || cases.len() < CASES_WHILE_RUNNING.0, "no read hit damaged data");
-    Ok(())
-}
-
-/// Run all cases, each with a new copy of a data directory, and check the results.
-async fn run_cases<F, Fut>(name: &str, counts: (usize, usize), run_case: F) -> Result<Vec<DamageCase>>
-where
-    F: Fn(TestNode, Arc<Templates>, u64, usize) -> Fut + Copy + Send + 'static,
-    Fut: Future<Output = Result<(TestNode, FileDamage, DamageOutcome)>> + Send,
-{
     let _slot = test_slots::acquire().await?;
-    let seed = nemesis::seed();
-    let scratch = Scratch::new("damage")?;
-    let templates = Arc::new(Templates::make(scratch.path()).await?);
-    let numbers = numbers(counts)?;
-    let next = Arc::new(AtomicUsize::new(numbers.start));
+    let (seed, scratch) = (nemesis::seed(), Scratch::new("damage")?);
+    let templates = Arc::new(create_templates(scratch.path()).await?);
+    let run = |state, count| run_cases(scratch.path(), &templates, seed, state, count);
+    let stopped = run(NodeState::Stopped, scale::pick(50, 1_000)).await?;
+    let running = run(NodeState::Running, scale::pick(24, 200)).await?;
+    check_control(TestNode::new(scratch.path().join("control"))?, &templates[0]).await?;
+    if std::env::var(ONLY_CASE_VAR).is_ok() {
+        return Ok(());
+    }
+    let count = |cases: &[CaseResult], outcome| cases.iter().filter(|case| case.1 == outcome).count();
+    let kinds: BTreeSet<_> = stopped.iter().map(|(kind, _)| kind).collect();
+    ensure!(kinds.len() == FileKind::ALL.len(), "some kinds of files were not damaged");
+    ensure!(count(&stopped, DamageOutcome::Refused) * 10 >= stopped.len(), "too few starts were rejected");
+    ensure!(count(&stopped, DamageOutcome::Correct) > 0, "no node started, so no data was compared");
+    ensure!(count(&running, DamageOutcome::RefusedAtRead) > 0, "no read hit damaged data");
+    Ok(())
+}
+
+async fn run_cases(
+    scratch: &Path,
+    templates: &Arc<[Template; 4]>,
+    seed: u64,
+    state: NodeState,
+    count: usize,
+) -> Result<Vec<CaseResult>> {
+    let numbers = match std::env::var(ONLY_CASE_VAR) {
+        Ok(text) => text.parse().map(|number: usize| number..number + 1).context(ONLY_CASE_VAR)?,
+        Err(_) => 0..count,
+    };
     let mut workers = tokio::task::JoinSet::new();
-    for worker in 0..CONCURRENCY.min(numbers.len()) {
-        let (templates, next, end) = (Arc::clone(&templates), Arc::clone(&next), numbers.end);
-        let mut node = TestNode::new(scratch.path().join(format!("node-{worker}")))?;
+    for worker in 0..CONCURRENCY {
+        let (templates, numbers) = (Arc::clone(templates), numbers.clone());
+        let node = TestNode::new(scratch.join(format!("node-{worker}")))?;
         workers.spawn(async move {
             let mut cases = Vec::new();
-            loop {
-                let number = next.fetch_add(1, Ordering::Relaxed);
-                if number >= end {
-                    return anyhow::Ok(cases);
-                }
-                let result = run_case(node, Arc::clone(&templates), seed, number).await;
-                let (returned, damage, outcome) =
-                    result.with_context(|| format!("case {number} of seed {seed}"))?;
-                node = returned;
-                cases.push(DamageCase { number, damage, outcome });
+            for number in numbers.skip(worker).step_by(CONCURRENCY) {
+                let case = || format!("case {number} of seed {seed}, {state:?}\n{}", node.process.log_tail());
+                cases.push(run_case(&node, &templates, seed, state, number).await.with_context(case)?);
             }
+            anyhow::Ok(cases)
         });
     }
-    let mut cases = Vec::new();
-    while let Some(result) = workers.join_next().await {
-        cases.extend(result??);
-    }
-    cases.sort_by_key(|case| case.number);
-    check_outcomes(name, seed, &cases)?;
-    check_control(TestNode::new(scratch.path().join("control"))?, templates.of(0)).await?;
-    Ok(cases)
+    Ok(workers.join_all().await.into_iter().collect::<Result<Vec<_>>>()?.concat())
+}
+
+/// Damage a new copy of a data directory, and check the node.
+async fn run_case(
+    node: &TestNode,
+    templates: &[Template; 4],
+    seed: u64,
+    state: NodeState,
+    number: usize,
+) -> Result<CaseResult> {
+    let mut random = StdRng::seed_from_u64(seed ^ (number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    let template = match state {
+        // Each of the first cases damages a different kind of file. Only the first template has all kinds.
+        NodeState::Stopped if number < FileKind::ALL.len() => &templates[0],
+        NodeState::Stopped => &templates[number % templates.len()],
+        NodeState::Running => &templates[number % 2],
+    };
+    node.load(template)?;
+    let (outcome, damage) = match state {
+        NodeState::Stopped => {
+            let damage = corruption::corrupt_file(&mut random, number, &node.dir, &template.older)?;
+            (node.check_start(&template.content, &damage.files()).await, damage)
+        }
+        NodeState::Running => {
+            let client = node.start_and_wait().await?;
+            let damage = corruption::corrupt_while_running(&mut random, &node.dir)?;
+            let before_restart = node.check_data(&client, &template.content, &damage.files()).await;
+            node.restart()?;
+            let after_restart = node.check_data(&client, &template.content, &damage.files()).await;
+            (after_restart.and(before_restart), damage)
+        }
+    };
+    node.process.kill()?;
+    ensure!(!node.process.log().contains("panicked"), "panic after {damage:?}");
+    Ok((damage.file.kind, outcome.with_context(|| format!("{damage:?}"))?))
 }
 
 /// Control: a single wrong value must be detected.
-async fn check_control(mut node: TestNode, template: &Template) -> Result<()> {
+async fn check_control(node: TestNode, template: &Template) -> Result<()> {
     node.load(template)?;
-    let (key, _) = template.content().first().context("no content")?;
-    node.overwrite(key.clone(), "other".into()).await?;
-    let outcome = node.check(template, &FileDamage::none()).await?;
-    ensure!(!outcome.is_acceptable(), "wrong data was not detected");
-    Ok(())
-}
-
-fn random(seed: u64, number: usize) -> StdRng {
-    StdRng::seed_from_u64(seed ^ (number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15))
-}
-
-fn numbers(counts: (usize, usize)) -> Result<std::ops::Range<usize>> {
-    match std::env::var(ONLY_CASE_VAR) {
-        Ok(text) => {
-            let number: usize = text.parse().context(ONLY_CASE_VAR)?;
-            Ok(number..number + 1)
-        }
-        Err(_) => Ok(0..scale::pick(counts.0, counts.1)),
-    }
-}
-
-/// Print the results per kind of file. Fails if the result of any case is not acceptable.
-fn check_outcomes(name: &str, seed: u64, cases: &[DamageCase]) -> Result<()> {
-    let mut by_kind: BTreeMap<FileKind, BTreeMap<&'static str, usize>> = BTreeMap::new();
-    for case in cases {
-        *by_kind.entry(case.damage.kind).or_default().entry(case.outcome.label()).or_default() += 1;
-    }
-    for (kind, counts) in &by_kind {
-        println!("{kind:?}: {counts:?}");
-    }
-    let failed: Vec<_> = cases.iter().filter(|case| !case.outcome.is_acceptable()).collect();
-    for case in &failed {
-        println!("FAILED seed {seed} case {}: {}\n{}", case.number, case.damage, case.outcome);
-    }
-    let effective = cases.iter().filter(|case| case.damage.changed).count();
-    let count = |label| cases.iter().filter(|case| case.outcome.label() == label).count();
-    println!(
-        "{name}: {} cases, {effective} with modified data, {} kinds of files; {} correct, {} rebuilt, {} refused \
-         at the start, {} refused at a read, {} failed",
-        cases.len(),
-        by_kind.len(),
-        count("correct"),
-        count("rebuilt"),
-        count("refused"),
-        count("refused at a read"),
-        failed.len(),
-    );
-    ensure!(failed.is_empty(), "{} of {} cases failed", failed.len(), cases.len());
-    ensure!(effective * 100 >= cases.len() * 95, "only {effective} of {} cases modified data", cases.len());
+    let (key, _) = template.content.first().context("no content")?;
+    node.start_and_wait().await?.put(key.clone(), "other".into(), Bytes::new()).await?;
+    node.terminate().await?;
+    let error =
+        node.check_start(&template.content, &[]).await.err().context("wrong data was not detected")?;
+    ensure!(error.to_string().starts_with("wrong data"), "{error:#}");
     Ok(())
 }

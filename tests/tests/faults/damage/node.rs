@@ -1,36 +1,42 @@
 //! Start a node with damaged files and classify the result.
 
-use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
-use elastickv_tests::client::{CallError, Client, Consistency, KeyValue};
-use elastickv_tests::ports;
+use elastickv_tests::client::{Client, Consistency, KeyValue};
 use elastickv_tests::process::{Process, ProcessConfig, describe_exit};
 use elastickv_tests::wait::{self, TIMEOUT};
-use elastickv_tests::workspace;
+use elastickv_tests::{ports, workspace};
 
-use super::corruption::FileDamage;
 use super::template::{Template, copy};
 
-/// Time limit for the start. After that, the node counts as hung.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Errors of a node that is still starting.
-const STARTUP_ERRORS: [&str; 4] = ["NotReady", "NoLeader", "NoQuorum", "NotLeader"];
+/// Errors of a node that is still starting. Without a reason, it does not listen yet or is shutting down.
+const TRANSIENT_ERRORS: [&str; 5] = ["", "NotReady", "NoLeader", "NoQuorum", "NotLeader"];
 /// Exit codes of a node that has logged the reason.
 const EXPECTED_EXIT_CODES: [i32; 2] = [3, 4];
 
-/// A cluster of one node.
-pub struct Server {
-    process: Process,
+/// The acceptable results of a case.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DamageOutcome {
+    /// The node has all its data. It may have rebuilt its store from snapshot and log.
+    Correct,
+    /// The node refused to start and named the damaged file.
+    Refused,
+    /// The node started, and a request failed with an error that names the damaged file.
+    RefusedAtRead,
+}
+
+/// A cluster of one node. It is used for many cases, one after the other.
+pub struct TestNode {
+    pub dir: PathBuf,
+    pub process: Process,
     address: String,
 }
 
-impl Server {
+impl TestNode {
     pub fn new(dir: PathBuf) -> Result<Self> {
         let address = ports::free()?.to_string();
         let log = dir.with_extension("log");
@@ -52,7 +58,7 @@ impl Server {
             environment: Vec::new(),
             log,
         };
-        Ok(Self { process: Process::new(config), address })
+        Ok(Self { dir, process: Process::new(config), address })
     }
 
     pub async fn start_and_wait(&self) -> Result<Client> {
@@ -60,11 +66,8 @@ impl Server {
         let client = Client::new(&self.address)?;
         wait::until("the node to serve", TIMEOUT, || async {
             if let Some(status) = self.process.ended() {
-                bail!(wait::PermanentError(format!(
-                    "the node exited with {}\n{}",
-                    describe_exit(status),
-                    self.process.log_tail()
-                )));
+                let text = format!("the node exited with {status}\n{}", self.process.log_tail());
+                bail!(wait::PermanentError(text));
             }
             Ok(client.get("any".into(), Consistency::Linearizable).await?)
         })
@@ -74,228 +77,79 @@ impl Server {
 
     pub async fn terminate(&self) -> Result<()> {
         let status = self.process.terminate(TIMEOUT).await?;
-        anyhow::ensure!(status.success(), "the node exited with {}", describe_exit(status));
+        ensure!(status.success(), "the node exited with {}", describe_exit(status));
         Ok(())
     }
 
-    pub fn kill(&self) -> Result<bool> {
-        self.process.kill()
-    }
-}
-
-/// The result of a case.
-pub enum DamageOutcome {
-    Correct,
-    /// The store was set aside and rebuilt from snapshot and log.
-    Rebuilt,
-    /// The node refused to start and named the damaged file.
-    Refused,
-    /// The node started, and a read failed with an error that names the damaged file.
-    RefusedAtRead,
-    Failed(String),
-}
-
-impl DamageOutcome {
-    pub fn label(&self) -> &'static str {
-        match self {
-            DamageOutcome::Correct => "correct",
-            DamageOutcome::Rebuilt => "rebuilt",
-            DamageOutcome::Refused => "refused",
-            DamageOutcome::RefusedAtRead => "refused at a read",
-            DamageOutcome::Failed(_) => "FAILED",
-        }
-    }
-
-    pub fn is_acceptable(&self) -> bool {
-        !matches!(self, DamageOutcome::Failed(_))
-    }
-}
-
-impl fmt::Display for DamageOutcome {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            DamageOutcome::Failed(reason) => f.write_str(reason),
-            other => f.write_str(other.label()),
-        }
-    }
-}
-
-/// A data directory and its server. They are used for many cases, one after the other.
-pub struct TestNode {
-    dir: PathBuf,
-    server: Server,
-}
-
-/// The result of a complete scan.
-enum FullScanOutcome {
-    Content(Vec<KeyValue>),
-    Refused(CallError),
-    Exited(std::process::ExitStatus),
-    Hung(String),
-}
-
-impl TestNode {
-    pub fn new(dir: PathBuf) -> Result<Self> {
-        let server = Server::new(dir.clone())?;
-        Ok(Self { dir, server })
-    }
-
-    pub fn dir(&self) -> &Path {
-        &self.dir
-    }
-
     /// Replace the data directory with a new copy of the template.
-    pub fn load(&mut self, template: &Template) -> Result<()> {
+    pub fn load(&self, template: &Template) -> Result<()> {
         if self.dir.exists() {
             fs::remove_dir_all(&self.dir)?;
         }
-        let log = self.server.process.config().log;
-        if log.exists() {
-            fs::remove_file(log)?;
-        }
-        copy(template.dir(), &self.dir)
+        fs::write(self.process.config().log, "")?;
+        copy(&template.dir, &self.dir)
     }
 
-    /// Start the node, overwrite one value, and terminate the node.
-    pub async fn overwrite(&self, key: Bytes, value: Bytes) -> Result<()> {
-        self.server.start_and_wait().await?.put(key, value, Bytes::new()).await?;
-        self.server.terminate().await
+    /// Start the node and check its data. If it has all data, it must also keep a new write across a restart.
+    pub async fn check_start(&self, content: &[KeyValue], damaged: &[&Path]) -> Result<DamageOutcome> {
+        self.process.start()?;
+        let client = Client::new(&self.address)?;
+        let outcome = self.check_data(&client, content, damaged).await?;
+        if outcome != DamageOutcome::Correct {
+            return Ok(outcome);
+        }
+        let (key, value) = (Bytes::from("later"), Bytes::from("written"));
+        if let Err(error) = client.put(key.clone(), value.clone(), Bytes::new()).await {
+            self.check_names_file(&error.to_string(), damaged)?;
+            return Ok(DamageOutcome::RefusedAtRead);
+        }
+        self.restart()?;
+        self.check_data(&client, &[content, &[(key, value)]].concat(), damaged).await
     }
 
-    /// Start the node, scan all data, and write a value. Then check the result.
-    pub async fn check(&self, template: &Template, damage: &FileDamage) -> Result<DamageOutcome> {
-        self.server.process.start()?;
-        let client = Client::new(&self.server.address)?.with_deadline(Duration::from_secs(10));
-        let scan = self.scan(&client).await;
-        let mut outcome = self.classify(scan, template, damage);
-        if outcome.is_acceptable() && matches!(outcome, DamageOutcome::Correct | DamageOutcome::Rebuilt) {
-            outcome = self.check_restart(&client, outcome, template, damage).await?;
-        }
-        self.server.kill()?;
-        let log = self.server.process.log();
-        if log.contains("panicked") {
-            outcome = DamageOutcome::Failed(format!(
-                "panic, otherwise {outcome}\n{}",
-                self.server.process.log_tail()
-            ));
-        }
-        Ok(outcome)
+    pub fn restart(&self) -> Result<()> {
+        self.process.kill()?;
+        self.process.start()
     }
 
-    /// Start the node and damage a file while it runs. Then check the data, and check it again after a
-    /// restart.
-    pub async fn check_running(
-        &self,
-        template: &Template,
-        corrupt: impl FnOnce(&Path) -> Result<FileDamage>,
-    ) -> Result<(FileDamage, DamageOutcome)> {
-        let client = self.server.start_and_wait().await?.with_deadline(Duration::from_secs(10));
-        let damage = corrupt(&self.dir)?;
-        let mut outcome = self.classify(self.scan(&client).await, template, &damage);
-        self.server.kill()?;
-        if outcome.is_acceptable() {
-            self.server.process.start()?;
-            let second = self.classify(self.scan(&client).await, template, &damage);
-            if !second.is_acceptable() {
-                outcome = second;
-            }
-            self.server.kill()?;
-        }
-        if self.server.process.log().contains("panicked") {
-            outcome = self.failed("panic");
-        }
-        Ok((damage, outcome))
-    }
-
-    /// After a successful start, the node must accept writes and start again.
-    async fn check_restart(
+    /// Scan all data. The node must return `expected`, or report one of the damaged files.
+    pub async fn check_data(
         &self,
         client: &Client,
-        first: DamageOutcome,
-        template: &Template,
-        damage: &FileDamage,
+        expected: &[KeyValue],
+        damaged: &[&Path],
     ) -> Result<DamageOutcome> {
-        let put = client.put("later".into(), "written".into(), Bytes::new()).await;
-        if let Err(error) = put {
-            return Ok(self.refused(&error.to_string(), damage, DamageOutcome::RefusedAtRead));
-        }
-        self.server.kill()?;
-        self.server.process.start()?;
-        let scan = match self.scan(client).await {
-            FullScanOutcome::Content(mut content) => {
-                let written = content.iter().position(|(key, _)| key == "later").map(|at| content.remove(at));
-                if written.is_none_or(|(_, value)| value != "written") {
-                    return Ok(self.failed("a write was lost in the restart"));
-                }
-                FullScanOutcome::Content(content)
+        let client = client.with_deadline(Duration::from_secs(10));
+        let scan = || async {
+            match (client.scan_all(Consistency::Linearizable).await, self.process.ended()) {
+                (Err(error), None) if TRANSIENT_ERRORS.contains(&error.reason.as_str()) => Err(error.into()),
+                ended => Ok(ended),
             }
-            other => other,
         };
-        Ok(match self.classify(scan, template, damage) {
-            DamageOutcome::Correct | DamageOutcome::Rebuilt => first,
-            other => other,
-        })
-    }
-
-    async fn scan(&self, client: &Client) -> FullScanOutcome {
-        let started_at = Instant::now();
-        loop {
-            let error = match client.scan_all(Consistency::Linearizable).await {
-                Ok(content) => return FullScanOutcome::Content(content),
-                Err(error) => error,
-            };
-            if let Some(status) = self.server.process.ended() {
-                return FullScanOutcome::Exited(status);
+        match wait::until("an answer or the end of the node", TIMEOUT, scan).await? {
+            (Ok(found), _) => {
+                ensure!(found == expected, "wrong data: {}", difference(&found, expected));
+                Ok(DamageOutcome::Correct)
             }
-            // An error without a reason means that the node does not listen yet, or is shutting down.
-            let is_transient = error.reason.is_empty() || STARTUP_ERRORS.contains(&error.reason.as_str());
-            if !is_transient {
-                return FullScanOutcome::Refused(error);
+            (Err(error), None) => {
+                self.check_names_file(&error.to_string(), damaged)?;
+                Ok(DamageOutcome::RefusedAtRead)
             }
-            if started_at.elapsed() > START_TIMEOUT {
-                return FullScanOutcome::Hung(error.to_string());
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    }
-
-    fn classify(&self, scan: FullScanOutcome, template: &Template, damage: &FileDamage) -> DamageOutcome {
-        match scan {
-            FullScanOutcome::Content(content) if content == template.content() => self.correct(),
-            FullScanOutcome::Content(content) => self.failed(&difference(&content, template.content())),
-            FullScanOutcome::Refused(error) => {
-                self.refused(&error.to_string(), damage, DamageOutcome::RefusedAtRead)
-            }
-            FullScanOutcome::Hung(last) => self.failed(&format!("the node hangs: {last}")),
-            FullScanOutcome::Exited(status) => {
-                let log = self.server.process.log();
+            (Err(_), Some(status)) => {
+                let is_expected = status.code().is_some_and(|code| EXPECTED_EXIT_CODES.contains(&code));
+                ensure!(is_expected, "the node exited with {status}");
+                let log = self.process.log();
                 let line = log.lines().rev().find(|line| line.starts_with("error: "));
-                match (status.code(), line) {
-                    (Some(code), Some(line)) if EXPECTED_EXIT_CODES.contains(&code) => {
-                        self.refused(line, damage, DamageOutcome::Refused)
-                    }
-                    _ => self.failed(&format!(
-                        "the node exited with {}; last error: {line:?}",
-                        describe_exit(status)
-                    )),
-                }
+                self.check_names_file(line.context("the node logged no error")?, damaged)?;
+                Ok(DamageOutcome::Refused)
             }
         }
     }
 
-    fn correct(&self) -> DamageOutcome {
-        let rebuilt = self.server.process.log().contains("set aside");
-        if rebuilt { DamageOutcome::Rebuilt } else { DamageOutcome::Correct }
-    }
-
-    /// An error is acceptable only if it names a damaged file.
-    fn refused(&self, text: &str, damage: &FileDamage, outcome: DamageOutcome) -> DamageOutcome {
-        let named = damage.files().iter().any(|file| names_file(text, &self.dir, file));
-        if named { outcome } else { self.failed(&format!("the error does not name the file: {text}")) }
-    }
-
-    fn failed(&self, reason: &str) -> DamageOutcome {
-        DamageOutcome::Failed(format!("{reason}\n{}", self.server.process.log_tail()))
+    fn check_names_file(&self, error: &str, damaged: &[&Path]) -> Result<()> {
+        let is_named = damaged.iter().any(|file| names_file(error, &self.dir, file));
+        ensure!(is_named, "the error does not name the file: {error}");
+        Ok(())
     }
 }
 
@@ -318,12 +172,6 @@ fn names_file(text: &str, dir: &Path, file: &Path) -> bool {
 }
 
 fn difference(found: &[KeyValue], expected: &[KeyValue]) -> String {
-    let wrong = expected.iter().filter(|pair| !found.contains(pair)).count();
-    let first = expected.iter().find(|pair| !found.contains(pair)).map(|(key, _)| key.clone());
-    let unexpected = found.iter().filter(|(key, _)| !expected.iter().any(|(known, _)| known == key)).count();
-    format!(
-        "found {} pairs, expected {}: {wrong} missing or wrong, the first {first:?}; {unexpected} unexpected",
-        found.len(),
-        expected.len()
-    )
+    let first = expected.iter().find(|pair| !found.contains(pair)).map(|(key, _)| key);
+    format!("found {} pairs, expected {}; first missing or wrong: {first:?}", found.len(), expected.len())
 }

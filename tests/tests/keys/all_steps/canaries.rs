@@ -112,8 +112,8 @@ async fn write_one(
 
 async fn put(clients: &[Client], key: &Bytes, value: &Bytes) -> Result<()> {
     let id = request_id();
-    retry_until_acknowledged(clients, async |client| client.put(key.clone(), value.clone(), id.clone()).await)
-        .await
+    let put = async |client: &Client| client.put(key.clone(), value.clone(), id.clone()).await;
+    retry_until_acknowledged(clients, put).await
 }
 
 async fn delete(clients: &[Client], key: &Bytes) -> Result<()> {

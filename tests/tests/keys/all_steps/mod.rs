@@ -9,28 +9,24 @@
 //! canaries.
 
 pub mod canaries;
-mod run_result;
 
 use std::fs;
 use std::path::Path;
-use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use elastickv_tests::canaries::{BYTES, Canary, CanarySearch};
+use elastickv_tests::canaries::{BYTES, Canary, CanarySearch, FoundCanaries};
 use elastickv_tests::client::Consistency::Linearizable;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
-use elastickv_tests::links::NodeIndex;
 use elastickv_tests::read_monitor::ReadMonitor;
-use elastickv_tests::scale;
 use elastickv_tests::summary::{RequiredMinimums, RunSummary};
-use elastickv_tests::test_slots;
 use elastickv_tests::verify::verify;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::workload::{WorkloadWriters, WriteHistory, WriteOperation, WriterConfig};
+use elastickv_tests::{scale, test_slots};
 
-use crate::admin::{self, admin, encryption};
+use crate::admin::{CONFIRM_FLAGS, admin, check_stage, encryption};
+use crate::common::{all_clients, leader_client, rolling_restart, set_keks, stop_all};
 use canaries::WrittenCanaries;
-use run_result::RunResult;
 
 /// The number of writing and of reading clients.
 const CLIENTS: usize = 32;
@@ -46,7 +42,6 @@ const WRITES_PER_STEP: (u64, u64) = (150, 1_000);
 const WRITE_NUMBER_STRIDE: u64 = 1 << 32;
 /// The search must find this percentage of the canaries in plaintext files.
 const MIN_FOUND_PERCENT: f64 = 99.0;
-const CONFIRM_FLAGS: &str = "--yes --expect-cluster test";
 
 /// A cluster during these steps, and everything that was written to it.
 struct StepsRun {
@@ -65,39 +60,17 @@ struct StepsRun {
 async fn encryption_loses_no_write_and_leaves_no_new_plaintext() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let (encrypted, plaintext) = tokio::try_join!(run(true), run(false))?;
-    println!("{}", run_result::table(&[("sealed", &encrypted), ("clear", &plaintext)]));
-    ensure!(
-        encrypted.found.canaries() == 0,
-        "found canaries that were written after the cutover: {}",
-        encrypted.found
-    );
-    ensure!(
-        plaintext.found.per_cent() >= MIN_FOUND_PERCENT,
-        "the search does not find plaintext: {}",
-        plaintext.found
-    );
-    for run_result in [&encrypted, &plaintext] {
-        ensure!(
-            run_result.early.per_cent() >= MIN_FOUND_PERCENT,
-            "the search does not find plaintext: {}",
-            run_result.early
-        );
-        let acknowledged = scale::pick(3_000, 20_000);
-        let minimums =
-            RequiredMinimums { acknowledged, acknowledged_share: 80.0, ..RequiredMinimums::default() };
-        run_result.summary.require(&minimums)?;
-        ensure!(run_result.reads > acknowledged as u64 / 10, "only {} reads", run_result.reads);
-    }
+    ensure!(encrypted.canaries() == 0, "found canaries that were written after the cutover: {encrypted}");
+    ensure!(plaintext.per_cent() >= MIN_FOUND_PERCENT, "the search does not find plaintext: {plaintext}");
     Ok(())
 }
 
-/// Run all steps. The control run has the same restarts and snapshots, but no encryption.
-async fn run(encrypted: bool) -> Result<RunResult> {
-    let started_at = Instant::now();
+/// Run all steps. The control run has the same restarts and snapshots, but no encryption. Returns the
+/// canaries from after the cutovers that are in the files.
+async fn run(encrypted: bool) -> Result<FoundCanaries> {
     let mut run = StepsRun::start(encrypted).await?;
     run.step("plaintext", 0, async |_| Ok(())).await?;
-    let clients: Vec<_> = run.cluster.nodes().iter().map(|node| node.client()).collect();
-    run.early.write(&clients, EARLY_CANARIES).await?;
+    run.early.write(&all_clients(&run.cluster), EARLY_CANARIES).await?;
     run.command_step("bootstrap", 0, &format!("bootstrap {CONFIRM_FLAGS}"), "bootstrapped").await?;
     let line = format!("enable-storage-envelope {CONFIRM_FLAGS}");
     run.command_step("rows encrypted", 0, &line, "storage-sealed").await?;
@@ -113,9 +86,7 @@ async fn run(encrypted: bool) -> Result<RunResult> {
     let kek_bytes = [read_kek(&old)?, read_kek(&new)?];
     fs::remove_file(&old)?;
     run.step("old KEK removed", 1, async |run| run.restart_with_keks(&new, None).await).await?;
-    let run_result = run.finish(&new, &kek_bytes).await?;
-    println!("all steps took {:.1?}; {}", started_at.elapsed(), run_result.summary);
-    Ok(run_result)
+    run.finish(&new, &kek_bytes).await
 }
 
 fn read_kek(file: &Path) -> Result<Canary> {
@@ -140,17 +111,13 @@ impl StepsRun {
         Ok(Self { cluster, encrypted, steps: 0, operations: Vec::new(), reads: 0, early, written })
     }
 
-    fn name(&self) -> &'static str {
-        if self.encrypted { "sealed" } else { "clear" }
-    }
-
     /// A step that consists of one command. The control run skips the command.
     async fn command_step(&mut self, what: &str, canary_parts: usize, line: &str, stage: &str) -> Result<()> {
         let encrypted = self.encrypted;
         self.step(what, canary_parts, async |run| {
             if encrypted {
-                encryption(&run.cluster, line).await?.expect_status(0)?;
-                ensure!(admin::stage(&run.cluster).await? == stage, "{what}");
+                encryption(&run.cluster, line, 0).await?;
+                check_stage(&run.cluster, stage).await?;
             }
             Ok(())
         })
@@ -165,7 +132,7 @@ impl StepsRun {
         canary_parts: usize,
         action: impl AsyncFnOnce(&Self) -> Result<()>,
     ) -> Result<()> {
-        let clients: Vec<_> = self.cluster.nodes().iter().map(|node| node.client()).collect();
+        let clients = all_clients(&self.cluster);
         let load = WriterConfig {
             writers: CLIENTS,
             first: self.steps * WRITE_NUMBER_STRIDE,
@@ -179,9 +146,7 @@ impl StepsRun {
         let progress = writers.progress();
         let min_writes = scale::pick(WRITES_PER_STEP.0, WRITES_PER_STEP.1);
         progress.wait_for_acknowledged(min_writes, TIMEOUT * 2).await?;
-        let started_at = Instant::now();
         action(self).await.with_context(|| what.to_owned())?;
-        let took = started_at.elapsed();
         let canaries = canary_parts * scale::pick(CANARIES.0, CANARIES.1) / CANARY_PARTS;
         self.written.write(&clients, canaries).await?;
         progress.wait_for_acknowledged(min_writes, TIMEOUT * 2).await?;
@@ -190,8 +155,7 @@ impl StepsRun {
         self.reads += read_report.linearizable.reads + read_report.stale.reads;
         self.steps += 1;
         let history = WriteHistory::new(std::mem::take(&mut self.operations), value_bytes);
-        let verified = self.verify(what, &history).await;
-        println!("{}, {what}: {took:.1?}; {}; {read_report}", self.name(), verified?);
+        self.verify(&history).await.with_context(|| what.to_owned())?;
         self.operations = history.operations().to_vec();
         ensure!(read_report.linearizable.outdated == 0, "{what}: {read_report}");
         Ok(())
@@ -199,47 +163,31 @@ impl StepsRun {
 
     /// Compare the data of the leader with all acknowledged writes, and compare the data of the other nodes with
     /// the leader's data.
-    async fn verify(&self, what: &str, history: &WriteHistory) -> Result<String> {
-        let leader = self.cluster.leader(TIMEOUT).await?;
-        let content = self.cluster.node(leader).client().scan_all(Linearizable).await?;
+    async fn verify(&self, history: &WriteHistory) -> Result<()> {
+        let content = leader_client(&self.cluster).await?.scan_all(Linearizable).await?;
         let findings = verify(history, &content);
-        ensure!(findings.is_clean(), "{what}: {findings}");
-        self.early.check(&content).with_context(|| what.to_owned())?;
-        self.written.check(&content).with_context(|| what.to_owned())?;
-        let digest = self.cluster.check_digests().await.with_context(|| what.to_owned())?;
-        Ok(format!("{findings}; {} keys on every node", digest.keys))
+        ensure!(findings.is_clean(), "{findings}");
+        self.early.check(&content)?;
+        self.written.check(&content)?;
+        self.cluster.check_digests().await.map(drop)
     }
 
     /// Restart all nodes, one after the other, with these KEKs.
     async fn restart_with_keks(&self, kek: &Path, previous: Option<&Path>) -> Result<()> {
-        for index in self.cluster.node_indexes() {
-            ensure!(self.cluster.terminate(index).await?.success());
-            if self.encrypted {
-                self.set_kek(index, kek, previous);
-            }
-            self.cluster.start(index)?;
-            self.cluster.settle(TIMEOUT).await?;
+        if self.encrypted {
+            set_keks(&self.cluster, kek, previous);
         }
-        Ok(())
-    }
-
-    fn set_kek(&self, index: NodeIndex, kek: &Path, previous: Option<&Path>) {
-        self.cluster.node(index).process.change(|config| {
-            config.arguments.retain(|argument| !argument.to_string_lossy().starts_with("--kek"));
-            config.arguments.push(format!("--kek={}", kek::uri(kek)).into());
-            let previous = previous.map(|path| format!("--kek-previous={}", kek::uri(path)).into());
-            config.arguments.extend(previous);
-        });
+        rolling_restart(&self.cluster).await
     }
 
     /// Log entries from before the rewrap still need the previous KEK.
     async fn purge_logs(&self) -> Result<()> {
-        admin(&self.cluster, "cluster snapshot --all --purge").await?.expect_status(0)?;
+        admin(&self.cluster, "cluster snapshot --all --purge", 0).await?;
         if !self.encrypted {
             return Ok(());
         }
         wait::until("no member to need the previous KEK", TIMEOUT, || async {
-            let status = encryption(&self.cluster, "status").await?.expect_status(0)?;
+            let status = encryption(&self.cluster, "status", 0).await?;
             let previous = &status["data"]["previous_kek"];
             ensure!(previous["may_go"] == true, "{previous}");
             Ok(())
@@ -248,21 +196,24 @@ impl StepsRun {
     }
 
     /// Stop all nodes, and search all files that they have written, including their server logs.
-    async fn finish(self, kek: &Path, kek_bytes: &[Canary]) -> Result<RunResult> {
-        for index in self.cluster.node_indexes() {
-            ensure!(self.cluster.terminate(index).await?.success());
-        }
+    async fn finish(self, kek: &Path, kek_bytes: &[Canary]) -> Result<FoundCanaries> {
+        stop_all(&self.cluster).await?;
         fs::remove_file(kek)?;
         let dir = self.cluster.scratch().to_owned();
-        let started_at = Instant::now();
         let found = CanarySearch::of(&self.written.canaries)?.below(&dir)?;
         let early = CanarySearch::of(&self.early.canaries)?.below(&dir)?;
         let keys = CanarySearch::of(kek_bytes)?.below(&dir)?;
-        println!("searched in {:.1?}", started_at.elapsed());
         ensure!(keys.canaries() == 0, "found KEKs in files: {keys}");
-        let summary = RunSummary::of(&self.operations, &[]);
+        ensure!(early.per_cent() >= MIN_FOUND_PERCENT, "the search does not find plaintext: {early}");
+        let (summary, acknowledged) = (RunSummary::of(&self.operations, &[]), scale::pick(3_000, 20_000));
+        println!("encrypted: {}; {summary}; {} reads; found {found}", self.encrypted, self.reads);
+        summary.require(&RequiredMinimums {
+            acknowledged,
+            acknowledged_share: 80.0,
+            ..Default::default()
+        })?;
+        ensure!(self.reads > acknowledged as u64 / 10, "only {} reads", self.reads);
         self.cluster.finish().await?;
-        let clients = CLIENTS + scale::pick(READERS.0, READERS.1);
-        Ok(RunResult { clients, summary, reads: self.reads, early, found })
+        Ok(found)
     }
 }

@@ -8,7 +8,8 @@ use elastickv_tests::fault_points::FaultPoints;
 use elastickv_tests::wait::TIMEOUT;
 use futures_util::future::join_all;
 
-use super::tested_cluster::TestedCluster;
+use super::checks::{check_progress, key_count, wait_for_same_keys};
+use crate::common::leader_client;
 
 /// On a busy machine, one request may end before the next one arrives. Then the test is repeated.
 const ATTEMPTS: usize = 10;
@@ -28,27 +29,22 @@ fn is_rejected<T>(result: &CallResult<T>) -> Result<bool> {
 
 /// Three clients request a new key at the same time. Each request either creates a key, or is rejected because
 /// another request is running.
-pub async fn check_concurrent_rotations(tested: &TestedCluster) -> Result<()> {
-    let node = tested.cluster.node(tested.cluster.leader(TIMEOUT).await?);
+pub async fn check_concurrent_rotations(cluster: &Cluster) -> Result<()> {
+    let node = cluster.node(cluster.leader(TIMEOUT).await?);
     let clients = (0..3).map(|_| node.new_client()).collect::<Result<Vec<_>>>()?;
     for _ in 0..ATTEMPTS {
         join_all(clients.iter().map(|client| client.status())).await;
-        let before = tested.key_count().await?;
+        let before = key_count(cluster).await?;
         let results = join_all(clients.iter().map(|client| client.rotate(pb::DekPurpose::Storage))).await;
         let mut rejected = 0;
         for result in &results {
             rejected += usize::from(is_rejected(result)?);
         }
-        let new = tested.key_count().await? - before;
-        ensure!(
-            new == results.len() - rejected,
-            "{new} new keys, but {rejected} of {} requests were rejected",
-            results.len()
-        );
-        tested.check_progress().await?;
-        tested.wait_for_same_keys().await?;
+        let new = key_count(cluster).await? - before;
+        ensure!(new == results.len() - rejected, "{new} new keys, but {rejected} requests were rejected");
+        check_progress(cluster).await?;
+        wait_for_same_keys(cluster).await?;
         if rejected == results.len() - 1 {
-            println!("three rotations at once: one new key, {rejected} rejected");
             return Ok(());
         }
     }
@@ -57,28 +53,25 @@ pub async fn check_concurrent_rotations(tested: &TestedCluster) -> Result<()> {
 
 /// An operation is rejected while another one is running, and succeeds afterwards. Members cannot be added or
 /// removed during the cutover of the log, because the preflight checks covered only the current members.
-pub async fn check_concurrent_operations(tested: &TestedCluster) -> Result<()> {
-    let node = tested.cluster.node(tested.cluster.leader(TIMEOUT).await?);
+pub async fn check_concurrent_operations(cluster: &Cluster) -> Result<()> {
+    let node = cluster.node(cluster.leader(TIMEOUT).await?);
     let leader = node.client();
     let rotate = || leader.rotate(pb::DekPurpose::Storage);
+    let points = &node.fault_points;
     let cutover = async { vec![leader.enable_raft().await.map(drop)] };
-    check_rejected_during(&node.fault_points, rotate(), cutover)
-        .await
-        .context("a cutover during a rotation")?;
+    check_rejected_during(points, rotate(), cutover).await.context("a cutover during a rotation")?;
     let members = leader.configuration().await?;
     let others = async {
-        let mut results = change_members(&tested.cluster, node).await;
+        let mut results = change_members(cluster, node).await;
         results.push(rotate().await.map(drop));
         results
     };
-    check_rejected_during(&node.fault_points, leader.enable_raft(), others)
-        .await
-        .context("other requests during a cutover")?;
+    check_rejected_during(points, leader.enable_raft(), others).await.context("during a cutover")?;
     ensure!(leader.configuration().await? == members, "a rejected request has changed the membership");
     rotate().await?;
-    tested.check_progress().await?;
-    tested.wait_for_same_keys().await?;
-    let facts = tested.leader().encryption_status().await?.facts.context("no facts")?;
+    check_progress(cluster).await?;
+    wait_for_same_keys(cluster).await?;
+    let facts = leader_client(cluster).await?.encryption_status().await?.facts.context("no facts")?;
     ensure!(facts.stage.is_some_and(|stage| stage.raft_index.is_some()), "the log is not encrypted");
     Ok(())
 }

@@ -2,21 +2,29 @@
 //! nodes continue, and their keys and stage are unchanged.
 
 mod cases;
+mod checks;
 mod concurrent;
-mod tested_cluster;
 
-use std::time::Instant;
+use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use elastickv_crypto::KeyMaterial;
+use elastickv_kek::{Kek, KekUri};
 use elastickv_proto as pb;
-use elastickv_tests::client::{CallError, request_id};
+use elastickv_sys::random::SystemRandom;
+use elastickv_tests::client::{Client, request_id};
+use elastickv_tests::cluster::{Cluster, ClusterConfig};
+use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{scale, test_slots};
+use elastickv_types::{ClusterId, Purpose};
 use futures_util::future::join_all;
 use tonic::Code;
 
-use crate::admin::encryption;
-use cases::{InvalidRequest, after_the_cutovers, before_keys};
-use tested_cluster::TestedCluster;
+use crate::admin::{encryption, only_key};
+use crate::common::{all_clients, leader_client};
+use crate::data_directory::key;
+use checks::{check_progress, check_rejected, key_count};
 
 /// Operations that are requested at the same time.
 const CONCURRENCY: usize = 50;
@@ -24,82 +32,85 @@ const CONCURRENCY: usize = 50;
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_requests_are_rejected_without_side_effects() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    let mut tested = TestedCluster::start("bad-requests").await?;
-    check_cases(&tested, &before_keys()).await?;
+    let cluster = ClusterConfig::new("bad-requests").encrypted().with_fault_points().start().await?;
+    let leader = leader_client(&cluster).await?;
+    let member = leader.encryption_status().await?.facts.context("no facts")?.full_node_id;
+    cases::before_keys(&cluster, member).await?;
 
-    let client_keys = tested.bootstrap_with_keys(7, 8).await?;
-    let first = tested.leader().bootstrap_encryption(client_keys.clone()).await?;
+    let client_keys = bootstrap_with_keys(&cluster, 7, 8).await?;
+    let first = leader_client(&cluster).await?.bootstrap_encryption(client_keys.clone()).await?;
     ensure!(!first.was_already_active && first.applied_index > 0, "the cluster already had keys");
-    tested.leader().enable_storage().await?;
-    concurrent::check_concurrent_operations(&tested).await?;
-    concurrent::check_concurrent_rotations(&tested).await?;
-    tested.look_up_keys().await?;
-    tested.restart_a_follower().await?;
+    leader_client(&cluster).await?.enable_storage().await?;
+    concurrent::check_concurrent_operations(&cluster).await?;
+    concurrent::check_concurrent_rotations(&cluster).await?;
+    cases::after_the_cutovers(&cluster, member).await?;
 
-    let again = tested.leader().bootstrap_encryption(client_keys).await?;
-    ensure!(
-        again.was_already_active && again.applied_index == first.applied_index,
-        "encryption was bootstrapped again"
-    );
-    check_cases(&tested, &after_the_cutovers()).await?;
-    check_idempotent_rotation(&tested).await?;
-    check_metrics(&tested).await?;
-    tested.cluster.check_digests().await?;
-    tested.cluster.finish().await
+    let again = leader_client(&cluster).await?.bootstrap_encryption(client_keys).await?;
+    ensure!(again.was_already_active && again.applied_index == first.applied_index, "bootstrapped again");
+    check_idempotent_rotation(&cluster).await?;
+    check_metrics(&cluster).await?;
+    cluster.check_digests().await?;
+    cluster.finish().await
 }
 
-async fn check_cases(tested: &TestedCluster, cases: &[InvalidRequest]) -> Result<()> {
-    for case in cases {
-        check_case(tested, case).await.with_context(|| case.description)?;
-    }
-    println!("{} invalid requests were rejected", cases.len());
-    Ok(())
+/// A new key that the client has wrapped, like older clients do.
+async fn wrapped_key(cluster: &Cluster, kek_file: &Path, id: u32, purpose: Purpose) -> Result<Bytes> {
+    let facts = leader_client(cluster).await?.encryption_status().await?.facts.context("no facts")?;
+    let cluster_id = ClusterId::from_slice(&facts.cluster_id).context("the node has no cluster")?;
+    let material = KeyMaterial::generate(key(id), purpose, |bytes| bytes.fill_with(rand::random));
+    let kek = Kek::open(&KekUri::File(kek_file.to_owned()), SystemRandom::shared())?;
+    Ok(kek.wrap(cluster_id, &material, tokio::time::Instant::now() + TIMEOUT).await?.key.as_bytes().clone())
 }
 
-async fn check_case(tested: &TestedCluster, case: &InvalidRequest) -> Result<()> {
-    let before = tested.wait_for_same_keys().await?;
-    let error = send_to_leader(tested, case).await?;
-    ensure!(
-        error.code == case.code && error.is(case.reason),
-        "expected {:?} {}, received {:?} {error}",
-        case.code,
-        case.reason,
-        error.code
-    );
-    if error.is("NotLeader") {
-        ensure!(error.metadata.contains_key("leader_address"), "{:?}", error.metadata);
-    }
-    tested.check_progress().await?;
-    ensure!(tested.wait_for_same_keys().await? == before, "the request has changed keys or stage");
-    Ok(())
+/// A bootstrap request with keys of the client.
+async fn bootstrap_with_keys(
+    cluster: &Cluster,
+    storage: u32,
+    raft: u32,
+) -> Result<pb::BootstrapEncryptionRequest> {
+    Ok(pb::BootstrapEncryptionRequest {
+        storage_dek_id: storage,
+        wrapped_storage_dek: wrapped_key(cluster, &cluster.kek_file(), storage, Purpose::Storage).await?,
+        raft_dek_id: raft,
+        wrapped_raft_dek: wrapped_key(cluster, &cluster.kek_file(), raft, Purpose::Raft).await?,
+        ..Default::default()
+    })
 }
 
-/// Send the request to the leader, which can change at any time.
-async fn send_to_leader(tested: &TestedCluster, case: &InvalidRequest) -> Result<CallError> {
-    loop {
-        tested.find_leader().await?;
-        let error = (case.send)(tested).await.err().context("the request was accepted")?;
-        if !error.is("NotLeader") || error.is(case.reason) {
-            return Ok(error);
-        }
-    }
-}
-
-async fn check_idempotent_rotation(tested: &TestedCluster) -> Result<()> {
+async fn check_idempotent_rotation(cluster: &Cluster) -> Result<()> {
     let request = pb::RotateDekRequest {
         purpose: pb::DekPurpose::Raft.into(),
         operation_id: request_id(),
         ..Default::default()
     };
-    let keys = tested.key_count().await?;
-    let first = tested.leader().rotate_dek(request.clone()).await?;
-    let leader = tested.leader();
+    let keys = key_count(cluster).await?;
+    let leader = leader_client(cluster).await?;
+    let first = leader.rotate_dek(request.clone()).await?;
     let repeated = join_all((0..3).map(|_| leader.rotate_dek(request.clone()))).await;
     for again in repeated {
         ensure!(again?.applied_index == first.applied_index, "the repeated request took effect again");
     }
-    ensure!(tested.key_count().await? == keys + 1, "one rotation has created several keys");
-    tested.check_progress().await
+    ensure!(key_count(cluster).await? == keys + 1, "one rotation has created several keys");
+    check_progress(cluster).await?;
+    check_applied_index(cluster, &request.operation_id).await
+}
+
+/// `History` and `GetOperation` report the last entry that the node has applied. A write has followed the operation,
+/// so this entry is after the end of the operation.
+async fn check_applied_index(cluster: &Cluster, operation_id: &Bytes) -> Result<()> {
+    for client in all_clients(cluster) {
+        // The node may apply further entries between the calls.
+        wait::until("the answers to report the applied index", TIMEOUT, || async {
+            let applied = client.status().await?.applied_index;
+            let history = client.encryption().history(pb::v1::EncryptionHistoryRequest::default()).await?;
+            let response = client.operation(operation_id.clone()).await?;
+            ensure!([history.into_inner().applied_index, response.applied_index] == [applied; 2]);
+            ensure!(response.operation.context("no operation")?.ended_index < applied);
+            Ok(())
+        })
+        .await?;
+    }
+    Ok(())
 }
 
 /// The encryption metrics of each node, read after the node has counted its values.
@@ -121,21 +132,20 @@ const METRICS: [&str; 14] = [
 ];
 
 /// Check that no decryption has failed, and that the cost of encryption is reported.
-async fn check_metrics(tested: &TestedCluster) -> Result<()> {
-    encryption(&tested.cluster, "status --verify").await?.expect_status(0)?;
-    for node in tested.cluster.nodes() {
+async fn check_metrics(cluster: &Cluster) -> Result<()> {
+    encryption(cluster, "status --verify", 0).await?;
+    let storage_key = only_key(cluster, "storage", "active").await?;
+    for node in cluster.nodes() {
         let page = node.http("/metrics").await?.body;
         let has_metric = |name: &&str| page.contains(&format!("\nelastickv_encryption_{name}"));
         let missing: Vec<_> = METRICS.iter().filter(|name| !has_metric(name)).collect();
         ensure!(missing.is_empty(), "{} has no metrics {missing:?}", node.name);
-        let values_prefix = format!("elastickv_encryption_values_per_dek{{key_id=\"{}\"}} ", tested.storage);
-        let values = page.lines().find_map(|line| line.strip_prefix(&values_prefix));
-        ensure!(values.is_some_and(|values| values != "0"), "{}: {values:?} values", node.name);
         let value = |name: &str| {
             let prefix = format!("elastickv_encryption_{name} ");
             let line = page.lines().find_map(|line| line.strip_prefix(&prefix));
             line.and_then(|value| value.parse::<f64>().ok()).with_context(|| format!("{name} is missing"))
         };
+        ensure!(value(&format!("values_per_dek{{key_id=\"{storage_key}\"}}"))? > 0.0, "{}", node.name);
         for reason in ["key", "integrity", "malformed"] {
             let failures = value(&format!("decrypt_failures_total{{reason=\"{reason}\"}}"))?;
             ensure!(failures == 0.0, "{}: {failures} failed decryptions: {reason}", node.name);
@@ -156,30 +166,24 @@ async fn ids_of_forgotten_operations_are_rejected() -> Result<()> {
         return Ok(());
     }
     let _slot = test_slots::acquire().await?;
-    let tested = TestedCluster::of(3, "expired-ids").await?;
-    let old = request_id();
-    let send = |id: bytes::Bytes| {
-        let request = elastickv_proto::v1::RewrapRequest { operation_id: id, ..Default::default() };
-        async { tested.leader().rewrap_with(request).await.err() }
-    };
-    let rejected = send(old.clone()).await.context("a rewrap without keys succeeded")?;
-    ensure!(rejected.is("NotBootstrapped"), "{rejected}");
-    let (mut finished, started_at) = (0, Instant::now());
+    let cluster = ClusterConfig::new("expired-ids").encrypted().start().await?;
+    let rewrap = || pb::v1::RewrapRequest { operation_id: request_id(), ..Default::default() };
+    let oldest = rewrap();
+    let case = ("rewrap without keys", oldest.clone(), (Code::FailedPrecondition, "NotBootstrapped"));
+    check_rejected(&cluster, Client::rewrap_with, &[case]).await?;
+    let mut finished = 0;
     // Allow twice as many rounds as the test needs without leader changes.
     for _ in 0..2 * operations / CONCURRENCY {
         if finished >= operations {
             break;
         }
-        let errors = join_all((0..CONCURRENCY).map(|_| send(request_id()))).await;
-        finished += errors.iter().flatten().filter(|error| error.is("NotBootstrapped")).count();
-        tested.find_leader().await?;
+        let leader = cluster.node(cluster.settle(TIMEOUT).await?).client();
+        let results = join_all((0..CONCURRENCY).map(|_| leader.rewrap_with(rewrap()))).await;
+        finished +=
+            results.into_iter().filter_map(Result::err).filter(|error| error.is("NotBootstrapped")).count();
     }
-    let before = tested.wait_for_same_keys().await?;
-    let expired = send(old).await.context("the request was accepted")?;
-    ensure!(expired.code == Code::FailedPrecondition && expired.is("OperationIdExpired"), "{expired}");
-    println!("after {finished} operations in {:.1?}: {expired}", started_at.elapsed());
-    tested.check_progress().await?;
-    ensure!(tested.wait_for_same_keys().await? == before, "the request has changed keys or stage");
-    tested.cluster.check_digests().await?;
-    tested.cluster.finish().await
+    let case = ("id of a forgotten operation", oldest, (Code::FailedPrecondition, "OperationIdExpired"));
+    check_rejected(&cluster, Client::rewrap_with, &[case]).await?;
+    cluster.check_digests().await?;
+    cluster.finish().await
 }

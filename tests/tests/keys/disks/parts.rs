@@ -2,18 +2,21 @@
 //! refuse to start with a specific error. It must never use the same epoch in two runs.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use elastickv_tests::cluster::{Cluster, ClusterConfig, control_group};
+use elastickv_tests::cluster::{Cluster, control_group};
 use elastickv_tests::links::NodeIndex;
+use elastickv_tests::process::describe_exit;
+use elastickv_tests::scale;
 use elastickv_tests::wait::{self, TIMEOUT};
-use elastickv_tests::{process, scale};
 
-use super::{EXIT_NOT_ADMITTED, EXIT_START_REFUSED, copy, encrypted_cluster, follower, put};
+use super::{EXIT_NOT_ADMITTED, LOG, STORE, copy, encrypted_cluster};
+use crate::common::{
+    EXIT_START_REFUSED, any_follower, leader_client, log_since_start, logged_error, put, stop,
+};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum PartVersion {
@@ -27,61 +30,31 @@ const VERSIONS: [PartVersion; 3] = [PartVersion::Current, PartVersion::Earlier, 
 /// The parts of a data directory, except its identity.
 const SIDECAR: &str = "encryption";
 const LOAD_MARK: &str = "groups/1/log-load";
-const STORE: &str = "groups/1/state";
-const LOG: &str = "groups/1/log";
 const SNAPSHOTS: &str = "groups/1/snapshots";
+const PARTS: [&str; 5] = [SIDECAR, LOAD_MARK, STORE, LOG, SNAPSHOTS];
+/// The member must serve or refuse within this time.
+const START_LIMIT: Duration = Duration::from_secs(10);
 
-#[derive(Clone, Copy, Debug)]
-struct PartVersions {
-    sidecar: PartVersion,
-    load_mark: PartVersion,
-    store: PartVersion,
-    log: PartVersion,
-    snapshots: PartVersion,
-}
+/// The version of each part.
+type PartVersions = BTreeMap<&'static str, PartVersion>;
 
-impl fmt::Display for PartVersions {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.parts().iter().try_for_each(|(part, version)| write!(f, "{part} {version:?} "))
-    }
-}
-
-impl PartVersions {
-    fn all() -> Vec<Self> {
-        let mut all = Vec::new();
-        for sidecar in VERSIONS {
-            for load_mark in VERSIONS {
-                for store in VERSIONS {
-                    for log in VERSIONS {
-                        for snapshots in VERSIONS {
-                            all.push(Self { sidecar, load_mark, store, log, snapshots });
-                        }
-                    }
-                }
-            }
+fn all_combinations() -> Vec<PartVersions> {
+    let mut all = vec![PartVersions::new()];
+    for part in PARTS {
+        for versions in std::mem::take(&mut all) {
+            all.extend(
+                VERSIONS.map(|version| versions.clone().into_iter().chain([(part, version)]).collect()),
+            );
         }
-        all
     }
+    all
+}
 
-    /// The combinations in which sidecar and load mark have the same load token, and the store has it too or is
-    /// missing. The server detects all other combinations by comparing these tokens.
-    fn matching_tokens() -> Vec<Self> {
-        let from_same_start = |versions: &Self| {
-            versions.sidecar == versions.load_mark
-                && (versions.store == versions.sidecar || versions.store == PartVersion::Missing)
-        };
-        Self::all().into_iter().filter(from_same_start).collect()
-    }
-
-    fn parts(self) -> [(&'static str, PartVersion); 5] {
-        [
-            (SIDECAR, self.sidecar),
-            (LOAD_MARK, self.load_mark),
-            (STORE, self.store),
-            (LOG, self.log),
-            (SNAPSHOTS, self.snapshots),
-        ]
-    }
+/// Whether sidecar and load mark have the same load token, and the store has it too or is missing. The server
+/// detects all other combinations by comparing these tokens.
+fn has_matching_tokens(versions: &PartVersions) -> bool {
+    let sidecar = versions[SIDECAR];
+    versions[LOAD_MARK] == sidecar && [sidecar, PartVersion::Missing].contains(&versions[STORE])
 }
 
 /// Replace a part with the same part of another directory, or remove the part.
@@ -101,20 +74,15 @@ fn place_part(part: &str, from: Option<&PathBuf>, to: &Path) -> Result<()> {
 /// Start the member and wait until it serves or refuses to start. If it refuses, returns the name of the error.
 async fn start(cluster: &Cluster, index: NodeIndex) -> Result<Option<String>> {
     let node = cluster.node(index);
-    let leader = cluster.leader_among(&cluster.others(index), TIMEOUT).await?;
-    let committed_index = control_group(&cluster.node(leader).client().describe().await?)?.committed_index;
+    let committed_index = control_group(&leader_client(cluster).await?.describe().await?)?.committed_index;
     cluster.start(index)?;
-    wait::until("the member to serve or to refuse its start", TIMEOUT, || async {
+    wait::until("the member to serve or to refuse its start", START_LIMIT, || async {
         if let Some(status) = node.process.ended() {
-            let log = node.process.log();
-            let last_run = log.rsplit_once("---- start ----").map_or("", |(_, last_run)| last_run);
-            let line = last_run.lines().find_map(|line| line.strip_prefix("error: "));
-            let name = line.and_then(|line| line.split(':').next()).unwrap_or_default().to_owned();
+            let error = logged_error(&node.process).unwrap_or_default();
+            let name = error.split(':').next().unwrap_or_default().to_owned();
             let refused = [Some(EXIT_START_REFUSED), Some(EXIT_NOT_ADMITTED)].contains(&status.code());
-            ensure!(
-                refused && !name.is_empty(),
-                wait::PermanentError(format!("{}\n{last_run}", process::describe_exit(status)))
-            );
+            let end = format!("{}\n{}", describe_exit(status), log_since_start(&node.process));
+            ensure!(refused && !name.is_empty(), wait::PermanentError(end));
             return Ok(Some(name));
         }
         let response = node.client().describe().await?;
@@ -126,14 +94,9 @@ async fn start(cluster: &Cluster, index: NodeIndex) -> Result<Option<String>> {
     .await
 }
 
-async fn stop(cluster: &Cluster, index: NodeIndex) -> Result<()> {
-    ensure!(cluster.terminate(index).await?.success());
-    Ok(())
-}
-
 /// Write a value, create a snapshot, and stop the member. Its log keeps all entries.
 async fn write_and_snapshot(cluster: &Cluster, index: NodeIndex, key: &str) -> Result<()> {
-    put(cluster, &cluster.node_indexes(), key).await?;
+    put(cluster, key, "value").await?;
     cluster.settle(TIMEOUT).await?;
     cluster.node(index).client().snapshot(false).await?;
     stop(cluster, index).await
@@ -141,8 +104,8 @@ async fn write_and_snapshot(cluster: &Cluster, index: NodeIndex, key: &str) -> R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn partly_restored_directories_serve_correctly_or_are_rejected() -> Result<()> {
-    let cluster = encrypted_cluster(ClusterConfig::new("parts")).await?;
-    let index = follower(&cluster).await?;
+    let cluster = encrypted_cluster("parts").await?;
+    let index = any_follower(&cluster).await?;
     let dir = &cluster.node(index).data_dir;
     let (earlier, current) = (cluster.scratch().join("earlier"), cluster.scratch().join("present"));
     write_and_snapshot(&cluster, index, "first").await?;
@@ -152,9 +115,11 @@ async fn partly_restored_directories_serve_correctly_or_are_rejected() -> Result
         write_and_snapshot(&cluster, index, key).await?;
     }
     copy(dir, &current)?;
-    let (mut outcomes, mut failures, mut slowest) = (BTreeMap::new(), Vec::new(), Duration::ZERO);
-    for versions in scale::pick(PartVersions::matching_tokens(), PartVersions::all()) {
-        for (part, version) in versions.parts() {
+    let mut failures = Vec::new();
+    for versions in
+        all_combinations().iter().filter(|versions| scale::pick(has_matching_tokens(versions), true))
+    {
+        for (part, version) in versions {
             let from = match version {
                 PartVersion::Current => Some(&current),
                 PartVersion::Earlier => Some(&earlier),
@@ -162,11 +127,10 @@ async fn partly_restored_directories_serve_correctly_or_are_rejected() -> Result
             };
             place_part(part, from, dir)?;
         }
-        let started_at = Instant::now();
+
         let outcome = start(&cluster, index).await;
-        slowest = slowest.max(started_at.elapsed());
         let repeats = cluster.nonces()?.repeats;
-        println!("{versions}: {outcome:?} after {:.1?}, {repeats} repeats", started_at.elapsed());
+        println!("{versions:?}: {outcome:?}");
         match &outcome {
             Ok(Some(_)) => {}
             Ok(None) => {
@@ -178,12 +142,10 @@ async fn partly_restored_directories_serve_correctly_or_are_rejected() -> Result
             Err(_) => drop(cluster.kill(&[index])?),
         }
         if outcome.is_err() || repeats > 0 {
-            failures.push(format!("{versions}: {outcome:?}, {repeats} repeated nonces"));
+            failures.push(format!("{versions:?}: {outcome:?}, {repeats} repeated nonces"));
         }
-        let name = outcome.ok().flatten().unwrap_or_else(|| "serves".to_owned());
-        *outcomes.entry(name).or_insert(0) += 1;
     }
-    println!("{outcomes:?}, longest start {slowest:.1?}");
+
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
     cluster.finish().await
 }

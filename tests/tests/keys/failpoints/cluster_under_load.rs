@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use elastickv_sys::failpoints::Failpoint;
 use elastickv_tests::client::Consistency::Linearizable;
-use elastickv_tests::cluster::{Cluster, ClusterConfig};
+use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
 use elastickv_tests::fault_points::ReachedPoint;
 use elastickv_tests::histories::{self, HistoryClients};
 use elastickv_tests::links::NodeIndex;
@@ -19,9 +19,10 @@ use elastickv_tests::workload::{WorkloadWriters, WriterConfig};
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
-use super::command::{KeyCommand, KeyCommandOutcome, register_all};
+use super::command::{KeyCommand, KeyCommandOutcome, register_all, run_once_commands};
 use super::encryption_state::{EncryptionState, stage_after, wait_for_same_state};
 use super::table::NodeRole;
+use crate::common::stop;
 
 const WRITERS: usize = 3;
 const CLIENTS: usize = 6;
@@ -80,9 +81,7 @@ impl ClusterUnderLoad {
     /// A fully encrypted cluster.
     pub async fn start_encrypted(label: &str) -> Result<Self> {
         let running = Self::start(label).await?;
-        for command in KeyCommand::ONCE {
-            command.run_until_done(&running.cluster).await?;
-        }
+        run_once_commands(&running.cluster).await?;
         Ok(running)
     }
 
@@ -114,10 +113,7 @@ impl ClusterUnderLoad {
             offsets.push(self.cluster.node(index).fault_points.reached()?.len());
         }
         self.run_command(command, follower).await?;
-        ensure!(
-            self.cluster.settle(TIMEOUT).await? == leader,
-            "the leader has changed, so the counts are useless"
-        );
+        ensure!(self.cluster.settle(TIMEOUT).await? == leader, "the leader has changed during the count");
         let mut counts = FailpointCounts::new();
         for ((role, index), offset) in roles.into_iter().zip(offsets) {
             for ReachedPoint { point, .. } in &self.cluster.node(index).fault_points.reached()?[offset..] {
@@ -130,28 +126,30 @@ impl ClusterUnderLoad {
 
     /// Run a command to its end. An operation must take effect.
     async fn run_command(&self, command: KeyCommand, follower: NodeIndex) -> Result<()> {
-        match command {
-            KeyCommand::RestartClear | KeyCommand::Restart => {
-                ensure!(self.cluster.terminate(follower).await?.success());
-                self.cluster.start(follower)?;
-            }
-            KeyCommand::Snapshot => self.catch_up_with_snapshot(follower).await?,
-            operation => {
-                let outcome = operation.run_until_done(&self.cluster).await?;
-                ensure!(
-                    matches!(outcome, KeyCommandOutcome::Done { changed: true, .. }),
-                    "{operation:?}: {outcome:?}"
-                );
-            }
+        if command.is_operation() {
+            let outcome = command.run_until_done(&self.cluster).await?;
+            ensure!(
+                matches!(outcome, KeyCommandOutcome::Done { changed: true, .. }),
+                "{command:?}: {outcome:?}"
+            );
+        } else {
+            self.restart_follower(command, follower).await?;
         }
-        drop(wait_for_same_state(&self.cluster).await?);
-        Ok(())
+        wait_for_same_state(&self.cluster).await.map(drop)
     }
 
-    /// Stop a node, install a key while the node is down, and purge the log entries that the node would need. After
-    /// its restart, the node receives the key through a snapshot.
+    /// Run a command that restarts a follower, with or without a snapshot. The node may fail meanwhile.
+    async fn restart_follower(&self, command: KeyCommand, follower: NodeIndex) -> Result<()> {
+        stop(&self.cluster, follower).await?;
+        match command {
+            KeyCommand::Snapshot => self.catch_up_with_snapshot(follower).await,
+            _ => self.cluster.start(follower),
+        }
+    }
+
+    /// Install a key while a node is down, and purge the log entries that the node would need. After its restart,
+    /// the node receives the key through a snapshot.
     async fn catch_up_with_snapshot(&self, follower: NodeIndex) -> Result<()> {
-        ensure!(self.cluster.terminate(follower).await?.success());
         let leader = self.cluster.leader(TIMEOUT).await?;
         let client = self.cluster.node(leader).client();
         let keys = EncryptionState::of(self.cluster.node(leader)).await?.keys.len();
@@ -169,6 +167,23 @@ impl ClusterUnderLoad {
         self.cluster.start(follower)?;
         // The result of this rotation does not matter, because there are many other rotations.
         request.abort();
+        Ok(())
+    }
+
+    /// For each command, take one failure from `remaining` and inject it. If there is none, run the command only if
+    /// later commands depend on it.
+    pub async fn inject_one_per_command(
+        &mut self,
+        commands: &[KeyCommand],
+        remaining: &mut Vec<NodeFailure>,
+    ) -> Result<()> {
+        for command in commands {
+            if let Some(position) = remaining.iter().position(|failure| failure.command == *command) {
+                self.inject(remaining.remove(position)).await?;
+            } else if KeyCommand::ONCE.contains(command) {
+                command.run_until_done(&self.cluster).await?;
+            }
+        }
         Ok(())
     }
 
@@ -197,31 +212,33 @@ impl ClusterUnderLoad {
         let victim = if role == NodeRole::Leader { leader } else { follower };
         let before = wait_for_same_state(cluster).await?;
         let id = Uuid::now_v7();
-        let pauses_before = cluster.node(victim).fault_points.count(point.name(), "held")?;
+        let (node, point) = (cluster.node(victim), point.name());
+        let pauses_before = node.fault_points.count(point, "held")?;
         match kind {
-            FailureKind::Kill => cluster.node(victim).fault_points.kill_at(point.name(), nth)?,
-            FailureKind::ChangeLeader => cluster.node(victim).fault_points.pause_at(point.name(), nth)?,
+            FailureKind::Kill => node.fault_points.kill_at(point, nth)?,
+            FailureKind::ChangeLeader => node.fault_points.pause_at(point, nth)?,
         }
-        let request = match command {
-            KeyCommand::RestartClear | KeyCommand::Restart | KeyCommand::Snapshot => {
-                self.run_despite_failure(command, follower).await?;
-                None
-            }
-            operation => {
-                let client = cluster.node(leader).client();
-                Some(tokio::spawn(async move {
-                    drop(operation.send(&client, Some(id)).await);
-                    // The members prove that they can unwrap the rewrapped keys only when the status is requested.
-                    drop(client.encryption_status().await);
-                }))
-            }
+        let request = if command.is_operation() {
+            let client = cluster.node(leader).client();
+            Some(tokio::spawn(async move {
+                drop(command.send(&client, Some(id)).await);
+                // The members prove that they can unwrap the rewrapped keys only when the status is requested.
+                drop(client.encryption_status().await);
+            }))
+        } else {
+            self.restart_follower(command, follower).await?;
+            None
         };
-        let has_failed = match kind {
-            FailureKind::Kill => self.wait_for_kill(victim, point, request).await?,
-            FailureKind::ChangeLeader => {
-                self.wait_for_leader_change(victim, point, pauses_before, request).await?
-            }
-        };
+        let has_failed = wait_for_failpoint(node, point, request, || match kind {
+            FailureKind::Kill => was_killed(node),
+            FailureKind::ChangeLeader => Ok(node.fault_points.count(point, "held")? > pauses_before),
+        })
+        .await?;
+        if has_failed && kind == FailureKind::ChangeLeader {
+            let changed = change_leader(cluster, victim).await;
+            node.fault_points.release(point)?;
+            changed?;
+        }
         for index in cluster.others(victim) {
             if let Ok(between) = EncryptionState::of(cluster.node(index)).await {
                 between.check_between(&before, command)?;
@@ -232,74 +249,6 @@ impl ClusterUnderLoad {
         }
         self.finish_command(command, id, &before).await?;
         Ok(has_failed)
-    }
-
-    /// Run a command that restarts a follower, with or without a snapshot. The node may fail meanwhile.
-    async fn run_despite_failure(&self, command: KeyCommand, follower: NodeIndex) -> Result<()> {
-        match command {
-            KeyCommand::Snapshot => self.catch_up_with_snapshot(follower).await,
-            _ => {
-                ensure!(self.cluster.terminate(follower).await?.success());
-                self.cluster.start(follower)
-            }
-        }
-    }
-
-    /// Wait until the node is killed. If the command ends first, remove the pending kill and return `false`.
-    async fn wait_for_kill<T>(
-        &self,
-        victim: NodeIndex,
-        point: Failpoint,
-        request: Option<JoinHandle<T>>,
-    ) -> Result<bool> {
-        let node = self.cluster.node(victim);
-        let mut waiting_since = None;
-        loop {
-            if let Some(status) = node.process.ended() {
-                let end = format!(
-                    "{} ended with {}\n{}",
-                    node.name,
-                    describe_exit(status),
-                    node.process.log_tail()
-                );
-                ensure!(status.signal() == Some(SIGKILL), end);
-                return Ok(true);
-            }
-            if request.as_ref().is_none_or(JoinHandle::is_finished) {
-                let since = *waiting_since.get_or_insert_with(Instant::now);
-                if since.elapsed() > FAILPOINT_TIMEOUT && node.fault_points.release(point.name())? {
-                    return Ok(false);
-                }
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    }
-
-    /// Wait until the leader is paused at the failpoint, make another node the leader, and release the old leader.
-    /// Returns whether the old leader has reached the failpoint.
-    async fn wait_for_leader_change<T>(
-        &self,
-        leader: NodeIndex,
-        point: Failpoint,
-        pauses_before: usize,
-        request: Option<JoinHandle<T>>,
-    ) -> Result<bool> {
-        let points = &self.cluster.node(leader).fault_points;
-        let mut waiting_since = None;
-        while points.count(point.name(), "held")? == pauses_before {
-            if request.as_ref().is_none_or(JoinHandle::is_finished) {
-                let since = *waiting_since.get_or_insert_with(Instant::now);
-                if since.elapsed() > FAILPOINT_TIMEOUT {
-                    points.release(point.name())?;
-                    return Ok(false);
-                }
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        let deposed = change_leader(&self.cluster, leader).await;
-        points.release(point.name())?;
-        deposed?;
-        Ok(true)
     }
 
     /// Repeat the command, first with its operation id and then without one. All replicas must end in the same state.
@@ -313,32 +262,22 @@ impl ClusterUnderLoad {
             let repeated = command.run_until_done(cluster).await?;
             let changed =
                 |outcome| usize::from(matches!(outcome, KeyCommandOutcome::Done { changed: true, .. }));
-            expected_new_keys = (changed(first) + changed(repeated)) * command.new_keys();
-            if KeyCommand::ONCE.contains(&command) {
-                ensure!(
-                    changed(first) + changed(repeated) == 1,
-                    "the operation must take effect once: {first:?}, {repeated:?}"
-                );
-            }
+            let effects = changed(first) + changed(repeated);
+            expected_new_keys = effects * command.new_keys();
+            ensure!(effects == 1 || !KeyCommand::ONCE.contains(&command), "{first:?}, then {repeated:?}");
         }
         cluster.settle(TIMEOUT).await?;
         let after = wait_for_same_state(cluster).await?;
         if !after.keys.is_empty() {
             // All nodes are registered, so a manual registration must not change anything.
             register_all(cluster).await?;
-            ensure!(
-                wait_for_same_state(cluster).await? == after,
-                "a manual registration has changed something"
-            );
+            ensure!(wait_for_same_state(cluster).await? == after, "a manual registration had an effect");
         }
         after.check_no_installed_key()?;
         ensure!(after.stage == stage_after(before.stage, command), "{command:?} led to {after:?}");
         if command.is_operation() {
             let keys = after.keys.len() - before.keys.len();
-            ensure!(
-                keys == expected_new_keys,
-                "{keys} keys are new, but {expected_new_keys} were acknowledged"
-            );
+            ensure!(keys == expected_new_keys, "{keys} new keys, expected {expected_new_keys}");
         }
         cluster.check_digests().await?;
         Ok(())
@@ -361,10 +300,7 @@ impl ClusterUnderLoad {
             println!("{}", record.describe());
             ensure!(findings.is_clean(), "{findings}");
             let counts = [record.lists.len(), record.snapshots.len(), record.registers.len()];
-            ensure!(
-                counts.iter().all(|count| *count >= MIN_TRANSACTIONS),
-                "too few transactions to check: {counts:?}"
-            );
+            ensure!(counts.iter().all(|count| *count >= MIN_TRANSACTIONS), "too few to check: {counts:?}");
             ensure!(record.unread.is_none(), "the last read has failed: {:?}", record.unread);
         }
         self.cluster.check_digests().await?;
@@ -374,8 +310,35 @@ impl ClusterUnderLoad {
     }
 }
 
+/// Wait until the node has reached the failpoint. If the request ends first, remove the action of the failpoint and
+/// return `false`.
+async fn wait_for_failpoint(
+    node: &Node,
+    point: &str,
+    request: Option<JoinHandle<()>>,
+    is_reached: impl Fn() -> Result<bool>,
+) -> Result<bool> {
+    let mut waiting_since = None;
+    while !is_reached()? {
+        if request.as_ref().is_none_or(JoinHandle::is_finished) {
+            let since = *waiting_since.get_or_insert_with(Instant::now);
+            if since.elapsed() > FAILPOINT_TIMEOUT && node.fault_points.release(point)? {
+                return Ok(false);
+            }
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(true)
+}
+
+fn was_killed(node: &Node) -> Result<bool> {
+    let Some(status) = node.process.ended() else { return Ok(false) };
+    ensure!(status.signal() == Some(SIGKILL), "{} ended with {}", node.name, describe_exit(status));
+    Ok(true)
+}
+
 /// Make another node the leader.
-pub async fn change_leader(cluster: &Cluster, leader: NodeIndex) -> Result<NodeIndex> {
+async fn change_leader(cluster: &Cluster, leader: NodeIndex) -> Result<NodeIndex> {
     let others = cluster.others(leader);
     wait::until("another node to become the leader", TIMEOUT, || async {
         if let Ok(new) = cluster.leader_among(&others, POLL_INTERVAL).await {

@@ -12,6 +12,8 @@ use elastickv_tests::cluster::Cluster;
 use elastickv_tests::wait::{self, PermanentError, TIMEOUT};
 use uuid::Uuid;
 
+use crate::common::leader_client;
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum KeyCommand {
     /// Restart a follower before there are keys.
@@ -116,8 +118,7 @@ impl KeyCommand {
     /// Send the request to the leader until the result of the operation is known.
     pub async fn run_until_decided(self, cluster: &Cluster, id: Option<Uuid>) -> Result<KeyCommandOutcome> {
         wait::until(&format!("{self:?} to end"), TIMEOUT * 2, || async {
-            let leader = cluster.leader(TIMEOUT).await?;
-            match self.send(&cluster.node(leader).client(), id).await {
+            match self.send(&leader_client(cluster).await?, id).await {
                 Ok(outcome) => Ok(outcome),
                 Err(error) if RECORDED_ERRORS.contains(&error.reason.as_str()) => {
                     Ok(KeyCommandOutcome::Refused)
@@ -142,11 +143,18 @@ impl KeyCommand {
     }
 }
 
+/// Create the keys and run both cutovers.
+pub async fn run_once_commands(cluster: &Cluster) -> Result<()> {
+    for command in KeyCommand::ONCE {
+        command.run_until_done(cluster).await?;
+    }
+    Ok(())
+}
+
 /// Register all members manually, like a careful operator.
 pub async fn register_all(cluster: &Cluster) -> Result<()> {
     wait::until("all members to be registered", TIMEOUT, || async {
-        let leader = cluster.leader(TIMEOUT).await?;
-        let client = cluster.node(leader).client();
+        let client = leader_client(cluster).await?;
         let mut writers = Vec::new();
         for node in cluster.nodes() {
             let facts = node.client().encryption_status().await?.facts.unwrap_or_default();
@@ -154,7 +162,7 @@ pub async fn register_all(cluster: &Cluster) -> Result<()> {
         }
         let count = writers.len();
         let request = RegisterEncryptionWriterRequest { writers, ..Default::default() };
-        let response = client.encryption_admin().register_encryption_writer(request).await?.into_inner();
+        let response = client.register_writer(request).await?;
         ensure!(response.registered.len() >= count, "{} rows for {count} members", response.registered.len());
         Ok(())
     })

@@ -55,10 +55,7 @@ impl EncryptionState {
         for purpose in [Purpose::Storage, Purpose::Raft] {
             let active = self.count(purpose, KeyState::Active);
             let installed = self.count(purpose, KeyState::Installed);
-            ensure!(
-                active == usize::from(!self.keys.is_empty()),
-                "{active} keys of one purpose are active: {self:?}"
-            );
+            ensure!(active == usize::from(!self.keys.is_empty()), "{active} active keys: {self:?}");
             ensure!(installed <= 1, "{installed} keys of one purpose are installed: {self:?}");
         }
         Ok(())
@@ -76,12 +73,7 @@ pub fn stage_after(before: Name, command: KeyCommand) -> Name {
         KeyCommand::Bootstrap => Name::Bootstrapped,
         KeyCommand::EnableStorage => Name::StorageSealed,
         KeyCommand::EnableRaft => Name::FullySealed,
-        KeyCommand::RestartClear
-        | KeyCommand::RotateStorage
-        | KeyCommand::RotateRaft
-        | KeyCommand::Rewrap
-        | KeyCommand::Restart
-        | KeyCommand::Snapshot => before,
+        _ => before,
     }
 }
 
@@ -102,14 +94,8 @@ pub async fn wait_for_same_state(cluster: &Cluster) -> Result<EncryptionState> {
             let reported = (EncryptionState::reported(&status), facts.fingerprint, facts.control_index);
             ensure!(reported.0.keys.len() == facts.keys.len(), "{} does not have all keys", node.name);
             ensure!(status.running.is_none(), "according to {}, an operation is running", node.name);
-            match &first {
-                None => first = Some(reported),
-                Some(first) => ensure!(
-                    *first == reported,
-                    "{} has {reported:?}, but another node has {first:?}",
-                    node.name
-                ),
-            }
+            let first = first.get_or_insert_with(|| reported.clone());
+            ensure!(*first == reported, "{} has {reported:?}, but another node has {first:?}", node.name);
         }
         first.map(|(encryption_state, ..)| encryption_state).context("there are no nodes")
     })

@@ -15,9 +15,8 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
 use elastickv_sys::failpoints::Failpoint;
-use elastickv_tests::scale;
 use elastickv_tests::summary::RequiredMinimums;
-use elastickv_tests::test_slots;
+use elastickv_tests::{scale, test_slots};
 
 use cluster_under_load::{ClusterUnderLoad, FailpointCounts, FailureKind, NodeFailure};
 use command::KeyCommand;
@@ -54,10 +53,9 @@ async fn commands_can_be_repeated_after_a_kill_at_any_failpoint() -> Result<()> 
         passed.push((command, counts));
     }
     let failures = scale::pick(default_failures(), all_failures(&passed));
-    let (once, repeatable): (Vec<_>, Vec<_>) =
-        failures.into_iter().partition(|failure| ONCE_IN_ORDER.contains(&failure.command));
-    let (mut tested, mut summaries) = (Vec::new(), Vec::new());
-    let mut running = Some(running);
+    let (mut once, repeatable): (Vec<_>, Vec<_>) =
+        failures.iter().copied().partition(|failure| ONCE_IN_ORDER.contains(&failure.command));
+    let (mut running, mut summaries) = (Some(running), Vec::new());
     for part in repeatable.chunks(MAX_FAILURES_PER_CLUSTER) {
         let mut running = match running.take() {
             Some(running) => running,
@@ -65,66 +63,37 @@ async fn commands_can_be_repeated_after_a_kill_at_any_failpoint() -> Result<()> 
         };
         for failure in part {
             running.inject(*failure).await?;
-            tested.push(*failure);
         }
         summaries.push(running.finish().await?);
     }
-    let mut remaining: Vec<_> = ONCE_IN_ORDER
-        .map(|command| once.iter().copied().filter(move |failure| failure.command == command))
-        .into_iter()
-        .collect();
-    loop {
-        let next: Vec<_> = remaining.iter_mut().map(Iterator::next).collect();
-        if next.iter().all(Option::is_none) {
-            break;
-        }
+    while !once.is_empty() {
         let mut running = ClusterUnderLoad::start("points-once").await?;
-        for (failure, command) in next.into_iter().zip(ONCE_IN_ORDER) {
-            match failure {
-                Some(failure) => {
-                    running.inject(failure).await?;
-                    tested.push(failure);
-                }
-                None if command.is_operation() => drop(command.run_until_done(&running.cluster).await?),
-                None => {}
-            }
-        }
+        running.inject_one_per_command(&ONCE_IN_ORDER, &mut once).await?;
         summaries.push(running.finish().await?);
     }
-    let acknowledged: usize = summaries.iter().map(|summary| summary.acknowledged).sum();
+
     let effective: usize = summaries.iter().map(|summary| summary.effective_failures).sum();
-    println!(
-        "{effective} nodes were killed at failpoints; {acknowledged} writes were acknowledged in this time"
-    );
     for summary in &summaries {
         println!("  {summary}");
         summary.require(&RequiredMinimums {
             acknowledged_share: 50.0,
             overlapping_share: 1.0,
-            ..RequiredMinimums::default()
+            ..Default::default()
         })?;
     }
-    ensure!(effective == tested.len(), "only {effective} of {} failures took effect", tested.len());
-    scale::pick(Ok(()), check_all_tested(&tested))
+    ensure!(effective == failures.len(), "only {effective} of {} failures took effect", failures.len());
+    scale::pick(Ok(()), check_all_tested(&failures))
 }
 
 fn default_failures() -> Vec<NodeFailure> {
-    let failure = |&(command, role, point): &(KeyCommand, NodeRole, Failpoint)| NodeFailure {
-        kind: FailureKind::Kill,
-        command,
-        role,
-        point,
-        nth: 1,
-    };
+    let kind = FailureKind::Kill;
+    let failure = |&(command, role, point)| NodeFailure { kind, command, role, point, nth: 1 };
     DEFAULT_FAILURES.iter().map(failure).collect()
 }
 
 fn all_failures(passed: &[(KeyCommand, FailpointCounts)]) -> Vec<NodeFailure> {
     let failures_of = |(command, counts): &(KeyCommand, FailpointCounts)| {
-        NodeRole::ALL
-            .into_iter()
-            .flat_map(|role| failures_at_each_hit(*command, role, counts))
-            .collect::<Vec<_>>()
+        NodeRole::ALL.map(|role| failures_at_each_hit(*command, role, counts)).concat()
     };
     passed.iter().flat_map(failures_of).collect()
 }

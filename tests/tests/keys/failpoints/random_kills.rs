@@ -1,16 +1,13 @@
 //! Nodes are killed at random times while an operator runs commands.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::cluster::Cluster;
-use elastickv_tests::nemesis;
-use elastickv_tests::scale;
 use elastickv_tests::summary::{InjectedFault, RequiredMinimums};
-use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
+use elastickv_tests::{nemesis, scale, test_slots};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -42,10 +39,10 @@ async fn commands_can_be_finished_despite_random_kills() -> Result<()> {
 
 async fn run_one_cluster(random: &mut StdRng) -> Result<()> {
     let mut running = ClusterUnderLoad::start("random-kills").await?;
-    let (stop, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let (stop, done) = (AtomicBool::new(false), AtomicUsize::new(0));
     let cluster = &running.cluster;
     let killing = async {
-        let killed = kill(&running, KILLS, random, &done).await;
+        let killed = kill(&running, random, &done).await;
         stop.store(true, Ordering::Relaxed);
         killed
     };
@@ -63,28 +60,23 @@ async fn run_one_cluster(random: &mut StdRng) -> Result<()> {
         effective_failures: KILLS,
         acknowledged: KILLS * 5,
         acknowledged_share: 30.0,
-        ..RequiredMinimums::default()
+        ..Default::default()
     })
 }
 
 /// In each round, kill one node, or sometimes all nodes. The next round begins shortly after these nodes respond again.
 async fn kill(
     running: &ClusterUnderLoad,
-    kills: usize,
     random: &mut StdRng,
     done: &AtomicUsize,
 ) -> Result<Vec<InjectedFault>> {
     let cluster = &running.cluster;
     let mut failures = Vec::new();
     let mut finished = 0;
-    for round in 0..kills {
+    for round in 0..KILLS {
         if round % MAX_ROUNDS_PER_COMMAND == MAX_ROUNDS_PER_COMMAND - 1 {
-            wait::until("one more command to be finished", TIMEOUT * 2, || async {
-                let now = done.load(Ordering::Relaxed);
-                ensure!(now > finished, "{now} are finished");
-                Ok(())
-            })
-            .await?;
+            let has_progressed = async || done.load(Ordering::Relaxed) > finished;
+            wait::until_true("one more command to be finished", TIMEOUT * 2, has_progressed).await?;
             finished = done.load(Ordering::Relaxed);
         }
         running.wait_for_progress().await?;
@@ -101,12 +93,8 @@ async fn kill(
         for victim in &victims {
             cluster.wait_for_answer(*victim, TIMEOUT).await?;
         }
-        failures.push(InjectedFault {
-            what: format!("kill {victims:?}"),
-            hits,
-            begun,
-            ended: Instant::now(),
-        });
+        let what = format!("kill {victims:?}");
+        failures.push(InjectedFault { what, hits, begun, ended: Instant::now() });
     }
     Ok(failures)
 }

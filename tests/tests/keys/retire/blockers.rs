@@ -2,17 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::cluster::{Cluster, control_group};
 use elastickv_tests::wait::{self, TIMEOUT};
-use elastickv_tests::workspace;
+use tokio::task::JoinHandle;
 
-use super::{
-    CONFIRM_FLAGS, LEADER, PAUSED, RetirementTest, WITH_LEFTOVERS, admin, encryption, on_all_members,
-    on_member, problems_in, union,
-};
+use super::{LEADER, PAUSED, RetirementTest, WITH_LEFTOVERS, on_all_members, on_member, problems_in, union};
+use crate::admin::{CONFIRM_FLAGS, admin, admin_command, blocker, encryption, only_key, output_of};
+use crate::common::start_and_settle;
 
 /// At this point, a snapshot has opened its view of the rows, but is not written yet.
 const SNAPSHOT_BEGUN: &str = "snapshot-begun";
@@ -31,27 +29,28 @@ const LEFTOVER_FILES: [&str; 4] = [
 ];
 
 pub async fn storage(test: &mut RetirementTest) -> Result<()> {
-    let (old, active) = (test.key("storage", "retiring").await?, test.key("storage", "active").await?);
+    let old = only_key(&test.cluster, "storage", "retiring").await?;
+    let active = only_key(&test.cluster, "storage", "active").await?;
     check_unknown_and_active_keys(test, active).await?;
     let not_counted = on_all_members(ROWS_CHECK, "NotCounted");
     let not_closed = on_member("", "key-closed", "KeyNotClosed");
     ensure!(test.simulate(old).await? == union([not_closed, not_counted]), "before any preparation");
 
     let backup = test.cluster.scratch().join("backup");
-    admin(&test.cluster, &format!("backup create {}", backup.display())).await?.expect_status(0)?;
+    admin(&test.cluster, &format!("backup create {}", backup.display()), 0).await?;
     let snapshot_task = check_all_problems(test, old).await?;
     check_backup(test, old, &backup).await?;
     solve_problems(test, snapshot_task, old).await?;
 
     let secret = test.secret(old)?;
-    test.check_in_memory("storage key", &secret).await?;
+    test.check_in_memory(&secret).await?;
     test.run("rewrite --reason old").await?;
     test.run("status --verify").await?;
     let passed = test.run(&format!("retire-dek --key-id {old} --simulate")).await?;
     ensure!(passed["data"]["passed"] == true && problems_in(&passed)?.is_empty(), "{passed}");
     install_snapshot(test, old).await?;
     test.retire(old, " --prepare --deadline 180s").await?;
-    test.check_not_in_memory("storage key", &secret).await?;
+    test.check_not_in_memory(&secret).await?;
     test.check_all_values().await
 }
 
@@ -59,9 +58,7 @@ pub async fn storage(test: &mut RetirementTest) -> Result<()> {
 async fn check_unknown_and_active_keys(test: &RetirementTest, active: u32) -> Result<()> {
     for unknown in [0, active ^ 1] {
         for flags in ["--simulate", CONFIRM_FLAGS] {
-            encryption(&test.cluster, &format!("retire-dek --key-id {unknown} {flags}"))
-                .await?
-                .expect_status(2)?;
+            encryption(&test.cluster, &format!("retire-dek --key-id {unknown} {flags}"), 2).await?;
         }
     }
     let in_use =
@@ -75,9 +72,9 @@ async fn check_unknown_and_active_keys(test: &RetirementTest, active: u32) -> Re
 
 /// Many problems together: counts and snapshots from before the key was closed, a snapshot that is being
 /// created, leftover files, and a paused rewrite.
-async fn check_all_problems(test: &RetirementTest, old: u32) -> Result<tokio::task::JoinHandle<Result<()>>> {
+async fn check_all_problems(test: &RetirementTest, old: u32) -> Result<JoinHandle<Result<()>>> {
     let cluster = &test.cluster;
-    admin(cluster, "cluster snapshot --all").await?.expect_status(0)?;
+    admin(cluster, "cluster snapshot --all", 0).await?;
     test.run("status --verify").await?;
     for file in LEFTOVER_FILES {
         let path = cluster.node(WITH_LEFTOVERS).data_dir.join(file);
@@ -99,7 +96,6 @@ async fn check_all_problems(test: &RetirementTest, old: u32) -> Result<tokio::ta
     ]);
     let found = test.try_retire(old).await?;
     ensure!(found == expected, "found {found:?}, expected {expected:?}");
-    println!("{} problems were reported together", found.len());
     check_text_output(cluster, old, &found).await?;
 
     // Now the key is closed. The next count finds values that are encrypted with it. The snapshot opened its view of
@@ -113,39 +109,31 @@ async fn check_all_problems(test: &RetirementTest, old: u32) -> Result<tokio::ta
     ensure!(found == expected, "found {found:?}, expected {expected:?}");
 
     // It is unknown how far each member gets before the rewrite is paused, but at least one member has not finished.
-    encryption(cluster, "rewrite --rate 1KiB/s --no-wait --reason rest").await?.expect_status(8)?;
+    encryption(cluster, "rewrite --rate 1KiB/s --no-wait --reason rest", 8).await?;
     test.run("rewrite pause").await?;
     let found = test.simulate(old).await?;
     let working = on_all_members(REWRITE_CHECK, "RewriteAtWork");
     let others: BTreeSet<_> = found.difference(&working).cloned().collect();
-    ensure!(
-        others == expected && found.len() > others.len(),
-        "found {found:?}, expected {expected:?} and the rewrite"
-    );
-    println!("{} problems were reported together", found.len());
+    ensure!(others == expected, "found {found:?}, expected {expected:?} and the rewrite");
+    ensure!(found.len() > others.len(), "the rewrite is not reported");
     Ok(snapshot_task)
 }
 
 /// Check the text output and the exit status.
 async fn check_text_output(cluster: &Cluster, key: u32, found: &super::RetireBlockers) -> Result<()> {
-    let mut command = Command::new(workspace::admin()?);
-    let endpoint = cluster.node(LEADER).address.to_string();
-    command.env_remove("ELASTICKV_ENDPOINT").env("COLUMNS", "160").args(["--endpoint", &endpoint]);
-    command.args(["encryption", "retire-dek", "--simulate", "--key-id", &key.to_string()]);
-    let output = tokio::task::spawn_blocking(move || command.output()).await??;
+    let line = format!("encryption retire-dek --simulate --key-id {key}");
+    let mut command = admin_command(&cluster.node(LEADER).address.to_string(), &line)?;
+    command.env("COLUMNS", "160");
+    let output = output_of(command).await?;
     let text = String::from_utf8(output.stdout)?;
     ensure!(output.status.code() == Some(3), "the exit status is {:?}: {text}", output.status);
     for name in ["n1", "n2", "n3"] {
-        let (reported, shown) = (
-            found.iter().filter(|(member, ..)| member == name).count(),
-            text.matches(&format!("FAIL {name}: ")).count(),
-        );
+        let reported = found.iter().filter(|(member, ..)| member == name).count();
+        let shown = text.matches(&format!("FAIL {name}: ")).count();
         ensure!(reported == shown, "{shown} of {reported} problems of {name} are shown:\n{text}");
     }
-    ensure!(
-        LEFTOVER_FILES.iter().all(|file| shown_name(file).is_some_and(|name| text.contains(name))),
-        "{text}"
-    );
+    let is_shown = |file| shown_name(file).is_some_and(|name| text.contains(name));
+    ensure!(LEFTOVER_FILES.into_iter().all(is_shown), "{text}");
     Ok(())
 }
 
@@ -157,7 +145,7 @@ fn shown_name(file: &str) -> Option<&str> {
 /// Check that the command finds a backup that needs the key, and that the command fails if there is no backup.
 async fn check_backup(test: &RetirementTest, old: u32, backup: &std::path::Path) -> Result<()> {
     let line = format!("retire-dek --key-id {old} --simulate --backup {}", backup.display());
-    let document = encryption(&test.cluster, &line).await?.expect_status(3)?;
+    let document = encryption(&test.cluster, &line, 3).await?;
     let [need] = document["data"]["backups"].as_array().context("no backups")?.as_slice() else {
         anyhow::bail!("expected one backup: {document}")
     };
@@ -170,14 +158,14 @@ async fn check_backup(test: &RetirementTest, old: u32, backup: &std::path::Path)
         ensure!(is_listed, "the {what} of {member} are missing: {document}");
     }
     let missing = format!("retire-dek --key-id {old} --simulate --backup {}", backup.join("none").display());
-    encryption(&test.cluster, &missing).await?.expect_status(9)?;
+    encryption(&test.cluster, &missing, 9).await?;
     Ok(())
 }
 
 /// Solve one problem after the other. The remaining problems must still be reported.
 async fn solve_problems(
     test: &RetirementTest,
-    snapshot_task: tokio::task::JoinHandle<Result<()>>,
+    snapshot_task: JoinHandle<Result<()>>,
     old: u32,
 ) -> Result<()> {
     let cluster = &test.cluster;
@@ -185,22 +173,19 @@ async fn solve_problems(
     snapshot_task.await??;
     test.run("rewrite cancel").await?;
     // The view of that snapshot is from before the key was closed, so another snapshot is needed.
-    admin(cluster, "cluster snapshot --all").await?.expect_status(0)?;
+    admin(cluster, "cluster snapshot --all", 0).await?;
     let expected =
         union([on_all_members(ROWS_CHECK, "RowsLeft"), on_member("n2", LEFTOVERS_CHECK, "Leftovers")]);
     // Members check only from time to time whether the rewrite was canceled.
-    wait::until("the rewrite to stop", TIMEOUT, || async {
-        let found = test.simulate(old).await?;
-        ensure!(found == expected, "found {found:?}, expected {expected:?}");
-        Ok(())
-    })
-    .await?;
+    test.wait_for_problems(old, &expected).await?;
 
     cluster.kill(&[WITH_LEFTOVERS])?;
     let found = test.simulate(old).await?;
-    ensure!(found.contains(&super::blocker("n2", "reachable", "Unreachable")), "{found:?}");
-    cluster.start(WITH_LEFTOVERS)?;
-    cluster.settle(TIMEOUT).await?;
+    ensure!(found.contains(&blocker("n2", "reachable", "Unreachable")), "{found:?}");
+    let refused = encryption(cluster, &format!("retire-dek --key-id {old} {CONFIRM_FLAGS}"), 3).await?;
+    let blocking = refused["error"]["blocking"].as_array().context("the error contains no problems")?;
+    ensure!(blocking.iter().any(|problem| problem["member"] == "n2"), "{refused}");
+    start_and_settle(cluster, WITH_LEFTOVERS).await?;
     cluster.transfer_leadership(LEADER, TIMEOUT).await?;
     let found = test.simulate(old).await?;
     let expected = union([
@@ -225,20 +210,16 @@ async fn install_snapshot(test: &mut RetirementTest, old: u32) -> Result<()> {
     wait::until("the snapshot to be installed", TIMEOUT, || async {
         let response = cluster.node(PAUSED).client().describe().await?;
         let snapshot = control_group(&response)?.snapshot_index;
-        ensure!(
-            snapshot + 1 >= first_log_index,
-            "the snapshot is from index {snapshot}, but the log begins at {first_log_index}"
-        );
+        ensure!(snapshot + 1 >= first_log_index);
         Ok(())
     })
     .await?;
     cluster.settle(TIMEOUT).await?;
     ensure!(cluster.node(PAUSED).process.id() == Some(process_id), "the member was restarted");
     let found = test.try_retire(old).await?;
-    let not_counted = super::blocker("n3", ROWS_CHECK, "NotCounted");
+    let not_counted = blocker("n3", ROWS_CHECK, "NotCounted");
     let others = found.iter().filter(|(member, ..)| member != "n3").count();
     ensure!(found.contains(&not_counted) && others == 0, "{found:?}");
-    println!("after a snapshot arrived: {found:?}");
     // The suspended member may have started an election.
     cluster.transfer_leadership(LEADER, TIMEOUT).await
 }
@@ -248,7 +229,7 @@ async fn install_snapshot(test: &mut RetirementTest, old: u32) -> Result<()> {
 async fn purge_needed_log(test: &mut RetirementTest) -> Result<u64> {
     test.write().await?;
     let cluster = &test.cluster;
-    admin(cluster, "cluster snapshot --purge --member n1 --member n2").await?.expect_status(0)?;
+    admin(cluster, "cluster snapshot --purge --member n1 --member n2", 0).await?;
     wait::until("the log to start after the last entry of the suspended member", TIMEOUT, || async {
         let response = cluster.node(LEADER).client().describe().await?;
         let group = control_group(&response)?;

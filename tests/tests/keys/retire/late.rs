@@ -7,11 +7,13 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_tests::cluster::ClusterConfig;
 use elastickv_tests::test_slots;
-use elastickv_tests::wait::{self, TIMEOUT};
+use elastickv_tests::wait::TIMEOUT;
 
 use super::{
     IN_SYNC_CHECK, LEADER, PAUSED, RetireBlockers, RetirementTest, on_all_members, on_member, pair, union,
 };
+use crate::admin::{CONFIRM_FLAGS, only_key};
+use crate::common::{replace_flags, start_and_settle};
 
 /// At this point, a leader has encrypted writes, but no other node has received them.
 const WRITES_ENCRYPTED: &str = "writes-sealed";
@@ -24,9 +26,9 @@ const EXIT_FAULT: i32 = 4;
 
 pub async fn raft(test: &mut RetirementTest) -> Result<()> {
     test.write().await?;
-    let old = test.key("raft", "active").await?;
+    let old = only_key(&test.cluster, "raft", "active").await?;
     let secret = test.secret(old)?;
-    test.check_in_memory("raft key", &secret).await?;
+    test.check_in_memory(&secret).await?;
     let paused_write = pause_write(test).await?;
 
     test.run("rotate-dek --purpose raft").await?;
@@ -45,12 +47,11 @@ pub async fn raft(test: &mut RetirementTest) -> Result<()> {
     ensure!(expected.contains(&found), "found {found:?}, expected one of {expected:?}");
 
     test.retire(old, " --prepare --deadline 180s").await?;
-    test.check_not_in_memory("raft key", &secret).await?;
+    test.check_not_in_memory(&secret).await?;
     release_write(test, paused_write).await?;
     // A restarted node applies this entry again.
     test.cluster.kill(&[PAUSED])?;
-    test.cluster.start(PAUSED)?;
-    test.cluster.settle(TIMEOUT).await?;
+    start_and_settle(&test.cluster, PAUSED).await?;
     test.cluster.transfer_leadership(LEADER, TIMEOUT).await?;
     test.write().await?;
     test.check_all_values().await
@@ -66,24 +67,16 @@ async fn check_key_floor(test: &RetirementTest, old: u32) -> Result<RetireBlocke
     leader.pause_at(STEP_DUE, 2)?;
     // The entries that begin the operation, close the key, and raise the key floor.
     paused.pause_at(COMMITTED, 3)?;
+    let expected =
+        union([on_member("", "key-closed", "NotInKeyFloor"), on_all_members(LOG_CHECK, "LogFromBefore")]);
     let missing_in_floor = async {
         leader.wait_for_pause(STEP_DUE, before.0 + 1, TIMEOUT).await?;
-        let expected =
-            union([on_member("", "key-closed", "NotInKeyFloor"), on_all_members(LOG_CHECK, "LogFromBefore")]);
         // A member may lag by one entry.
-        wait::until("all members to have closed the key", TIMEOUT, || async {
-            let found = test.simulate(old).await?;
-            ensure!(found == expected, "found {found:?}, expected {expected:?}");
-            Ok(())
-        })
-        .await
-    };
-    let missing_in_floor = async {
-        let result = missing_in_floor.await;
+        let result = test.wait_for_problems(old, &expected).await;
         leader.release(STEP_DUE)?;
         result
     };
-    let (found, missing_in_floor) = tokio::join!(test.try_retire_once(old), missing_in_floor);
+    let (found, missing_in_floor) = tokio::join!(test.problems(old, CONFIRM_FLAGS), missing_in_floor);
     paused.release(COMMITTED)?;
     missing_in_floor?;
     ensure!(paused.count(COMMITTED, "held")? == before.1 + 1, "the member was not paused");
@@ -114,12 +107,10 @@ pub async fn release_write(test: &mut RetirementTest, paused_write: PausedWrite)
     test.cluster.node(LEADER).fault_points.release(WRITES_ENCRYPTED)?;
     paused_write.await?.context("the late write")?;
     test.cluster.settle(TIMEOUT).await?;
-    let late_entries: Vec<usize> =
-        count_wrong_forms()?.into_iter().zip(before).map(|(now, before)| now - before).collect();
-    println!("late entries under the retired key, applied by each member: {late_entries:?}");
+    let after = count_wrong_forms()?;
     ensure!(
-        late_entries.iter().all(|count| *count > 0),
-        "a member has applied no late entry: {late_entries:?}"
+        after.iter().zip(&before).all(|(after, before)| after > before),
+        "a member has applied no late entry"
     );
     test.check_all_values().await
 }
@@ -131,7 +122,7 @@ async fn control_without_a_key_floor_a_late_entry_stops_the_node() -> Result<()>
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::new("no-floor").nodes(1).setting("testing-without", "key-floor");
     let mut test = RetirementTest::start_encrypted(config).await?;
-    let old = test.key("raft", "active").await?;
+    let old = only_key(&test.cluster, "raft", "active").await?;
     let paused_write = pause_write(&mut test).await?;
     test.run("rotate-dek --purpose raft").await?;
     test.retire(old, " --prepare --deadline 180s").await?;
@@ -141,17 +132,10 @@ async fn control_without_a_key_floor_a_late_entry_stops_the_node() -> Result<()>
     ensure!(status.code() == Some(EXIT_FAULT), "the node ended with {status:?}");
     ensure!(node.process.log().contains(&format!("key {old}")), "the node stopped for another reason");
     ensure!(paused_write.await?.is_err(), "the write must not succeed");
-    println!("control, without the key floor: the node stopped at the late entry");
     let wrong_form_count = node.fault_points.count(WRONG_FORM, "passed")?;
-    node.process.change(|config| {
-        config.arguments.retain(|argument| !argument.to_string_lossy().starts_with("--testing-without"));
-    });
-    test.cluster.start(LEADER)?;
-    test.cluster.settle(TIMEOUT).await?;
-    ensure!(
-        test.cluster.node(LEADER).fault_points.count(WRONG_FORM, "passed")? > wrong_form_count,
-        "the late entry was not applied again"
-    );
+    replace_flags(&node.process, &["--testing-without"], Vec::new());
+    start_and_settle(&test.cluster, LEADER).await?;
+    ensure!(node.fault_points.count(WRONG_FORM, "passed")? > wrong_form_count, "the entry was not applied");
     test.write().await?;
     test.cluster.finish().await
 }

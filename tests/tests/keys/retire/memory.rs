@@ -9,7 +9,6 @@
 //! server's reserved memory was never used. Reading the unused memory as well would take seconds, and the server
 //! would lose its leadership.
 
-use std::fmt;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -23,8 +22,8 @@ use aho_corasick::AhoCorasick;
 use anyhow::{Context, Result, ensure};
 use elastickv_crypto::WrapContext;
 use elastickv_tests::cluster::Node;
-use elastickv_types::{ClusterId, KeyId, Purpose};
-use serde_json::Value;
+
+use crate::data_directory::{DataDirectory, key};
 
 const KEY_BYTES: usize = 32;
 const PIECE_BYTES: usize = 16;
@@ -39,36 +38,24 @@ pub struct DataKeyBytes([u8; KEY_BYTES]);
 pub struct FoundPieces {
     schedule: [usize; 4],
     tags: usize,
-    /// The size of the searched memory.
-    bytes: u64,
 }
 
 impl DataKeyBytes {
-    /// Unwrap a key from the sidecar of a node, without any code of the server.
+    /// Unwrap a key from the sidecar of a node, without the cipher code of the server.
     pub fn of(node: &Node, kek: &Path, id: u32) -> Result<Self> {
-        let sidecar: Value = serde_json::from_slice(&fs::read(node.data_dir.join("encryption/keys.json"))?)?;
-        let entry = &sidecar["keys"][id.to_string()];
-        let purpose = match entry["purpose"].as_str().context("the sidecar does not contain the key")? {
-            "raft" => Purpose::Raft,
-            _ => Purpose::Storage,
-        };
-        let cluster: ClusterId = sidecar["cluster_id"].as_str().context("no cluster id")?.parse()?;
-        let key = KeyId::from_u32(id).context("the id is zero")?;
-        let wrapped = base64(entry["wrapped"].as_str().context("no wrapped key")?)?;
+        let (sidecar, key) = (DataDirectory::of(node).sidecar()?, key(id));
+        let entry = sidecar.keys.get(&key).context("the sidecar does not contain the key")?;
+        let wrapped = entry.wrapped.as_bytes();
         ensure!(wrapped.len() == 12 + KEY_BYTES + 16, "a wrapped key of {} bytes", wrapped.len());
         let (nonce, ciphertext) = wrapped.split_at(12);
         let (ciphertext, tag) = ciphertext.split_at(KEY_BYTES);
         let mut secret: [u8; KEY_BYTES] = ciphertext.try_into()?;
-        let aad = WrapContext { cluster, key, purpose }.aad();
+        let aad = WrapContext { cluster: sidecar.cluster, key, purpose: entry.purpose }.aad();
         let cipher =
             Aes256Gcm::new_from_slice(&fs::read(kek)?).map_err(|_| anyhow::anyhow!("invalid KEK"))?;
+        let buffer = InOutBuf::from(secret.as_mut_slice());
         cipher
-            .decrypt_inout_detached(
-                nonce.try_into()?,
-                &aad,
-                InOutBuf::from(secret.as_mut_slice()),
-                tag.try_into()?,
-            )
+            .decrypt_inout_detached(nonce.try_into()?, &aad, buffer, tag.try_into()?)
             .map_err(|_| anyhow::anyhow!("the KEK cannot unwrap key {id}"))?;
         Ok(Self(secret))
     }
@@ -121,7 +108,7 @@ impl DataKeyBytes {
                     for hit in search.find_overlapping_iter(&bytes) {
                         *found.schedule.get_mut(hit.pattern().as_usize()).unwrap_or(&mut found.tags) += 1;
                     }
-                    found.bytes += end.min(at + READ_BYTES as u64) - at;
+
                     at += READ_BYTES as u64;
                 }
             }
@@ -138,14 +125,6 @@ impl FoundPieces {
 
     pub fn is_empty(&self) -> bool {
         self.schedule == [0; 4] && self.tags == 0
-    }
-}
-
-impl fmt::Display for FoundPieces {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { schedule: [first, second, third, fourth], tags, bytes } = self;
-        let mib = bytes >> 20;
-        write!(f, "{first}+{second} halves, {third}+{fourth} round keys, {tags} tag keys in {mib} MiB")
     }
 }
 
@@ -180,16 +159,6 @@ fn written_parts(pages: &File, (from, to): (u64, u64)) -> Result<Vec<(u64, u64)>
         }
     }
     Ok(parts)
-}
-
-fn base64(text: &str) -> Result<Vec<u8>> {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut bits = Vec::with_capacity(text.len() * 6);
-    for letter in text.trim_end_matches('=').bytes() {
-        let value = LETTERS.iter().position(|known| *known == letter).context("invalid Base64")?;
-        bits.extend((0..6).rev().map(|bit| (value >> bit) as u8 & 1));
-    }
-    Ok(bits.as_chunks::<8>().0.iter().map(|byte| byte.iter().fold(0, |sum, bit| sum << 1 | bit)).collect())
 }
 
 /// The first sixteen words of the key schedule of AES-256 (FIPS 197, section 5.2).
@@ -235,14 +204,12 @@ fn key_schedule_and_tag_key_match_the_standards() -> Result<()> {
     assert_eq!(hex::encode(words[8..].concat()), expected);
     // The example of RFC 8452, appendix A.
     let element = |text: &str| anyhow::Ok(u128::from_le_bytes(hex::decode(text)?.as_slice().try_into()?));
-    assert_eq!(
-        multiply_by_x(element("01000000000000000000000000000000")?),
-        element("02000000000000000000000000000000")?
-    );
-    assert_eq!(
-        multiply_by_x(element("9c98c04df9387ded828175a92ba652d8")?),
-        element("3931819bf271fada0503eb52574ca572")?
-    );
-    assert_eq!(base64("YW55IGNhcm5hbCBwbGVhcw==")?, b"any carnal pleas");
+    for (factor, product) in [
+        ("01000000000000000000000000000000", "02000000000000000000000000000000"),
+        ("9c98c04df9387ded828175a92ba652d8", "3931819bf271fada0503eb52574ca572"),
+    ] {
+        assert_eq!(multiply_by_x(element(factor)?), element(product)?);
+    }
+
     Ok(())
 }

@@ -15,8 +15,8 @@ mod late;
 mod memory;
 mod rounds;
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -28,10 +28,10 @@ use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
 use serde_json::Value;
 
-use crate::admin::{admin, encryption};
-use memory::{DataKeyBytes, FoundPieces};
+use crate::admin::{Blocker, CONFIRM_FLAGS, blocker, blockers_in, encryption, only_key};
+use crate::common::{put, rolling_restart};
+use memory::DataKeyBytes;
 
-const CONFIRM_FLAGS: &str = "--yes --expect-cluster test";
 /// The leader, the member with leftover files, and the member that is paused.
 const LEADER: NodeIndex = NodeIndex(0);
 const WITH_LEFTOVERS: NodeIndex = NodeIndex(1);
@@ -62,13 +62,7 @@ const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Values in each batch.
 const VALUES: usize = 40;
 
-/// A problem: the member, or an empty string for the whole cluster; the check; and the reason.
-type RetireBlocker = (String, String, String);
-type RetireBlockers = BTreeSet<RetireBlocker>;
-
-fn blocker(member: &str, check: &str, reason: &str) -> RetireBlocker {
-    (member.to_owned(), check.to_owned(), reason.to_owned())
-}
+type RetireBlockers = BTreeSet<Blocker>;
 
 /// The same problem on all members.
 fn on_all_members(check: &str, reason: &str) -> RetireBlockers {
@@ -85,30 +79,18 @@ fn on_member(member: &str, check: &str, reason: &str) -> RetireBlockers {
 
 /// The problems in a JSON document. Its findings and its error must list the same problems.
 fn problems_in(document: &Value) -> Result<RetireBlockers> {
-    let findings =
-        document["data"]["findings"].as_array().or(document["data"]["judgement"]["findings"].as_array());
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let blocking: Vec<_> =
-        findings.context("no findings")?.iter().filter(|finding| finding["verdict"] == "blocks").collect();
-    let error = document["error"]["blocking"].as_array().cloned().unwrap_or_default();
-    ensure!(
-        error.len() == blocking.len(),
-        "the error has {} of {} problems: {document}",
-        error.len(),
-        blocking.len()
-    );
+    let blocking = blockers_in(document)?;
+    let in_error = document["error"]["blocking"].as_array().map_or(0, Vec::len);
+    ensure!(in_error == blocking.len(), "the error lists other problems than the findings: {document}");
     ensure!(blocking.is_empty() || document["error"]["name"] == "GateRefused", "{document}");
-    Ok(blocking
-        .iter()
-        .map(|finding| (text(&finding["member"]), text(&finding["check"]), text(&finding["reason"])))
-        .collect())
+    Ok(blocking.into_iter().collect())
 }
 
 struct RetirementTest {
     cluster: Cluster,
     values: usize,
     /// The reasons that have occurred so far.
-    occurred: Mutex<BTreeSet<String>>,
+    occurred: RefCell<BTreeSet<String>>,
 }
 
 impl RetirementTest {
@@ -117,23 +99,15 @@ impl RetirementTest {
         let config = config.encrypted().with_fault_points().election_timeout(Duration::from_millis(2500));
         // Writes may be paused for a long time, and only the test takes snapshots.
         let config = config.setting("request-timeout", "120s").setting("snapshot-entries", 0);
-        let test = Self { cluster: config.start().await?, values: 0, occurred: Mutex::default() };
+        let test = Self { cluster: config.start().await?, values: 0, occurred: RefCell::default() };
         test.cluster.transfer_leadership(LEADER, TIMEOUT).await?;
         test.run(&format!("enable-storage-envelope {CONFIRM_FLAGS}")).await?;
         test.run(&format!("enable-raft-envelope {CONFIRM_FLAGS}")).await?;
         Ok(test)
     }
 
-    /// A fully encrypted cluster in which some values are encrypted with a replaced storage key.
-    async fn start_with_replaced_key() -> Result<Self> {
-        let mut test = Self::start_encrypted(ClusterConfig::new("retire")).await?;
-        test.write().await?;
-        test.run("rotate-dek --purpose storage").await?;
-        Ok(test)
-    }
-
     async fn run(&self, line: &str) -> Result<Value> {
-        encryption(&self.cluster, line).await?.expect_status(0)
+        encryption(&self.cluster, line, 0).await
     }
 
     async fn write(&mut self) -> Result<()> {
@@ -157,50 +131,45 @@ impl RetirementTest {
         Ok(())
     }
 
-    /// The only key with this purpose and state.
-    async fn key(&self, purpose: &str, state: &str) -> Result<u32> {
-        let document = self.run("keys list --all").await?;
-        let keys = document["data"]["keys"].as_array().context("no keys")?;
-        let mut matching = keys.iter().filter(|key| key["purpose"] == purpose && key["state"] == state);
-        let key = matching.next().and_then(|key| key["key_id"].as_u64());
-        ensure!(matching.next().is_none(), "several {purpose} keys are {state}");
-        Ok(u32::try_from(key.with_context(|| format!("no {purpose} key is {state}"))?)?)
-    }
-
     /// The problems according to `--simulate`, which changes nothing.
     async fn simulate(&self, key: u32) -> Result<RetireBlockers> {
-        let output = encryption(&self.cluster, &format!("retire-dek --key-id {key} --simulate")).await?;
-        self.record(problems_in(&output.expect_status(3)?)?)
+        self.problems(key, "--simulate").await
     }
 
-    fn record(&self, found: RetireBlockers) -> Result<RetireBlockers> {
-        let reasons = found.iter().map(|(.., reason)| reason.clone());
-        self.occurred.lock().expect("the lock is not poisoned").extend(reasons);
+    /// Wait until `--simulate` reports exactly these problems.
+    async fn wait_for_problems(&self, key: u32, expected: &RetireBlockers) -> Result<()> {
+        wait::until("the expected problems", TIMEOUT, || async {
+            let found = self.simulate(key).await?;
+            ensure!(found == *expected, "found {found:?}, expected {expected:?}");
+            Ok(())
+        })
+        .await
+    }
+
+    /// Run `retire-dek`, which must refuse.
+    async fn problems(&self, key: u32, flags: &str) -> Result<RetireBlockers> {
+        let line = format!("retire-dek --key-id {key} {flags}");
+        let found = problems_in(&encryption(&self.cluster, &line, 3).await?)?;
+        self.occurred.borrow_mut().extend(found.iter().map(|(.., reason)| reason.clone()));
         Ok(found)
     }
 
     /// Check that every reason has occurred.
     fn check_all_reasons_occurred(&self) -> Result<()> {
-        let occurred = self.occurred.lock().expect("the lock is not poisoned");
+        let occurred = self.occurred.borrow();
         let missing: Vec<_> = REASONS.into_iter().filter(|reason| !occurred.contains(*reason)).collect();
         ensure!(missing.is_empty(), "these reasons have not occurred: {missing:?}");
-        println!("all {} reasons have occurred: {REASONS:?}", REASONS.len());
         Ok(())
     }
 
     /// Try to retire the key, and return the problems. If a member has not applied the latest entry yet, try again.
     async fn try_retire(&self, key: u32) -> Result<RetireBlockers> {
         wait::until("all members to be in sync", TIMEOUT, || async {
-            let found = self.try_retire_once(key).await?;
+            let found = self.problems(key, CONFIRM_FLAGS).await?;
             ensure!(!found.iter().any(|(_, check, _)| check == IN_SYNC_CHECK), "{found:?}");
             Ok(found)
         })
         .await
-    }
-
-    async fn try_retire_once(&self, key: u32) -> Result<RetireBlockers> {
-        let output = encryption(&self.cluster, &format!("retire-dek --key-id {key} {CONFIRM_FLAGS}")).await?;
-        self.record(problems_in(&output.expect_status(3)?)?)
     }
 
     /// Retire the key, and check that it is gone from all sidecars.
@@ -220,13 +189,6 @@ impl RetirementTest {
         DataKeyBytes::of(self.cluster.node(LEADER), &self.cluster.kek_file(), key)
     }
 
-    /// Search the memory of all servers for a key.
-    fn search(&self, secret: &DataKeyBytes) -> Result<Vec<(String, FoundPieces)>> {
-        let search_node =
-            |node: &elastickv_tests::cluster::Node| Ok((node.name.clone(), secret.search(node)?));
-        self.cluster.nodes().iter().map(search_node).collect()
-    }
-
     /// A server that was suspended for the search may have lost the leadership.
     async fn restore_leader(&self) -> Result<()> {
         self.cluster.settle(TIMEOUT).await?;
@@ -234,21 +196,21 @@ impl RetirementTest {
     }
 
     /// Check that all servers have the key in memory.
-    async fn check_in_memory(&self, what: &str, secret: &DataKeyBytes) -> Result<()> {
-        for (name, found) in self.search(secret)? {
-            println!("{what}, before, {name}: {found}");
-            ensure!(found.is_complete(), "{name} uses the {what}, but the search found only {found}");
+    async fn check_in_memory(&self, secret: &DataKeyBytes) -> Result<()> {
+        for node in self.cluster.nodes() {
+            let found = secret.search(node)?;
+            ensure!(found.is_complete(), "{} uses the key, but the search found only {found:?}", node.name);
         }
         self.restore_leader().await
     }
 
     /// Check that no server has any part of the key in memory, once the last requests with this key have
     /// ended.
-    async fn check_not_in_memory(&self, what: &str, secret: &DataKeyBytes) -> Result<()> {
+    async fn check_not_in_memory(&self, secret: &DataKeyBytes) -> Result<()> {
         wait::until("the key to be removed from memory", IN_FLIGHT_TIMEOUT, || async {
-            for (name, found) in self.search(secret)? {
-                println!("{what}, after, {name}: {found}");
-                ensure!(found.is_empty(), "{name} still has the {what} in memory: {found}");
+            for node in self.cluster.nodes() {
+                let found = secret.search(node)?;
+                ensure!(found.is_empty(), "{} still has the key in memory: {found:?}", node.name);
             }
             Ok(())
         })
@@ -264,10 +226,29 @@ fn pair(number: usize) -> (Bytes, Bytes) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_can_be_retired_only_when_nothing_needs_it() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    let mut test = RetirementTest::start_with_replaced_key().await?;
+    let mut test = RetirementTest::start_encrypted(ClusterConfig::new("retire")).await?;
+    test.write().await?;
+    test.run("rotate-dek --purpose storage").await?;
     blockers::storage(&mut test).await.context("retiring a storage key")?;
     late::raft(&mut test).await.context("retiring a raft key while writes under it are paused")?;
     test.check_all_reasons_occurred()?;
     rounds::run(&mut test).await.context("replacing keys many times")?;
+    rolling_restart(&test.cluster).await?;
+    test.check_all_values().await?;
     test.cluster.finish().await
+}
+
+/// The rows stay plaintext in this test, so only log entries can need the key.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_raft_key_can_be_retired_while_rows_are_plaintext() -> Result<()> {
+    let cluster = ClusterConfig::new("retired-clear").nodes(1).encrypted().start().await?;
+    let run = async |line: &str| encryption(&cluster, line, 0).await;
+    run(&format!("bootstrap {CONFIRM_FLAGS}")).await?;
+    run(&format!("enable-raft-envelope {CONFIRM_FLAGS}")).await?;
+    let old = only_key(&cluster, "raft", "active").await?;
+    put(&cluster, "kept", "value").await?;
+    run("rotate-dek --purpose raft").await?;
+    run(&format!("retire-dek --key-id {old} {CONFIRM_FLAGS} --prepare --deadline 180s")).await?;
+    ensure!(only_key(&cluster, "raft", "retired").await? == old);
+    cluster.finish().await
 }

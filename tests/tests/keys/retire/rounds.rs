@@ -10,6 +10,8 @@ use elastickv_tests::wait::TIMEOUT;
 use serde_json::Value;
 
 use super::{LEADER, PAUSED, RetirementTest, late};
+use crate::admin::only_key;
+use crate::common::stop;
 
 const ROUNDS: (usize, usize) = (3, 20);
 /// The allowed variation in the time that a node needs to start.
@@ -17,23 +19,16 @@ const START_TIME_TOLERANCE: Duration = Duration::from_millis(250);
 /// One key for each purpose.
 const KEYS: usize = 2;
 
-/// The keys of a node.
-#[derive(PartialEq, Eq, Debug)]
-struct NodeKeyCounts {
-    /// The number of keys in the sidecar, and how many of them are unwrapped.
-    keys: usize,
-    unwrapped: usize,
-    /// The size of the sidecar after all its numbers were replaced by numbers of equal length.
-    bytes: usize,
-}
-
 pub async fn run(test: &mut RetirementTest) -> Result<()> {
     let rounds = scale::pick(ROUNDS.0, ROUNDS.1);
     let (mut first, mut starts) = (None, Vec::new());
     for round in 1..=rounds {
         test.write().await?;
         let late = late::pause_write(test).await?;
-        let (storage, raft) = rotate_keys(test).await?;
+        test.run("rotate-dek --purpose storage").await?;
+        test.run("rotate-dek --purpose raft").await?;
+        let storage = only_key(&test.cluster, "storage", "retiring").await?;
+        let raft = only_key(&test.cluster, "raft", "retiring").await?;
         // This attempt closes the key. Row counts and snapshots are valid for the retirement only if they are made
         // after the key was closed.
         test.try_retire(storage).await?;
@@ -42,21 +37,10 @@ pub async fn run(test: &mut RetirementTest) -> Result<()> {
         test.retire(storage, "").await?;
         test.retire(raft, "").await?;
         late::release_write(test, late).await?;
-        let (counts, took) = restart(test).await?;
-        println!(
-            "round {round}: {} bytes in the sidecar, {} keys unwrapped in a start of {} ms",
-            counts.bytes,
-            counts.unwrapped,
-            took.as_millis()
-        );
+        let (bytes, took) = measure_restart(test).await.with_context(|| format!("round {round}"))?;
+        println!("round {round}: {bytes} bytes in the sidecar, a start of {took:.2?}");
         starts.push(took);
-        ensure!((counts.keys, counts.unwrapped) == (KEYS, KEYS), "round {round}: {counts:?}");
-        let first = first.get_or_insert(counts.bytes);
-        ensure!(
-            counts.bytes == *first,
-            "round {round}: {} bytes, but {first} in the first round",
-            counts.bytes
-        );
+        ensure!(bytes == *first.get_or_insert(bytes), "round {round}: the size of the sidecar has changed");
         test.check_all_values().await?;
     }
     let (early, late) = starts.split_at(starts.len() / 2);
@@ -73,16 +57,11 @@ fn median(durations: &[Duration]) -> Option<Duration> {
     sorted.get(sorted.len() / 2).copied()
 }
 
-async fn rotate_keys(test: &RetirementTest) -> Result<(u32, u32)> {
-    test.run("rotate-dek --purpose storage").await?;
-    test.run("rotate-dek --purpose raft").await?;
-    Ok((test.key("storage", "retiring").await?, test.key("raft", "retiring").await?))
-}
-
-/// Restart a node. Returns its keys, and the time until it responds.
-async fn restart(test: &RetirementTest) -> Result<(NodeKeyCounts, Duration)> {
+/// Restart a node, which must have only the active keys. Returns the size of its sidecar without numbers, and the time
+/// until it responds.
+async fn measure_restart(test: &RetirementTest) -> Result<(usize, Duration)> {
     let cluster = &test.cluster;
-    ensure!(cluster.terminate(PAUSED).await?.success());
+    stop(cluster, PAUSED).await?;
     let path = cluster.node(PAUSED).data_dir.join("encryption/keys.json");
     let sidecar: Value = serde_json::from_slice(&std::fs::read(path)?)?;
     let keys = sidecar["keys"].as_object().context("the sidecar has no keys")?.len();
@@ -95,7 +74,8 @@ async fn restart(test: &RetirementTest) -> Result<(NodeKeyCounts, Duration)> {
     cluster.transfer_leadership(LEADER, TIMEOUT).await?;
     let facts = cluster.node(PAUSED).client().encryption_status().await?.facts.context("no facts")?;
     let unwrapped = facts.keys.iter().filter(|key| key.open).count();
-    Ok((NodeKeyCounts { keys, unwrapped, bytes }, took))
+    ensure!((keys, unwrapped) == (KEYS, KEYS), "{keys} keys are stored, and {unwrapped} are unwrapped");
+    Ok((bytes, took))
 }
 
 /// Replace all numbers, because ids, indexes and epochs can have more or fewer digits.
@@ -123,10 +103,6 @@ async fn check_key_list(test: &RetirementTest, rounds: usize) -> Result<()> {
     let keys = document["data"]["keys"].as_array().context("no keys")?;
     let retired = keys.iter().filter(|key| key["state"] == "retired").count();
     // One key of each purpose was retired before the rounds.
-    ensure!(
-        retired == KEYS * (rounds + 1) && keys.len() == retired + KEYS,
-        "{retired} of {} keys are retired",
-        keys.len()
-    );
+    ensure!(retired == KEYS * (rounds + 1) && keys.len() == retired + KEYS, "{document}");
     Ok(())
 }

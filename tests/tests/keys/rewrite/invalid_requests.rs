@@ -7,34 +7,31 @@ use elastickv_proto::v1::change_job_request::Change;
 use elastickv_proto::v1::jobs_client::JobsClient;
 use elastickv_tests::client::{CallError, request_id};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
-use elastickv_tests::wait::TIMEOUT;
 use serde_json::Value;
 use tonic::Status;
 
-use super::setup::CONFIRM_FLAGS;
-use crate::admin::encryption;
+use crate::admin::{CONFIRM_FLAGS, encryption};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_rewrite_requests_are_rejected() -> Result<()> {
     let cluster = ClusterConfig::new("norewrite").nodes(1).encrypted().start().await?;
-    cluster.settle(TIMEOUT).await?;
-    encryption(&cluster, "rewrite").await?.expect_status(3)?;
-    encryption(&cluster, "rewrite pause").await?.expect_status(2)?;
+    encryption(&cluster, "rewrite", 3).await?;
+    encryption(&cluster, "rewrite pause", 2).await?;
     ensure!(job(&cluster).await?.is_null());
-    encryption(&cluster, &format!("enable-storage-envelope {CONFIRM_FLAGS}")).await?.expect_status(0)?;
-    encryption(&cluster, "rewrite --rate 20MB/s").await?.expect_status(2)?;
-    let report = encryption(&cluster, "rewrite").await?.expect_status(0)?;
+    encryption(&cluster, &format!("enable-storage-envelope {CONFIRM_FLAGS}"), 0).await?;
+    encryption(&cluster, "rewrite --rate 20MB/s", 2).await?;
+    let report = encryption(&cluster, "rewrite", 0).await?;
     ensure!(report["data"]["job"]["log_sealed"] == false, "the log must still be plaintext: {report}");
-    encryption(&cluster, "rewrite resume").await?.expect_status(11)?;
+    encryption(&cluster, "rewrite resume", 11).await?;
     let id = report["op_id"].as_str().context("no id")?;
-    let again = encryption(&cluster, &format!("rewrite --op-id {id}")).await?.expect_status(0)?;
+    let again = encryption(&cluster, &format!("rewrite --op-id {id}"), 0).await?;
     ensure!(again["changed"] == false && again["data"]["job"]["job_id"] == id, "{again}");
     check_invalid_requests(&cluster).await?;
     cluster.finish().await
 }
 
 async fn job(cluster: &Cluster) -> Result<Value> {
-    Ok(encryption(cluster, "rewrite status").await?.expect_status(0)?["data"]["job"].clone())
+    Ok(encryption(cluster, "rewrite status", 0).await?["data"]["job"].clone())
 }
 
 /// Invalid requests that any client could send: an unknown job, an invalid id, no change, and another cluster's id.
@@ -58,17 +55,13 @@ async fn check_invalid_requests(cluster: &Cluster) -> Result<()> {
     check_rejected(jobs.start_rewrite(start(short(), Bytes::new())).await, "OperationIdUntimed")?;
     check_rejected(jobs.start_rewrite(start(request_id(), request_id())).await, "ForeignCluster")?;
     let after = job(cluster).await?;
-    ensure!(
-        before["job_id"] == after["job_id"] && before["state"] == after["state"],
-        "{before} became {after}"
-    );
+    ensure!(before["job_id"] == after["job_id"] && before["state"] == after["state"], "{before}, {after}");
     Ok(())
 }
 
 fn check_rejected<T>(result: std::result::Result<T, Status>, reason: &str) -> Result<()> {
-    let error = CallError::from(
-        result.err().with_context(|| format!("the request was accepted, expected {reason}"))?,
-    );
+    let status = result.err().with_context(|| format!("the request was accepted, expected {reason}"))?;
+    let error = CallError::from(status);
     ensure!(error.is(reason), "{error}, expected {reason}");
     Ok(())
 }

@@ -16,7 +16,6 @@
 mod held_timestamp;
 mod invalid_requests;
 pub mod leaks;
-mod retiring;
 mod rows;
 pub mod setup;
 mod watching;
@@ -24,7 +23,7 @@ mod watching;
 use std::ops::Range;
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use elastickv_sys::failpoints::Failpoint;
 use elastickv_tests::cluster::ClusterConfig;
 use elastickv_tests::links::NodeIndex;
@@ -38,9 +37,8 @@ use serde_json::Value;
 
 use crate::admin::encryption;
 use held_timestamp::HoldRenewer;
-use leaks::LeakScan;
 use rows::Overwriter;
-use setup::{DataSize, RewriteTest, RowCounts, number, same_digest};
+use setup::{DataSize, RewriteTest, RowCounts, number};
 
 const KEYS: (u64, u64) = (50_000, 500_000);
 const CANARIES: (usize, usize) = (200, 10_000);
@@ -66,53 +64,37 @@ const REWRITE_DEADLINE: &str = "1800s";
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rewrite_during_failures_keeps_all_data_and_erases_old_bytes() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    let mut timer = PhaseTimer::start();
     let size = DataSize { keys: scale::pick(KEYS.0, KEYS.1), canaries: scale::pick(CANARIES.0, CANARIES.1) };
     let mut test = RewriteTest::start(ClusterConfig::new("rewrite").with_fault_points(), size).await?;
-    timer.lap("written");
     let now = test.clients()[0].begin().await?;
     let before = test.cluster.check_digests_at(now).await?;
     let row_counts = RowCounts::all(&test.cluster).await?;
     let (clear, old) = (row_counts[0].clear()?, row_counts[0].rows_under_key(test.old_key)?);
-    println!(
-        "before: {clear} plaintext rows, {old} under the old key, {} keys at {}",
-        before.keys, before.ts
-    );
     let half = size.keys / 2 * rows::VERSIONS;
     ensure!(clear >= half && old >= half, "there are too few old rows: {clear} and {old}");
     let versions = rows::versions(&test.clients()[0], SAMPLE).await?;
-    timer.lap("counted");
     let indexes = test.cluster.node_indexes();
     check_canaries_found(&test, scale::pick(&indexes[..1], &indexes), "before the rewrite").await?;
-    timer.lap("found");
 
     let hold = collect_old_versions(&test, before.ts).await?;
-    timer.lap("collecting");
     test.rewrite_during_failures().await?;
-    timer.lap("rewritten");
     let after = test.cluster.check_digests_at(before.ts).await?;
-    ensure!(same_digest(&before, &after), "the data at {} has changed", before.ts);
+    let is_same = (&before.digest, before.keys, before.ts) == (&after.digest, after.keys, after.ts);
+    ensure!(is_same, "the data at {} has changed", before.ts);
     drop(hold);
     test.verify().await?;
-    timer.lap("verified");
     let newest = test.active_key().await?;
     let row_counts = RowCounts::all(&test.cluster).await?;
     ensure!(row_counts.len() == test.cluster.nodes().len(), "{} members counted", row_counts.len());
     row_counts.iter().try_for_each(|member| member.check_only_key(newest))?;
     let remaining = rows::versions(&test.clients()[0], SAMPLE).await?;
-    println!(
-        "after: {} rows per member, {remaining} of {versions} sampled versions left",
-        row_counts[0].rows()?
-    );
     ensure!(remaining < versions, "no old version was collected");
     test.write_canaries().await?;
     let indexes = test.cluster.node_indexes();
     let scanned = leaks::scan(&test.cluster, &indexes, &test.written.canaries).await?;
-    timer.lap("searched");
-    ensure!(
-        scanned.iter().all(|scan| scan.status == 0 && scan.canaries == 0),
-        "found canaries after the rewrite"
-    );
+    for scan in scanned {
+        ensure!(scan.status == 0 && scan.canaries == 0, "found canaries after the rewrite: {scan}");
+    }
     test.cluster.finish().await
 }
 
@@ -133,12 +115,11 @@ async fn control_old_bytes_are_found_if_erasing_is_disabled() -> Result<()> {
 /// Check that the search finds the canaries that were written while the log was plaintext.
 async fn check_canaries_found(test: &RewriteTest, indexes: &[NodeIndex], when: &str) -> Result<()> {
     let scanned = leaks::scan(&test.cluster, indexes, &test.written.canaries).await?;
-    let misses_canaries =
-        |scan: &LeakScan| scan.status != 9 || scan.canaries * 100 < test.plaintext_canaries as u64 * 99;
-    match scanned.iter().find(|scan| misses_canaries(scan)) {
-        Some(scan) => bail!("{when}, the search does not find plaintext: {scan}"),
-        None => Ok(()),
+    for scan in scanned {
+        let is_found = scan.status == 9 && scan.canaries * 100 >= test.plaintext_canaries as u64 * 99;
+        ensure!(is_found, "{when}, the search does not find plaintext: {scan}");
     }
+    Ok(())
 }
 
 /// Restart the nodes with a short retention, and keep `ts` readable. From then on, garbage collection removes the
@@ -172,59 +153,47 @@ async fn collect_old_versions(test: &RewriteTest, ts: u64) -> Result<HoldRenewer
 impl RewriteTest {
     /// Run everything at once. The rewrite ends on its own when its rate limit is removed.
     async fn rewrite_during_failures(&mut self) -> Result<()> {
-        let writers = self.writers();
+        let writers = WorkloadWriters::start(&self.clients(), setup::LOAD);
         let rate = scale::pick(SLOW_RATE.0, SLOW_RATE.1);
         let start_report =
-            self.run_with_status(&format!("rewrite --rate {rate} --no-wait --reason old"), 8).await?;
+            encryption(&self.cluster, &format!("rewrite --rate {rate} --no-wait --reason old"), 8).await?;
         ensure!(start_report["data"]["job"]["state"] == "running", "{start_report}");
         let overwriter = Overwriter::start(self.clients(), SAMPLE.end..self.size.keys);
-        let mut failures = Vec::new();
-        let result = self.run_failures(&writers, &mut failures).await;
-        result.with_context(|| format!("after {} failures", failures.len()))?;
-        self.check_still_running().await?;
+        let mut failures = self.run_failures(&writers.progress()).await?;
         let halfway = self.rows_done().await?;
         failures.extend(self.kill_while_erasing().await?);
         let end_report = self.run(&format!("rewrite status --watch --deadline {REWRITE_DEADLINE}")).await?;
-        let overwritten = overwriter.finish().await?;
+        overwriter.finish().await?;
         let operations = writers.finish().await.operations().to_vec();
         let summary = RunSummary::of(&operations, &failures);
-        println!(
-            "{halfway} rows were rewritten during the failures, and {overwritten} were overwritten; {summary}"
-        );
+        println!("{summary}");
         self.operations.extend(operations);
         let kills = scale::pick(2, 10) + KILLED_WHILE_ERASING.len();
         let minimums = RequiredMinimums {
             effective_failures: kills,
             acknowledged: 500,
             acknowledged_share: 50.0,
-            ..RequiredMinimums::default()
+            ..Default::default()
         };
         summary.require(&minimums)?;
         ensure!(halfway > self.size.keys / 10, "only {halfway} rows were rewritten before the last failure");
         let job = &end_report["data"]["job"];
         ensure!(job["state"] == "finished" && job["log_sealed"] == true, "{end_report}");
-        let last_pass_rows =
-            members(&end_report)?.iter().map(|member| number(&member["rows"])).sum::<Result<u64>>()?;
-        println!("{last_pass_rows} rows in the last pass of all members");
         Ok(())
     }
 
-    async fn run_failures(
-        &mut self,
-        writers: &WorkloadWriters,
-        failures: &mut Vec<InjectedFault>,
-    ) -> Result<()> {
-        let progress = writers.progress();
+    async fn run_failures(&mut self, progress: &WorkloadProgress) -> Result<Vec<InjectedFault>> {
         let seed = nemesis::seed();
         self.wait_for_rewritten_rows().await?;
         watching::check_watching(&self.cluster).await?;
         let partial_kills = kills(scale::pick(KILLS_BEFORE_JOIN.0, KILLS_BEFORE_JOIN.1), Victims::Some, seed);
-        failures.extend(partial_kills.run(&self.cluster, &progress).await?);
+        let mut failures = partial_kills.run(&self.cluster, progress).await?;
         self.check_still_running().await?;
-        self.join(&progress).await?;
+        self.join(progress).await?;
         let full_kills = kills(scale::pick(KILLS_AFTER_JOIN.0, KILLS_AFTER_JOIN.1), Victims::All, seed ^ 1);
-        failures.extend(full_kills.run(&self.cluster, &progress).await?);
-        self.check_still_running().await
+        failures.extend(full_kills.run(&self.cluster, progress).await?);
+        self.check_still_running().await?;
+        Ok(failures)
     }
 
     /// Remove the rate limit. One node is killed before it erases old bytes. Another node is killed after it has erased
@@ -243,12 +212,8 @@ impl RewriteTest {
             let begun = Instant::now();
             self.cluster.start(index)?;
             self.cluster.wait_for_answer(index, TIMEOUT).await?;
-            Ok(InjectedFault {
-                what: format!("{point:?} on {index:?}"),
-                hits: 1,
-                begun,
-                ended: Instant::now(),
-            })
+            let what = format!("{point:?} on {index:?}");
+            Ok(InjectedFault { what, hits: 1, begun, ended: Instant::now() })
         }))
         .await
     }
@@ -268,10 +233,7 @@ impl RewriteTest {
     async fn check_still_running(&self) -> Result<()> {
         self.cluster.settle(TIMEOUT).await?;
         let status = self.run("rewrite status").await?;
-        ensure!(
-            status["data"]["job"]["state"] == "running",
-            "the rewrite ended before the last failure: {status}"
-        );
+        ensure!(status["data"]["job"]["state"] == "running", "the rewrite ended too early: {status}");
         Ok(())
     }
 
@@ -289,10 +251,6 @@ impl RewriteTest {
     async fn rows_done(&self) -> Result<u64> {
         members(&self.run("rewrite status").await?)?.iter().map(|member| number(&member["rows"])).sum()
     }
-
-    async fn run_with_status(&self, line: &str, status: i32) -> Result<Value> {
-        encryption(&self.cluster, line).await?.expect_status(status)
-    }
 }
 
 fn kills(rounds: usize, victims: Victims, seed: u64) -> KillRounds {
@@ -301,18 +259,4 @@ fn kills(rounds: usize, victims: Victims, seed: u64) -> KillRounds {
 
 fn members(status: &Value) -> Result<&Vec<Value>> {
     status["data"]["job"]["members"].as_array().context("no members")
-}
-
-/// Measures the time of each phase.
-struct PhaseTimer(Instant);
-
-impl PhaseTimer {
-    fn start() -> Self {
-        Self(Instant::now())
-    }
-
-    fn lap(&mut self, what: &str) {
-        let took = std::mem::replace(&mut self.0, Instant::now()).elapsed();
-        println!("{what} in {:.1} s", took.as_secs_f64());
-    }
 }

@@ -41,19 +41,17 @@ pub async fn write(clients: &[Client], keys: Range<u64>) -> Result<()> {
 #[derive(Debug)]
 pub struct Overwriter {
     stop: Arc<AtomicBool>,
-    rows: JoinHandle<Result<u64>>,
+    task: JoinHandle<Result<()>>,
 }
 
 impl Overwriter {
     pub fn start(clients: Vec<Client>, keys: Range<u64>) -> Self {
         let stop = Arc::<AtomicBool>::default();
         let stop_requested = Arc::clone(&stop);
-        let rows = tokio::spawn(async move {
-            let mut written = 0;
+        let task = tokio::spawn(async move {
             for version in VERSIONS.. {
                 for first in keys.clone().step_by(BATCH_KEYS as usize) {
                     let batch = first..keys.end.min(first + BATCH_KEYS);
-                    written += batch.end - batch.start;
                     commit(&clients, batch, version).await?;
                     tokio::time::sleep(BATCH_PAUSE).await;
                 }
@@ -61,15 +59,15 @@ impl Overwriter {
                     break;
                 }
             }
-            Ok(written)
+            Ok(())
         });
-        Self { stop, rows }
+        Self { stop, task }
     }
 
-    /// Finish the current pass. Returns the total number of written rows.
-    pub async fn finish(self) -> Result<u64> {
+    /// Finish the current pass.
+    pub async fn finish(self) -> Result<()> {
         self.stop.store(true, Ordering::Relaxed);
-        self.rows.await?
+        self.task.await?
     }
 }
 

@@ -3,20 +3,18 @@
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::client::Client;
 use elastickv_tests::client::Consistency::Linearizable;
-use elastickv_tests::cluster::{Cluster, ClusterConfig, ReplicaDigest};
+use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::verify::verify;
 use elastickv_tests::wait::TIMEOUT;
-use elastickv_tests::workload::{WorkloadWriters, WriteHistory, WriteOperation, WriterConfig};
+use elastickv_tests::workload::{WriteHistory, WriteOperation, WriterConfig};
 use serde_json::Value;
 
 use super::rows;
-use crate::admin::encryption;
+use crate::admin::{CONFIRM_FLAGS, encryption, only_key};
 use crate::all_steps::canaries::WrittenCanaries;
+use crate::common::all_clients;
 
-pub const CONFIRM_FLAGS: &str = "--yes --expect-cluster test";
-/// Larger than the number of writes that a client makes in one phase.
-const WRITE_NUMBER_STRIDE: u64 = 1 << 32;
-const LOAD: WriterConfig = WriterConfig {
+pub const LOAD: WriterConfig = WriterConfig {
     writers: 16,
     value_bytes: 256,
     hot_keys: 16,
@@ -41,17 +39,14 @@ pub struct RewriteTest {
     pub written: WrittenCanaries,
     /// The number of canaries that were written while the log was plaintext.
     pub plaintext_canaries: usize,
-    pub old_key: u64,
-    phases: u64,
+    pub old_key: u32,
 }
 
 impl RewriteTest {
     pub async fn start(config: ClusterConfig, size: DataSize) -> Result<Self> {
         let cluster = config.encrypted().start().await?;
-        cluster.settle(TIMEOUT).await?;
         let (operations, written) = (Vec::new(), WrittenCanaries::of("early"));
-        let mut test =
-            Self { cluster, size, operations, written, plaintext_canaries: 0, old_key: 0, phases: 0 };
+        let mut test = Self { cluster, size, operations, written, plaintext_canaries: 0, old_key: 0 };
         rows::write(&test.clients(), 0..size.keys / 2).await?;
         test.write_canaries().await?;
         test.run(&format!("enable-storage-envelope {CONFIRM_FLAGS}")).await?;
@@ -66,12 +61,12 @@ impl RewriteTest {
     }
 
     pub fn clients(&self) -> Vec<Client> {
-        self.cluster.nodes().iter().map(|node| node.client()).collect()
+        all_clients(&self.cluster)
     }
 
     /// Run a command that must succeed.
     pub async fn run(&self, line: &str) -> Result<Value> {
-        encryption(&self.cluster, line).await?.expect_status(0)
+        encryption(&self.cluster, line, 0).await
     }
 
     pub async fn write_canaries(&mut self) -> Result<()> {
@@ -79,19 +74,8 @@ impl RewriteTest {
         self.written.write(&clients, self.size.canaries / 4).await
     }
 
-    pub fn writers(&mut self) -> WorkloadWriters {
-        self.phases += 1;
-        WorkloadWriters::start(
-            &self.clients(),
-            WriterConfig { first: self.phases * WRITE_NUMBER_STRIDE, ..LOAD },
-        )
-    }
-
-    pub async fn active_key(&self) -> Result<u64> {
-        let document = self.run("keys list").await?;
-        let keys = document["data"]["keys"].as_array().context("no keys")?;
-        let active = keys.iter().find(|key| key["purpose"] == "storage" && key["state"] == "active");
-        active.and_then(|key| key["key_id"].as_u64()).context("no active storage key")
+    pub async fn active_key(&self) -> Result<u32> {
+        only_key(&self.cluster, "storage", "active").await
     }
 
     /// Check that everything that was acknowledged is there.
@@ -111,7 +95,7 @@ pub struct RowCounts(Value);
 
 impl RowCounts {
     pub async fn all(cluster: &Cluster) -> Result<Vec<Self>> {
-        let document = encryption(cluster, "status --verify").await?.expect_status(0)?;
+        let document = encryption(cluster, "status --verify", 0).await?;
         let members =
             document["data"]["verification"]["members"].as_array().context("no result of the count")?;
         Ok(members.iter().cloned().map(Self).collect())
@@ -129,29 +113,20 @@ impl RowCounts {
         number(&self.0["clear_rows"])
     }
 
-    pub fn rows_under_key(&self, key: u64) -> Result<u64> {
+    pub fn rows_under_key(&self, key: u32) -> Result<u64> {
         let keys = self.0["keys"].as_array().context("no keys")?;
         let found = keys.iter().find(|entry| entry["key_id"] == key);
         found.map_or(Ok(0), |entry| number(&entry["rows"]))
     }
 
     /// Check that all rows are encrypted with the same key.
-    pub fn check_only_key(&self, key: u64) -> Result<()> {
+    pub fn check_only_key(&self, key: u32) -> Result<()> {
         let (rows, rows_under_key) = (self.rows()?, self.rows_under_key(key)?);
-        ensure!(
-            rows > 0 && rows == rows_under_key && self.clear()? == 0,
-            "not all rows are encrypted under {key}: {}",
-            self.0
-        );
+        ensure!(rows > 0 && rows == rows_under_key && self.clear()? == 0, "expected only {key}: {}", self.0);
         Ok(())
     }
 }
 
 pub fn number(document: &Value) -> Result<u64> {
     Ok(document.as_str().with_context(|| format!("{document} is not a number"))?.parse()?)
-}
-
-/// Whether both digests have the same timestamp and the same content.
-pub fn same_digest(before: &ReplicaDigest, after: &ReplicaDigest) -> bool {
-    (&before.digest, before.keys, before.ts) == (&after.digest, after.keys, after.ts)
 }

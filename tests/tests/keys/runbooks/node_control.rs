@@ -15,6 +15,9 @@ use elastickv_tests::process::Process;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::workspace;
 
+use crate::admin::endpoints;
+use crate::common::replace_flags;
+
 pub const LONG_TIMEOUT: &str = "120s";
 /// For waits that are expected to fail.
 pub const SHORT_TIMEOUT: &str = "6s";
@@ -32,6 +35,8 @@ pub struct NodeControl<'a> {
     cluster: &'a Cluster,
     /// A node of another cluster.
     pub other: Option<Process>,
+    /// The nodes to which runbooks connect.
+    pub endpoints: String,
     dir: PathBuf,
     /// All requests, in order.
     pub requests: RefCell<Vec<String>>,
@@ -41,25 +46,6 @@ pub struct NodeControl<'a> {
     pub suspend_next: Cell<Option<NodeIndex>>,
     /// How long runbooks wait.
     pub timeout: Cell<&'static str>,
-}
-
-/// The exit status and the output of a runbook.
-#[derive(Debug)]
-pub struct RunbookOutput {
-    pub status: i32,
-    pub output: String,
-}
-
-impl RunbookOutput {
-    pub fn expect_status(self, status: i32) -> Result<Self> {
-        ensure!(
-            self.status == status,
-            "the exit status is {}, expected {status}:\n{}",
-            self.status,
-            self.output
-        );
-        Ok(self)
-    }
 }
 
 impl<'a> NodeControl<'a> {
@@ -72,6 +58,7 @@ impl<'a> NodeControl<'a> {
         Ok(Self {
             cluster,
             other: None,
+            endpoints: endpoints(cluster),
             dir,
             requests: RefCell::default(),
             succeeded: RefCell::default(),
@@ -87,25 +74,33 @@ impl<'a> NodeControl<'a> {
         Ok(result?)
     }
 
-    /// Run a runbook to its end.
-    pub async fn run(&self, name: &str, arguments: &[&str]) -> Result<RunbookOutput> {
-        self.run_at(&self.endpoints(), name, arguments).await
+    /// Run a runbook, which must end with this status. Returns its output.
+    pub async fn run(&self, name: &str, arguments: &[&str], expected: i32) -> Result<String> {
+        self.run_with_statuses(name, arguments, &[expected]).await
     }
 
-    fn endpoints(&self) -> String {
-        let all: Vec<String> = self.cluster.nodes().iter().map(|node| node.address.to_string()).collect();
-        all.join(",")
+    /// Run a runbook, which must refuse with this message.
+    pub async fn check_refused(&self, name: &str, arguments: &[&str], message: &str) -> Result<()> {
+        let output = self.run(name, arguments, 3).await?;
+        ensure!(output.contains(message), "{name} does not say {message:?}:\n{output}");
+        Ok(())
     }
 
-    pub async fn run_at(&self, endpoints: &str, name: &str, arguments: &[&str]) -> Result<RunbookOutput> {
-        let started_at = std::time::Instant::now();
+    /// Run a runbook, which must end with one of these statuses.
+    pub async fn run_with_statuses(
+        &self,
+        name: &str,
+        arguments: &[&str],
+        expected: &[i32],
+    ) -> Result<String> {
         let script = workspace::root().join("docs/runbooks").join(name);
         let mut command = tokio::process::Command::new(script);
-        command.args(arguments).env("ELASTICKV_ENDPOINT", endpoints).env("EK_ADMIN", workspace::admin()?);
         command
-            .env("EK_NODE", self.dir.join("on-node"))
-            .env("REQUESTS", &self.dir)
-            .env("EK_PATIENCE", self.timeout.get());
+            .args(arguments)
+            .env("ELASTICKV_ENDPOINT", &self.endpoints)
+            .env("EK_ADMIN", workspace::admin()?);
+        command.env("EK_NODE", self.dir.join("on-node")).env("REQUESTS", &self.dir);
+        command.env("EK_PATIENCE", self.timeout.get());
         command.stdin(Stdio::null()).kill_on_drop(true);
         let output = tokio::select! {
             output = command.output() => output.with_context(|| format!("cannot run {name}"))?,
@@ -119,8 +114,8 @@ impl<'a> NodeControl<'a> {
         if status == 0 && !arguments.is_empty() && !arguments.contains(&"--help") {
             self.succeeded.borrow_mut().insert(name.to_owned());
         }
-        println!("{name} ended with {status} after {:.1?}", started_at.elapsed());
-        Ok(RunbookOutput { status, output })
+        ensure!(expected.contains(&status), "{name} ended with {status}, expected {expected:?}:\n{output}");
+        Ok(output)
     }
 
     /// Perform all requests. Returns only if there is an error.
@@ -193,14 +188,11 @@ pub async fn wait_until_ready(node: &Node) -> Result<()> {
 /// Replace the KEK flags of a node. A flag without a value, such as `--join`, is ignored, because new nodes already
 /// have it.
 fn set_kek_flags(process: &Process, settings: &[&str]) {
-    let pairs: Vec<&[&str]> = settings.chunks(2).filter(|pair| pair.len() == 2).collect();
-    if pairs.is_empty() {
-        return;
+    let (pairs, _) = settings.as_chunks::<2>();
+    if !pairs.is_empty() {
+        let flags = pairs.iter().map(|[name, value]| format!("{name}={value}").into());
+        replace_flags(process, &["--kek"], flags.collect());
     }
-    process.change(|config| {
-        config.arguments.retain(|argument| !argument.to_string_lossy().starts_with("--kek"));
-        config.arguments.extend(pairs.iter().map(|pair| format!("{}={}", pair[0], pair[1]).into()));
-    });
 }
 
 pub fn text(path: &Path) -> &str {
