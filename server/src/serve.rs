@@ -42,7 +42,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub fn run(config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     if config.encryption.enabled || config.tls.is_some() {
-        protect_memory();
+        protect_memory(config.encryption.enabled);
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(|error| {
         StopReason::refused("NoRuntime", error, "raise the limits for threads and open files")
@@ -53,9 +53,13 @@ pub fn run(config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     result
 }
 
-/// Keeps keys out of core dumps and swap.
-fn protect_memory() {
-    let memory = memory_protection::lock_memory();
+/// Keeps keys out of core dumps, and data keys out of swap. Locked memory cannot be returned to the operating system, so
+/// it is not locked for a TLS key, which is in a file anyway.
+fn protect_memory(has_data_keys: bool) {
+    let memory = match has_data_keys {
+        true => memory_protection::lock_memory().to_string(),
+        false => "not locked: encryption is disabled".to_owned(),
+    };
     match memory_protection::disable_core_dumps() {
         Ok(()) => {
             tracing::info!(%memory, "keys are kept out of core dumps and, if memory is locked, out of swap")

@@ -17,10 +17,13 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use elastickv_sys::task::{self, JoinHandle};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-const PIECE_BYTES: usize = 1024;
+/// A piece of the smallest size can start about eight calls. Pieces grow while they start no calls without an identity.
+const MIN_PIECE_BYTES: usize = 128;
+const MAX_PIECE_BYTES: usize = 1024;
 /// After a burst, a connection may start one call without an identity in each interval.
 const CALL_INTERVAL: Duration = Duration::from_millis(10);
 const BURST_CALLS: u32 = 32;
@@ -48,14 +51,17 @@ impl CallCounter {
 pub(super) struct ReadThrottle {
     /// The time at which the bucket will be full again.
     full_at: Instant,
+    piece_bytes: usize,
     /// Set once the bucket has run empty.
     closing: Option<Pin<Box<Sleep>>>,
-    must_yield: bool,
+    /// Ends when other tasks have had their turn. To return `Pending` once is not enough, because the HTTP/2 library
+    /// reads again, without yielding, after each call that it starts.
+    pause: Option<JoinHandle<()>>,
 }
 
 impl ReadThrottle {
     pub fn new() -> Self {
-        Self { full_at: Instant::now(), closing: None, must_yield: false }
+        Self { full_at: Instant::now(), piece_bytes: MIN_PIECE_BYTES, closing: None, pause: None }
     }
 
     pub fn poll_read(
@@ -68,23 +74,28 @@ impl ReadThrottle {
         if calls.is_lifted.load(Ordering::Relaxed) {
             return stream.poll_read(cx, into);
         }
-        let now = Instant::now();
-        self.full_at = self.full_at.max(now) + CALL_INTERVAL * calls.started.swap(0, Ordering::Relaxed);
+        if let Some(pause) = &mut self.pause {
+            let ended = ready!(Pin::new(pause).poll(cx));
+            self.pause = None;
+            ended?;
+        }
+        let (now, started) = (Instant::now(), calls.started.swap(0, Ordering::Relaxed));
+        self.full_at = self.full_at.max(now) + CALL_INTERVAL * started;
+        if self.full_at > now {
+            self.piece_bytes = MIN_PIECE_BYTES;
+        }
         if self.closing.is_none() && self.full_at > now + CALL_INTERVAL * BURST_CALLS {
             self.closing = Some(Box::pin(tokio::time::sleep(CLOSE_DELAY)));
         }
         if let Some(closing) = &mut self.closing {
             return closing.as_mut().poll(cx).map(|()| Err(io::ErrorKind::QuotaExceeded.into()));
         }
-        if std::mem::take(&mut self.must_yield) {
-            cx.waker().wake_by_ref();
-            return Poll::Pending;
-        }
-        let mut piece = ReadBuf::new(into.initialize_unfilled_to(into.remaining().min(PIECE_BYTES)));
+        let mut piece = ReadBuf::new(into.initialize_unfilled_to(into.remaining().min(self.piece_bytes)));
         ready!(stream.poll_read(cx, &mut piece))?;
         let read = piece.filled().len();
         into.advance(read);
-        self.must_yield = true;
+        self.piece_bytes = (self.piece_bytes + MIN_PIECE_BYTES).min(MAX_PIECE_BYTES);
+        self.pause = Some(task::spawn(tokio::task::yield_now()));
         Poll::Ready(Ok(()))
     }
 }
@@ -93,12 +104,14 @@ impl ReadThrottle {
 mod tests {
     use std::future::poll_fn;
 
+    use futures_util::FutureExt;
+
     use super::*;
 
     /// Starts calls, and then reads once from a connection that always has data.
     async fn read_after(throttle: &mut ReadThrottle, calls: &CallCounter, started: u32) -> io::Result<usize> {
         (0..started).for_each(|_| calls.record_anonymous_call());
-        let (mut stream, mut buffer) = (tokio::io::repeat(0), [0; 4 * PIECE_BYTES]);
+        let (mut stream, mut buffer) = (tokio::io::repeat(0), [0; 4 * MAX_PIECE_BYTES]);
         let mut into = ReadBuf::new(&mut buffer);
         poll_fn(|cx| throttle.poll_read(calls, Pin::new(&mut stream), cx, &mut into)).await?;
         Ok(into.filled().len())
@@ -107,10 +120,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_connection_is_closed_only_if_it_exceeds_the_rate() {
         let (mut throttle, calls) = (ReadThrottle::new(), CallCounter::default());
-        assert_eq!(read_after(&mut throttle, &calls, BURST_CALLS).await.unwrap(), PIECE_BYTES);
+        assert_eq!(read_after(&mut throttle, &calls, BURST_CALLS).await.unwrap(), MIN_PIECE_BYTES);
         for _ in 0..1000 {
             tokio::time::sleep(CALL_INTERVAL).await;
-            assert_eq!(read_after(&mut throttle, &calls, 1).await.unwrap(), PIECE_BYTES);
+            assert_eq!(read_after(&mut throttle, &calls, 1).await.unwrap(), MIN_PIECE_BYTES);
         }
         tokio::time::sleep(Duration::from_secs(3600)).await;
         let exceeded = Instant::now();
@@ -118,10 +131,20 @@ mod tests {
         assert_eq!(exceeded.elapsed(), CLOSE_DELAY);
     }
 
+    #[tokio::test]
+    async fn other_tasks_run_between_two_reads() {
+        let (mut throttle, calls) = (ReadThrottle::new(), CallCounter::default());
+        read_after(&mut throttle, &calls, 0).await.unwrap();
+        for _ in 0..3 {
+            assert!(read_after(&mut throttle, &calls, 0).now_or_never().is_none());
+        }
+        read_after(&mut throttle, &calls, 0).await.unwrap();
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_known_client_is_not_throttled() {
         let (mut throttle, calls) = (ReadThrottle::new(), CallCounter::default());
         calls.lift_throttle();
-        assert_eq!(read_after(&mut throttle, &calls, 1000).await.unwrap(), 4 * PIECE_BYTES);
+        assert_eq!(read_after(&mut throttle, &calls, 1000).await.unwrap(), 4 * MAX_PIECE_BYTES);
     }
 }

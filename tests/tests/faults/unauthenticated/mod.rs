@@ -4,10 +4,12 @@
 //! limits must fail.
 //!
 //! `ELASTICKV_SCALE=full cargo test --release --workspace --test faults unauthenticated -- --nocapture` runs for ten
-//! minutes with TLS and ten minutes without. On an idle machine, it also shows the latency of other callers.
+//! minutes with TLS and ten minutes without. It needs an idle machine, because it also checks the latency of
+//! other callers.
 
 mod attacks;
 
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -16,9 +18,8 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_tests::client::{Client, Consistency};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
-use elastickv_tests::scale;
-use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
+use elastickv_tests::{process, scale, test_slots};
 use futures_util::future::join_all;
 use hdrhistogram::Histogram;
 use tokio::sync::oneshot;
@@ -26,10 +27,9 @@ use tokio::sync::oneshot;
 use attacks::{Attack, AttackCounts, AttackTarget};
 
 /// The durations of the phases, in the short and in the full run.
-const BASELINE_SECONDS: (u64, u64) = (1, 20);
+const QUIET_SECONDS: (u64, u64) = (1, 60);
 const ATTACK_SECONDS: (u64, u64) = (4, 600);
 const FLOOD_SECONDS: (u64, u64) = (4, 15);
-const RECOVERY_SECONDS: (u64, u64) = (0, 30);
 /// The pause between two runs of an attack, as over a network. In the flood, there is no pause.
 const ROUND_TRIP: Duration = Duration::from_millis(10);
 /// The control run ends as soon as it has exceeded the limit.
@@ -37,6 +37,9 @@ const CONTROL_TIMEOUT: Duration = Duration::from_secs(30);
 const MIB: u64 = 1 << 20;
 /// A call takes more memory in a debug build.
 const MAX_MEMORY_GROWTH: u64 = if cfg!(debug_assertions) { 130 * MIB } else { 100 * MIB };
+/// The allocator keeps some freed memory for later use.
+const MAX_MEMORY_KEPT: u64 = 25 * MIB;
+const MAX_SLOWDOWN: f64 = 2.0;
 const MAX_LOG_GROWTH: usize = 1 << 20;
 const SAMPLING_INTERVAL: Duration = Duration::from_millis(50);
 /// Pause between two calls of the regular client.
@@ -46,28 +49,53 @@ const CLIENT_PAUSE: Duration = Duration::from_millis(5);
 async fn unauthenticated_callers_cannot_exhaust_memory_or_fill_the_log() -> Result<()> {
     let _slot = test_slots::acquire_all().await?;
     for (label, config) in [("with TLS", config().with_tls()), ("without TLS", config())] {
-        let cluster = config.start().await?;
-        let node = &cluster.nodes()[0];
-        let serve_for = async |duration| p99_during(&node.client(), tokio::time::sleep(duration)).await;
-        let baseline = serve_for(seconds(BASELINE_SECONDS)).await?;
-        let (memory, log) = (node.process.resident_bytes()?, node.process.log().len());
-        println!("{label}: p99 {baseline:.1?} and {} MiB before the attacks", memory / MIB);
-        for (pause, duration) in [(ROUND_TRIP, ATTACK_SECONDS), (Duration::ZERO, FLOOD_SECONDS)] {
-            let limit = memory + MAX_MEMORY_GROWTH;
-            let (peak, p99) = run_attacks(&cluster, pause, seconds(duration), limit).await?;
-            let (growth, ratio) = (peak.saturating_sub(memory) / MIB, p99.div_duration_f64(baseline));
-            println!(
-                "{label}, pauses of {pause:?}: up to {growth} MiB more, p99 {p99:.1?} ({ratio:.2} times)"
-            );
-            ensure!(peak < limit, "memory grew by {growth} MiB");
+        println!("{label}:");
+        let (attacked, twin) = (config.clone().start().await?, config.start().await?);
+        let twin_client = twin.nodes()[0].client();
+        let mut result = Ok(());
+        latencies_during(&twin_client, async { result = check_attacks(&attacked, &twin).await }).await?;
+        result?;
+        attacked.finish().await?;
+        twin.finish().await?;
+    }
+    Ok(())
+}
+
+/// The writes of the regular client need memory too. `twin` gets such writes but no attacks, and shows how much.
+async fn check_attacks(cluster: &Cluster, twin: &Cluster) -> Result<()> {
+    let node = &cluster.nodes()[0];
+    let serve_quietly =
+        async || latencies_during(&node.client(), tokio::time::sleep(seconds(QUIET_SECONDS))).await;
+    let before = serve_quietly().await?;
+    let (memory, log) = (node.process.resident_bytes()?, node.process.log().len());
+    println!("before the attacks: {} MiB, p99 {:.1?}", memory / MIB, p99(&before));
+    let limit = memory + MAX_MEMORY_GROWTH;
+    let mut p99_under_attack = Duration::ZERO;
+    for (pause, duration) in [(ROUND_TRIP, ATTACK_SECONDS), (Duration::ZERO, FLOOD_SECONDS)] {
+        let (peak, p99) = run_attacks(cluster, pause, seconds(duration), limit).await?;
+        println!("pauses of {pause:?}: up to {} MiB, p99 {p99:.1?}", peak / MIB);
+        ensure!(peak < limit, "memory grew by {} MiB", (peak - memory) / MIB);
+        if pause == ROUND_TRIP {
+            p99_under_attack = p99;
         }
-        let p99 = serve_for(seconds(RECOVERY_SECONDS)).await?;
-        let remaining = node.process.resident_bytes()?.saturating_sub(memory);
-        println!("{label}, after the attacks: {} MiB more, p99 {p99:.1?}", remaining / MIB);
-        let log_growth = node.process.log().len() - log;
-        println!("{label}: {} KiB of log", log_growth >> 10);
-        ensure!(log_growth < MAX_LOG_GROWTH, "the log grew by {} KiB", log_growth >> 10);
-        cluster.finish().await?;
+    }
+    let after = serve_quietly().await?;
+    let (memory, twin_memory) = (node.process.resident_bytes()?, twin.nodes()[0].process.resident_bytes()?);
+    println!(
+        "after the attacks: {} MiB (twin: {} MiB), p99 {:.1?}",
+        memory / MIB,
+        twin_memory / MIB,
+        p99(&after)
+    );
+    // The usual latency changes over time, with the size of the store and the speed of the disk.
+    let slowdown = p99_under_attack.div_duration_f64(p99(&(before + after)));
+    let log_growth = node.process.log().len() - log;
+    println!("p99 under attack: {slowdown:.2} times its usual value; {} KiB of log", log_growth >> 10);
+    ensure!(log_growth < MAX_LOG_GROWTH, "the log grew too much");
+    // The short run has too few calls for a p99, and does not wait for the allocator.
+    if scale::pick(false, true) {
+        ensure!(slowdown <= MAX_SLOWDOWN, "other callers were too slow");
+        ensure!(memory < twin_memory + MAX_MEMORY_KEPT, "the memory was not released");
     }
     Ok(())
 }
@@ -113,18 +141,18 @@ async fn run_attacks(
         anyhow::Ok(peak)
     };
     let mut peak = Ok(0);
-    let p99 = p99_during(&node.client(), async { peak = watch.await }).await;
+    let latencies = latencies_during(&node.client(), async { peak = watch.await }).await;
     running.store(false, Ordering::Relaxed);
     for AttackCounts { attack, runs, terminated } in attackers.await?? {
         ensure!(runs > 0, "{attack:?} never ran");
         println!("  {attack:?}: ran {runs} times, {terminated} of them terminated by the node");
     }
     wait::until("the node to serve unauthenticated callers again", TIMEOUT, || target.check_health()).await?;
-    Ok((peak?, p99?))
+    Ok((peak?, p99(&latencies?)))
 }
 
 /// Real attackers do not share a thread with the regular client, and use the CPUs of another machine. These get a
-/// thread of their own, with the lowest priority.
+/// thread of their own, which runs only while a CPU is idle.
 fn start_attackers(
     target: &AttackTarget,
     pause: Duration,
@@ -132,7 +160,8 @@ fn start_attackers(
 ) -> oneshot::Receiver<Result<Vec<AttackCounts>>> {
     let attacks = Attack::ALL.map(|attack| attack.repeat(target.clone(), pause, running.clone()));
     let run = || {
-        rustix::process::setpriority_process(Some(rustix::thread::gettid()), 19)?;
+        let thread = rustix::thread::gettid().as_raw_pid().to_string();
+        process::run(Command::new("chrt").args(["--idle", "--pid", "0", &thread]))?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         Ok(runtime.block_on(join_all(attacks)))
     };
@@ -141,8 +170,8 @@ fn start_attackers(
     receiver
 }
 
-/// The p99 latency of writes and reads until `workload` has finished.
-async fn p99_during(client: &Client, workload: impl Future<Output = ()>) -> Result<Duration> {
+/// The latencies of writes and reads in microseconds, until `workload` has finished.
+async fn latencies_during(client: &Client, workload: impl Future<Output = ()>) -> Result<Histogram<u64>> {
     let mut latencies = Histogram::<u64>::new(3)?;
     let calls = async {
         for number in 0_u64.. {
@@ -158,5 +187,9 @@ async fn p99_during(client: &Client, workload: impl Future<Output = ()>) -> Resu
         failed = calls => failed?,
         () = workload => {}
     }
-    Ok(Duration::from_micros(latencies.value_at_quantile(0.99)))
+    Ok(latencies)
+}
+
+fn p99(latencies: &Histogram<u64>) -> Duration {
+    Duration::from_micros(latencies.value_at_quantile(0.99))
 }
