@@ -375,6 +375,18 @@ fn warns_of_a_key_in_the_environment() {
 }
 
 #[test]
+fn kms_test_is_an_alias_of_kms_check() {
+    admin("kms test env:TRIAL_KEK").env("TRIAL_KEK", "aa".repeat(32)).ends_with(0);
+}
+
+#[test]
+fn only_a_key_in_a_kms_has_a_policy() {
+    let result = admin("kms policy vault-transit://transit/elastickv").ends_with(0);
+    assert!(result["data"]["policy"].as_str().unwrap().contains("transit/decrypt/elastickv"), "{result}");
+    admin("kms policy file:/etc/elastickv/kek").assert().code(2);
+}
+
+#[test]
 fn compares_the_short_ids_of_names() {
     admin("encryption probe-node-id n1 n2 n3").assert().code(0);
     admin("encryption probe-node-id").assert().code(2);

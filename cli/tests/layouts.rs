@@ -12,12 +12,12 @@ use elastickv_admin::model::encryption::{ResyncKey, ResyncReport};
 use elastickv_admin::model::{
     BackupKeysReport, BackupProof, BackupReport, CommandFacts, Credential, CredentialReport, Decimal,
     DeleteRangeReport, DemoReport, DigestReport, DigestRow, DisplayBytes, DrainReport, ExplainReport,
-    ExportReport, FinishedCommand, GetReport, ImportReport, KekCheckReport, KekMadeReport, KekSchemesReport,
-    KeyHistoryReport, KeyValuePair, LeaderTransferReport, LeakFinding, LeakReport, MemberRow, MembersReport,
-    MembershipChangeReport, MembershipStep, Millis, NeededKey, NodeIdsReport, PutReport, RecoverReport,
-    Report, RestoreReport, ScanReport, SnapshotReport, SnapshotRow, StageView, StatusReport, Strictness,
-    SurvivorRow, TxnReport, TxnRow, TxnVerb, VersionRow, WaitReport, WritesView, envelope, status_warnings,
-    utc,
+    ExportReport, FinishedCommand, GetReport, ImportReport, KekCheckReport, KekMadeReport, KekPolicyReport,
+    KekSchemesReport, KeyHistoryReport, KeyValuePair, LeaderTransferReport, LeakFinding, LeakReport,
+    MemberRow, MembersReport, MembershipChangeReport, MembershipStep, Millis, NeededKey, NodeIdsReport,
+    PutReport, RecoverReport, Report, RestoreReport, ScanReport, SnapshotReport, SnapshotRow, StageView,
+    StatusReport, Strictness, SurvivorRow, TxnReport, TxnRow, TxnVerb, VersionRow, WaitReport, WritesView,
+    envelope, status_warnings, utc,
 };
 use elastickv_admin::notation::Notation;
 use elastickv_admin::schema::KINDS;
@@ -66,6 +66,11 @@ fn wrapping_keys() {
     check_report("kms-check", found(true));
     check_report("kms-check-unbound", found(false));
     check_report("kms-list-schemes", KekSchemesReport::default());
+    let policy = "path \"transit/decrypt/elastickv\" { capabilities = [\"update\"] }\n".to_owned();
+    check_report(
+        "kms-policy",
+        KekPolicyReport { uri: "vault-transit://transit/elastickv".to_owned(), policy },
+    );
 }
 
 #[test]

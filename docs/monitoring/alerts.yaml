@@ -130,6 +130,12 @@ groups:
         annotations:
           summary: "unwrapping a key with the KEK takes {{ $labels.instance }} more than two seconds"
           action: "Node starts and key rotations are delayed. Test the KEK: elastickv-admin kms check URI"
+      - alert: ElastickvKekCallsFail
+        expr: sum by (job, instance, provider) (increase(elastickv_encryption_kek_call_seconds_count{outcome=~"unavailable|failed"}[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "calls of {{ $labels.instance }} to its KEK ({{ $labels.provider }}) fail"
+          action: "Do not restart nodes until this is fixed. Test the KEK on that machine: elastickv-admin kms check URI"
       - alert: ElastickvRewriteStands
         expr: elastickv_encryption_rewrite_remaining_rows > 0 and changes(elastickv_encryption_rewrite_rows_total[30m]) == 0
         for: 30m

@@ -5,6 +5,8 @@
 #: node with the new KEK only. NEW_KEK and OLD_KEK are URIs such as file:/etc/elastickv/kek-2. This machine must be
 #: able to read the new KEK. Keep the old KEK as long as a backup needs it (elastickv-admin backup needs-keys).
 #:
+#: If an alias in a KMS was moved, NEW_KEK is the alias, and OLD_KEK is the URI with the permanent id of the old key.
+#:
 #: The runbook can be repeated; it restarts only nodes that need it. The last line of the output names the KEK in use.
 #: Read it before you destroy a KEK.
 #:
@@ -16,10 +18,23 @@ set -eu
 arguments 3 "$@"
 cluster=$1 new=$2 old=$3
 right_cluster
-version=$(ask /data/kek/version kms check "$new")
-# The version also matches for a copy of the key. This machine may be unable to read the old KEK.
-was=$(ask /data/kek/version kms check "$old" 2>/dev/null) || was=""
+# A label is "VERSION KEY". In a KMS, the version identifies only the URI, and the key is the permanent id.
+label=$(ask '/data/kek/{version,key}' kms check "$new")
+# This machine may be unable to read the old KEK.
+old_label=$(ask '/data/kek/{version,key}' kms check "$old" 2>/dev/null) || old_label=""
+version=${label%% *} was=${old_label%% *}
+# The version also matches for a copy of a file. The permanent id also matches for an alias.
 [ "$version" != "$was" ] || refuse "both are the same wrapping key"
+case $new in
+file:* | env:*) ;;
+*) [ "${label#* }" != "${old_label#* }" ] || refuse "both are the same wrapping key" ;;
+esac
+
+# Prints the labels of the DEKs that are not wrapped with the new KEK. Retired DEKs have no label.
+other_labels() {
+    labels=$(ask '/data/keys/*/{kek/version,kek/key}' encryption keys list) || return
+    printf '%s\n' "$labels" | grep -vxF -e "$label" -e '- -' || :
+}
 
 # with NAME: prints "VERSION PREVIOUS_VERSION" of the KEKs that the member uses.
 with() {
@@ -29,23 +44,32 @@ with() {
 # With both KEKs, a member can start no matter which one wrapped its DEKs.
 all_in_service start --kek "$new" --kek-previous "$old"
 changed=""
+others=$(other_labels)
+
+# prepared VERSION PREVIOUS_VERSION: whether a member has the new KEK, and also the old one if a DEK needs it. After
+# an alias was moved, a member has the new version without a restart.
+prepared() {
+    [ "$1" = "$version" ] || return 1
+    [ -n "$others" ] || return 0
+    [ "$2" != - ] && [ "$2" = "${was:-$2}" ]
+}
 order=$(in_order)
 for name in $order; do
     has=$(with "$name")
-    case $has in
-    "$version "*) say "$name has the new KEK already" ;;
-    *)
+    if prepared "${has% *}" "${has#* }"; then
+        say "$name has the new KEK already"
+    else
         restarted "$name" --kek "$new" --kek-previous "$old"
         changed=yes
-        ;;
-    esac
+    fi
 done
 
-wrapped=$(ask '/data/keys/*/kek/version' encryption keys list)
-others=$(printf '%s\n' "$wrapped" | awk -v version="$version" '$1 != "" && $1 != version' | wc -l)
-if [ "$others" -gt 0 ]; then
+others=$(other_labels)
+if [ -n "$others" ]; then
     change encryption rewrap-deks
     changed=yes
+    others=$(other_labels)
+    [ -z "$others" ] || refuse "a DEK is not wrapped with the new KEK; see '$EK_ADMIN encryption keys list'"
 fi
 
 # Old logs and snapshots may still need the old KEK (warning EK-1509). This is known only if all members answer.

@@ -184,9 +184,13 @@ pub struct Flags {
     /// Prepare this node for encryption; the cluster decides what is encrypted. Requires --kek.
     #[arg(long, env = "ELASTICKV_ENCRYPTION_ENABLED")]
     pub encryption_enabled: bool,
-    /// Key encryption key (KEK), which encrypts the data encryption keys (DEKs): file:/path, or env:NAME for tests.
-    #[arg(long, env = "ELASTICKV_KEK", value_name = "URI")]
+    /// Key encryption key (KEK), which encrypts the data encryption keys (DEKs): file:/path, a KMS URI (aws-kms://,
+    /// gcp-kms://, vault-transit:// or azure-kv://), or env:NAME for tests.
+    #[arg(long, alias = "kekUri", env = "ELASTICKV_KEK", value_name = "URI")]
     pub kek: Option<String>,
+    /// The same as --kek file:PATH.
+    #[arg(long = "kekFile", value_name = "PATH", conflicts_with = "kek", hide = true)]
+    pub kek_file: Option<String>,
     /// Previous KEK, while the KEK is being replaced; required until all DEKs are wrapped with the new KEK.
     #[arg(long, env = "ELASTICKV_KEK_PREVIOUS", value_name = "URI")]
     pub kek_previous: Option<String>,
@@ -238,7 +242,7 @@ mod tests {
     /// Hides the flags for tests, and the subcommands, which have no manual pages.
     fn manual() -> Vec<u8> {
         let shown = |arg: clap::Arg| {
-            let hidden = arg.get_long().is_some_and(|flag| flag.starts_with("testing"));
+            let hidden = arg.is_hide_set() || arg.get_long().is_some_and(|flag| flag.starts_with("testing"));
             arg.hide(hidden)
         };
         let command = Cli::command().version(env!("CARGO_PKG_VERSION")).mut_args(shown);
@@ -250,6 +254,15 @@ mod tests {
         // Keep the line breaks of the examples.
         let page = page.replacen(".SH EXTRA\n", ".SH NOTES AND EXAMPLES\n.nf\n", 1);
         page.replacen(".SH VERSION\n", ".fi\n.SH VERSION\n", 1).into_bytes()
+    }
+
+    #[test]
+    fn the_kek_flag_has_other_spellings() {
+        for flag in ["--kek=file:/kek", "--kekUri=file:/kek", "--kekFile=/kek"] {
+            let given = Cli::command().try_get_matches_from(["elastickv", flag]).unwrap();
+            let settings = ServerSettings::gather(None, &given).unwrap();
+            assert_eq!(settings.get(SettingName::Kek), Some("file:/kek"), "{flag}");
+        }
     }
 
     #[test]

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use elastickv_consensus::Membership;
 use elastickv_keyring::Keystore;
 use elastickv_lifecycle::Keks;
+use elastickv_sys::random::SharedRandom;
 use elastickv_types::KekLabel;
 
 use crate::peers::Peers;
@@ -29,9 +30,15 @@ pub struct KeyManager {
 
 impl KeyManager {
     /// Starts the background tasks. `stored` is the membership in the store.
-    pub fn start(store: Arc<Keystore>, keks: Keks, peers: Arc<Peers>, stored: Membership) -> Self {
+    pub fn start(
+        store: Arc<Keystore>,
+        keks: Keks,
+        peers: Arc<Peers>,
+        stored: Membership,
+        random: SharedRandom,
+    ) -> Self {
         let key_peers = KeyPeers::new(peers, stored);
-        let opener = KeyOpener::start(store.clone(), keks.clone(), key_peers.clone());
+        let opener = KeyOpener::start(store.clone(), keks.clone(), key_peers.clone(), random);
         let writers = WriterRegistrar::new(store.clone(), key_peers);
         Self { store, keks, opener, writers }
     }

@@ -23,6 +23,8 @@ use crate::convert::millis;
 /// by this program. `lsm_tree::compaction` warns when a compaction waits for another one, which is normal.
 const LIBRARY_LEVELS: &str =
     "openraft=error,h2=error,fjall=warn,lsm_tree=warn,lsm_tree::compaction=error,rustls=warn";
+/// The libraries that call a KMS can log tokens and keys. The configured level cannot enable them.
+const SILENT_LIBRARIES: &str = "ureq=off,ureq_proto=off,reqsign=off";
 /// The names of all crates of this program begin with this.
 const OWN_PREFIX: &str = "elastickv";
 const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
@@ -131,8 +133,8 @@ impl Logs {
 
 /// Audit lines are written at any level.
 fn filter(directives: &str) -> EnvFilter {
-    let text = format!("{LIBRARY_LEVELS},{directives},{}=info", crate::audit::TARGET);
-    EnvFilter::try_new(text).unwrap_or_else(|_| EnvFilter::new("info"))
+    let text = format!("{LIBRARY_LEVELS},{directives},{SILENT_LIBRARIES},{}=info", crate::audit::TARGET);
+    EnvFilter::try_new(text).unwrap_or_else(|_| EnvFilter::new(format!("info,{SILENT_LIBRARIES}")))
 }
 
 /// Parses one level for all modules of this program, or levels for single modules.

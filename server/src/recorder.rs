@@ -6,7 +6,8 @@ mod stages;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_lifecycle::{EncryptionMetrics, GateCheck, JobPart};
+use elastickv_lifecycle::{EncryptionMetrics, GateCheck, JobPart, KekCall};
+use elastickv_sys::clock::SharedClock;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -26,7 +27,11 @@ pub struct MetricsRecorder {
     refused: Family<Label, Counter>,
     slow: Family<Label, Counter>,
     pub stages: Arc<StageTimings>,
+    clock: SharedClock,
     kek_unwraps: Histogram,
+    kek_calls: Family<[(&'static str, String); 3], Histogram>,
+    /// Unix time in milliseconds.
+    kek_last_success: Mutex<Option<u64>>,
     gate_refusals: Family<Label<&'static str>, Counter>,
     rewrite_rows: Counter,
     rewrite_bytes: Counter,
@@ -41,13 +46,21 @@ impl EncryptionMetrics for MetricsRecorder {
         self.gate_refusals.get_or_create(&[("check", check.name())]).inc();
     }
 
-    fn kek_called(&self, took: Duration) {
-        self.kek_unwraps.observe(took.as_secs_f64());
+    fn kek_called(&self, KekCall { provider, operation, outcome, took }: KekCall) {
+        if operation == "unwrap" {
+            self.kek_unwraps.observe(took.as_secs_f64());
+        }
+        if outcome == "ok" {
+            *self.kek_last_success.lock() = Some(self.clock.unix_ms());
+        }
+        let labels = [("provider", provider), ("operation", operation.into()), ("outcome", outcome.into())];
+        self.kek_calls.get_or_create(&labels).observe(took.as_secs_f64());
     }
 }
 
 impl MetricsRecorder {
-    pub fn new() -> Self {
+    pub fn new(clock: SharedClock) -> Self {
+        let kek_histogram: fn() -> Histogram = || Histogram::new(exponential_buckets(0.000_1, 2.0, 18));
         let call_histogram: fn() -> Histogram = || Histogram::new(exponential_buckets(0.000_05, 2.0, 18));
         let stage_histogram: fn() -> Histogram = || Histogram::new(exponential_buckets(0.000_01, 2.0, 20));
         let (stages, cutover_pause) = (Family::new_with_constructor(stage_histogram), stage_histogram());
@@ -57,7 +70,10 @@ impl MetricsRecorder {
             refused: Family::default(),
             slow: Family::default(),
             stages: Arc::new(StageTimings::new(&stages, cutover_pause.clone())),
-            kek_unwraps: Histogram::new(exponential_buckets(0.000_1, 2.0, 18)),
+            clock,
+            kek_unwraps: kek_histogram(),
+            kek_calls: Family::new_with_constructor(kek_histogram),
+            kek_last_success: Mutex::default(),
             gate_refusals: Family::default(),
             rewrite_rows: Counter::default(),
             rewrite_bytes: Counter::default(),
@@ -75,6 +91,8 @@ impl MetricsRecorder {
         registry.register("slow_requests", help, recorder.slow.clone());
         let help = "Time to unwrap a DEK with the KEK";
         registry.register("encryption_kek_unwrap_seconds", help, recorder.kek_unwraps.clone());
+        let help = "Duration of calls to the KEK, by provider, operation and outcome";
+        registry.register("encryption_kek_call_seconds", help, recorder.kek_calls.clone());
         let help = "Refused encryption operations, by failed preflight check";
         registry.register("encryption_gate_refusals", help, recorder.gate_refusals.clone());
         let help = "Rows encrypted again by rewrites";
@@ -82,6 +100,10 @@ impl MetricsRecorder {
         let help = "Bytes of the rows encrypted again by rewrites";
         registry.register("encryption_rewrite_bytes", help, recorder.rewrite_bytes.clone());
         recorder
+    }
+
+    pub fn kek_last_success_ms(&self) -> Option<u64> {
+        *self.kek_last_success.lock()
     }
 
     pub fn record_call(&self, path: &str, took: Duration) {

@@ -17,11 +17,16 @@ const STRICT_VARIABLE: &str = "ELASTICKV_STRICT";
 
 /// The Python interpreter with all requirements installed, or `None` if the test should be skipped.
 pub fn environment() -> Result<Option<PathBuf>> {
-    match find_or_create() {
-        Ok(interpreter) => Ok(Some(interpreter)),
+    or_skip("Python", find_or_create())
+}
+
+/// Turns the error about a missing tool into a message, unless `ELASTICKV_STRICT` is set.
+pub(crate) fn or_skip(tool: &str, found: Result<PathBuf>) -> Result<Option<PathBuf>> {
+    match found {
+        Ok(program) => Ok(Some(program)),
         Err(error) if std::env::var_os(STRICT_VARIABLE).is_some() => Err(error),
         Err(error) => {
-            eprintln!("SKIPPED: this test needs Python: {error:#}");
+            eprintln!("SKIPPED: this test needs {tool}: {error:#}");
             Ok(None)
         }
     }
@@ -47,8 +52,9 @@ fn find_or_create() -> Result<PathBuf> {
         create_venv()?;
     }
     let mut pip = Command::new(&interpreter);
-    pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r"]).arg(&requirements);
-    run(&mut pip)?;
+    // Tests import few of the installed modules, so compiling all of them would waste time.
+    pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile", "-r"]);
+    run(pip.arg(&requirements))?;
     fs::write(&installed, required).context("cannot record the installed requirements")?;
     Ok(interpreter)
 }

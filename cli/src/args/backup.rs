@@ -100,7 +100,7 @@ pub struct VerifyArgs {
     #[arg(value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub dir: PathBuf,
 
-    /// Location of the KEK: file:/path or env:NAME
+    /// Location of the KEK: file:/path, env:NAME or a KMS URI
     // Not parsed by clap: a user may pass the secret itself by mistake, and clap would print the value in its error.
     #[arg(long, value_name = "URI", value_hint = ValueHint::Other)]
     pub kek: Option<String>,
@@ -139,7 +139,7 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "NAME")]
     pub cluster_name: ClusterName,
 
-    /// Location of the KEK, file:/path or env:NAME; required if the backup contains DEKs
+    /// Location of the KEK: file:/path, env:NAME or a KMS URI; required if the backup contains DEKs
     #[arg(long, value_name = "URI", value_hint = ValueHint::Other)]
     pub kek: Option<String>,
 

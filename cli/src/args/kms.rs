@@ -3,8 +3,12 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueHint};
+use elastickv_kek::kms::KmsService;
 
-const LEGEND: &str = "\
+fn legend() -> String {
+    let kms_uris = KmsService::ALL.map(KmsService::uri_template).join("\n  ");
+    format!(
+        "\
 Terms:
   KEK       key encryption key: wraps (encrypts) the DEKs, and is stored outside of
             the data directories. If you lose the KEK, you lose the data.
@@ -17,12 +21,17 @@ Locations of a KEK:
   env:NAME     64 hex digits or Base64 in a variable; only for tests, because other users of the
                machine may be able to read it
 
+A KEK can also stay in a key management service (KMS):
+  {kms_uris}
+
 Examples:
   elastickv-admin kms generate /etc/elastickv/kek
-  elastickv-admin kms check file:/etc/elastickv/kek";
+  elastickv-admin kms check file:/etc/elastickv/kek"
+    )
+}
 
 #[derive(Subcommand, Debug, Clone)]
-#[command(after_help = LEGEND)]
+#[command(after_help = legend())]
 pub enum KmsCommand {
     /// Create a KEK in a new file that only its owner can use; never overwrites a file
     #[command(after_help = "\
@@ -35,9 +44,11 @@ Examples:
     Generate(GenerateArgs),
 
     /// Test a KEK: wrap and unwrap a random key, and check that other clusters cannot use the wrapped key
-    #[command(after_help = "\
+    #[command(
+        alias = "test",
+        after_help = "\
 Run this command on the machine of the server, as the user of the server. The
-command does not contact a cluster.
+command does not contact a cluster. `kms test` is an alias.
 
 A wrapped key is valid only for one cluster, key id and purpose. The command
 also tries to unwrap its test key with a wrong cluster, key id or purpose. These
@@ -46,8 +57,19 @@ KEK cannot be used.
 
 Examples:
   elastickv-admin kms check file:/etc/elastickv/kek
-  elastickv-admin kms check env:TRIAL_KEK -o json | jq .data.wrap_ms")]
+  elastickv-admin kms check vault-transit://transit/elastickv
+  elastickv-admin kms check env:TRIAL_KEK -o json | jq .data.wrap_ms"
+    )]
     Check(KekCheckArgs),
+
+    /// Print the minimal permissions that a node needs for a key in a KMS
+    #[command(after_help = "\
+The output has the form that the tools of the KMS accept. The command does not
+contact the KMS.
+
+Examples:
+  elastickv-admin kms policy vault-transit://transit/elastickv | vault policy write elastickv -")]
+    Policy(KekPolicyArgs),
 
     /// List the supported locations of a KEK
     #[command(after_help = "Examples:\n  elastickv-admin kms list-schemes")]
@@ -63,8 +85,15 @@ pub struct GenerateArgs {
 
 #[derive(Args, Debug, Clone)]
 pub struct KekCheckArgs {
-    /// Location of the KEK: file:/path or env:NAME
+    /// Location of the KEK: file:/path, env:NAME or a KMS URI
     // Not parsed by clap: a user may pass the secret itself by mistake, and clap would print the value in its error.
+    #[arg(value_name = "URI", value_hint = ValueHint::Other)]
+    pub uri: String,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct KekPolicyArgs {
+    /// URI of the key in the KMS; `kms list-schemes` shows the forms
     #[arg(value_name = "URI", value_hint = ValueHint::Other)]
     pub uri: String,
 }

@@ -51,7 +51,7 @@ pub struct RecoverArgs {
     #[arg(long, value_name = "NAME")]
     pub cluster_name: Option<ClusterName>,
 
-    /// Location of the KEK, file:/path or env:NAME; required if the cluster has DEKs
+    /// Location of the KEK: file:/path, env:NAME or a KMS URI; required if the cluster has DEKs
     #[arg(long, value_name = "URI", value_hint = ValueHint::Other)]
     pub kek: Option<String>,
 

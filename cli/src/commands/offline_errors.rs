@@ -7,7 +7,7 @@ use elastickv_keyring::{KeyringError, Remedy};
 use elastickv_offline::DataDirError;
 use elastickv_offline::backup::{BackupError, RekeyError};
 
-use crate::error::{CliError, Code};
+use crate::error::{Blocker, CliError, Code};
 
 impl From<DataDirError> for CliError {
     fn from(error: DataDirError) -> Self {
@@ -46,7 +46,13 @@ impl From<KekError> for CliError {
             transient if transient.is_transient() => Code::KekUnavailable,
             _ => Code::KekUnusable,
         };
-        CliError::new(code, error.to_string())
+        let blocking = match &error {
+            KekError::Kms { uri, error } => {
+                vec![Blocker::new(uri.to_string(), format!("{:?}", error.problem))]
+            }
+            _ => Vec::new(),
+        };
+        CliError::new(code, error.to_string()).blocked_by(blocking)
     }
 }
 

@@ -28,7 +28,9 @@ pub async fn run(session: &Session, ui: &Ui, args: &RecoverArgs) -> CommandResul
         survivors.into_iter().next().ok_or_else(|| CliError::new(Code::Usage, "no directory given"))?;
     if best.has_keys && kek.is_none() {
         let text = format!("cluster {} has DEKs, but no KEK was given", plan.cluster_name);
-        return Err(CliError::new(Code::Usage, text).hint("add the KEK of its nodes: --kek file:/path"));
+        return Err(
+            CliError::new(Code::Usage, text).hint("add the KEK of its nodes: --kek file:/path, or a KMS URI")
+        );
     }
     let canonical = |path: &PathBuf| std::fs::canonicalize(path).ok();
     if args.survivors.iter().filter_map(canonical).any(|dir| Some(dir) == canonical(data_dir)) {

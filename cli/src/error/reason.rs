@@ -92,6 +92,7 @@ reasons! {
     UnknownOperation: UnknownOperation OperationNotRunning;
     KekMismatch: KekMismatch;
     KekUnavailable: KekUnavailable;
+    KekUnusable: KekRefused;
     NotCapable: EncryptionUnsupported EncryptionNotEnabled PeerNotEncryptionCapable
         PeerNotEncryptionRegistered;
     DataDirRolledBack: DataDirRolledBack LocalEpochRollback;

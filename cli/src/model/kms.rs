@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use elastickv_kek::kms::KmsService;
 use elastickv_types::KekLabel;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Serialize;
 
 use super::Report;
+use crate::args::OutputFormat;
 use crate::output::ColumnVisibility::{Always, IfRoom};
 use crate::output::{Cell, Grid, Table, Tone};
 
@@ -99,6 +101,25 @@ impl Report for KekCheckReport {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+pub struct KekPolicyReport {
+    pub uri: String,
+    /// The minimal permissions of a node, in the form that the tools of the KMS accept.
+    pub policy: String,
+}
+
+impl Report for KekPolicyReport {
+    const KIND: &'static str = "KekPolicy";
+
+    fn table(&self) -> Table {
+        Table::new()
+    }
+
+    fn verbatim(&self, _format: OutputFormat) -> Option<Vec<u8>> {
+        Some(self.policy.clone().into_bytes())
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct KekSchemesReport {
     pub schemes: Vec<KekScheme>,
 }
@@ -113,12 +134,20 @@ pub struct KekScheme {
 impl Default for KekSchemesReport {
     fn default() -> Self {
         let scheme = |scheme, example, what| KekScheme { scheme, example, what };
-        Self {
-            schemes: vec![
-                scheme("file", "file:/etc/elastickv/kek", "32 bytes in a file with mode 0600 or 0400"),
-                scheme("env", "env:TRIAL_KEK", "hex or Base64 in a variable; only for tests"),
-            ],
-        }
+        let local = [
+            scheme("file", "file:/etc/elastickv/kek", "32 bytes, mode 0600/0400"),
+            scheme("env", "env:TRIAL_KEK", "hex or Base64, for tests"),
+        ];
+        let kms = KmsService::ALL.map(|service| {
+            let what = match service {
+                KmsService::Aws => "a key in AWS KMS",
+                KmsService::Gcp => "a key in Google Cloud KMS",
+                KmsService::Vault => "a transit key in Vault",
+                KmsService::Azure => "a key in Azure Key Vault",
+            };
+            scheme(service.scheme(), service.uri_template(), what)
+        });
+        Self { schemes: local.into_iter().chain(kms).collect() }
     }
 }
 
@@ -129,7 +158,7 @@ impl Report for KekSchemesReport {
         let grid = Grid::of(&self.schemes)
             .left("SCHEME", Always, |row| row.scheme)
             .left("EXAMPLE", IfRoom(1), |row| row.example)
-            .left("WHAT", Always, |row| row.what);
+            .left("WHAT", IfRoom(2), |row| row.what);
         Table::new().grid(grid)
     }
 }

@@ -38,7 +38,8 @@ pub use demo::{DemoReport, StageView, WritesView};
 pub use digest::{DigestReport, DigestRow};
 pub use history::{KeyHistoryReport, VersionRow};
 pub use kms::{
-    KekCheckReport, KekMadeReport, KekScheme, KekSchemesReport, kek_label, optional_kek_label, precise_ms,
+    KekCheckReport, KekMadeReport, KekPolicyReport, KekScheme, KekSchemesReport, kek_label,
+    optional_kek_label, precise_ms,
 };
 pub use kv::{DeleteReport, DisplayBytes, GetReport, KeyValuePair, PutReport, ScanReport};
 pub use kv_watch::{KeyWatchReport, LockReport, WatchedChange};

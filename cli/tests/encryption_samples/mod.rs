@@ -95,6 +95,7 @@ fn member_facts(name: &str, epoch: u32) -> v1::MemberFacts {
         ],
         groups: vec![v1::MemberGroup { group_id: 1, applied_index: 184_302, ..v1::MemberGroup::default() }],
         unix_ms: NOW,
+        kek_last_success_ms: Some(NOW - DAY_MS),
         syncs_directories: true,
         ..v1::MemberFacts::default()
     }

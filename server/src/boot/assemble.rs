@@ -146,7 +146,7 @@ pub async fn assemble(
     checks::check_cluster_name(&config, &identity)?;
     checks::check_has_data(&files, &dir, &identity)?;
     config.encryption.check()?;
-    let metrics = Arc::new(MetricsRecorder::new());
+    let metrics = Arc::new(MetricsRecorder::new(clock.clone()));
     let keks = load_keks(&config, &random, metrics.clone())?;
     startup.set_identity(&identity, config.encryption.enabled);
     let space = DiskSpaceMonitor::new(files.clone(), dir.clone(), config.storage_reserve)
@@ -175,7 +175,7 @@ pub async fn assemble(
     if let Some(StartedKeys { store, keks, members, control, rebuilds }) = started_keys {
         startup.set_start_info(StartInfo { token: store.load_token(), control, members: members.clone() });
         let rebuilds = rebuilds && !SafetyRule::MembersBeforeRebuild.is_disabled();
-        let keys = keys.insert(KeyManager::start(store, keks, peers.clone(), members));
+        let keys = keys.insert(KeyManager::start(store, keks, peers.clone(), members, random.clone()));
         startup.set_waiting(rebuilds.then_some(GroupWaitReason::Majority));
         keys.writers.register_before_start(group.last_log(), rebuilds).await?;
     }

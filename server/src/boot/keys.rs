@@ -16,6 +16,7 @@ use elastickv_crypto::{KeyMaterial, WrapContext};
 use elastickv_datadir::{StoreLoadMark, log_load_mark_path};
 use elastickv_engine::SharedEngine;
 use elastickv_fsm::{ControlState, GroupState};
+use elastickv_kek::kms::KmsService;
 use elastickv_kek::{Kek, KekError, KekUri};
 use elastickv_keyring::{
     CheckedStart, DataDirPart, DurableSidecar, ExhaustedEpochPolicy, KeyLookupError, Keystore, LoadMarkFile,
@@ -25,7 +26,7 @@ use elastickv_lifecycle::{EncryptionMetrics, Keks, RequestedRegistration};
 use elastickv_log::Log;
 use elastickv_sys::random::SharedRandom;
 use elastickv_sys::task::in_place;
-use elastickv_types::{GroupId, KeyId, LocalEpoch, Purpose};
+use elastickv_types::{GroupId, KekLabel, KeyId, LocalEpoch, Purpose};
 use futures_util::future::join_all;
 
 use super::BootContext;
@@ -321,5 +322,11 @@ fn mismatch(key: KeyId, entry: &SidecarKey, keks: &Keks) -> StopReason {
         std::iter::once(&keks.current).chain(&keks.previous).map(|kek| kek_name(&kek.label())).collect();
     let (purpose, wrapped_by, configured) = (entry.purpose, kek_name(&entry.kek), configured.join(" and "));
     let text = format!("{purpose} key {key} was wrapped by {wrapped_by}, and {configured} cannot unwrap it");
-    StopReason::refused("KekMismatch", text, OTHER_KEK)
+    let KekLabel { provider, key: permanent_id, .. } = &entry.kek;
+    // Only AWS KMS has aliases.
+    let remedy = match provider == KmsService::Aws.scheme() {
+        true => format!("{OTHER_KEK}; if an alias was moved, add --kek-previous {provider}://{permanent_id}"),
+        false => OTHER_KEK.to_owned(),
+    };
+    StopReason::refused("KekMismatch", text, remedy)
 }

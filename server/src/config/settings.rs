@@ -103,6 +103,10 @@ impl ServerSettings {
                 settings.values.insert(name, (value.to_string_lossy().into_owned(), source));
             }
         }
+        // A relative path stays invalid: it may be the key itself, and errors show valid paths.
+        if let Some(path) = given.get_one::<String>("kek_file") {
+            settings.values.insert(SettingName::Kek, (format!("file:{path}"), "flag"));
+        }
         Ok(settings)
     }
 

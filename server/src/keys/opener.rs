@@ -11,13 +11,14 @@ use elastickv_crypto::WrapContext;
 use elastickv_keyring::{KeyringError, Keystore, UnopenedKey};
 use elastickv_lifecycle::Keks;
 use elastickv_sys::failpoint;
+use elastickv_sys::random::SharedRandom;
 use elastickv_types::KeyId;
 use parking_lot::Mutex;
 
 use super::kek_name;
 use super::peers::KeyPeers;
 
-/// The delay between attempts doubles from `MIN_RETRY_DELAY` up to `MAX_RETRY_DELAY`.
+/// The longest delay between attempts doubles from `MIN_RETRY_DELAY` up to `MAX_RETRY_DELAY`.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
@@ -32,9 +33,14 @@ pub struct KeyOpener {
 
 impl KeyOpener {
     /// Starts the task. The task ends when the keystore is dropped.
-    pub fn start(store: Arc<Keystore>, keks: Keks, key_peers: Arc<KeyPeers>) -> Arc<Self> {
+    pub fn start(
+        store: Arc<Keystore>,
+        keks: Keks,
+        key_peers: Arc<KeyPeers>,
+        random: SharedRandom,
+    ) -> Arc<Self> {
         let opener = Arc::new(Self { store, keks, key_peers, failures: Mutex::default() });
-        elastickv_sys::task::spawn(opener.clone().run());
+        elastickv_sys::task::spawn(opener.clone().run(random));
         opener
     }
 
@@ -47,7 +53,7 @@ impl KeyOpener {
         unopened.map(|key| (key.clone(), reason(key.key))).collect()
     }
 
-    async fn run(self: Arc<Self>) {
+    async fn run(self: Arc<Self>, random: SharedRandom) {
         let mut changes = self.store.changes();
         let mut backoff = MIN_RETRY_DELAY;
         loop {
@@ -56,11 +62,13 @@ impl KeyOpener {
             if all_open {
                 backoff = MIN_RETRY_DELAY;
             }
+            // Jitter keeps the nodes from calling a KMS at the same time after an outage.
+            let delay = backoff * (50 + (random.u64() % 51) as u32) / 100;
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() {
                     return;
                 },
-                () = tokio::time::sleep(backoff), if !all_open => backoff = (backoff * 2).min(MAX_RETRY_DELAY),
+                () = tokio::time::sleep(delay), if !all_open => backoff = (backoff * 2).min(MAX_RETRY_DELAY),
             }
         }
     }

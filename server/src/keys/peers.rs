@@ -144,9 +144,7 @@ impl KeyPeers {
     ) -> Result<KeyMaterial, KekError> {
         match keks.unwrap(context, wrapped, commitment, KEK_TIMEOUT).await {
             Ok((material, _)) => Ok(material),
-            Err(mismatch @ KekError::Mismatch { .. }) => {
-                self.unwrap_current_form(context, commitment, keks).await.ok_or(mismatch)
-            }
+            Err(KekError::Mismatch { .. }) => self.unwrap_current_form(context, commitment, keks).await,
             Err(error) => Err(error),
         }
     }
@@ -158,7 +156,8 @@ impl KeyPeers {
         context: WrapContext,
         commitment: Commitment,
         keks: &Keks,
-    ) -> Option<KeyMaterial> {
+    ) -> Result<KeyMaterial, KekError> {
+        let mut failure = KekError::Mismatch { key: context.key, purpose: context.purpose };
         let (members, keys) = (self.other_members(), [context.key]);
         let calls = members.iter().map(|member| self.peers.key_wraps(member, &keys, PEER_TIMEOUT));
         let mut responses: FuturesUnordered<_> = calls.collect();
@@ -166,12 +165,15 @@ impl KeyPeers {
             let wraps =
                 response.unwrap_or_default().into_iter().filter(|wrap| wrap.key_id == context.key.get());
             for wrapped in wraps.filter_map(|wrap| WrappedKey::new(wrap.wrapped)) {
-                if let Ok((material, _)) = keks.unwrap(context, &wrapped, commitment, PEER_TIMEOUT).await {
-                    return Some(material);
+                match keks.unwrap(context, &wrapped, commitment, KEK_TIMEOUT).await {
+                    Ok((material, _)) => return Ok(material),
+                    Err(KekError::Mismatch { .. }) => {}
+                    // The KEK may be the right one, so the node must retry instead of refusing to start.
+                    Err(error) => failure = error,
                 }
             }
         }
-        None
+        Err(failure)
     }
 }
 

@@ -86,6 +86,7 @@ pub fn member_facts(node: &Node) -> v1::MemberFacts {
         encryption_enabled: node.config.encryption.enabled,
         kek: manager.map(|keys| encryption::kek(&keys.keks.current.label())),
         previous_kek: manager.and_then(|keys| Some(encryption::kek(&keys.keks.previous.as_ref()?.label()))),
+        kek_last_success_ms: node.metrics.kek_last_success_ms(),
         sidecar_present: sidecar.is_some(),
         sidecar_index: sidecar.map_or(0, |recorded| recorded.sidecar().applied.get()),
         stage: Some(encryption::stage(&control)),

@@ -20,6 +20,7 @@ mod gates;
 mod interrupted;
 mod joining;
 mod kek_outage;
+mod kms;
 mod leader_changes;
 mod new_members;
 mod nonces;

@@ -23,7 +23,7 @@ pub async fn run(session: &Session, args: &RestoreArgs) -> CommandResult<Restore
     let verified = read_and_verify(session, &args.dir, args.rate).await?;
     if verified.has_keys() && kek.is_none() {
         let text = "the backup contains DEKs, but no KEK was given";
-        return Err(CliError::new(Code::Usage, text).hint("add the KEK: --kek file:/path"));
+        return Err(CliError::new(Code::Usage, text).hint("add the KEK: --kek file:/path, or a KMS URI"));
     }
     let random = SystemRandom::shared();
     let cluster = ClusterId::from_random(random.bytes16());

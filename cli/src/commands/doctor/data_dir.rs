@@ -168,7 +168,8 @@ async fn check_kek(kek: &Kek, sidecar: &Sidecar) -> Vec<Finding> {
         if let Err(error) = opened {
             let code = match error {
                 KekError::Mismatch { .. } => Code::KekMismatch,
-                _ => Code::KekUnavailable,
+                _ if error.is_transient() => Code::KekUnavailable,
+                _ => Code::KekUnusable,
             };
             let text = format!("the KEK does not unwrap {} DEK {key}: {error}", entry.purpose);
             found.push(Finding::new(code, format!("key {key}"), text));

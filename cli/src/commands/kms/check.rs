@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use elastickv_crypto::{KeyMaterial, WrapContext};
-use elastickv_kek::{Kek, KekUri, WrappedDataKey};
+use elastickv_kek::{Kek, KekError, KekUri, WrappedDataKey};
 use elastickv_sys::random::SystemRandom;
 use elastickv_types::{ClusterId, KeyId, Purpose};
 use tokio::time::Instant;
@@ -79,9 +79,9 @@ async fn is_bound(
     for context in contexts {
         match kek.unwrap(context, &wrapped.key, key.commitment(), deadline()).await {
             Ok(_) => return Ok(false),
-            // A missing answer from the KEK provider does not count as a rejection.
-            Err(error) if error.is_transient() => return Err(error.into()),
-            Err(_) => {}
+            Err(KekError::Mismatch { .. }) => {}
+            // Other errors, such as a timeout or a denied permission, say nothing about the context.
+            Err(error) => return Err(error.into()),
         }
     }
     Ok(true)

@@ -8,18 +8,27 @@ use elastickv_kek::{Kek, KekError, KekUri, file};
 use elastickv_sys::random::SystemRandom;
 
 use super::{CommandResult, CommandRunner};
-use crate::args::kms::{GenerateArgs, KmsCommand};
+use crate::args::kms::{GenerateArgs, KekPolicyArgs, KmsCommand};
 use crate::error::{CliError, Code, ExitStatus};
-use crate::model::{CommandOutput, KekMadeReport, KekSchemesReport};
+use crate::model::{CommandOutput, KekMadeReport, KekPolicyReport, KekSchemesReport};
 
 pub async fn run(runner: CommandRunner<'_>, command: &KmsCommand) -> ExitStatus {
     match command {
         KmsCommand::Generate(args) => runner.show(async { generate(args) }).await,
         KmsCommand::Check(args) => runner.show(check::run(runner.session, args)).await,
+        KmsCommand::Policy(args) => runner.show(async { policy(args) }).await,
         KmsCommand::ListSchemes => {
             runner.show(async { Ok(CommandOutput::read(KekSchemesReport::default())) }).await
         }
     }
+}
+
+fn policy(args: &KekPolicyArgs) -> CommandResult<KekPolicyReport> {
+    let KekUri::Kms(uri) = args.uri.parse::<KekUri>()? else {
+        let text = "only a key in a KMS has a policy";
+        return Err(CliError::new(Code::Usage, text).hint("{cli} kms list-schemes"));
+    };
+    Ok(CommandOutput::read(KekPolicyReport { uri: uri.to_string(), policy: uri.policy() }))
 }
 
 fn generate(args: &GenerateArgs) -> CommandResult<KekMadeReport> {

@@ -8,7 +8,8 @@ super::entries! {
         story: "The message shows the cause, and trying again does not help. For example, the environment variable is \
                 not set, or the provider of the KEK refuses access. A KEK is also rejected if it unwraps a test key \
                 for the wrong cluster, key id or purpose. A KEK file must be a regular file of 32 bytes with mode 0600 \
-                or 0400. It must belong to the user who runs this command. `kms generate` creates such a file.",
+                or 0400. It must belong to the user who runs this command. `kms generate` creates such a file. \
+                For a key in a KMS, `kms policy` prints the required permissions.",
     }
     KekUnavailable 1502 Kms {
         title: "the KEK is temporarily unavailable",
@@ -22,7 +23,8 @@ super::entries! {
         title: "invalid KEK URI",
         state: "nothing was read or changed",
         hint: "{cli} kms list-schemes",
-        story: "Specify a KEK as file:/absolute/path or env:NAME. The message does not repeat the text that you typed, \
+        story: "Specify a KEK as file:/absolute/path, env:NAME or a KMS URI (aws-kms://, gcp-kms://, \
+                vault-transit:// or azure-kv://). The message does not repeat the text that you typed, \
                 because you may have typed the secret itself by mistake.",
     }
     KekFileExists 1504 Refused {
@@ -38,14 +40,15 @@ super::entries! {
         hint: "{cli} kms generate FILE   # then use file:FILE instead",
         story: "The environment of a running process can be read by its user and by root. The environment is also \
                 passed to child processes and appears in core dumps. Use env:NAME only for tests. In production, keep \
-                the KEK in a file.",
+                the KEK in a file or in a KMS.",
     }
     KekMismatch 1507 Kms {
         title: "a DEK cannot be unwrapped with this KEK",
         state: "nothing was changed",
         hint: "start every node with the same KEK: {cli} encryption status -o wide",
         story: "Either the DEK was wrapped with a KEK that this node does not have, or the stored DEK is damaged. \
-                While you replace the KEK, also pass the old KEK as --kek-previous.",
+                While you replace the KEK, also pass the old KEK as --kek-previous. If an alias in a KMS was \
+                moved to another key, pass the permanent id of the old key as --kek-previous.",
     }
     KeksDiffer 1508 Warnings {
         title: "members use different KEKs",

@@ -79,6 +79,8 @@ pub struct EncryptionMember {
     pub build: Option<BuildView>,
     pub kek: Option<KekView>,
     pub previous_kek: Option<KekView>,
+    /// When the node last wrapped or unwrapped a key with a KEK. Null if it has not done so since it started.
+    pub kek_last_success_at: Option<String>,
     pub stage: Option<String>,
     /// "in-sync", "behind" or "missing", or "none" if there are no keys yet.
     pub sidecar: Option<&'static str>,
@@ -297,6 +299,7 @@ fn with_facts(base: EncryptionMember, facts: &v1::MemberFacts) -> EncryptionMemb
         incapable_because: because,
         kek: facts.kek.as_ref().map(KekView::from),
         previous_kek: facts.previous_kek.as_ref().map(KekView::from),
+        kek_last_success_at: facts.kek_last_success_ms.map(utc),
         stage: facts.stage.as_ref().map(stage_word),
         sidecar: Some(sidecar(facts)),
         sidecar_index: facts.sidecar_present.then_some(Decimal(facts.sidecar_index)),

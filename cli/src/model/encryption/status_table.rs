@@ -77,6 +77,7 @@ impl EncryptionStatusReport {
             .may_be_cut(12)
             .left("KEK", IfRoom(6), |member| Cell::maybe(member.kek.as_ref()))
             .left("PREVIOUS KEK", Wide, |member| Cell::maybe(member.previous_kek.as_ref()))
+            .left("KEK LAST SUCCESS", Wide, |member| Cell::maybe(member.kek_last_success_at.as_ref()))
             .left("STAGE", Wide, |member| Cell::maybe(member.stage.as_ref()))
             .left("ENCRYPTS UNDER", Wide, |member| {
                 let keys = member.keys.iter().filter(|key| key.seal_key);

@@ -57,6 +57,8 @@ pub struct WrappingKey {
 
 impl WrappingKey {
     pub const BYTES: usize = KEY_BYTES;
+    /// The length of a wrapped key.
+    pub const WRAPPED_BYTES: usize = WRAPPED_BYTES;
 
     /// Creates a key from the bytes that `read` fills in.
     pub fn load<E>(read: impl FnOnce(&mut [u8; KEY_BYTES]) -> Result<(), E>) -> Result<Self, E> {

@@ -6,7 +6,9 @@ use std::path::PathBuf;
 
 use elastickv_types::{KeyId, Purpose};
 
-const SUPPORTED_URIS: &str = "file:/path or env:NAME";
+use crate::kms::{KmsError, KmsService, KmsUri};
+
+const SUPPORTED_URIS: &str = "file:/path, env:NAME, aws-kms://, gcp-kms://, vault-transit:// or azure-kv://";
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KekError {
@@ -29,6 +31,8 @@ pub enum KekError {
     /// The provider is unreachable or overloaded.
     #[error("{provider} is currently unavailable: {reason}")]
     Unavailable { provider: String, reason: String },
+    #[error("{uri}: {error}")]
+    Kms { uri: KmsUri, error: KmsError },
 }
 
 /// Why a text is not a valid location of a wrapping key.
@@ -45,6 +49,8 @@ pub enum InvalidKekUri {
          digit"
     )]
     Variable,
+    #[error("expected {}", .0.uri_template())]
+    Kms(KmsService),
 }
 
 /// Why a file is not accepted as a wrapping key.
@@ -88,6 +94,7 @@ impl KekError {
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Deadline { .. } | Self::Unavailable { .. } => true,
+            Self::Kms { error, .. } => error.problem.is_transient(),
             Self::Io { kind, .. } => !matches!(
                 kind,
                 io::ErrorKind::NotFound

@@ -1,4 +1,4 @@
-//! The location of a wrapping key: `file:/path` or `env:NAME`.
+//! The location of a wrapping key: `file:/path`, `env:NAME`, or a key in a KMS.
 //!
 //! Errors never repeat the invalid text, because the text may be the key itself, or contain a password or a token.
 
@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use crate::error::InvalidKekUri;
+use crate::kms::{KmsService, KmsUri};
 use crate::{KekError, Result};
 
 /// Shorter than any encoding of a key, so that a key is never mistaken for a variable name.
@@ -19,6 +20,7 @@ pub enum KekUri {
     /// The name of an environment variable.
     #[display("env:{_0}")]
     Environment(String),
+    Kms(KmsUri),
 }
 
 impl FromStr for KekUri {
@@ -29,7 +31,10 @@ impl FromStr for KekUri {
         let parsed = match scheme {
             "file" => path(rest).map(Self::File).ok_or(InvalidKekUri::Path),
             "env" => name(rest).map(Self::Environment).ok_or(InvalidKekUri::Variable),
-            _ => Err(InvalidKekUri::UnknownScheme),
+            _ => match KmsService::ALL.into_iter().find(|service| service.scheme() == scheme) {
+                Some(service) => KmsUri::new(service, rest).map(Self::Kms).ok_or(InvalidKekUri::Kms(service)),
+                None => Err(InvalidKekUri::UnknownScheme),
+            },
         };
         parsed.map_err(KekError::Uri)
     }

@@ -8,7 +8,7 @@ use elastickv_kek::{Kek, KekError, WrappedDataKey};
 use elastickv_types::{ClusterId, Commitment, WrappedKey};
 use tokio::time::Instant;
 
-use crate::metrics::EncryptionMetrics;
+use crate::metrics::{EncryptionMetrics, KekCall};
 
 /// Timeout of one call to a KEK provider during an operation. A caller that can wait longer retries.
 pub const KEK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,7 +34,18 @@ impl Keks {
     }
 
     pub async fn wrap(&self, cluster: ClusterId, key: &KeyMaterial) -> Result<WrappedDataKey, KekError> {
-        self.current.wrap(cluster, key, Instant::now() + KEK_TIMEOUT).await
+        let call = self.current.wrap(cluster, key, Instant::now() + KEK_TIMEOUT);
+        self.measure(&self.current, "wrap", call).await
+    }
+
+    /// Unwraps a key whose commitment is not known yet. Only the current KEK is used.
+    pub async fn unwrap_without_commitment(
+        &self,
+        context: WrapContext,
+        wrapped: &WrappedKey,
+    ) -> Result<KeyMaterial, KekError> {
+        let call = self.current.unwrap_without_commitment(context, wrapped, Instant::now() + KEK_TIMEOUT);
+        self.measure(&self.current, "unwrap", call).await
     }
 
     /// Unwraps a key with either KEK. Returns a mismatch only if both KEKs report a mismatch, because an
@@ -49,17 +60,34 @@ impl Keks {
         let mut failure = None;
         let keks = std::iter::once(&self.current).chain(&self.previous);
         for (kek, used) in keks.zip([UsedKek::Current, UsedKek::Previous]) {
-            let began = Instant::now();
-            let unwrapped = kek.unwrap(context, wrapped, commitment, began + timeout).await;
-            if let Some(metrics) = &self.metrics {
-                metrics.kek_called(began.elapsed());
-            }
-            match unwrapped {
+            let call = kek.unwrap(context, wrapped, commitment, Instant::now() + timeout);
+            match self.measure(kek, "unwrap", call).await {
                 Ok(key) => return Ok((key, used)),
                 Err(mismatch @ KekError::Mismatch { .. }) => drop(failure.get_or_insert(mismatch)),
                 Err(error) => failure = Some(error),
             }
         }
         Err(failure.unwrap_or(KekError::Mismatch { key: context.key, purpose: context.purpose }))
+    }
+
+    async fn measure<T>(
+        &self,
+        kek: &Kek,
+        operation: &'static str,
+        call: impl Future<Output = Result<T, KekError>>,
+    ) -> Result<T, KekError> {
+        let began = Instant::now();
+        let result = call.await;
+        let outcome = match &result {
+            Ok(_) => "ok",
+            Err(KekError::Mismatch { .. }) => "mismatch",
+            Err(error) if error.is_transient() => "unavailable",
+            Err(_) => "failed",
+        };
+        if let Some(metrics) = &self.metrics {
+            let (provider, took) = (kek.label().provider, began.elapsed());
+            metrics.kek_called(KekCall { provider, operation, outcome, took });
+        }
+        result
     }
 }

@@ -34,7 +34,7 @@ pub use member_report::{
     DiskHeadroom, JobPart, KekProbeResult, MemberCapabilities, MemberKey, MemberReport, MemberRowCount,
     NoAnswer,
 };
-pub use metrics::EncryptionMetrics;
+pub use metrics::{EncryptionMetrics, KekCall};
 pub use operations::{
     BegunOperation, DekError, GateError, OperationProgress, OperationRequest, OperationRequestError,
     Operations, OperationsParts, SuppliedError, SuppliedKey, SuppliedProposer, SuppliedValues,

@@ -40,6 +40,7 @@ fn local_commands(operator: &mut Operator) -> Result<()> {
     operator.record_json("kms generate kek2.bin", 0)?;
     let kek = operator.home().join("kek.bin");
     operator.record(&format!("kms check {}", kek::uri(&kek)), 0)?;
+    operator.record("kms policy vault-transit://transit/elastickv", 0)?;
     for (directory, as_text) in [("people", true), ("programs", false)] {
         fs::create_dir_all(operator.home().join(directory))?;
         for line in ["certs ca", "certs node n1", "certs client alice", "certs token bob"] {

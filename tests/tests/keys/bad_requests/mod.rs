@@ -114,7 +114,7 @@ async fn check_applied_index(cluster: &Cluster, operation_id: &Bytes) -> Result<
 }
 
 /// The encryption metrics of each node, read after the node has counted its values.
-const METRICS: [&str; 14] = [
+const METRICS: [&str; 15] = [
     "stage{stage=",
     "active_dek_id{purpose=\"storage\"}",
     "active_dek_id{purpose=\"raft\"}",
@@ -123,6 +123,7 @@ const METRICS: [&str; 14] = [
     "values_per_dek{key_id=",
     "last_index_per_raft_dek{key_id=",
     "value_overhead_bytes ",
+    "kek_call_seconds_count{provider=\"file\",operation=\"unwrap\",outcome=\"ok\"}",
     "kek_unwrap_seconds_count ",
     "sidecar_raft_index ",
     "local_epoch{key_id=",

@@ -4,7 +4,7 @@
 //! The cluster starts with plaintext. The runbooks encrypt it, recover a lost sidecar, replace the keys, the KEK and a
 //! node, restart all nodes, and restore a backup. At the end, the cluster must still have the data from the beginning.
 
-mod node_control;
+pub mod node_control;
 mod style;
 
 use std::collections::BTreeMap;

@@ -37,6 +37,8 @@ pub struct NodeControl<'a> {
     pub other: Option<Process>,
     /// The nodes to which runbooks connect.
     pub endpoints: String,
+    /// Additional variables for runbooks.
+    pub environment: Vec<(String, String)>,
     dir: PathBuf,
     /// All requests, in order.
     pub requests: RefCell<Vec<String>>,
@@ -59,6 +61,7 @@ impl<'a> NodeControl<'a> {
             cluster,
             other: None,
             endpoints: endpoints(cluster),
+            environment: Vec::new(),
             dir,
             requests: RefCell::default(),
             succeeded: RefCell::default(),
@@ -100,7 +103,7 @@ impl<'a> NodeControl<'a> {
             .env("ELASTICKV_ENDPOINT", &self.endpoints)
             .env("EK_ADMIN", workspace::admin()?);
         command.env("EK_NODE", self.dir.join("on-node")).env("REQUESTS", &self.dir);
-        command.env("EK_PATIENCE", self.timeout.get());
+        command.env("EK_PATIENCE", self.timeout.get()).envs(self.environment.clone());
         command.stdin(Stdio::null()).kill_on_drop(true);
         let output = tokio::select! {
             output = command.output() => output.with_context(|| format!("cannot run {name}"))?,

@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::kms::KmsService;
 
 fn reason(text: &str) -> InvalidKekUri {
     match text.parse::<KekUri>() {
@@ -24,13 +25,29 @@ fn errors_for_unknown_schemes_list_the_supported_ones() {
         assert_eq!(reason(text), InvalidKekUri::UnknownScheme, "{text}");
     }
     assert_eq!(reason("/etc/kek.bin"), InvalidKekUri::NoScheme);
-    assert!(KekError::Uri(InvalidKekUri::UnknownScheme).to_string().contains("file:/path or env:NAME"));
+    assert!(
+        KekError::Uri(InvalidKekUri::UnknownScheme).to_string().contains("file:/path, env:NAME, aws-kms://")
+    );
     for text in ["file:", "file:/", "file:kek.bin", "file://host/kek", "file:/x?token=1", "file:/x#y"] {
         assert_eq!(reason(text), InvalidKekUri::Path, "{text}");
     }
     for text in ["env:", "env:1X", "env:A B", "env:A=B"] {
         assert_eq!(reason(text), InvalidKekUri::Variable, "{text}");
     }
+}
+
+#[test]
+fn the_uri_of_a_kms_key_has_the_form_of_its_service() {
+    for service in KmsService::ALL {
+        let valid = service.uri_template();
+        assert_eq!(valid.parse::<KekUri>().unwrap().to_string(), valid);
+        let (without_name, _) = valid.rsplit_once('/').unwrap();
+        for end in ["", "/", "/..", "/a?b", "/a b", "/a%2Fb"] {
+            assert_eq!(reason(&format!("{without_name}{end}")), InvalidKekUri::Kms(service), "{valid} {end}");
+        }
+    }
+    assert!("aws-kms://arn:aws-cn:kms:cn-north-1:1:alias/team/kek".parse::<KekUri>().is_ok());
+    assert!("vault-transit://team/transit/kek".parse::<KekUri>().is_ok());
 }
 
 /// If a key, a password or a token is passed as a location by mistake, the error does not repeat it.
@@ -44,6 +61,7 @@ fn errors_do_not_show_a_secret_that_was_given_as_a_location() {
         format!("awskms:key?token={secret}"),
         format!("file:/kek?{secret}"),
         format!("file://{secret}@host/kek"),
+        format!("vault-transit://user:{secret}@host/transit"),
         format!("{secret}:x"),
     ];
     for text in texts {

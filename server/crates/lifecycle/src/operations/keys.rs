@@ -5,7 +5,6 @@ use elastickv_fsm::{BoundedList, Cohort, KeyRows, KeyWrapping, MAX_KEYS, NewKey,
 use elastickv_kek::{KekError, WrappedDataKey};
 use elastickv_sys::random::Random;
 use elastickv_types::{KeyId, Purpose, WrappedKey};
-use tokio::time::Instant;
 
 use super::{SuppliedKey, SuppliedValues};
 use crate::keks::{KEK_TIMEOUT, Keks};
@@ -128,8 +127,7 @@ impl DekGenerator<'_> {
         wrapped: &WrappedKey,
     ) -> Result<KeyMaterial, DekError> {
         let context = WrapContext { cluster: self.view.cluster, key, purpose };
-        let deadline = Instant::now() + KEK_TIMEOUT;
-        Ok(self.keks.current.unwrap_without_commitment(context, wrapped, deadline).await?)
+        Ok(self.keks.unwrap_without_commitment(context, wrapped).await?)
     }
 
     /// All keys that are not retired, wrapped by the current KEK.

@@ -397,7 +397,7 @@ impl EncryptionMetrics for Sim {
         self.refused.lock().push(check);
     }
 
-    fn kek_called(&self, _: Duration) {}
+    fn kek_called(&self, _: crate::KekCall) {}
 }
 
 /// Connects the operations of one node to the simulated cluster.

@@ -1,0 +1,240 @@
+//! KEKs that stay in a key management service (KMS).
+//!
+//! ```text
+//! wrapped   format 1 ‖ service u8 ‖ DEK, wrapped by a one-time key 60 ‖ one-time key, encrypted by the KMS
+//! ```
+//!
+//! The KMS encrypts a random one-time key, and that key wraps the DEK like a KEK in a file. So every service binds the
+//! DEK to its cluster, id and purpose in the same way, and a wrong response can never result in a wrong DEK.
+
+mod aws;
+mod azure;
+mod error;
+mod gcp;
+mod http;
+mod signing;
+mod uri;
+mod vault;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use elastickv_crypto::{KeyMaterial, WrapContext, WrappingKey};
+use elastickv_sys::random::SharedRandom;
+use elastickv_sys::task;
+use elastickv_types::{ClusterId, KekLabel, WrappedKey};
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use zeroize::Zeroizing;
+
+use self::error::KmsResult;
+pub use self::error::{KmsError, KmsProblem};
+pub use self::uri::{KmsService, KmsUri};
+use crate::{KekError, KekProvider, Result, WrappedDataKey};
+
+const FORMAT: u8 = 1;
+/// After this time, credentials and CA files are read again. Calls are rare, so tokens are never renewed.
+const SESSION_LIFETIME: Duration = Duration::from_secs(60);
+/// A call continues for this long, even if its caller has given up. The next call can then use its credentials.
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+/// The longest delays before the retries of a throttled call. The actual delays are random.
+const BACKOFF_MS: [u64; 4] = [50, 100, 200, 400];
+
+type Plaintext = Zeroizing<Vec<u8>>;
+
+/// The text that a KMS needs to decrypt, and the permanent id of the key that it has used.
+struct Encrypted {
+    ciphertext: String,
+    key_id: String,
+}
+
+/// The API of one service, with the credentials for it.
+trait KmsClient: Send + Sync {
+    fn encrypt<'a>(
+        &'a self,
+        plaintext: &'a [u8],
+        context: WrapContext,
+    ) -> BoxFuture<'a, KmsResult<Encrypted>>;
+
+    fn decrypt<'a>(
+        &'a self,
+        ciphertext: &'a str,
+        context: WrapContext,
+    ) -> BoxFuture<'a, KmsResult<Plaintext>>;
+}
+
+struct Session {
+    client: Arc<dyn KmsClient>,
+    expires: Instant,
+}
+
+pub(crate) struct KmsKek {
+    uri: KmsUri,
+    random: SharedRandom,
+    session: Mutex<Option<Session>>,
+}
+
+impl KmsKek {
+    /// Checks the settings in the environment, without calling the KMS.
+    pub(crate) fn open(uri: &KmsUri, random: SharedRandom) -> Result<Self> {
+        let kek = Self { uri: uri.clone(), random, session: Mutex::default() };
+        kek.client().map_err(|error| kek.error(error))?;
+        Ok(kek)
+    }
+
+    fn client(&self) -> KmsResult<Arc<dyn KmsClient>> {
+        let mut session = self.session.lock();
+        if let Some(session) = session.as_ref().filter(|session| Instant::now() < session.expires) {
+            return Ok(session.client.clone());
+        }
+        let key = self.uri.key();
+        let client: Arc<dyn KmsClient> = match self.uri.service() {
+            KmsService::Aws => Arc::new(aws::AwsKms::new(key)?),
+            KmsService::Gcp => Arc::new(gcp::GcpKms::new(key)?),
+            KmsService::Vault => Arc::new(vault::VaultTransit::new(key)?),
+            KmsService::Azure => Arc::new(azure::AzureKeyVault::new(key)?),
+        };
+        *session = Some(Session { client: client.clone(), expires: Instant::now() + SESSION_LIFETIME });
+        Ok(client)
+    }
+
+    /// Makes a call, and retries it while the KMS throttles it.
+    async fn call<T, F>(&self, call: impl Fn(Arc<dyn KmsClient>) -> F) -> KmsResult<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = KmsResult<T>> + Send + 'static,
+    {
+        let mut backoff = BACKOFF_MS.into_iter();
+        loop {
+            let error = match task::spawn(tokio::time::timeout(CALL_TIMEOUT, call(self.client()?))).await {
+                Ok(Ok(Ok(result))) => return Ok(result),
+                Ok(Ok(Err(error))) => error,
+                Ok(Err(_)) | Err(_) => KmsProblem::Unreachable.because("the call did not finish"),
+            };
+            if matches!(error.problem, KmsProblem::CredentialsRejected | KmsProblem::PermissionDenied) {
+                // The credentials may have been replaced.
+                *self.session.lock() = None;
+            }
+            let delay_ms = backoff.next().filter(|_| error.problem == KmsProblem::Throttled).ok_or(error)?;
+            tokio::time::sleep(Duration::from_millis(self.random.u64() % delay_ms)).await;
+        }
+    }
+
+    async fn encrypt(&self, plaintext: &Plaintext, context: WrapContext) -> KmsResult<Encrypted> {
+        self.call(|client| {
+            let plaintext = plaintext.clone();
+            async move { client.encrypt(&plaintext, context).await }
+        })
+        .await
+    }
+
+    async fn decrypt(&self, ciphertext: &str, context: WrapContext) -> KmsResult<Plaintext> {
+        self.call(|client| {
+            let ciphertext = ciphertext.to_owned();
+            async move { client.decrypt(&ciphertext, context).await }
+        })
+        .await
+    }
+
+    async fn wrap_key(&self, cluster: ClusterId, key: &KeyMaterial) -> KmsResult<WrappedDataKey> {
+        let context = key.context(cluster);
+        let mut secret = Zeroizing::new(vec![0; WrappingKey::BYTES]);
+        self.random.fill(&mut secret);
+        let Encrypted { ciphertext, key_id } = self.encrypt(&secret, context).await?;
+        // Never store a key that cannot be unwrapped, for example because the permission to decrypt is missing.
+        let not_reversible = || KmsProblem::BadResponse.because("it cannot decrypt its own ciphertext");
+        match self.decrypt(&ciphertext, context).await {
+            Ok(decrypted) if decrypted == secret => {}
+            Err(error) if error.problem != KmsProblem::ForeignCiphertext => return Err(error),
+            Ok(_) | Err(_) => return Err(not_reversible()),
+        }
+        let dek = one_time_key(&secret)?.wrap(cluster, key, |nonce| self.random.fill(nonce));
+        let wrapped = [&self.header()[..], dek.as_bytes(), ciphertext.as_bytes()].concat();
+        let too_long = || KmsProblem::BadResponse.because("the ciphertext is too long");
+        let key = WrappedKey::new(wrapped.into()).ok_or_else(too_long)?;
+        Ok(WrappedDataKey { key, by: KekLabel { key: key_id, ..self.label() } })
+    }
+
+    async fn unwrap_key(&self, context: WrapContext, wrapped: &WrappedKey) -> KmsResult<KeyMaterial> {
+        let foreign = || KmsProblem::ForeignCiphertext.because("it does not match the wrapped key");
+        // A key of another provider needs no call, so that provider works even while this one is down.
+        let (dek, ciphertext) = self.split(wrapped).ok_or_else(foreign)?;
+        let secret = self.decrypt(ciphertext, context).await?;
+        one_time_key(&secret)?.unwrap(context, &dek).map_err(|_| foreign())
+    }
+
+    fn header(&self) -> [u8; 2] {
+        [FORMAT, self.uri.service() as u8]
+    }
+
+    fn split<'a>(&self, wrapped: &'a WrappedKey) -> Option<(WrappedKey, &'a str)> {
+        let parts = wrapped.as_bytes().strip_prefix(&self.header())?;
+        let (dek, ciphertext) = parts.split_at_checked(WrappingKey::WRAPPED_BYTES)?;
+        Some((WrappedKey::new(dek.to_vec().into())?, str::from_utf8(ciphertext).ok()?))
+    }
+
+    fn error(&self, error: KmsError) -> KekError {
+        KekError::Kms { uri: self.uri.clone(), error }
+    }
+}
+
+fn one_time_key(secret: &[u8]) -> KmsResult<WrappingKey> {
+    if secret.len() != WrappingKey::BYTES {
+        return Err(KmsProblem::BadResponse.because("the plaintext has the wrong length"));
+    }
+    let Ok(key) = WrappingKey::load(|bytes| {
+        bytes.copy_from_slice(secret);
+        Ok::<_, Infallible>(())
+    });
+    Ok(key)
+}
+
+impl KekProvider for KmsKek {
+    /// The KMS is not called, so the label has the name from the URI. A wrapped key has the permanent id instead.
+    fn label(&self) -> KekLabel {
+        let (provider, key) = (self.uri.service().scheme().to_owned(), self.uri.key().to_owned());
+        KekLabel { provider, key, version: self.uri.fingerprint() }
+    }
+
+    fn wrap<'a>(&'a self, cluster: ClusterId, key: &'a KeyMaterial) -> BoxFuture<'a, Result<WrappedDataKey>> {
+        Box::pin(async move { self.wrap_key(cluster, key).await.map_err(|error| self.error(error)) })
+    }
+
+    fn unwrap<'a>(
+        &'a self,
+        context: WrapContext,
+        wrapped: &'a WrappedKey,
+    ) -> BoxFuture<'a, Result<KeyMaterial>> {
+        Box::pin(async move {
+            self.unwrap_key(context, wrapped).await.map_err(|error| match error.problem {
+                KmsProblem::ForeignCiphertext => {
+                    KekError::Mismatch { key: context.key, purpose: context.purpose }
+                }
+                _ => self.error(error),
+            })
+        })
+    }
+}
+
+/// The value of an environment variable. An empty variable counts as not set.
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// A credential in the variable `NAME`, or in the file that `NAME_FILE` names. The file takes precedence.
+fn credential(name: &str) -> KmsResult<Option<String>> {
+    match variable(&format!("{name}_FILE")) {
+        Some(path) => read_credential(&path).map(Some),
+        None => Ok(variable(name)),
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "the file is not in the data directory")]
+fn read_credential(path: &str) -> KmsResult<String> {
+    let text = std::fs::read_to_string(path);
+    let text =
+        text.map_err(|error| KmsProblem::NoCredentials.because(format!("cannot read {path}: {error}")))?;
+    Ok(text.trim().to_owned())
+}

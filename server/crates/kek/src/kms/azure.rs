@@ -1,0 +1,158 @@
+//! Azure Key Vault: `wrapkey` and `unwrapkey` with an RSA key.
+//!
+//! RSA-OAEP has no additional data. Only the one-time key binds a DEK to its context.
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD_INDIFFERENT as BASE64_URL;
+use elastickv_crypto::WrapContext;
+use futures_util::future::BoxFuture;
+use http::{HeaderValue, Request};
+use serde_json::json;
+use tokio::sync::OnceCell;
+
+use super::error::{KmsProblem, KmsResult};
+use super::http::{HttpClient, Reply, endpoint, post_json, sensitive, with_body};
+use super::uri::is_segment;
+use super::{Encrypted, KmsClient, Plaintext, credential, read_credential, variable};
+
+const API_VERSION: &str = "7.4";
+const METADATA_ENDPOINT: &str = "http://169.254.169.254";
+const JWT_ASSERTION: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
+
+pub(super) struct AzureKeyVault {
+    key_url: String,
+    /// The audience of tokens, such as `https://vault.azure.net`.
+    resource: String,
+    http: HttpClient,
+    token: OnceCell<HeaderValue>,
+}
+
+impl AzureKeyVault {
+    /// The vault is a name in the public cloud, or a host name.
+    pub fn new(key: &str) -> KmsResult<Self> {
+        let (vault, path) = key.split_once('/').unwrap_or_default();
+        let (vault, domain) = vault.split_once('.').unwrap_or((vault, "vault.azure.net"));
+        let endpoint = endpoint(&["AZURE_KEYVAULT_ENDPOINT"])?;
+        let endpoint = endpoint.unwrap_or_else(|| format!("https://{vault}.{domain}"));
+        Ok(Self {
+            key_url: format!("{endpoint}/{path}"),
+            resource: format!("https://{domain}"),
+            http: HttpClient::new("AZURE_CA_BUNDLE")?,
+            token: OnceCell::new(),
+        })
+    }
+
+    /// Uses a client secret, a workload identity or a managed identity, in this order.
+    async fn log_in(&self) -> KmsResult<HeaderValue> {
+        let reply = if let Some(secret) = credential("AZURE_CLIENT_SECRET")? {
+            self.request_token(&[("client_secret", &secret)], &secret).await?
+        } else if let Some(path) = variable("AZURE_FEDERATED_TOKEN_FILE") {
+            let jwt = read_credential(&path)?;
+            self.request_token(&[("client_assertion_type", JWT_ASSERTION), ("client_assertion", &jwt)], &jwt)
+                .await?
+        } else {
+            self.request_managed_token().await?
+        };
+        if !reply.status.is_success() {
+            let problem = match reply.status.as_u16() {
+                400..=403 => Some(KmsProblem::CredentialsRejected),
+                // The metadata service returns these while it is being updated.
+                404 | 410 if reply.json.is_object() => Some(KmsProblem::Unreachable),
+                404 => Some(KmsProblem::NoCredentials),
+                _ => None,
+            };
+            return Err(reply.error("login", problem, reply.text("/error_description")));
+        }
+        sensitive(&format!("Bearer {}", reply.required("/access_token")?))
+    }
+
+    async fn request_token(&self, proof: &[(&str, &str)], secret: &str) -> KmsResult<Reply> {
+        let required =
+            |name| variable(name).ok_or_else(|| KmsProblem::Settings.because(format!("{name} is not set")));
+        let (tenant, client) = (required("AZURE_TENANT_ID")?, required("AZURE_CLIENT_ID")?);
+        let authority = endpoint(&["AZURE_AUTHORITY_HOST"])?;
+        let authority = authority.as_deref().unwrap_or("https://login.microsoftonline.com");
+        let scope = format!("{}/.default", self.resource);
+        let fields = [("grant_type", "client_credentials"), ("client_id", &client), ("scope", &scope)];
+        let request = Request::post(format!("{authority}/{tenant}/oauth2/v2.0/token"))
+            .header("content-type", "application/x-www-form-urlencoded");
+        let encoded_secret: String = form_urlencoded::byte_serialize(secret.as_bytes()).collect();
+        self.http
+            .call(with_body(request, form(&[&fields, proof].concat()))?, &[secret, &encoded_secret])
+            .await
+    }
+
+    async fn request_managed_token(&self) -> KmsResult<Reply> {
+        let host = variable("AZURE_POD_IDENTITY_AUTHORITY_HOST");
+        let host = host.as_deref().unwrap_or(METADATA_ENDPOINT);
+        let client = variable("AZURE_CLIENT_ID");
+        let mut query = vec![("api-version", "2018-02-01"), ("resource", &self.resource)];
+        query.extend(client.as_deref().map(|client| ("client_id", client)));
+        let request = Request::get(format!("{host}/metadata/identity/oauth2/token?{}", form(&query)));
+        self.http.call(with_body(request.header("metadata", "true"), "")?, &[]).await.map_err(|error| {
+            let places = "AZURE_CLIENT_SECRET and AZURE_FEDERATED_TOKEN_FILE are not set";
+            KmsProblem::NoCredentials.because(format!("{places}; managed identity: {}", error.detail))
+        })
+    }
+
+    /// An empty version means the newest version of the key.
+    async fn call(&self, operation: &str, version: &str, value: &str) -> KmsResult<Reply> {
+        let token = self.token.get_or_try_init(|| self.log_in()).await?;
+        let url = format!("{}/{version}/{operation}?api-version={API_VERSION}", self.key_url);
+        let body = json!({ "alg": "RSA-OAEP-256", "value": value });
+        let request = with_body(post_json(url).header("authorization", token), body)?;
+        let reply = self.http.call(request, &[value]).await?;
+        if reply.status.is_success() {
+            return Ok(reply);
+        }
+        let (code, message) = (reply.text("/error/code"), reply.text("/error/message"));
+        let problem = match (operation, code, reply.text("/error/innererror/code")) {
+            (_, _, "KeyDisabled") => Some(KmsProblem::KeyDisabled),
+            (_, _, "KeyOperationForbidden") | ("wrapkey", "BadParameter", _) => {
+                Some(KmsProblem::WrongKeyType)
+            }
+            ("unwrapkey", "BadParameter", _) => Some(KmsProblem::ForeignCiphertext),
+            _ => None,
+        };
+        Err(reply.error(operation, problem, &format!("{code} {message}")))
+    }
+}
+
+fn form(fields: &[(&str, &str)]) -> String {
+    form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish()
+}
+
+impl KmsClient for AzureKeyVault {
+    /// The ciphertext is `KEY_ID VALUE`, because `unwrapkey` needs the version at the end of the key id.
+    fn encrypt<'a>(&'a self, plaintext: &'a [u8], _: WrapContext) -> BoxFuture<'a, KmsResult<Encrypted>> {
+        Box::pin(async move {
+            let reply = self.call("wrapkey", "", &BASE64_URL.encode(plaintext)).await?;
+            let key_id = reply.required("/kid")?.to_owned();
+            Ok(Encrypted { ciphertext: format!("{key_id} {}", reply.required("/value")?), key_id })
+        })
+    }
+
+    fn decrypt<'a>(&'a self, ciphertext: &'a str, _: WrapContext) -> BoxFuture<'a, KmsResult<Plaintext>> {
+        Box::pin(async move {
+            let foreign = || KmsProblem::ForeignCiphertext.because("it names another key");
+            let (key_id, value) = ciphertext.split_once(' ').ok_or_else(foreign)?;
+            let (key, version) =
+                key_id.rsplit_once('/').filter(|(_, version)| is_segment(version)).ok_or_else(foreign)?;
+            // Only the names are compared, because a key keeps its versions if it is restored into another vault.
+            let name = |url: &str| url.rsplit('/').next().map(str::to_ascii_lowercase);
+            if name(key) != name(&self.key_url) {
+                return Err(foreign());
+            }
+            self.call("unwrapkey", version, value).await?.decode("/value", &BASE64_URL)
+        })
+    }
+}
+
+pub(super) fn policy(key: &str) -> String {
+    let (vault, path) = key.split_once('/').unwrap_or_default();
+    let vault = vault.split('.').next().unwrap_or_default();
+    format!(
+        "az role assignment create --role 'Key Vault Crypto Service Encryption User' --assignee PRINCIPAL \\\n    \
+         --scope \"$(az keyvault show --name {vault} --query id --output tsv)/{path}\"\n"
+    )
+}

@@ -1,0 +1,167 @@
+//! The transit secrets engine of HashiCorp Vault and OpenBao.
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use elastickv_crypto::WrapContext;
+use futures_util::future::BoxFuture;
+use http::request::Builder;
+use http::{HeaderValue, Request, StatusCode};
+use serde_json::json;
+use tokio::sync::OnceCell;
+
+use super::error::{KmsError, KmsProblem, KmsResult};
+use super::http::{HttpClient, Reply, endpoint, post_json, sensitive, with_body};
+use super::{Encrypted, KmsClient, Plaintext, credential, read_credential, variable};
+
+const KUBERNETES_TOKEN_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
+/// Only these types of keys authenticate the context of a wrapped key.
+const AEAD_KEY_TYPES: [&str; 4] = ["aes256-gcm96", "aes128-gcm96", "chacha20-poly1305", "xchacha20-poly1305"];
+
+pub(super) struct VaultTransit {
+    address: String,
+    mount: String,
+    name: String,
+    http: HttpClient,
+    token: OnceCell<HeaderValue>,
+}
+
+impl VaultTransit {
+    pub fn new(key: &str) -> KmsResult<Self> {
+        let (mount, name) = key.rsplit_once('/').unwrap_or_default();
+        let address = endpoint(&["VAULT_ADDR"])?;
+        Ok(Self {
+            address: address.ok_or_else(|| KmsProblem::Settings.because("VAULT_ADDR is not set"))?,
+            mount: mount.to_owned(),
+            name: name.to_owned(),
+            http: HttpClient::new("VAULT_CACERT")?,
+            token: OnceCell::new(),
+        })
+    }
+
+    fn path(&self, operation: &str) -> String {
+        format!("{}/{operation}/{}", self.mount, self.name)
+    }
+
+    fn url(&self, path: &str) -> String {
+        format!("{}/v1/{path}", self.address)
+    }
+
+    async fn authorized(&self, request: Builder) -> KmsResult<Builder> {
+        let token = self.token.get_or_try_init(|| self.log_in()).await?;
+        Ok(in_namespace(request).header("x-vault-token", token))
+    }
+
+    async fn log_in(&self) -> KmsResult<HeaderValue> {
+        if let Some(token) = credential("VAULT_TOKEN")? {
+            return sensitive(&token);
+        }
+        let (method, secret, body) = if let Some(role) = credential("VAULT_ROLE_ID")? {
+            let secret = credential("VAULT_SECRET_ID")?.unwrap_or_default();
+            ("approle", secret.clone(), json!({ "role_id": role, "secret_id": secret }))
+        } else if let Some(role) = variable("VAULT_KUBERNETES_ROLE") {
+            let file = variable("VAULT_KUBERNETES_TOKEN_FILE");
+            let jwt = read_credential(file.as_deref().unwrap_or(KUBERNETES_TOKEN_FILE))?;
+            ("kubernetes", jwt.clone(), json!({ "role": role, "jwt": jwt }))
+        } else {
+            let detail = "set VAULT_TOKEN_FILE, VAULT_TOKEN, VAULT_ROLE_ID or VAULT_KUBERNETES_ROLE";
+            let token =
+                variable("HOME").and_then(|home| read_credential(&format!("{home}/.vault-token")).ok());
+            return sensitive(&token.ok_or_else(|| KmsProblem::NoCredentials.because(detail))?);
+        };
+        let path = format!("auth/{}/login", variable("VAULT_AUTH_MOUNT").as_deref().unwrap_or(method));
+        let request = with_body(in_namespace(post_json(self.url(&path))), body)?;
+        let reply = self.http.call(request, &[&secret]).await?;
+        if !reply.status.is_success() {
+            let problem =
+                matches!(reply.status.as_u16(), 400 | 403).then_some(KmsProblem::CredentialsRejected);
+            return Err(reply.error(&path, problem, reply.text("/errors/0")));
+        }
+        sensitive(reply.required("/auth/client_token")?)
+    }
+
+    /// `encrypt` creates a missing key if the token allows that, so a typo in the URI would go unnoticed. A token that
+    /// may not read the key is assumed to be too weak to create it.
+    async fn check_key(&self) -> KmsResult<()> {
+        let path = self.path("keys");
+        let request = with_body(self.authorized(Request::get(self.url(&path))).await?, "")?;
+        let reply = self.http.call(request, &[]).await?;
+        match reply.status {
+            StatusCode::FORBIDDEN => Ok(()),
+            StatusCode::OK if AEAD_KEY_TYPES.contains(&reply.required("/data/type")?) => Ok(()),
+            StatusCode::OK => {
+                Err(reply.error(&path, Some(KmsProblem::WrongKeyType), reply.text("/data/type")))
+            }
+            _ => Err(error(&path, &reply)),
+        }
+    }
+
+    async fn call(&self, operation: &str, field: &str, data: &str, context: WrapContext) -> KmsResult<Reply> {
+        let path = self.path(operation);
+        let body = json!({ field: data, "associated_data": BASE64_STANDARD.encode(context.aad()) });
+        let request = with_body(self.authorized(post_json(self.url(&path))).await?, body)?;
+        let reply = self.http.call(request, &[data]).await?;
+        if reply.status.is_success() { Ok(reply) } else { Err(error(&path, &reply)) }
+    }
+}
+
+fn in_namespace(request: Builder) -> Builder {
+    match variable("VAULT_NAMESPACE") {
+        Some(namespace) => request.header("x-vault-namespace", namespace),
+        None => request,
+    }
+}
+
+/// Vault has no error codes, so the message determines the problem.
+fn error(path: &str, reply: &Reply) -> KmsError {
+    const PROBLEMS: [(&str, KmsProblem); 9] = [
+        ("invalid token", KmsProblem::CredentialsRejected),
+        ("key not found", KmsProblem::KeyNotFound),
+        ("too old", KmsProblem::KeyDisabled),
+        ("not supported for key type", KmsProblem::WrongKeyType),
+        ("non-AEAD", KmsProblem::WrongKeyType),
+        ("for key derivation", KmsProblem::WrongKeyType),
+        ("message authentication failed", KmsProblem::ForeignCiphertext),
+        ("invalid ciphertext", KmsProblem::ForeignCiphertext),
+        ("invalid key version", KmsProblem::ForeignCiphertext),
+    ];
+    let message = reply.text("/errors/0");
+    let problem = PROBLEMS.iter().find(|(text, _)| message.contains(text));
+    reply.error(path, problem.map(|(_, problem)| *problem), message)
+}
+
+impl KmsClient for VaultTransit {
+    fn encrypt<'a>(
+        &'a self,
+        plaintext: &'a [u8],
+        context: WrapContext,
+    ) -> BoxFuture<'a, KmsResult<Encrypted>> {
+        Box::pin(async move {
+            self.check_key().await?;
+            let reply =
+                self.call("encrypt", "plaintext", &BASE64_STANDARD.encode(plaintext), context).await?;
+            // The ciphertext has the form `vault:v3:…`.
+            let ciphertext = reply.required("/data/ciphertext")?.to_owned();
+            let version = ciphertext.split(':').nth(1).unwrap_or_default();
+            Ok(Encrypted { key_id: format!("{}/{}:{version}", self.mount, self.name), ciphertext })
+        })
+    }
+
+    fn decrypt<'a>(
+        &'a self,
+        ciphertext: &'a str,
+        context: WrapContext,
+    ) -> BoxFuture<'a, KmsResult<Plaintext>> {
+        Box::pin(async move {
+            let reply = self.call("decrypt", "ciphertext", ciphertext, context).await?;
+            reply.decode("/data/plaintext", &BASE64_STANDARD)
+        })
+    }
+}
+
+pub(super) fn policy(key: &str) -> String {
+    let (mount, name) = key.rsplit_once('/').unwrap_or_default();
+    let rule = |(operation, capability)| {
+        format!("path \"{mount}/{operation}/{name}\" {{ capabilities = [\"{capability}\"] }}\n")
+    };
+    [("keys", "read"), ("encrypt", "update"), ("decrypt", "update")].map(rule).concat()
+}

@@ -1,0 +1,343 @@
+"""Key management services for tests, behind a proxy that injects faults.
+
+usage: kms_server.py DIR HOST:PORT VAULT_URL SCHEME...
+
+Each service is served below /SCHEME. AWS KMS is moto. Vault is a real server; DIR has its CA certificate and its
+policies. Google Cloud KMS and Azure Key Vault are implemented here, with the message types of their makers' SDKs.
+Each service has the key "kek", and keys that are named after their problem. The test uses these pages:
+
+  /control/environment                       the variables that a client needs
+  /control/secrets                           all credentials, tokens and plaintext keys so far
+  /control/fault?service=S&fault=F&after=N   pass N calls, then inject F into all calls; resets the counters
+  /control/calls?service=S                   the number of all calls, and of the calls with a fault
+  /control/move-alias                        point the AWS alias "kek" to a new key; returns the old ARN
+"""
+
+import base64
+import json
+import os
+import re
+import secrets
+import ssl
+import sys
+import threading
+import time
+from http.client import HTTPSConnection
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from urllib.parse import parse_qsl, urlsplit
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.asymmetric import padding, rsa
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from cryptography.hazmat.primitives.hashes import SHA256
+
+DIR, ADDRESS, VAULT_URL = Path(sys.argv[1]), sys.argv[2], sys.argv[3]
+SLOW_SECONDS = 30
+KEY_FIELD = re.compile(r'"(?:[Pp]laintext|[Cc]iphertext(?:Blob)?|value)": ?"([^"]{40,})"')
+SECRETS = set()
+
+
+def new_secret():
+    secret = secrets.token_hex(16)
+    SECRETS.add(secret)
+    return secret
+
+
+class Service:
+    """A subclass has `environment`, and two methods that return a status and a body: `serve` and `error`."""
+
+    fault, after, calls, faults = "pass", 0, 0, 0
+    throttled = (429, "")
+
+    def next_fault(self):
+        self.calls += 1
+        fault = self.fault if self.calls > self.after else "pass"
+        self.faults += fault != "pass"
+        return fault
+
+
+class Aws(Service):
+    """Adds what moto lacks: signatures, permissions, and some errors from the API reference of AWS KMS."""
+
+    throttled = (400, "ThrottlingException")
+    ERRORS = {
+        "forbidden": ("AccessDeniedException", "User: node is not authorized to perform: kms:Encrypt"),
+        "deleted": ("KMSInvalidStateException", "The key is pending deletion."),
+        "wrong-type": ("InvalidKeyUsageException", "The key usage is SIGN_VERIFY which is not valid for Encrypt."),
+    }
+
+    def __init__(self, url):
+        from botocore.credentials import Credentials
+        from moto.server import create_backend_app
+
+        self.app, self.lock = create_backend_app("kms"), threading.Lock()
+        self.credentials = Credentials("ASIATEST", new_secret(), new_secret())
+        self.environment = {
+            "AWS_ENDPOINT_URL_KMS": url,
+            "AWS_EC2_METADATA_DISABLED": "true",
+            "AWS_ACCESS_KEY_ID": self.credentials.access_key,
+            "AWS_SECRET_ACCESS_KEY": self.credentials.secret_key,
+            "AWS_SESSION_TOKEN": self.credentials.token,
+        }
+        self.arn = self.new_key("CreateAlias", "kek")
+        self.administer("DisableKey", KeyId=self.new_key("CreateAlias", "disabled"))
+
+    def moto(self, headers, body):
+        with self.lock:
+            response = self.app.test_client().post("/", headers=headers, data=body)
+        return response.status_code, response.text
+
+    def administer(self, action, **fields):
+        headers = {
+            "Authorization": "AWS4-HMAC-SHA256 Credential=admin/20260101/eu-west-1/kms/aws4_request",
+            "Content-Type": "application/x-amz-json-1.1",
+            "X-Amz-Target": f"TrentService.{action}",
+        }
+        status, body = self.moto(headers, json.dumps(fields))
+        assert status == 200, body
+        return json.loads(body or "{}")
+
+    def new_key(self, alias_action, name):
+        key = self.administer("CreateKey")["KeyMetadata"]
+        self.administer(alias_action, AliasName=f"alias/{name}", TargetKeyId=key["KeyId"])
+        return key["Arn"]
+
+    def is_signed(self, path, headers, body):
+        from botocore.auth import SigV4Auth
+        from botocore.awsrequest import AWSRequest
+
+        pattern = r"/\d+/([^/]+)/kms/aws4_request, ?SignedHeaders=([^,]+), ?Signature=(\w+)"
+        region, names, signature = re.search(pattern, headers["authorization"]).groups()
+        signed = {name: headers[name] for name in names.split(";")}
+        request = AWSRequest("POST", f"http://{ADDRESS}/aws-kms{path}", signed, body)
+        request.context["timestamp"] = headers["x-amz-date"]
+        signer = SigV4Auth(self.credentials, "kms", region)
+        text = signer.string_to_sign(request, signer.canonical_request(request))
+        return signer.signature(text, request) == signature
+
+    def error(self, status, code, message):
+        return status, json.dumps({"__type": code, "message": message})
+
+    def serve(self, method, path, headers, body):
+        if headers["x-amz-security-token"] != self.credentials.token:
+            return self.error(400, "UnrecognizedClientException", "The security token is invalid.")
+        if not self.is_signed(path, headers, body):
+            return self.error(400, "InvalidSignatureException", "The request signature does not match.")
+        if error := self.ERRORS.get(json.loads(body)["KeyId"].rpartition("/")[2]):
+            return self.error(400, *error)
+        status, reply = self.moto(list(headers.items()), body)
+        # If the ciphertext belongs to another key, moto denies access.
+        return status, reply.replace("AccessDeniedException", "IncorrectKeyException")
+
+
+class Vault(Service):
+    def __init__(self, url):
+        ca = DIR / "vault-ca.pem"
+        self.tls = ssl.create_default_context(cafile=ca)
+        self.administer("sys/mounts/transit", type="transit")
+        self.administer("sys/auth/approle", type="approle")
+        for name in ["kek", "forbidden"]:
+            self.administer(f"transit/keys/{name}")
+        self.administer("transit/keys/wrong-type", type="rsa-2048")
+        self.administer("transit/keys/derived", derived=True)
+        policies = {file.stem: file.read_text() for file in DIR.glob("*.policy")}
+        for name, policy in policies.items():
+            self.administer(f"sys/policies/acl/{name}", policy=policy)
+        role, secret = "auth/approle/role/node", new_secret()
+        self.administer(role, role_id="node", token_policies=list(policies), token_no_default_policy=True)
+        self.administer(f"{role}/custom-secret-id", secret_id=secret)
+        self.environment = {"VAULT_ADDR": url, "VAULT_CACERT": str(ca), "VAULT_TOKEN": "", "VAULT_TOKEN_FILE": ""}
+        self.environment |= {"VAULT_ROLE_ID": "node", "VAULT_SECRET_ID": secret}
+
+    def administer(self, path, **fields):
+        status, body = self.serve("POST", f"/v1/{path}", {"x-vault-token": "root"}, json.dumps(fields))
+        assert status < 300, body
+
+    def error(self, status, code, message):
+        return status, json.dumps({"errors": [message]})
+
+    def serve(self, method, path, headers, body):
+        connection = HTTPSConnection(urlsplit(VAULT_URL).netloc, context=self.tls)
+        connection.request(method, path, body or None, dict(headers))
+        response = connection.getresponse()
+        reply = response.read().decode()
+        connection.close()
+        SECRETS.update(re.findall(r'"client_token":"([^"]+)"', reply))
+        return response.status, reply
+
+
+class Gcp(Service):
+    throttled = (429, "RESOURCE_EXHAUSTED")
+    ERRORS = {
+        "forbidden": (403, "PERMISSION_DENIED", "Permission 'cloudkms.cryptoKeyVersions.useToEncrypt' denied."),
+        "missing": (404, "NOT_FOUND", "CryptoKey not found."),
+        "disabled": (400, "FAILED_PRECONDITION", "The key is not enabled, current state is: DISABLED."),
+        "deleted": (400, "FAILED_PRECONDITION", "The key is not enabled, current state is: DESTROY_SCHEDULED."),
+        "wrong-type": (400, "FAILED_PRECONDITION", "The operation is not valid for the purpose ASYMMETRIC_SIGN."),
+    }
+
+    def __init__(self, url):
+        from google.cloud import kms_v1
+        from google_crc32c import value
+
+        self.types, self.crc32c = kms_v1, value
+        self.key, self.token = AESGCM(os.urandom(32)), new_secret()
+        self.environment = {"CLOUDSDK_API_ENDPOINT_OVERRIDES_CLOUDKMS": url}
+        self.environment["GCE_METADATA_HOST"] = url.removeprefix("http://")
+
+    def error(self, status, code, message):
+        return status, json.dumps({"error": {"code": status, "message": message, "status": code}})
+
+    def serve(self, method, path, headers, body):
+        prefix, is_metadata, _ = path.partition("/computeMetadata/v1/instance/service-accounts/default/token")
+        if is_metadata:
+            token = {"": self.token, "/revoked": new_secret()}.get(prefix)
+            if not token or headers["metadata-flavor"] != "Google":
+                return 404, "Not Found"
+            return 200, json.dumps({"access_token": token, "expires_in": 3599, "token_type": "Bearer"})
+        if headers["authorization"] != f"Bearer {self.token}":
+            return self.error(401, "UNAUTHENTICATED", "Request had invalid authentication credentials.")
+        pattern = r"/v1/(projects/p/locations/global/keyRings/r/cryptoKeys/([\w-]+)):(encrypt|decrypt)"
+        resource, name, operation = re.fullmatch(pattern, path).groups()
+        if name != "kek":
+            return self.error(*self.ERRORS[name])
+        if operation == "encrypt":
+            request = self.types.EncryptRequest.from_json(body)
+            data, checksum = request.plaintext, request.plaintext_crc32c
+        else:
+            request = self.types.DecryptRequest.from_json(body)
+            data, checksum = request.ciphertext, request.ciphertext_crc32c
+        aad = request.additional_authenticated_data
+        if (checksum, request.additional_authenticated_data_crc32c) != (self.crc32c(data), self.crc32c(aad)):
+            return self.error(400, "INVALID_ARGUMENT", "The checksum did not match the data.")
+        if operation == "encrypt":
+            nonce = os.urandom(12)
+            data = nonce + self.key.encrypt(nonce, data, aad)
+            reply = self.types.EncryptResponse(ciphertext=data, ciphertext_crc32c=self.crc32c(data))
+            reply.name = f"{resource}/cryptoKeyVersions/1"
+            reply.verified_plaintext_crc32c = reply.verified_additional_authenticated_data_crc32c = True
+        else:
+            try:
+                data = self.key.decrypt(data[:12], data[12:], aad)
+            except InvalidTag:
+                return self.error(400, "INVALID_ARGUMENT", "Decryption failed: the ciphertext is invalid.")
+            reply = self.types.DecryptResponse(plaintext=data, plaintext_crc32c=self.crc32c(data))
+        return 200, type(reply).to_json(reply)
+
+
+class Azure(Service):
+    throttled = (429, "Throttled")
+    VERSION = "0123456789abcdef0123456789abcdef"
+    ERRORS = {
+        "forbidden": (403, "Forbidden", "Caller is not authorized to perform action.", "ForbiddenByRbac"),
+        "missing": (404, "KeyNotFound", "A key with (name/id) missing was not found in this key vault."),
+        "disabled": (403, "Forbidden", "Operation wrapKey is not allowed on a disabled key.", "KeyDisabled"),
+        # A key that is deleted but recoverable looks like a missing key.
+        "deleted": (404, "KeyNotFound", "A key with (name/id) deleted was not found in this key vault."),
+        "wrong-type": (403, "Forbidden", "Operation wrapKey is not permitted on this key.", "KeyOperationForbidden"),
+    }
+
+    def __init__(self, url):
+        from azure.keyvault.keys._generated import models
+
+        self.models, self.key, self.token = models, rsa.generate_private_key(65537, 2048), new_secret()
+        # Like real client secrets, this one has a character that a form encodes.
+        self.secret = f"Ab18Q~{new_secret()}"
+        self.environment = {"AZURE_KEYVAULT_ENDPOINT": url, "AZURE_AUTHORITY_HOST": url}
+        self.environment |= {"AZURE_TENANT_ID": "tenant", "AZURE_CLIENT_ID": "node", "AZURE_CLIENT_SECRET": self.secret}
+        self.environment["AZURE_POD_IDENTITY_AUTHORITY_HOST"] = "http://127.0.0.1:1"
+
+    def error(self, status, code, message, inner=None):
+        """Has the fields of both Key Vault and the token service."""
+        error = {"code": code, "message": message, "innererror": {"code": inner}}
+        return status, json.dumps({"error": error, "error_description": message})
+
+    def serve(self, method, path, headers, body):
+        if path == "/tenant/oauth2/v2.0/token":
+            expected = {"grant_type": "client_credentials", "scope": "https://vault.azure.net/.default"}
+            if dict(parse_qsl(body)) != expected | {"client_id": "node", "client_secret": self.secret}:
+                return self.error(401, "invalid_client", "AADSTS7000215: Invalid client secret provided.")
+            return 200, json.dumps({"token_type": "Bearer", "expires_in": 3599, "access_token": self.token})
+        if headers["authorization"] != f"Bearer {self.token}":
+            return self.error(401, "Unauthorized", "AKV10000: Request is missing a Bearer or PoP token.")
+        pattern = rf"/keys/([\w-]+)/(?:/(wrapkey)|{self.VERSION}/unwrapkey)\?api-version=7\.\d"
+        name, is_wrap = re.fullmatch(pattern, path).groups()
+        if name != "kek":
+            return self.error(*self.ERRORS[name])
+        request = self.models.KeyOperationsParameters(json.loads(body))
+        assert request.algorithm == self.models.JsonWebKeyEncryptionAlgorithm.RSA_OAEP256
+        operation = self.key.public_key().encrypt if is_wrap else self.key.decrypt
+        try:
+            value = operation(request.value, padding.OAEP(padding.MGF1(SHA256()), SHA256(), None))
+        except ValueError:
+            return self.error(400, "BadParameter", "The parameter is incorrect.")
+        value = base64.urlsafe_b64encode(value).decode().rstrip("=")
+        reply = {"kid": f"https://test.vault.azure.net/keys/kek/{self.VERSION}", "value": value}
+        return 200, json.dumps(self.models.KeyOperationResult(reply).as_dict())
+
+
+def damage(field):
+    """Changes one character of a key, so that it is still valid Base64."""
+    text = field[0]
+    return text[:-20] + ("B" if text[-20] == "A" else "A") + text[-19:]
+
+
+def control(page, service=None, fault=None, after=None):
+    service = SERVICES.get(service)
+    if page == "environment":
+        return {name: value for each in SERVICES.values() for name, value in each.environment.items()}
+    if page == "secrets":
+        return list(SECRETS)
+    if page == "move-alias":
+        aws = SERVICES["aws-kms"]
+        old, aws.arn = aws.arn, aws.new_key("UpdateAlias", "kek")
+        return old
+    if page == "fault":
+        service.fault, service.after, service.calls, service.faults = fault, int(after), 0, 0
+    return [service.calls, service.faults]
+
+
+class Proxy(BaseHTTPRequestHandler):
+    def do_GET(self):
+        name, _, path = self.path[1:].partition("/")
+        body = self.rfile.read(int(self.headers["content-length"] or 0)).decode()
+        with LOCK:
+            if name == "control":
+                page, _, query = path.partition("?")
+                return self.reply(200, json.dumps(control(page, **dict(parse_qsl(query)))))
+            service = SERVICES[name]
+            fault = service.next_fault()
+            SECRETS.update(KEY_FIELD.findall(body) if re.search(r'laintext"|/wrapkey', body + path) else [])
+        if fault == "slow":
+            time.sleep(SLOW_SECONDS)
+        if fault == "throttle":
+            self.reply(*service.error(*service.throttled, "Rate exceeded"))
+        elif fault == "not-json":
+            self.reply(200, "<html>Please log in</html>")
+        elif fault == "echo":
+            # The credentials come first, because a client may shorten the message.
+            names = ["x-amz-security-token", "x-vault-token", "authorization"]
+            quoted = " ".join([self.headers.get(name, "")[:120] for name in names] + [body])
+            self.reply(*service.error(500, "Internal", f"cannot handle {quoted}"))
+        elif fault != "cut-off":
+            status, text = service.serve(self.command, f"/{path}", self.headers, body)
+            self.reply(status, KEY_FIELD.sub(damage, text) if fault == "wrong-bytes" else text)
+
+    do_POST = do_GET
+
+    def reply(self, status, text):
+        self.send_response(status)
+        self.send_header("content-length", len(text.encode()))
+        self.send_header("connection", "close")
+        self.end_headers()
+        self.wfile.write(text.encode())
+
+
+CLASSES = {"aws-kms": Aws, "vault-transit": Vault, "gcp-kms": Gcp, "azure-kv": Azure}
+SERVICES = {name: CLASSES[name](f"http://{ADDRESS}/{name}") for name in sys.argv[4:]}
+LOCK = threading.Lock()
+ThreadingHTTPServer.request_queue_size = 128
+server = ThreadingHTTPServer(("127.0.0.1", int(ADDRESS.rpartition(":")[2])), Proxy)
+print("ready for calls", flush=True)
+server.serve_forever()

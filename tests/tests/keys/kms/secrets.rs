@@ -1,0 +1,99 @@
+//! Credentials, tokens and keys must not appear in any output, even if the KMS quotes a request in an error.
+
+use std::fs;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use elastickv_kek::kms::KmsService::{self, Vault};
+use elastickv_tests::cluster::ClusterConfig;
+use elastickv_tests::process::run;
+use elastickv_tests::scale;
+use elastickv_tests::wait::TIMEOUT;
+
+use super::outages::wait_for_reason;
+use super::servers::{KEK, KmsServers, uri};
+use crate::admin::{endpoints, output_of};
+use crate::common::{encrypt, stop_all};
+
+/// The fault `echo` puts this text before the request.
+const ECHO: &str = "cannot handle";
+/// At most this many calls come before the first call that contains a key: a login, and reading the type of the key.
+const CALLS_BEFORE_ENCRYPT: usize = 2;
+
+/// Texts, and where they come from.
+type Outputs = Vec<(String, String)>;
+
+pub async fn check_all(servers: &KmsServers) -> Result<()> {
+    let mut outputs = Outputs::new();
+    for service in KmsService::ALL {
+        let mut is_quoted = false;
+        for after in 0..=CALLS_BEFORE_ENCRYPT {
+            servers.set_fault(service, "echo", after).await?;
+            let output = admin_output(servers, &format!("kms check {}", uri(service, KEK))).await?;
+            is_quoted |= output.1.contains(ECHO);
+            outputs.push(output);
+        }
+        ensure!(is_quoted, "no error quotes the message of {service:?}: {outputs:?}");
+        servers.set_fault(service, "pass", 0).await?;
+    }
+    for &service in scale::pick(&[Vault][..], &KmsService::ALL) {
+        collect_from_node(servers, service, &mut outputs).await?;
+    }
+    let secrets: Vec<String> = servers.control("secrets").await?;
+    let leaks = find(&secrets, &outputs);
+    ensure!(leaks.is_empty(), "secrets were found: {leaks:#?}");
+    // As a control, the search must find the credentials that the clients were given.
+    for name in ["AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "VAULT_SECRET_ID", "AZURE_CLIENT_SECRET"] {
+        let planted =
+            vec![("control".to_owned(), format!("a line with {} in it", servers.environment[name]))];
+        ensure!(find(&secrets, &planted).len() == 1, "the search does not find {name}");
+    }
+    Ok(())
+}
+
+/// The lines that contain a secret.
+fn find(secrets: &[String], outputs: &Outputs) -> Vec<String> {
+    let mut found = Vec::new();
+    for (source, text) in outputs {
+        for secret in secrets.iter().filter(|secret| text.contains(*secret)) {
+            found.extend(
+                text.lines().filter(|line| line.contains(secret)).map(|line| format!("{source}: {line}")),
+            );
+        }
+    }
+    found
+}
+
+async fn admin_output(servers: &KmsServers, line: &str) -> Result<(String, String)> {
+    let output = output_of(servers.admin(line)?).await?;
+    Ok((line.to_owned(), String::from_utf8([output.stdout, output.stderr].concat())?))
+}
+
+/// The node first uses the KMS successfully, and then restarts while the KMS quotes all requests.
+async fn collect_from_node(servers: &KmsServers, service: KmsService, outputs: &mut Outputs) -> Result<()> {
+    let filter = "info,elastickv=trace,ureq=trace,reqsign=trace";
+    let config = ClusterConfig::new("kms-secrets").nodes(1).setting("log-level", filter);
+    let cluster = servers.start_cluster(config, service).await?;
+    encrypt(&cluster).await?;
+    stop_all(&cluster).await?;
+    // The first call is the login, so that the quoted requests contain a token.
+    servers.set_fault(service, "echo", 1).await?;
+    cluster.start_all()?;
+    let node = &cluster.nodes()[0];
+    outputs.push(("/readyz".to_owned(), wait_for_reason(node, ECHO).await?));
+    let (bundle, log) = (cluster.scratch().join("bundle.tar.gz"), node.process.config().log);
+    let support = format!("support-bundle --out {} --log {}", bundle.display(), log.display());
+    for line in ["encryption status -o json", &support] {
+        outputs.push(admin_output(servers, &format!("{line} --endpoint {}", endpoints(&cluster))).await?);
+    }
+    outputs.push(("the bundle".to_owned(), run(Command::new("tar").arg("-xzOf").arg(bundle))?));
+    outputs.push(("/metrics".to_owned(), node.http("/metrics").await?.body));
+    let process = node.process.id().context("the node has stopped")?;
+    outputs.push(("the arguments".to_owned(), fs::read_to_string(format!("/proc/{process}/cmdline"))?));
+    servers.set_fault(service, "pass", 0).await?;
+    cluster.settle(TIMEOUT).await?;
+    // This library logs raw requests in rows of 16 bytes, where the search would not find a secret.
+    ensure!(!node.process.log().contains("ureq_proto"), "the log contains raw HTTP traffic");
+    outputs.push(("the log".to_owned(), node.process.log()));
+    cluster.finish().await
+}

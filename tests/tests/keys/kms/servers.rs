@@ -1,0 +1,166 @@
+//! Starts the KMS servers for a test, and controls their faults.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use elastickv_kek::kms::KmsService::{self, Aws, Azure, Gcp, Vault};
+use elastickv_tests::cluster::{Cluster, ClusterConfig};
+use elastickv_tests::process::{Process, ProcessConfig, run};
+use elastickv_tests::scratch::Scratch;
+use elastickv_tests::wait::{self, PermanentError, TIMEOUT};
+use elastickv_tests::{http, ports, python, vault, workspace};
+use serde::de::DeserializeOwned;
+
+use crate::common::replace_flags;
+
+/// The name of the key that works.
+pub const KEK: &str = "kek";
+
+pub fn uri(service: KmsService, name: &str) -> String {
+    let parent = match service {
+        Aws => "arn:aws:kms:eu-west-1:123456789012:alias",
+        Gcp => "projects/p/locations/global/keyRings/r/cryptoKeys",
+        Vault => "transit",
+        Azure => "test/keys",
+    };
+    format!("{}://{parent}/{name}", service.scheme())
+}
+
+pub struct KmsServers {
+    /// The endpoints and credentials of all services. The endpoints belong to the fault proxy.
+    pub environment: BTreeMap<String, String>,
+    proxy_address: String,
+    vault_url: String,
+    processes: Vec<Process>,
+    scratch: Scratch,
+}
+
+impl KmsServers {
+    /// Returns `None` if the test should be skipped.
+    pub async fn start(services: &[KmsService]) -> Result<Option<Self>> {
+        let Some(python) = python::environment()? else { return Ok(None) };
+        let mut servers = Self {
+            environment: BTreeMap::new(),
+            proxy_address: ports::free()?.to_string(),
+            vault_url: format!("https://{}", ports::free()?),
+            processes: Vec::new(),
+            scratch: Scratch::new("kms")?,
+        };
+        // With the final slash, the scratch directory recognizes the servers and kills them if the test is killed.
+        let dir = format!("{}/", servers.dir().display());
+        if services.contains(&Vault) {
+            let Some(vault) = vault::program()? else { return Ok(None) };
+            servers.start_vault(vault, &dir).await?;
+        }
+        let script = workspace::root().join("tests/python/kms_server.py").display().to_string();
+        let mut arguments =
+            vec![script, dir.clone(), servers.proxy_address.clone(), servers.vault_url.clone()];
+        arguments.extend(services.iter().map(|service| service.scheme().to_owned()));
+        servers.spawn("proxy", python, arguments, "ready for calls").await?;
+        servers.environment = servers.control("environment").await?;
+        servers.environment.extend([("HOME".into(), dir), ("NO_PROXY".into(), "127.0.0.1".into())]);
+        Ok(Some(servers))
+    }
+
+    async fn start_vault(&mut self, vault: PathBuf, dir: &str) -> Result<()> {
+        for name in [KEK, "missing", "wrong-type", "derived"] {
+            let policy = run(self.admin(&format!("kms policy {}", uri(Vault, name)))?.env("HOME", dir))?;
+            fs::write(format!("{dir}{name}.policy"), policy)?;
+        }
+        // Otherwise, Vault also listens on the next port.
+        fs::write(format!("{dir}vault.hcl"), "disable_clustering = true")?;
+        let mut arguments = ["server", "-dev-tls", "-dev-no-store-token", "-dev-root-token-id=root"]
+            .map(String::from)
+            .to_vec();
+        arguments.extend([format!("-dev-tls-cert-dir={dir}"), format!("-config={dir}vault.hcl")]);
+        arguments.push(self.vault_url.replace("https://", "-dev-listen-address="));
+        self.spawn("vault", vault, arguments, "Root Token").await
+    }
+
+    /// Start a server, and wait until its log contains `ready`.
+    async fn spawn(
+        &mut self,
+        name: &str,
+        binary: PathBuf,
+        arguments: Vec<String>,
+        ready: &str,
+    ) -> Result<()> {
+        let process = Process::new(ProcessConfig {
+            name: name.to_owned(),
+            binary,
+            arguments: arguments.into_iter().map(OsString::from).collect(),
+            environment: vec![("HOME".to_owned(), self.dir().into())],
+            log: self.dir().join(format!("{name}.log")),
+        });
+        process.start()?;
+        wait::until(&format!("{name} to start"), TIMEOUT, || async {
+            ensure!(process.ended().is_none(), PermanentError(process.log_tail()));
+            ensure!(process.log().contains(ready), process.log_tail());
+            Ok(())
+        })
+        .await?;
+        self.processes.push(process);
+        Ok(())
+    }
+
+    pub fn dir(&self) -> &Path {
+        self.scratch.path()
+    }
+
+    /// Let new clients connect to Vault with TLS, instead of to the fault proxy.
+    pub fn connect_to_vault_directly(&mut self) {
+        self.environment.insert("VAULT_ADDR".to_owned(), self.vault_url.clone());
+    }
+
+    pub async fn control<T: DeserializeOwned>(&self, page: &str) -> Result<T> {
+        let response = http::get(&self.proxy_address, &format!("/control/{page}")).await?;
+        serde_json::from_str(&response.body).with_context(|| format!("{page}: {response:?}"))
+    }
+
+    /// Pass `after` calls, and inject the fault into all later calls. Resets the counters of [`Self::calls`].
+    pub async fn set_fault(&self, service: KmsService, fault: &str, after: usize) -> Result<()> {
+        let page = format!("fault?service={}&fault={fault}&after={after}", service.scheme());
+        self.control::<(usize, usize)>(&page).await.map(drop)
+    }
+
+    /// The number of all calls, and of the calls with a fault.
+    pub async fn calls(&self, service: KmsService) -> Result<(usize, usize)> {
+        self.control(&format!("calls?service={}", service.scheme())).await
+    }
+
+    /// `elastickv-admin`, with no other credentials than those of these servers.
+    pub fn admin(&self, line: &str) -> Result<Command> {
+        let mut command = Command::new(workspace::admin()?);
+        command.env_clear().envs(&self.environment).args(line.split(' '));
+        Ok(command)
+    }
+
+    /// Prepare an encrypted cluster whose nodes have the credentials for all services. The KEK is still a file.
+    pub async fn prepare(&self, config: ClusterConfig) -> Result<Cluster> {
+        let cluster = config.encrypted().prepare().await?;
+        for node in cluster.nodes() {
+            let variables = self.environment.iter().map(|(name, value)| (name.clone(), value.into()));
+            node.process.change(|config| config.environment.extend(variables));
+        }
+        Ok(cluster)
+    }
+
+    pub async fn start_cluster(&self, config: ClusterConfig, service: KmsService) -> Result<Cluster> {
+        let cluster = self.prepare(config).await?;
+        set_kek_flags(&cluster, &[format!("--kek={}", uri(service, KEK))]);
+        cluster.start_all()?;
+        cluster.settle(TIMEOUT).await?;
+        Ok(cluster)
+    }
+}
+
+/// Replace `--kek` and `--kek-previous` for the next start of all nodes.
+pub fn set_kek_flags(cluster: &Cluster, flags: &[String]) {
+    for node in cluster.nodes() {
+        replace_flags(&node.process, &["--kek"], flags.iter().map(OsString::from).collect());
+    }
+}
