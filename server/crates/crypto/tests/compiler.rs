@@ -17,7 +17,7 @@ use std::process::{Command, Stdio};
 /// Each case becomes the body of this function. `any()` is a value of the expected type.
 const PRELUDE: &str = "
     use elastickv_crypto::*;
-    fn any<T>() -> T { unimplemented!() }
+    fn any<T>() -> T { loop {} }
     fn case(
         storage: Dek<Storage>, raft: Dek<Raft>, material: KeyMaterial, kek: WrappingKey,
         storage_nonce: FreshNonce<Storage>, nonce: FreshNonce<Raft>, row: RowContext<'_>, entry: EntryContext,
