@@ -231,6 +231,8 @@ async fn a_watch_on_a_follower_ends_during_a_partition_and_resumes_across_a_snap
     ensure!(matches!(status.code(), tonic::Code::Unavailable | tonic::Code::FailedPrecondition), "{status}");
 
     let leader = cluster.node(cluster.leader_among(&cluster.others(follower), TIMEOUT).await?);
+    // A silent link would deliver the next entry when it is healed, and the follower would need no snapshot.
+    cluster.links()?.set_between(&[follower], &cluster.others(follower), LinkState::Reset);
     put(&leader.client(), "in-snapshot", "1").await?;
     for other in cluster.others(follower) {
         let client = cluster.node(other).client();
