@@ -11,6 +11,7 @@ mod dev;
 mod disk_space;
 mod error_response;
 mod exit;
+mod ffi;
 mod http;
 mod identity;
 mod keys;

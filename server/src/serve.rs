@@ -53,8 +53,8 @@ pub fn run(config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     result
 }
 
-/// Keeps keys out of core dumps, and data keys out of swap. Locked memory cannot be returned to the operating system, so
-/// it is not locked for a TLS key, which is in a file anyway.
+/// Keeps keys out of core dumps, and data keys out of swap. Memory is not locked for a TLS key, which is in a file
+/// anyway.
 fn protect_memory(has_data_keys: bool) {
     let memory = match has_data_keys {
         true => memory_protection::lock_memory().to_string(),

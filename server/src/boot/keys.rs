@@ -34,6 +34,7 @@ use super::consistency::{check_behind, check_cutovers, check_exhausted, check_sh
 use super::refusal::{self, OTHER_KEK};
 use crate::config::Config;
 use crate::exit::StopReason;
+use crate::ffi;
 use crate::keys::{KeyPeers, kek_name, registration_rejected};
 use crate::rpc::registration::later_load;
 
@@ -53,6 +54,11 @@ pub fn load_keks(
     };
     let Some(current) = config.encryption.kek.as_ref().map(open).transpose()? else { return Ok(None) };
     let previous = config.encryption.kek_previous.as_ref().map(open).transpose()?;
+    for uri in [&config.encryption.kek, &config.encryption.kek_previous] {
+        if let Some(KekUri::Environment(name)) = uri {
+            ffi::erase_variable(name);
+        }
+    }
     Ok(Some(Keks { metrics: Some(metrics), ..Keks::new(current, previous) }))
 }
 

@@ -1,9 +1,13 @@
 //! What a node does when it starts, with and without keys.
 
-use anyhow::{Result, ensure};
+use std::io::ErrorKind;
+
+use anyhow::{Context, Result, ensure};
 use elastickv_tests::cluster::ClusterConfig;
 
-use crate::common::{check_encrypted, check_value, is_in_files, put, restart, start_and_settle, stop};
+use crate::common::{
+    check_encrypted, check_value, encrypt, is_in_files, put, replace_flags, restart, start_and_settle, stop,
+};
 use crate::data_directory::DataDirectory;
 
 const CANARY: &str = "a-canary-that-is-looked-for-in-files";
@@ -26,6 +30,25 @@ async fn a_start_without_keys_only_writes_load_marks() -> Result<()> {
     ensure!(node.remove_state()? == 1);
     start_and_settle(&cluster, node.index).await?;
     check_value(&cluster, "colour", CANARY).await?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_kek_is_erased_from_the_environment() -> Result<()> {
+    let cluster = ClusterConfig::new("variable").nodes(1).encrypted().prepare().await?;
+    let node = &cluster.nodes()[0];
+    let (kek, control) = ("1f".repeat(32), "2e".repeat(32));
+    replace_flags(&node.process, &["--kek="], vec!["--kek=env:THE_KEK".into()]);
+    let variables = [("THE_KEK".into(), kek.clone().into()), ("NOT_A_KEK".into(), control.clone().into())];
+    node.process.change(|config| config.environment.extend(variables));
+    start_and_settle(&cluster, node.index).await?;
+    encrypt(&cluster).await?;
+    let process = node.process.id().context("the node has ended")?;
+    match std::fs::read_to_string(format!("/proc/{process}/environ")) {
+        Ok(environment) => ensure!(environment.contains(&control) && !environment.contains(&kek)),
+        // Only root can inspect a node.
+        Err(error) => ensure!(error.kind() == ErrorKind::PermissionDenied, "{error}"),
+    }
     cluster.finish().await
 }
 

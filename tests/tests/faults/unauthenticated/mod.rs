@@ -69,6 +69,7 @@ async fn check_attacks(cluster: &Cluster, twin: &Cluster) -> Result<()> {
     let before = serve_quietly().await?;
     let (memory, log) = (node.process.resident_bytes()?, node.process.log().len());
     println!("before the attacks: {} MiB, p99 {:.1?}", memory / MIB, p99(&before));
+    println!("memory is locked: {}", node.process.log().contains("memory=locked"));
     let limit = memory + MAX_MEMORY_GROWTH;
     let mut p99_under_attack = Duration::ZERO;
     for (pause, duration) in [(ROUND_TRIP, ATTACK_SECONDS), (Duration::ZERO, FLOOD_SECONDS)] {
@@ -111,8 +112,9 @@ async fn control_without_limits_unauthenticated_callers_exhaust_memory() -> Resu
     cluster.finish().await
 }
 
+/// A node with encryption locks its memory if it may, which makes it harder to return memory.
 fn config() -> ClusterConfig {
-    ClusterConfig::new("strangers").nodes(1)
+    ClusterConfig::new("strangers").nodes(1).encrypted()
 }
 
 fn seconds((short, full): (u64, u64)) -> Duration {

@@ -1,0 +1,59 @@
+//! The two things that the server needs from the C library and that have no safe interface. This is the only unsafe code
+//! of the project.
+
+#![expect(unsafe_code, reason = "see the reason at each block")]
+
+use std::ffi::{CString, c_int, c_void};
+
+/// Replaces `madvise` of the C library, so that the allocator can return freed pages while all memory is locked.
+///
+/// The allocator returns pages with `MADV_DONTNEED`, which the kernel rejects for locked memory. Since Linux 5.18,
+/// `MADV_DONTNEED_LOCKED` does the same for locked memory. A page is locked again when it is next used.
+///
+/// # Safety
+///
+/// The contract is that of `madvise(2)`.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn madvise(address: *mut c_void, length: usize, advice: c_int) -> c_int {
+    // SAFETY: The arguments are those of the caller, and both kinds of advice discard the same pages.
+    let succeeds = |advice: c_int| unsafe { libc::syscall(libc::SYS_madvise, address, length, advice) == 0 };
+    match succeeds(advice) || (advice == libc::MADV_DONTNEED && succeeds(libc::MADV_DONTNEED_LOCKED)) {
+        true => 0,
+        false => -1,
+    }
+}
+
+/// Overwrites the value of an environment variable with zeros. Unlike `unsetenv`, this also removes the value from
+/// `/proc/PID/environ`.
+pub fn erase_variable(name: &str) {
+    let Ok(name) = CString::new(name) else { return };
+    // SAFETY: `getenv` returns null or a writable string. The server never changes the list of variables, and it has
+    // finished reading this one. Only KMS clients read all variables, and they are first called later.
+    unsafe {
+        let value = libc::getenv(name.as_ptr());
+        if !value.is_null() {
+            value.write_bytes(0, libc::strlen(value));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[repr(align(65536))]
+    struct Pages([u8; 65536]);
+
+    #[test]
+    fn locked_pages_can_be_returned_to_the_kernel() {
+        let pages = Box::into_raw(Box::new(Pages([1; _])));
+        let (address, length) = (pages.cast(), size_of::<Pages>());
+        // SAFETY: The test owns these pages, and any content is valid for them.
+        let pages = unsafe {
+            assert_eq!(libc::mlock(address, length), 0);
+            let control = libc::syscall(libc::SYS_madvise, address, length, libc::MADV_DONTNEED);
+            assert_eq!(control, -1, "the kernel accepts MADV_DONTNEED for locked pages");
+            assert_eq!(libc::madvise(address, length, libc::MADV_DONTNEED), 0);
+            Box::from_raw(pages)
+        };
+        assert!(pages.0.iter().all(|&byte| byte == 0));
+    }
+}
