@@ -2,8 +2,8 @@
 #: install.sh [--prefix DIR] [--sysconfdir DIR] [--binaries DIR]
 #:
 #: Install both programs, manual pages, completions, the systemd unit, runbooks and monitoring files under a prefix (/usr/local).
-#: Build first: cargo build --release -p elastickv -p elastickv-admin. Existing files are replaced, and no service is
-#: started. For packaging, set DESTDIR; it is prepended to every path.
+#: Build first: cargo build --release -p elastickv -p elastickv-admin --features pkcs11. Existing files are replaced,
+#: and no service is started. For packaging, set DESTDIR; it is prepended to every path.
 set -eu
 usage() { sed -n 's/^#: \{0,1\}//p' "$0"; }
 

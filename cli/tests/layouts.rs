@@ -58,6 +58,8 @@ fn wrapping_keys() {
     let found = |context_bound| KekCheckReport {
         uri: uri.clone(),
         kek: kek.clone(),
+        identity: None,
+        key_state: None,
         open_ms: 0.146,
         wrap_ms: 0.03,
         unwrap_ms: 0.019,

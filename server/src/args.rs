@@ -185,7 +185,7 @@ pub struct Flags {
     #[arg(long, env = "ELASTICKV_ENCRYPTION_ENABLED")]
     pub encryption_enabled: bool,
     /// Key encryption key (KEK), which encrypts the data encryption keys (DEKs): file:/path, a KMS URI (aws-kms://,
-    /// gcp-kms://, vault-transit:// or azure-kv://), or env:NAME for tests.
+    /// gcp-kms://, vault-transit://, azure-kv:// or pkcs11:), or env:NAME for tests.
     #[arg(long, alias = "kekUri", env = "ELASTICKV_KEK", value_name = "URI")]
     pub kek: Option<String>,
     /// The same as --kek file:PATH.

@@ -6,7 +6,7 @@ mod stages;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_lifecycle::{EncryptionMetrics, GateCheck, JobPart, KekCall};
+use elastickv_lifecycle::{EncryptionMetrics, GateCheck, JobPart, KekCall, KekOperation, KekOutcome};
 use elastickv_sys::clock::SharedClock;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
@@ -47,13 +47,17 @@ impl EncryptionMetrics for MetricsRecorder {
     }
 
     fn kek_called(&self, KekCall { provider, operation, outcome, took }: KekCall) {
-        if operation == "unwrap" {
+        if operation == KekOperation::Unwrap {
             self.kek_unwraps.observe(took.as_secs_f64());
         }
-        if outcome == "ok" {
+        if outcome == KekOutcome::Ok {
             *self.kek_last_success.lock() = Some(self.clock.unix_ms());
         }
-        let labels = [("provider", provider), ("operation", operation.into()), ("outcome", outcome.into())];
+        let labels = [
+            ("provider", provider),
+            ("operation", operation.name().into()),
+            ("outcome", outcome.name().into()),
+        ];
         self.kek_calls.get_or_create(&labels).observe(took.as_secs_f64());
     }
 }

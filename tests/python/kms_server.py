@@ -10,6 +10,8 @@ Each service has the key "kek", and keys that are named after their problem. The
   /control/secrets                           all credentials, tokens and plaintext keys so far
   /control/fault?service=S&fault=F&after=N   pass N calls, then inject F into all calls; resets the counters
   /control/calls?service=S                   the number of all calls, and of the calls with a fault
+  /control/listen?address=HOST:PORT          start another proxy, which has its own faults and counters
+  /control/vault-token                       a new Vault token that expires
   /control/move-alias                        point the AWS alias "kek" to a new key; returns the old ARN
 """
 
@@ -22,6 +24,7 @@ import ssl
 import sys
 import threading
 import time
+from collections import defaultdict
 from http.client import HTTPSConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -33,7 +36,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 
 DIR, ADDRESS, VAULT_URL = Path(sys.argv[1]), sys.argv[2], sys.argv[3]
-SLOW_SECONDS = 30
+DELAY_SECONDS = {"slow": 30, "distant": 1.1}
 KEY_FIELD = re.compile(r'"(?:[Pp]laintext|[Cc]iphertext(?:Blob)?|value)": ?"([^"]{40,})"')
 SECRETS = set()
 
@@ -47,8 +50,13 @@ def new_secret():
 class Service:
     """A subclass has `environment`, and two methods that return a status and a body: `serve` and `error`."""
 
-    fault, after, calls, faults = "pass", 0, 0, 0
     throttled = (429, "")
+
+
+class Faults:
+    """The fault of one service at one proxy."""
+
+    fault, after, calls, faults = "pass", 0, 0, 0
 
     def next_fault(self):
         self.calls += 1
@@ -61,8 +69,12 @@ class Aws(Service):
     """Adds what moto lacks: signatures, permissions, and some errors from the API reference of AWS KMS."""
 
     throttled = (400, "ThrottlingException")
+    CALLER = "arn:aws:sts::123456789012:assumed-role/node/session"
     ERRORS = {
-        "forbidden": ("AccessDeniedException", "User: node is not authorized to perform: kms:Encrypt"),
+        "forbidden": ("AccessDeniedException", f"User: {CALLER} is not authorized to perform: kms:Encrypt"),
+        "other-region": ("InvalidSignatureException", "Credential should be scoped to a valid region."),
+        "clock-behind": ("InvalidSignatureException", "Signature expired: 20260101T000000Z is now earlier than ..."),
+        "clock-ahead": ("InvalidSignatureException", "Signature not yet current: 20360101T000000Z is still later ..."),
         "deleted": ("KMSInvalidStateException", "The key is pending deletion."),
         "wrong-type": ("InvalidKeyUsageException", "The key usage is SIGN_VERIFY which is not valid for Encrypt."),
     }
@@ -75,6 +87,7 @@ class Aws(Service):
         self.credentials = Credentials("ASIATEST", new_secret(), new_secret())
         self.environment = {
             "AWS_ENDPOINT_URL_KMS": url,
+            "AWS_ENDPOINT_URL_STS": f"{url}/sts",
             "AWS_EC2_METADATA_DISABLED": "true",
             "AWS_ACCESS_KEY_ID": self.credentials.access_key,
             "AWS_SECRET_ACCESS_KEY": self.credentials.secret_key,
@@ -107,12 +120,13 @@ class Aws(Service):
         from botocore.auth import SigV4Auth
         from botocore.awsrequest import AWSRequest
 
-        pattern = r"/\d+/([^/]+)/kms/aws4_request, ?SignedHeaders=([^,]+), ?Signature=(\w+)"
+        service = "sts" if path == "/sts/" else "kms"
+        pattern = rf"/\d+/([^/]+)/{service}/aws4_request, ?SignedHeaders=([^,]+), ?Signature=(\w+)"
         region, names, signature = re.search(pattern, headers["authorization"]).groups()
         signed = {name: headers[name] for name in names.split(";")}
         request = AWSRequest("POST", f"http://{ADDRESS}/aws-kms{path}", signed, body)
         request.context["timestamp"] = headers["x-amz-date"]
-        signer = SigV4Auth(self.credentials, "kms", region)
+        signer = SigV4Auth(self.credentials, service, region)
         text = signer.string_to_sign(request, signer.canonical_request(request))
         return signer.signature(text, request) == signature
 
@@ -120,11 +134,17 @@ class Aws(Service):
         return status, json.dumps({"__type": code, "message": message})
 
     def serve(self, method, path, headers, body):
+        if headers["x-amz-security-token"] == "expired":
+            return self.error(400, "ExpiredTokenException", "The security token included in the request is expired")
         if headers["x-amz-security-token"] != self.credentials.token:
             return self.error(400, "UnrecognizedClientException", "The security token is invalid.")
         if not self.is_signed(path, headers, body):
             return self.error(400, "InvalidSignatureException", "The request signature does not match.")
-        if error := self.ERRORS.get(json.loads(body)["KeyId"].rpartition("/")[2]):
+        if path == "/sts/":
+            assert (dict(parse_qsl(body))["Action"], headers["accept"]) == ("GetCallerIdentity", "application/json")
+            return 200, json.dumps({"GetCallerIdentityResponse": {"GetCallerIdentityResult": {"Arn": self.CALLER}}})
+        arn = json.loads(body)["KeyId"]
+        if error := self.ERRORS.get(arn.rpartition("/")[2] if ":123456789012:" in arn else "forbidden"):
             return self.error(400, *error)
         status, reply = self.moto(list(headers.items()), body)
         # If the ciphertext belongs to another key, moto denies access.
@@ -153,6 +173,7 @@ class Vault(Service):
     def administer(self, path, **fields):
         status, body = self.serve("POST", f"/v1/{path}", {"x-vault-token": "root"}, json.dumps(fields))
         assert status < 300, body
+        return json.loads(body or "{}")
 
     def error(self, status, code, message):
         return status, json.dumps({"errors": [message]})
@@ -172,9 +193,16 @@ class Gcp(Service):
     ERRORS = {
         "forbidden": (403, "PERMISSION_DENIED", "Permission 'cloudkms.cryptoKeyVersions.useToEncrypt' denied."),
         "missing": (404, "NOT_FOUND", "CryptoKey not found."),
+        "other-region": (404, "NOT_FOUND", "The request concerns location 'asia' but was sent to location 'global'."),
         "disabled": (400, "FAILED_PRECONDITION", "The key is not enabled, current state is: DISABLED."),
         "deleted": (400, "FAILED_PRECONDITION", "The key is not enabled, current state is: DESTROY_SCHEDULED."),
         "wrong-type": (400, "FAILED_PRECONDITION", "The operation is not valid for the purpose ASYMMETRIC_SIGN."),
+    }
+    # Errors of the token service, by the path in GCE_METADATA_HOST.
+    TOKEN_ERRORS = {
+        "/down": (503, "Service Unavailable"),
+        "/expired": (400, "invalid_grant: Token has been expired or revoked."),
+        "/clock": (400, "invalid_grant: Token must be a short-lived token and in a reasonable timeframe."),
     }
 
     def __init__(self, url):
@@ -190,18 +218,23 @@ class Gcp(Service):
         return status, json.dumps({"error": {"code": status, "message": message, "status": code}})
 
     def serve(self, method, path, headers, body):
-        prefix, is_metadata, _ = path.partition("/computeMetadata/v1/instance/service-accounts/default/token")
+        prefix, is_metadata, page = path.partition("/computeMetadata/v1/instance/service-accounts/default/")
         if is_metadata:
             token = {"": self.token, "/revoked": new_secret()}.get(prefix)
             if not token or headers["metadata-flavor"] != "Google":
-                return 404, "Not Found"
+                return self.TOKEN_ERRORS.get(prefix, (404, "Not Found"))
+            if page == "?recursive=true":
+                return 200, json.dumps({"email": "node@p.iam.gserviceaccount.com"})
             return 200, json.dumps({"access_token": token, "expires_in": 3599, "token_type": "Bearer"})
         if headers["authorization"] != f"Bearer {self.token}":
             return self.error(401, "UNAUTHENTICATED", "Request had invalid authentication credentials.")
-        pattern = r"/v1/(projects/p/locations/global/keyRings/r/cryptoKeys/([\w-]+)):(encrypt|decrypt)"
+        pattern = r"/v1/(projects/p/locations/global/keyRings/r/cryptoKeys/([\w-]+))(?::(encrypt|decrypt))?"
         resource, name, operation = re.fullmatch(pattern, path).groups()
         if name != "kek":
             return self.error(*self.ERRORS[name])
+        if method == "GET":
+            key = self.types.CryptoKey(primary={"state": "ENABLED", "algorithm": "GOOGLE_SYMMETRIC_ENCRYPTION"})
+            return 200, type(key).to_json(key, use_integers_for_enums=False)
         if operation == "encrypt":
             request = self.types.EncryptRequest.from_json(body)
             data, checksum = request.plaintext, request.plaintext_crc32c
@@ -236,17 +269,21 @@ class Azure(Service):
         # A key that is deleted but recoverable looks like a missing key.
         "deleted": (404, "KeyNotFound", "A key with (name/id) deleted was not found in this key vault."),
         "wrong-type": (403, "Forbidden", "Operation wrapKey is not permitted on this key.", "KeyOperationForbidden"),
+        "symmetric": (400, "BadParameter", "The algorithm RSA-OAEP-256 is not valid for a key of type oct-HSM."),
+        "other-tenant": (401, "Unauthorized", "AKV10032: Invalid issuer."),
     }
 
     def __init__(self, url):
         from azure.keyvault.keys._generated import models
 
-        self.models, self.key, self.token = models, rsa.generate_private_key(65537, 2048), new_secret()
+        self.models, self.key = models, rsa.generate_private_key(65537, 2048)
+        claims = base64.urlsafe_b64encode(b'{"oid":"node","tid":"tenant"}').decode().rstrip("=")
+        self.token = f"e30.{claims}.{new_secret()}"
         # Like real client secrets, this one has a character that a form encodes.
         self.secret = f"Ab18Q~{new_secret()}"
         self.environment = {"AZURE_KEYVAULT_ENDPOINT": url, "AZURE_AUTHORITY_HOST": url}
         self.environment |= {"AZURE_TENANT_ID": "tenant", "AZURE_CLIENT_ID": "node", "AZURE_CLIENT_SECRET": self.secret}
-        self.environment["AZURE_POD_IDENTITY_AUTHORITY_HOST"] = "http://127.0.0.1:1"
+        self.environment["AZURE_POD_IDENTITY_AUTHORITY_HOST"] = url
 
     def error(self, status, code, message, inner=None):
         """Has the fields of both Key Vault and the token service."""
@@ -254,6 +291,8 @@ class Azure(Service):
         return status, json.dumps({"error": error, "error_description": message})
 
     def serve(self, method, path, headers, body):
+        if path.startswith("/metadata/"):
+            return 404, "Not Found"
         if path == "/tenant/oauth2/v2.0/token":
             expected = {"grant_type": "client_credentials", "scope": "https://vault.azure.net/.default"}
             if dict(parse_qsl(body)) != expected | {"client_id": "node", "client_secret": self.secret}:
@@ -261,10 +300,12 @@ class Azure(Service):
             return 200, json.dumps({"token_type": "Bearer", "expires_in": 3599, "access_token": self.token})
         if headers["authorization"] != f"Bearer {self.token}":
             return self.error(401, "Unauthorized", "AKV10000: Request is missing a Bearer or PoP token.")
-        pattern = rf"/keys/([\w-]+)/(?:/(wrapkey)|{self.VERSION}/unwrapkey)\?api-version=7\.\d"
+        pattern = rf"/keys/([\w-]+)/(?:/(wrapkey)|{self.VERSION}/unwrapkey)?\?api-version=7\.\d"
         name, is_wrap = re.fullmatch(pattern, path).groups()
         if name != "kek":
             return self.error(*self.ERRORS[name])
+        if method == "GET":
+            return 200, json.dumps({"key": {"kty": "RSA"}, "attributes": {"enabled": True}})
         request = self.models.KeyOperationsParameters(json.loads(body))
         assert request.algorithm == self.models.JsonWebKeyEncryptionAlgorithm.RSA_OAEP256
         operation = self.key.public_key().encrypt if is_wrap else self.key.decrypt
@@ -283,12 +324,24 @@ def damage(field):
     return text[:-20] + ("B" if text[-20] == "A" else "A") + text[-19:]
 
 
-def control(page, service=None, fault=None, after=None):
-    service = SERVICES.get(service)
+def listen(address):
+    server = ThreadingHTTPServer(("127.0.0.1", int(address.rpartition(":")[2])), Proxy)
+    server.faults = defaultdict(Faults)
+    # Without a poll interval, an idle proxy uses no CPU time.
+    threading.Thread(target=server.serve_forever, args=[None], daemon=True).start()
+
+
+def control(server, page, service=None, fault=None, after=None, address=None):
+    service = server.faults[service]
+    if page == "listen":
+        return listen(address)
     if page == "environment":
         return {name: value for each in SERVICES.values() for name, value in each.environment.items()}
     if page == "secrets":
         return list(SECRETS)
+    if page == "vault-token":
+        reply = SERVICES["vault-transit"].administer("auth/token/create", policies=["kek"], ttl="1h")
+        return reply["auth"]["client_token"]
     if page == "move-alias":
         aws = SERVICES["aws-kms"]
         old, aws.arn = aws.arn, aws.new_key("UpdateAlias", "kek")
@@ -305,12 +358,11 @@ class Proxy(BaseHTTPRequestHandler):
         with LOCK:
             if name == "control":
                 page, _, query = path.partition("?")
-                return self.reply(200, json.dumps(control(page, **dict(parse_qsl(query)))))
+                return self.reply(200, json.dumps(control(self.server, page, **dict(parse_qsl(query)))))
             service = SERVICES[name]
-            fault = service.next_fault()
+            fault = self.server.faults[name].next_fault()
             SECRETS.update(KEY_FIELD.findall(body) if re.search(r'laintext"|/wrapkey', body + path) else [])
-        if fault == "slow":
-            time.sleep(SLOW_SECONDS)
+        time.sleep(DELAY_SECONDS.get(fault, 0))
         if fault == "throttle":
             self.reply(*service.error(*service.throttled, "Rate exceeded"))
         elif fault == "not-json":
@@ -338,6 +390,6 @@ CLASSES = {"aws-kms": Aws, "vault-transit": Vault, "gcp-kms": Gcp, "azure-kv": A
 SERVICES = {name: CLASSES[name](f"http://{ADDRESS}/{name}") for name in sys.argv[4:]}
 LOCK = threading.Lock()
 ThreadingHTTPServer.request_queue_size = 128
-server = ThreadingHTTPServer(("127.0.0.1", int(ADDRESS.rpartition(":")[2])), Proxy)
+listen(ADDRESS)
 print("ready for calls", flush=True)
-server.serve_forever()
+threading.Event().wait()

@@ -1,9 +1,9 @@
 //! Find or build the binaries under test.
 //!
 //! By default, tests build the binaries from their own source tree, once per process. `ELASTICKV_BIN`,
-//! `ELASTICKV_TESTING_BIN` and `ELASTICKV_ADMIN_BIN` can name existing binaries instead. Cargo writes every
-//! build of a package to the same path, whatever its features are. So each variant is copied to its own
-//! directory, under a lock that prevents concurrent builds.
+//! `ELASTICKV_TESTING_BIN`, `ELASTICKV_ADMIN_BIN` and `ELASTICKV_TESTING_ADMIN_BIN` can name existing binaries
+//! instead. Cargo writes every build of a package to the same path, whatever its features are. So each variant is
+//! copied to its own directory, under a lock that prevents concurrent builds.
 //!
 //! Cargo builds a library again for each combination of features, and the selected packages determine the features.
 //! The selections below reuse libraries that exist already. The plain server reuses the libraries of a
@@ -27,7 +27,7 @@ const SMALL_TEST: &str = "certificates";
 enum BuildVariant {
     /// The released server.
     Plain,
-    /// The server with the feature `testing`, which adds flags for fault injection.
+    /// With the features of test dependencies. The server also has `testing`, which adds flags for fault injection.
     Testing,
 }
 
@@ -62,6 +62,12 @@ pub fn admin() -> Result<PathBuf> {
     find_once(&PATH, &["ELASTICKV_ADMIN_BIN"], ADMIN, BuildVariant::Plain)
 }
 
+/// The admin program that `cargo test --workspace` builds. Unlike [`admin`], it supports PKCS#11.
+pub fn testing_admin() -> Result<PathBuf> {
+    static PATH: FoundPath = OnceLock::new();
+    find_once(&PATH, &["ELASTICKV_TESTING_ADMIN_BIN"], ADMIN, BuildVariant::Testing)
+}
+
 type FoundPath = OnceLock<Result<PathBuf, String>>;
 
 /// Use the path in the first of `variables` that is set. Otherwise build the binary.
@@ -93,7 +99,7 @@ fn build(binary: &str, variant: BuildVariant) -> Result<PathBuf> {
 fn selection(binary: &str, variant: BuildVariant) -> Vec<&str> {
     match variant {
         // Benchmarks use the server exactly as it is installed.
-        BuildVariant::Plain if profile() == "release" => vec!["-p", binary],
+        BuildVariant::Plain if profile() == "release" => vec!["-p", binary, "--features", "pkcs11"],
         // Most tests need both binaries, and building them together uses all cores.
         BuildVariant::Plain if binary == SERVER => vec!["--bin", SERVER, "--bin", ADMIN],
         BuildVariant::Plain => vec!["--bin", binary],

@@ -55,6 +55,10 @@ also tries to unwrap its test key with a wrong cluster, key id or purpose. These
 attempts must fail. The exit status is 12 if such an attempt succeeds, or if the
 KEK cannot be used.
 
+For a key in a KMS, the command also shows the identity that it uses and the
+state of the key. If the KMS does not report them, they are \"unknown\", and
+the test still passes.
+
 Examples:
   elastickv-admin kms check file:/etc/elastickv/kek
   elastickv-admin kms check vault-transit://transit/elastickv

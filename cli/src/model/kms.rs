@@ -62,6 +62,10 @@ pub struct KekCheckReport {
     pub uri: String,
     #[schemars(schema_with = "kek_label")]
     pub kek: KekLabel,
+    /// The identity that the KMS sees, or `unknown (REASON)`. Null if the KEK is not in a KMS.
+    pub identity: Option<String>,
+    /// The state of the key in the words of the KMS, or `unknown (REASON)`. Null if the KEK is not in a KMS.
+    pub key_state: Option<String>,
     pub open_ms: f64,
     pub wrap_ms: f64,
     pub unwrap_ms: f64,
@@ -91,7 +95,11 @@ impl Report for KekCheckReport {
         ];
         let grid = Grid::of(&checks).left("CHECK", Always, |(check, _)| check);
         let grid = grid.left("RESULT", Always, |(_, result)| result.clone());
-        Table::new().line(format!("{}   {}", self.uri, kek_text(&self.kek))).grid(grid)
+        Table::new()
+            .line(format!("{}   {}", self.uri, kek_text(&self.kek)))
+            .lines(self.identity.iter().map(|identity| format!("identity: {identity}")))
+            .lines(self.key_state.iter().map(|state| format!("key state: {state}")))
+            .grid(grid)
     }
 
     fn short(&self) -> String {
@@ -144,6 +152,7 @@ impl Default for KekSchemesReport {
                 KmsService::Gcp => "a key in Google Cloud KMS",
                 KmsService::Vault => "a transit key in Vault",
                 KmsService::Azure => "a key in Azure Key Vault",
+                KmsService::Pkcs11 => "an AES key in an HSM",
             };
             scheme(service.scheme(), service.uri_template(), what)
         });

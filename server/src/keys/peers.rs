@@ -9,7 +9,7 @@ use elastickv_consensus::{GroupHandle, Member, Membership};
 use elastickv_crypto::{KeyMaterial, WrapContext};
 use elastickv_kek::KekError;
 use elastickv_keyring::{KeyState, SidecarKey, WriterRegistration};
-use elastickv_lifecycle::Keks;
+use elastickv_lifecycle::{KEK_TIMEOUT, Keks};
 use elastickv_proto::v1;
 use elastickv_types::{Commitment, FullNodeId, GroupId, KeyId, LogId, Purpose, WrappedKey};
 use futures_util::future::join_all;
@@ -19,9 +19,7 @@ use futures_util::{FutureExt, StreamExt};
 use crate::convert::{self, encryption};
 use crate::peers::{Peers, RegistrationResult};
 
-/// Timeout of one call to a KEK provider.
-const KEK_TIMEOUT: Duration = Duration::from_secs(5);
-/// The timeout for a call to one member, and for unwrapping a key that a member has sent.
+/// The timeout for a call to one member.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]

@@ -24,7 +24,8 @@ use futures_util::future::try_join_all;
 use crate::common::{all_clients, check_value, encrypt, leader_client, put, stop, stop_all};
 use crate::data_directory::DataDirectory;
 
-const OUTAGE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(90));
+/// Both are longer than the timeout of a call to the KEK.
+const OUTAGE: (Duration, Duration) = (Duration::from_secs(6), Duration::from_secs(90));
 /// Longer than the time limit of an operation.
 const CALL_TIMEOUT: Duration = Duration::from_secs(240);
 /// How often to check during an outage that writes continue, and the minimum number of new writes.

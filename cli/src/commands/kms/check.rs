@@ -52,9 +52,14 @@ pub async fn run(session: &Session, args: &KekCheckArgs) -> CommandResult<KekChe
         WrapContext { purpose: Purpose::Raft, ..context },
     ];
     let context_bound = is_bound(&kek, &key, &wrapped, others).await?;
+    let description = kek.describe().await;
+    let shown =
+        |value: &Result<String, String>| value.clone().unwrap_or_else(|reason| format!("unknown ({reason})"));
     let report = KekCheckReport {
         uri: uri.to_string(),
         kek: wrapped.by,
+        identity: description.as_ref().map(|description| shown(&description.identity)),
+        key_state: description.as_ref().map(|description| shown(&description.key_state)),
         open_ms: precise_ms(opened),
         wrap_ms: precise_ms(wrapping),
         unwrap_ms: precise_ms(unwrapping),

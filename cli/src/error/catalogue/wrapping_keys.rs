@@ -24,7 +24,7 @@ super::entries! {
         state: "nothing was read or changed",
         hint: "{cli} kms list-schemes",
         story: "Specify a KEK as file:/absolute/path, env:NAME or a KMS URI (aws-kms://, gcp-kms://, \
-                vault-transit:// or azure-kv://). The message does not repeat the text that you typed, \
+                vault-transit://, azure-kv:// or pkcs11:). The message does not repeat the text that you typed, \
                 because you may have typed the secret itself by mistake.",
     }
     KekFileExists 1504 Refused {

@@ -8,7 +8,8 @@ use elastickv_types::{KeyId, Purpose};
 
 use crate::kms::{KmsError, KmsService, KmsUri};
 
-const SUPPORTED_URIS: &str = "file:/path, env:NAME, aws-kms://, gcp-kms://, vault-transit:// or azure-kv://";
+const SUPPORTED_URIS: &str =
+    "file:/path, env:NAME, aws-kms://, gcp-kms://, vault-transit://, azure-kv:// or pkcs11:";
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KekError {
@@ -51,6 +52,10 @@ pub enum InvalidKekUri {
     Variable,
     #[error("expected {}", .0.uri_template())]
     Kms(KmsService),
+    #[error(
+        "other users can see a PIN in the arguments of a process; replace pin-value with pin-source=/FILE"
+    )]
+    PinValue,
 }
 
 /// Why a file is not accepted as a wrapping key.

@@ -12,6 +12,9 @@ mod azure;
 mod error;
 mod gcp;
 mod http;
+#[cfg(feature = "pkcs11")]
+mod pkcs11;
+mod pkcs11_uri;
 mod signing;
 mod uri;
 mod vault;
@@ -36,9 +39,11 @@ use crate::{KekError, KekProvider, Result, WrappedDataKey};
 
 const FORMAT: u8 = 1;
 /// After this time, credentials and CA files are read again. Calls are rare, so tokens are never renewed.
-const SESSION_LIFETIME: Duration = Duration::from_secs(60);
+const CLIENT_LIFETIME: Duration = Duration::from_secs(60);
 /// A call continues for this long, even if its caller has given up. The next call can then use its credentials.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+/// The description is optional, so it must not use up the time limit of a command.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The longest delays before the retries of a throttled call. The actual delays are random.
 const BACKOFF_MS: [u64; 4] = [50, 100, 200, 400];
 
@@ -48,6 +53,23 @@ type Plaintext = Zeroizing<Vec<u8>>;
 struct Encrypted {
     ciphertext: String,
     key_id: String,
+}
+
+/// What a KMS reports about the caller and the key. An error is the reason why a value is unknown.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct KmsDescription {
+    pub identity: Result<String, String>,
+    pub key_state: Result<String, String>,
+}
+
+impl KmsDescription {
+    fn new(identity: KmsResult<String>, key_state: KmsResult<String>) -> Self {
+        Self { identity: identity.map_err(KmsError::cause), key_state: key_state.map_err(KmsError::cause) }
+    }
+
+    fn unknown(reason: &str) -> Self {
+        Self { identity: Err(reason.to_owned()), key_state: Err(reason.to_owned()) }
+    }
 }
 
 /// The API of one service, with the credentials for it.
@@ -63,9 +85,14 @@ trait KmsClient: Send + Sync {
         ciphertext: &'a str,
         context: WrapContext,
     ) -> BoxFuture<'a, KmsResult<Plaintext>>;
+
+    /// Best effort: the minimal policy of a node may not allow the calls. The texts must not contain secrets.
+    fn describe(&self) -> BoxFuture<'_, KmsDescription> {
+        Box::pin(async { KmsDescription::unknown("the provider does not report it") })
+    }
 }
 
-struct Session {
+struct CachedClient {
     client: Arc<dyn KmsClient>,
     expires: Instant,
 }
@@ -73,21 +100,21 @@ struct Session {
 pub(crate) struct KmsKek {
     uri: KmsUri,
     random: SharedRandom,
-    session: Mutex<Option<Session>>,
+    cached: Mutex<Option<CachedClient>>,
 }
 
 impl KmsKek {
     /// Checks the settings in the environment, without calling the KMS.
     pub(crate) fn open(uri: &KmsUri, random: SharedRandom) -> Result<Self> {
-        let kek = Self { uri: uri.clone(), random, session: Mutex::default() };
+        let kek = Self { uri: uri.clone(), random, cached: Mutex::default() };
         kek.client().map_err(|error| kek.error(error))?;
         Ok(kek)
     }
 
     fn client(&self) -> KmsResult<Arc<dyn KmsClient>> {
-        let mut session = self.session.lock();
-        if let Some(session) = session.as_ref().filter(|session| Instant::now() < session.expires) {
-            return Ok(session.client.clone());
+        let mut cached = self.cached.lock();
+        if let Some(cached) = cached.as_ref().filter(|cached| Instant::now() < cached.expires) {
+            return Ok(cached.client.clone());
         }
         let key = self.uri.key();
         let client: Arc<dyn KmsClient> = match self.uri.service() {
@@ -95,8 +122,12 @@ impl KmsKek {
             KmsService::Gcp => Arc::new(gcp::GcpKms::new(key)?),
             KmsService::Vault => Arc::new(vault::VaultTransit::new(key)?),
             KmsService::Azure => Arc::new(azure::AzureKeyVault::new(key)?),
+            #[cfg(feature = "pkcs11")]
+            KmsService::Pkcs11 => Arc::new(pkcs11::Hsm::new(key, self.random.clone())),
+            #[cfg(not(feature = "pkcs11"))]
+            KmsService::Pkcs11 => return Err(KmsProblem::NotBuilt.because("the cargo feature is off")),
         };
-        *session = Some(Session { client: client.clone(), expires: Instant::now() + SESSION_LIFETIME });
+        *cached = Some(CachedClient { client: client.clone(), expires: Instant::now() + CLIENT_LIFETIME });
         Ok(client)
     }
 
@@ -113,9 +144,12 @@ impl KmsKek {
                 Ok(Ok(Err(error))) => error,
                 Ok(Err(_)) | Err(_) => KmsProblem::Unreachable.because("the call did not finish"),
             };
-            if matches!(error.problem, KmsProblem::CredentialsRejected | KmsProblem::PermissionDenied) {
+            if matches!(
+                error.problem,
+                KmsProblem::CredentialsRejected | KmsProblem::WrongAccount | KmsProblem::PermissionDenied
+            ) {
                 // The credentials may have been replaced.
-                *self.session.lock() = None;
+                *self.cached.lock() = None;
             }
             let delay_ms = backoff.next().filter(|_| error.problem == KmsProblem::Throttled).ok_or(error)?;
             tokio::time::sleep(Duration::from_millis(self.random.u64() % delay_ms)).await;
@@ -213,6 +247,16 @@ impl KekProvider for KmsKek {
                     KekError::Mismatch { key: context.key, purpose: context.purpose }
                 }
                 _ => self.error(error),
+            })
+        })
+    }
+
+    fn describe(&self) -> BoxFuture<'_, Option<KmsDescription>> {
+        Box::pin(async move {
+            let call = self.call(|client| async move { Ok(client.describe().await) });
+            Some(match tokio::time::timeout(DESCRIBE_TIMEOUT, call).await {
+                Ok(result) => result.unwrap_or_else(|error| KmsDescription::unknown(&error.cause())),
+                Err(_) => KmsDescription::unknown("the KMS did not answer in time"),
             })
         })
     }

@@ -7,6 +7,7 @@ use elastickv_types::{ClusterId, Commitment, KekLabel, WrappedKey};
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
+use crate::kms::KmsDescription;
 use crate::{KekError, Result};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -30,6 +31,11 @@ pub trait KekProvider: Send + Sync + 'static {
         context: WrapContext,
         wrapped: &'a WrappedKey,
     ) -> BoxFuture<'a, Result<KeyMaterial>>;
+
+    /// The identity of this process and the state of the key. `None` if the key is not in a KMS.
+    fn describe(&self) -> BoxFuture<'_, Option<KmsDescription>> {
+        Box::pin(async { None })
+    }
 }
 
 /// A wrapping key, independent of its provider.
@@ -44,6 +50,10 @@ impl Kek {
 
     pub fn label(&self) -> KekLabel {
         self.0.label()
+    }
+
+    pub async fn describe(&self) -> Option<KmsDescription> {
+        self.0.describe().await
     }
 
     pub async fn wrap(

@@ -31,6 +31,7 @@ impl FromStr for KekUri {
         let parsed = match scheme {
             "file" => path(rest).map(Self::File).ok_or(InvalidKekUri::Path),
             "env" => name(rest).map(Self::Environment).ok_or(InvalidKekUri::Variable),
+            "pkcs11" if rest.contains("pin-value=") => Err(InvalidKekUri::PinValue),
             _ => match KmsService::ALL.into_iter().find(|service| service.scheme() == scheme) {
                 Some(service) => KmsUri::new(service, rest).map(Self::Kms).ok_or(InvalidKekUri::Kms(service)),
                 None => Err(InvalidKekUri::UnknownScheme),

@@ -8,10 +8,11 @@ use elastickv_kek::{Kek, KekError, WrappedDataKey};
 use elastickv_types::{ClusterId, Commitment, WrappedKey};
 use tokio::time::Instant;
 
-use crate::metrics::{EncryptionMetrics, KekCall};
+use crate::metrics::{EncryptionMetrics, KekCall, KekOperation, KekOutcome};
 
-/// Timeout of one call to a KEK provider during an operation. A caller that can wait longer retries.
-pub const KEK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of one wrap or unwrap. A caller that can wait longer retries. A wrap in a KMS needs up to four requests,
+/// including the login. Preflight checks must finish a wrap and ask the members within the 10 seconds of a command.
+pub const KEK_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
 pub struct Keks {
@@ -35,7 +36,7 @@ impl Keks {
 
     pub async fn wrap(&self, cluster: ClusterId, key: &KeyMaterial) -> Result<WrappedDataKey, KekError> {
         let call = self.current.wrap(cluster, key, Instant::now() + KEK_TIMEOUT);
-        self.measure(&self.current, "wrap", call).await
+        self.measure(&self.current, KekOperation::Wrap, call).await
     }
 
     /// Unwraps a key whose commitment is not known yet. Only the current KEK is used.
@@ -45,7 +46,7 @@ impl Keks {
         wrapped: &WrappedKey,
     ) -> Result<KeyMaterial, KekError> {
         let call = self.current.unwrap_without_commitment(context, wrapped, Instant::now() + KEK_TIMEOUT);
-        self.measure(&self.current, "unwrap", call).await
+        self.measure(&self.current, KekOperation::Unwrap, call).await
     }
 
     /// Unwraps a key with either KEK. Returns a mismatch only if both KEKs report a mismatch, because an
@@ -61,7 +62,7 @@ impl Keks {
         let keks = std::iter::once(&self.current).chain(&self.previous);
         for (kek, used) in keks.zip([UsedKek::Current, UsedKek::Previous]) {
             let call = kek.unwrap(context, wrapped, commitment, Instant::now() + timeout);
-            match self.measure(kek, "unwrap", call).await {
+            match self.measure(kek, KekOperation::Unwrap, call).await {
                 Ok(key) => return Ok((key, used)),
                 Err(mismatch @ KekError::Mismatch { .. }) => drop(failure.get_or_insert(mismatch)),
                 Err(error) => failure = Some(error),
@@ -73,16 +74,16 @@ impl Keks {
     async fn measure<T>(
         &self,
         kek: &Kek,
-        operation: &'static str,
+        operation: KekOperation,
         call: impl Future<Output = Result<T, KekError>>,
     ) -> Result<T, KekError> {
         let began = Instant::now();
         let result = call.await;
         let outcome = match &result {
-            Ok(_) => "ok",
-            Err(KekError::Mismatch { .. }) => "mismatch",
-            Err(error) if error.is_transient() => "unavailable",
-            Err(_) => "failed",
+            Ok(_) => KekOutcome::Ok,
+            Err(KekError::Mismatch { .. }) => KekOutcome::Mismatch,
+            Err(error) if error.is_transient() => KekOutcome::Unavailable,
+            Err(_) => KekOutcome::Failed,
         };
         if let Some(metrics) = &self.metrics {
             let (provider, took) = (kek.label().provider, began.elapsed());

@@ -29,12 +29,12 @@ mod rewrite;
 mod tests;
 
 pub use admission::AdmitError;
-pub use keks::{Keks, UsedKek};
+pub use keks::{KEK_TIMEOUT, Keks, UsedKek};
 pub use member_report::{
     DiskHeadroom, JobPart, KekProbeResult, MemberCapabilities, MemberKey, MemberReport, MemberRowCount,
     NoAnswer,
 };
-pub use metrics::{EncryptionMetrics, KekCall};
+pub use metrics::{EncryptionMetrics, KekCall, KekOperation, KekOutcome};
 pub use operations::{
     BegunOperation, DekError, GateError, OperationProgress, OperationRequest, OperationRequestError,
     Operations, OperationsParts, SuppliedError, SuppliedKey, SuppliedProposer, SuppliedValues,

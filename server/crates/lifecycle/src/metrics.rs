@@ -8,11 +8,44 @@ use crate::preflight::GateCheck;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KekCall {
     pub provider: String,
-    /// "wrap" or "unwrap".
-    pub operation: &'static str,
-    /// "ok", "mismatch", "unavailable" (a retry may succeed) or "failed".
-    pub outcome: &'static str,
+    pub operation: KekOperation,
+    pub outcome: KekOutcome,
     pub took: Duration,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum KekOperation {
+    Wrap,
+    Unwrap,
+}
+
+impl KekOperation {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Wrap => "wrap",
+            Self::Unwrap => "unwrap",
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum KekOutcome {
+    Ok,
+    Mismatch,
+    /// A retry may succeed.
+    Unavailable,
+    Failed,
+}
+
+impl KekOutcome {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Mismatch => "mismatch",
+            Self::Unavailable => "unavailable",
+            Self::Failed => "failed",
+        }
+    }
 }
 
 pub trait EncryptionMetrics: Send + Sync + std::fmt::Debug + 'static {

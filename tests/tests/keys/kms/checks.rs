@@ -1,21 +1,27 @@
 //! `kms check` accepts a good key of each service, and names the problem of each bad input.
 
+use std::process::Command;
+
 use anyhow::{Result, ensure};
 use elastickv_kek::kms::KmsProblem::{
-    self, CredentialsRejected, KeyDeleted, KeyDisabled, KeyNotFound, NoCredentials, PermissionDenied,
-    Settings, Unreachable, WrongKeyType,
+    self, Ambiguous, ClockSkew, CredentialsRejected, KeyDeleted, KeyDisabled, KeyNotFound, NoCredentials,
+    NoModule, NoToken, NotBuilt, PermissionDenied, Settings, Unreachable, WrongAccount, WrongKeyType,
+    WrongPin, WrongRegion,
 };
-use elastickv_kek::kms::KmsService::{self, Aws, Azure, Gcp, Vault};
+use elastickv_kek::kms::KmsService::{self, Aws, Azure, Gcp, Pkcs11, Vault};
 use elastickv_tests::certificates::TestCa;
+use elastickv_tests::workspace;
 
 use super::secrets;
 use super::servers::{KEK, KmsServers, uri};
+use super::softhsm::{MODULE, PIN, WRONG_PIN};
 use crate::admin::expect_status;
 
 const EXIT_KEK_UNUSABLE: i32 = 12;
+const CLOSED_PORT: &str = "http://127.0.0.1:1";
 const REMOTE_HTTP: Option<&str> = Some("http://kms.example.com");
 
-const BAD_KEYS: [(&[KmsService], &str, KmsProblem); 7] = [
+const BAD_KEYS: [(&[KmsService], &str, KmsProblem); 14] = [
     (&KmsService::ALL, "forbidden", PermissionDenied),
     (&KmsService::ALL, "missing", KeyNotFound),
     (&KmsService::ALL, "wrong-type", WrongKeyType),
@@ -23,6 +29,21 @@ const BAD_KEYS: [(&[KmsService], &str, KmsProblem); 7] = [
     (&[Aws, Gcp, Azure], "disabled", KeyDisabled),
     (&[Aws, Gcp], "deleted", KeyDeleted),
     (&[Azure], "deleted", KeyNotFound),
+    (&[Azure], "symmetric", WrongKeyType),
+    (&[Azure], "other-tenant", WrongAccount),
+    (&[Aws, Gcp], "other-region", WrongRegion),
+    (&[Aws], "clock-behind", ClockSkew),
+    (&[Aws], "clock-ahead", ClockSkew),
+    (&[Pkcs11], "encrypt-only", PermissionDenied),
+    (&[Pkcs11], "twice", Ambiguous),
+];
+
+/// How the identity and the key state begin. The policy of the Vault role does not allow `lookup-self`.
+const DESCRIPTIONS: [(KmsService, &str, &str); 4] = [
+    (Aws, "arn:aws:sts::123456789012:assumed-role/node", "Enabled, SYMMETRIC_DEFAULT"),
+    (Gcp, "node@p.iam.gserviceaccount.com", "ENABLED, GOOGLE_SYMMETRIC_ENCRYPTION"),
+    (Vault, "unknown (permission denied: auth/token/lookup-self", "version 1, aes256-gcm96"),
+    (Azure, "principal node in tenant tenant", "enabled, RSA"),
 ];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -30,32 +51,102 @@ async fn kms_check_names_each_problem_and_no_output_contains_a_secret() -> Resul
     let Some(mut servers) = KmsServers::start(&KmsService::ALL).await? else { return Ok(()) };
     // These checks are part of this test, because starting all servers takes several seconds.
     secrets::check_all(&servers).await?;
+    check_descriptions(&servers).await?;
+    check_static_vault_token(&servers).await?;
     servers.connect_to_vault_directly();
     for service in KmsService::ALL {
-        let document = expect_status(servers.admin(&format!("kms check {}", uri(service, KEK)))?, 0).await?;
+        let document =
+            expect_status(servers.admin(&format!("kms check {}", servers.uri(service, KEK)))?, 0).await?;
         let report = &document["data"];
         ensure!(report["context_bound"] == true && report["kek"]["provider"] == service.scheme(), "{report}");
     }
     for (services, name, problem) in BAD_KEYS {
         for &service in services {
-            check_problem(&servers, &uri(service, name), None, problem).await?;
+            check_problem(&servers, &servers.uri(service, name), None, problem).await?;
         }
     }
     check_problem(&servers, &uri(Aws, KEK).replace("eu-west-1", "us-east-2"), None, KeyNotFound).await?;
+    check_hsm(&servers).await?;
+    check_problem(&servers, &uri(Aws, KEK).replace("123456789012", "999999999999"), None, WrongAccount)
+        .await?;
     check_bad_variables(&servers).await
+}
+
+async fn check_descriptions(servers: &KmsServers) -> Result<()> {
+    for (service, identity, key_state) in DESCRIPTIONS {
+        let line = format!("kms check {}", uri(service, KEK));
+        servers.set_fault(service, "pass", 0).await?;
+        let report = &expect_status(servers.admin(&line)?, 0).await?["data"];
+        let begins_with =
+            |field: &str, text: &str| report[field].as_str().is_some_and(|it| it.starts_with(text));
+        ensure!(begins_with("identity", identity) && begins_with("key_state", key_state), "{report}");
+        // The last call belongs to the description, so its failure must not fail the command.
+        servers.set_fault(service, "echo", servers.calls(service).await?.0 - 1).await?;
+        let document = expect_status(servers.admin(&line)?, 0).await?.to_string();
+        let secrets: Vec<String> = servers.control("secrets").await?;
+        ensure!(document.contains("unknown ("), "{document}");
+        ensure!(!secrets.iter().any(|secret| document.contains(secret)), "a secret was found: {document}");
+        servers.set_fault(service, "pass", 0).await?;
+    }
+    Ok(())
+}
+
+/// The command names the alternatives to a static token, before and after the token expires.
+async fn check_static_vault_token(servers: &KmsServers) -> Result<()> {
+    let token: String = servers.control("vault-token").await?;
+    for (token, status, text) in
+        [(&*token, 0, "token expires in"), ("old", EXIT_KEK_UNUSABLE, "may have expired")]
+    {
+        let mut command = servers.admin(&format!("kms check {}", uri(Vault, KEK)))?;
+        command.env("VAULT_TOKEN", token);
+        let document = expect_status(command, status).await?.to_string();
+        ensure!(document.contains(text) && document.contains("use AppRole"), "{document}");
+    }
+    Ok(())
+}
+
+async fn check_hsm(servers: &KmsServers) -> Result<()> {
+    let uri = servers.uri(Pkcs11, KEK);
+    let check = async |uri: &str| expect_status(servers.admin(&format!("kms check {uri}"))?, 0).await;
+    // The permanent id must select the same key as the label.
+    let id = check(&uri).await?["data"]["kek"]["key"].as_str().unwrap_or_default().to_owned();
+    ensure!(id.starts_with("token=ekv;id=%"), "{id}");
+    ensure!(check(&uri.replace("token=ekv;object=kek", &id)).await?["data"]["kek"]["key"] == id);
+    for (part, replacement, problem) in [
+        (MODULE, "/missing.so", NoModule),
+        ("token=ekv", "token=missing", NoToken),
+        ("pin-source=", "pin-source=/missing", NoCredentials),
+    ] {
+        check_problem(servers, &uri.replace(part, replacement), None, problem).await?;
+    }
+    servers.hsm().set_pin(WRONG_PIN)?;
+    check_problem(servers, &uri, None, WrongPin).await?;
+    servers.hsm().set_pin(PIN)?;
+    // A plain debug build has no optional features.
+    if workspace::profile() == "debug" && std::env::var_os("ELASTICKV_ADMIN_BIN").is_none() {
+        let mut plain = Command::new(workspace::admin()?);
+        plain.args(["kms", "check", &uri]);
+        let document = expect_status(plain, EXIT_KEK_UNUSABLE).await?.to_string();
+        ensure!(document.contains(&NotBuilt.to_string()), "{document}");
+    }
+    Ok(())
 }
 
 async fn check_bad_variables(servers: &KmsServers) -> Result<()> {
     let other_ca = TestCa::new(&servers.dir().join("other-ca"))?.certificate();
     let metadata = |path| format!("{}/{path}", servers.environment["GCE_METADATA_HOST"]);
     let (no_account, revoked) = (metadata("none"), metadata("revoked"));
+    let (expired, wrong_clock) = (metadata("expired"), metadata("clock"));
     for (service, name, value, problem) in [
         (Aws, "AWS_ACCESS_KEY_ID", None, NoCredentials),
         (Aws, "AWS_SESSION_TOKEN", Some("wrong"), CredentialsRejected),
+        (Aws, "AWS_SESSION_TOKEN", Some("expired"), CredentialsRejected),
         (Aws, "AWS_SECRET_ACCESS_KEY", Some("wrong"), CredentialsRejected),
         (Aws, "AWS_ENDPOINT_URL_KMS", REMOTE_HTTP, Settings),
         (Gcp, "GCE_METADATA_HOST", Some(&no_account), NoCredentials),
         (Gcp, "GCE_METADATA_HOST", Some(&revoked), CredentialsRejected),
+        (Gcp, "GCE_METADATA_HOST", Some(&expired), CredentialsRejected),
+        (Gcp, "GCE_METADATA_HOST", Some(&wrong_clock), ClockSkew),
         (Gcp, "CLOUDSDK_API_ENDPOINT_OVERRIDES_CLOUDKMS", REMOTE_HTTP, Settings),
         (Vault, "VAULT_ROLE_ID", None, NoCredentials),
         (Vault, "VAULT_TOKEN", Some("wrong"), CredentialsRejected),
@@ -68,6 +159,21 @@ async fn check_bad_variables(servers: &KmsServers) -> Result<()> {
         (Azure, "AZURE_AUTHORITY_HOST", REMOTE_HTTP, Settings),
     ] {
         check_problem(servers, &uri(service, KEK), Some((name, value)), problem).await?;
+    }
+    check_token_outages(servers, &metadata("down")).await
+}
+
+/// An outage of a token service is temporary, unlike missing credentials.
+async fn check_token_outages(servers: &KmsServers, failing_metadata: &str) -> Result<()> {
+    for (service, name, value) in [
+        (Aws, "AWS_CONTAINER_CREDENTIALS_FULL_URI", CLOSED_PORT),
+        (Gcp, "GCE_METADATA_HOST", failing_metadata),
+        (Azure, "AZURE_POD_IDENTITY_AUTHORITY_HOST", CLOSED_PORT),
+    ] {
+        let mut command = servers.admin(&format!("kms check {}", uri(service, KEK)))?;
+        command.env(name, value).env_remove("AWS_ACCESS_KEY_ID").env_remove("AZURE_CLIENT_SECRET");
+        let document = expect_status(command, EXIT_KEK_UNUSABLE).await?.to_string();
+        ensure!(document.contains(&Unreachable.to_string()), "{service:?}: {document}");
     }
     Ok(())
 }
@@ -87,7 +193,7 @@ async fn check_problem(
     };
     let document = expect_status(command, EXIT_KEK_UNUSABLE).await?.to_string();
     ensure!(
-        document.contains(&problem.to_string()),
+        document.contains(&problem.to_string()) && document.contains(problem.remedy()),
         "{uri} with {variable:?}: expected {problem}: {document}"
     );
     Ok(())

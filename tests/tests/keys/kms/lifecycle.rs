@@ -3,10 +3,11 @@
 use std::cell::Cell;
 use std::ffi::OsString;
 use std::fs;
-use std::time::Duration;
+use std::ops::Range;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use elastickv_kek::kms::KmsService::{self, Aws, Azure, Gcp, Vault};
+use elastickv_kek::kms::KmsService::{self, Aws, Azure, Gcp, Pkcs11, Vault};
 use elastickv_proto::DekPurpose;
 use elastickv_tests::client::Client;
 use elastickv_tests::client::Consistency::Linearizable;
@@ -14,12 +15,15 @@ use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
 use elastickv_tests::process::{Process, ProcessConfig};
 use elastickv_tests::verify::verify;
 use elastickv_tests::wait::{self, TIMEOUT};
-use elastickv_tests::workload::{WorkloadWriters, WriteHistory, WriterConfig};
+use elastickv_tests::workload::{RequestOutcome, WorkloadWriters, WriteHistory, WriterConfig};
 use elastickv_tests::{ports, scale, test_slots};
 
-use super::servers::{KEK, KmsServers, uri};
+use super::servers::{KEK, KmsServers, set_kek_flags, uri};
+use super::softhsm::MODULE;
 use crate::admin::{admin, expect_status, listed_keys};
-use crate::common::{all_clients, any_follower, check_value, encrypt, leader_client, restart, stop_all};
+use crate::common::{
+    all_clients, any_follower, check_value, encrypt, leader_client, put, restart, rolling_restart,
+};
 use crate::runbooks::node_control::NodeControl;
 
 const WRITES_PER_STEP: u64 = 20;
@@ -27,30 +31,43 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_under_load_uses_a_kms_from_bootstrap_to_restore() -> Result<()> {
-    let services = scale::pick(&[Aws, Vault][..], &KmsService::ALL);
-    let Some(mut servers) = KmsServers::start(services).await? else { return Ok(()) };
+    let Some(mut servers) = KmsServers::start(&KmsService::ALL).await? else { return Ok(()) };
     let _slot = test_slots::acquire().await?;
     servers.connect_to_vault_directly();
-    for &service in services {
+    for service in KmsService::ALL {
+        let started = Instant::now();
         let cluster = servers.start_cluster(ClusterConfig::new(service.scheme()), service).await?;
-        let history = change_keys_under_load(&cluster).await.context(service.scheme())?;
-        check_provider(&cluster, service.scheme()).await?;
-        stop_all(&cluster).await?;
-        cluster.start_all()?;
-        cluster.settle(TIMEOUT).await?;
-        check_writes(&leader_client(&cluster).await?, &history).await?;
-        check_restore(&servers, &cluster, &uri(service, KEK), &history).await.context(service.scheme())?;
+        use_under_load(&servers, &cluster, service).await.context(service.scheme())?;
         cluster.finish().await?;
+        println!("{}: {:.1?}", service.scheme(), started.elapsed());
     }
-    Ok(())
+    replace_key_in_hsm(&servers).await
 }
 
-async fn change_keys_under_load(cluster: &Cluster) -> Result<WriteHistory> {
+/// `--kek` and `--kek-previous` use the same module, through different paths.
+async fn replace_key_in_hsm(servers: &KmsServers) -> Result<()> {
+    let cluster = servers.start_cluster(ClusterConfig::new("hsm-keys").nodes(1), Pkcs11).await?;
+    encrypt(&cluster).await?;
+    put(&cluster, "kept", "value").await?;
+    let new = servers.uri(Pkcs11, "second").replace(MODULE, &format!("/.{MODULE}"));
+    let flags = [format!("--kek={new}"), format!("--kek-previous={}", servers.uri(Pkcs11, KEK))];
+    set_kek_flags(&cluster, &flags);
+    rolling_restart(&cluster).await?;
+    leader_client(&cluster).await?.rewrap().await?;
+    admin(&cluster, "cluster snapshot --all --purge", 0).await?;
+    set_kek_flags(&cluster, &flags[..1]);
+    rolling_restart(&cluster).await?;
+    check_value(&cluster, "kept", "value").await?;
+    cluster.finish().await
+}
+
+async fn use_under_load(servers: &KmsServers, cluster: &Cluster, service: KmsService) -> Result<()> {
     let load = WriterConfig { writers: scale::pick(1, 8), ..WriterConfig::default() };
     let writers = WorkloadWriters::start(&all_clients(cluster), load);
     let progress = writers.progress();
+    let more_writes = || progress.wait_for_acknowledged(WRITES_PER_STEP, TIMEOUT);
     let leader_after_writes = async || {
-        progress.wait_for_acknowledged(WRITES_PER_STEP, TIMEOUT).await?;
+        more_writes().await?;
         anyhow::Ok(leader_client(cluster).await?.with_deadline(TIMEOUT))
     };
     leader_after_writes().await?.enable_storage().await?;
@@ -58,8 +75,33 @@ async fn change_keys_under_load(cluster: &Cluster) -> Result<WriteHistory> {
     leader_after_writes().await?.rotate(DekPurpose::Storage).await?;
     leader_after_writes().await?.rotate(DekPurpose::Raft).await?;
     leader_after_writes().await?.rewrap().await?;
-    leader_after_writes().await?;
-    Ok(writers.finish().await)
+    check_provider(cluster, service.scheme()).await?;
+    more_writes().await?;
+    rolling_restart(cluster).await?;
+    more_writes().await?;
+    // A clean stop of the last node would wait for writes that have no quorum.
+    cluster.kill(&cluster.node_indexes())?;
+    cluster.start_all()?;
+    cluster.settle(TIMEOUT).await?;
+    more_writes().await?;
+    let backup_started = Instant::now();
+    admin(cluster, &format!("backup create {}/backup", cluster.scratch().display()), 0).await?;
+    let backup_time = backup_started..Instant::now();
+    let (restored, client) = restore(servers, cluster, &servers.uri(service, KEK)).await?;
+    more_writes().await?;
+    let history = writers.finish().await;
+    check_writes(&leader_client(cluster).await?, &history).await?;
+    check_writes(&client, &writes_in_backup(&history, backup_time)).await.with_context(|| restored.log_tail())
+}
+
+/// A backup must contain all earlier writes and no later writes. It may contain concurrent writes.
+fn writes_in_backup(history: &WriteHistory, backup_time: Range<Instant>) -> WriteHistory {
+    let mut writes = history.operations().to_vec();
+    writes.retain(|write| write.call.begun < backup_time.end);
+    for write in writes.iter_mut().filter(|write| write.call.ended >= backup_time.start) {
+        write.call.outcome = RequestOutcome::Unknown("concurrent with the backup".to_owned());
+    }
+    WriteHistory::new(writes, WriterConfig::default().value_bytes)
 }
 
 async fn check_provider(cluster: &Cluster, provider: &str) -> Result<()> {
@@ -77,14 +119,9 @@ async fn check_writes(client: &Client, history: &WriteHistory) -> Result<()> {
     Ok(())
 }
 
-async fn check_restore(
-    servers: &KmsServers,
-    cluster: &Cluster,
-    kek: &str,
-    history: &WriteHistory,
-) -> Result<()> {
+/// Restore the backup to a new node, and start that node.
+async fn restore(servers: &KmsServers, cluster: &Cluster, kek: &str) -> Result<(Process, Client)> {
     let (dir, address) = (cluster.scratch().display(), ports::free()?);
-    admin(cluster, &format!("backup create {dir}/backup"), 0).await?;
     expect_status(servers.admin(&format!("backup verify {dir}/backup --kek {kek}"))?, 0).await?;
     let flags = format!("--data-dir {dir}/r1 --node-name r1 --cluster-name restored --kek {kek}");
     expect_status(servers.admin(&format!("backup restore {dir}/backup --address {address} {flags}"))?, 0)
@@ -97,10 +134,9 @@ async fn check_restore(
         ..cluster.nodes()[0].process.config()
     });
     restored.start()?;
-    check_writes(&Client::new(&address.to_string())?, history).await.with_context(|| restored.log_tail())
+    Ok((restored, Client::new(&address.to_string())?))
 }
 
-/// The short version visits the services that the test above leaves out.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_runbook_moves_a_cluster_from_a_file_through_each_kms_and_back() -> Result<()> {
     let services = scale::pick(&[Gcp, Azure][..], &[Aws, Vault, Gcp, Azure]);

@@ -5,3 +5,4 @@ mod lifecycle;
 mod outages;
 mod secrets;
 mod servers;
+mod softhsm;

@@ -4,14 +4,15 @@ use std::fs;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use elastickv_kek::kms::KmsService::{self, Vault};
+use elastickv_kek::kms::KmsService::{self, Pkcs11, Vault};
 use elastickv_tests::cluster::ClusterConfig;
 use elastickv_tests::process::run;
 use elastickv_tests::scale;
 use elastickv_tests::wait::TIMEOUT;
 
 use super::outages::wait_for_reason;
-use super::servers::{KEK, KmsServers, uri};
+use super::servers::{HTTP_SERVICES, KEK, KmsServers, uri};
+use super::softhsm::{PIN, WRONG_PIN};
 use crate::admin::{endpoints, output_of};
 use crate::common::{encrypt, stop_all};
 
@@ -25,7 +26,7 @@ type Outputs = Vec<(String, String)>;
 
 pub async fn check_all(servers: &KmsServers) -> Result<()> {
     let mut outputs = Outputs::new();
-    for service in KmsService::ALL {
+    for service in HTTP_SERVICES {
         let mut is_quoted = false;
         for after in 0..=CALLS_BEFORE_ENCRYPT {
             servers.set_fault(service, "echo", after).await?;
@@ -36,10 +37,14 @@ pub async fn check_all(servers: &KmsServers) -> Result<()> {
         ensure!(is_quoted, "no error quotes the message of {service:?}: {outputs:?}");
         servers.set_fault(service, "pass", 0).await?;
     }
-    for &service in scale::pick(&[Vault][..], &KmsService::ALL) {
+    let uri = servers.uri(Pkcs11, KEK);
+    outputs.push(admin_output(servers, &format!("kms check {uri}")).await?);
+    outputs.push(admin_output(servers, &format!("kms check {uri}&pin-value={PIN}")).await?);
+    for &service in scale::pick(&[Vault, Pkcs11][..], &KmsService::ALL) {
         collect_from_node(servers, service, &mut outputs).await?;
     }
-    let secrets: Vec<String> = servers.control("secrets").await?;
+    let mut secrets: Vec<String> = servers.control("secrets").await?;
+    secrets.extend([PIN, WRONG_PIN].map(String::from));
     let leaks = find(&secrets, &outputs);
     ensure!(leaks.is_empty(), "secrets were found: {leaks:#?}");
     // As a control, the search must find the credentials that the clients were given.
@@ -69,18 +74,24 @@ async fn admin_output(servers: &KmsServers, line: &str) -> Result<(String, Strin
     Ok((line.to_owned(), String::from_utf8([output.stdout, output.stderr].concat())?))
 }
 
-/// The node first uses the KMS successfully, and then restarts while the KMS quotes all requests.
+/// The node first uses the KMS successfully, and then restarts while the KMS quotes all requests, or with a wrong PIN.
 async fn collect_from_node(servers: &KmsServers, service: KmsService, outputs: &mut Outputs) -> Result<()> {
     let filter = "info,elastickv=trace,ureq=trace,reqsign=trace";
     let config = ClusterConfig::new("kms-secrets").nodes(1).setting("log-level", filter);
     let cluster = servers.start_cluster(config, service).await?;
     encrypt(&cluster).await?;
     stop_all(&cluster).await?;
-    // The first call is the login, so that the quoted requests contain a token.
-    servers.set_fault(service, "echo", 1).await?;
+    let reason = if service == Pkcs11 {
+        servers.hsm().set_pin(WRONG_PIN)?;
+        "does not try the same PIN again"
+    } else {
+        // The first call is the login, so that the quoted requests contain a token.
+        servers.set_fault(service, "echo", 1).await?;
+        ECHO
+    };
     cluster.start_all()?;
     let node = &cluster.nodes()[0];
-    outputs.push(("/readyz".to_owned(), wait_for_reason(node, ECHO).await?));
+    outputs.push(("/readyz".to_owned(), wait_for_reason(node, reason).await?));
     let (bundle, log) = (cluster.scratch().join("bundle.tar.gz"), node.process.config().log);
     let support = format!("support-bundle --out {} --log {}", bundle.display(), log.display());
     for line in ["encryption status -o json", &support] {
@@ -90,7 +101,10 @@ async fn collect_from_node(servers: &KmsServers, service: KmsService, outputs: &
     outputs.push(("/metrics".to_owned(), node.http("/metrics").await?.body));
     let process = node.process.id().context("the node has stopped")?;
     outputs.push(("the arguments".to_owned(), fs::read_to_string(format!("/proc/{process}/cmdline"))?));
-    servers.set_fault(service, "pass", 0).await?;
+    match service {
+        Pkcs11 => servers.hsm().set_pin(PIN)?,
+        _ => servers.set_fault(service, "pass", 0).await?,
+    }
     cluster.settle(TIMEOUT).await?;
     // This library logs raw requests in rows of 16 bytes, where the search would not find a secret.
     ensure!(!node.process.log().contains("ureq_proto"), "the log contains raw HTTP traffic");

@@ -5,9 +5,10 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use elastickv_kek::kms::KmsService::{self, Aws, Azure, Gcp, Vault};
+use elastickv_kek::kms::KmsService::{self, Aws, Azure, Gcp, Pkcs11, Vault};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::process::{Process, ProcessConfig, run};
 use elastickv_tests::scratch::Scratch;
@@ -15,17 +16,23 @@ use elastickv_tests::wait::{self, PermanentError, TIMEOUT};
 use elastickv_tests::{http, ports, python, vault, workspace};
 use serde::de::DeserializeOwned;
 
+use super::softhsm::SoftHsm;
 use crate::common::replace_flags;
 
 /// The name of the key that works.
 pub const KEK: &str = "kek";
 
+/// The services behind the fault proxy.
+pub const HTTP_SERVICES: [KmsService; 4] = [Aws, Gcp, Vault, Azure];
+
+/// For one of [`HTTP_SERVICES`]. [`KmsServers::uri`] works for all services.
 pub fn uri(service: KmsService, name: &str) -> String {
     let parent = match service {
         Aws => "arn:aws:kms:eu-west-1:123456789012:alias",
         Gcp => "projects/p/locations/global/keyRings/r/cryptoKeys",
         Vault => "transit",
         Azure => "test/keys",
+        Pkcs11 => unreachable!("the URI depends on the directory of the token"),
     };
     format!("{}://{parent}/{name}", service.scheme())
 }
@@ -35,8 +42,9 @@ pub struct KmsServers {
     pub environment: BTreeMap<String, String>,
     proxy_address: String,
     vault_url: String,
+    hsm: Option<SoftHsm>,
     processes: Vec<Process>,
-    scratch: Scratch,
+    scratch: Arc<Scratch>,
 }
 
 impl KmsServers {
@@ -47,8 +55,9 @@ impl KmsServers {
             environment: BTreeMap::new(),
             proxy_address: ports::free()?.to_string(),
             vault_url: format!("https://{}", ports::free()?),
+            hsm: None,
             processes: Vec::new(),
-            scratch: Scratch::new("kms")?,
+            scratch: Arc::new(Scratch::new("kms")?),
         };
         // With the final slash, the scratch directory recognizes the servers and kills them if the test is killed.
         let dir = format!("{}/", servers.dir().display());
@@ -56,13 +65,18 @@ impl KmsServers {
             let Some(vault) = vault::program()? else { return Ok(None) };
             servers.start_vault(vault, &dir).await?;
         }
+        if services.contains(&Pkcs11) {
+            servers.hsm = Some(SoftHsm::create(servers.dir().join("hsm"), &python)?);
+        }
         let script = workspace::root().join("tests/python/kms_server.py").display().to_string();
         let mut arguments =
             vec![script, dir.clone(), servers.proxy_address.clone(), servers.vault_url.clone()];
-        arguments.extend(services.iter().map(|service| service.scheme().to_owned()));
+        let proxied = services.iter().filter(|service| HTTP_SERVICES.contains(service));
+        arguments.extend(proxied.map(|service| service.scheme().to_owned()));
         servers.spawn("proxy", python, arguments, "ready for calls").await?;
         servers.environment = servers.control("environment").await?;
         servers.environment.extend([("HOME".into(), dir), ("NO_PROXY".into(), "127.0.0.1".into())]);
+        servers.environment.extend(servers.hsm.as_ref().map(SoftHsm::variable));
         Ok(Some(servers))
     }
 
@@ -107,6 +121,26 @@ impl KmsServers {
         Ok(())
     }
 
+    pub fn hsm(&self) -> &SoftHsm {
+        self.hsm.as_ref().expect("the servers were started without PKCS#11")
+    }
+
+    pub fn uri(&self, service: KmsService, name: &str) -> String {
+        if service == Pkcs11 { self.hsm().uri(name) } else { uri(service, name) }
+    }
+
+    /// The same HTTP servers behind another proxy, which has its own faults. It works as long as `self` exists.
+    pub async fn with_new_proxy(&self) -> Result<Self> {
+        let proxy_address = ports::free()?.to_string();
+        self.control::<()>(&format!("listen?address={proxy_address}")).await?;
+        let mut environment = self.environment.clone();
+        environment
+            .values_mut()
+            .for_each(|value| *value = value.replace(&self.proxy_address, &proxy_address));
+        let (vault_url, scratch) = (self.vault_url.clone(), self.scratch.clone());
+        Ok(Self { environment, proxy_address, vault_url, hsm: None, processes: Vec::new(), scratch })
+    }
+
     pub fn dir(&self) -> &Path {
         self.scratch.path()
     }
@@ -134,7 +168,8 @@ impl KmsServers {
 
     /// `elastickv-admin`, with no other credentials than those of these servers.
     pub fn admin(&self, line: &str) -> Result<Command> {
-        let mut command = Command::new(workspace::admin()?);
+        let program = if line.contains("pkcs11:") { workspace::testing_admin() } else { workspace::admin() };
+        let mut command = Command::new(program?);
         command.env_clear().envs(&self.environment).args(line.split(' '));
         Ok(command)
     }
@@ -143,7 +178,12 @@ impl KmsServers {
     pub async fn prepare(&self, config: ClusterConfig) -> Result<Cluster> {
         let cluster = config.encrypted().prepare().await?;
         for node in cluster.nodes() {
-            let variables = self.environment.iter().map(|(name, value)| (name.clone(), value.into()));
+            let mut environment = self.environment.clone();
+            if let Some(hsm) = &self.hsm {
+                environment
+                    .extend([hsm.copy_to(cluster.scratch().join(format!("hsm-{}", node.name)))?.variable()]);
+            }
+            let variables = environment.into_iter().map(|(name, value)| (name, value.into()));
             node.process.change(|config| config.environment.extend(variables));
         }
         Ok(cluster)
@@ -151,7 +191,7 @@ impl KmsServers {
 
     pub async fn start_cluster(&self, config: ClusterConfig, service: KmsService) -> Result<Cluster> {
         let cluster = self.prepare(config).await?;
-        set_kek_flags(&cluster, &[format!("--kek={}", uri(service, KEK))]);
+        set_kek_flags(&cluster, &[format!("--kek={}", self.uri(service, KEK))]);
         cluster.start_all()?;
         cluster.settle(TIMEOUT).await?;
         Ok(cluster)

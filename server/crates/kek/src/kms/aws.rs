@@ -4,15 +4,16 @@ use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use elastickv_crypto::WrapContext;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join};
 use http::Request;
+use http::request::Builder;
 use reqsign_aws_v4::{Credential, DefaultCredentialProvider, RequestSigner};
 use reqsign_core::Signer;
 use serde_json::{Value, json};
 
 use super::error::{KmsProblem, KmsResult};
 use super::http::{HttpClient, Reply, endpoint, with_body};
-use super::{Encrypted, KmsClient, Plaintext, signing};
+use super::{Encrypted, KmsClient, KmsDescription, Plaintext, signing};
 
 const CREDENTIAL_PLACES: &str =
     "AWS_ACCESS_KEY_ID, the shared profile, web identity, and the metadata of the container and the instance";
@@ -26,12 +27,10 @@ pub(super) struct AwsKms {
 
 impl AwsKms {
     pub fn new(arn: &str) -> KmsResult<Self> {
-        let region = arn.split(':').nth(3).unwrap_or_default();
-        let domain = if arn.starts_with("arn:aws-cn:") { "amazonaws.com.cn" } else { "amazonaws.com" };
-        let endpoint = endpoint(&["AWS_ENDPOINT_URL_KMS", "AWS_ENDPOINT_URL"])?;
-        let endpoint = endpoint.unwrap_or_else(|| format!("https://kms.{region}.{domain}"));
+        let endpoint = service_endpoint("kms", "AWS_ENDPOINT_URL_KMS", arn)?;
         let http = HttpClient::new("AWS_CA_BUNDLE")?;
-        let (credentials, signer) = (DefaultCredentialProvider::new(), RequestSigner::new("kms", region));
+        let (credentials, signer) =
+            (DefaultCredentialProvider::new(), RequestSigner::new("kms", region(arn)));
         let signer = Signer::new(signing::context(&http), credentials, signer);
         Ok(Self { arn: arn.to_owned(), endpoint, http, signer })
     }
@@ -40,13 +39,26 @@ impl AwsKms {
     async fn call(&self, action: &str, field: &str, data: &str, context: WrapContext) -> KmsResult<Reply> {
         let body =
             json!({ "KeyId": self.arn, field: data, "EncryptionContext": encryption_context(context) });
-        let body = body.to_string();
+        self.call_action(action, body, &[data]).await
+    }
+
+    async fn send(
+        &self,
+        signer: &Signer<Credential>,
+        request: Builder,
+        body: &str,
+        secrets: &[&str],
+    ) -> KmsResult<Reply> {
+        let request = request.header("x-amz-content-sha256", hex::encode(digest(&SHA256, body.as_bytes())));
+        let request = signing::sign(signer, with_body(request, body)?, CREDENTIAL_PLACES).await?;
+        self.http.call(request, secrets).await
+    }
+
+    async fn call_action(&self, action: &str, body: Value, secrets: &[&str]) -> KmsResult<Reply> {
         let request = Request::post(format!("{}/", self.endpoint))
             .header("content-type", "application/x-amz-json-1.1")
-            .header("x-amz-target", format!("TrentService.{action}"))
-            .header("x-amz-content-sha256", hex::encode(digest(&SHA256, body.as_bytes())));
-        let request = signing::sign(&self.signer, with_body(request, body)?, CREDENTIAL_PLACES).await?;
-        let reply = self.http.call(request, &[data]).await?;
+            .header("x-amz-target", format!("TrentService.{action}"));
+        let reply = self.send(&self.signer, request, &body.to_string(), secrets).await?;
         if reply.status.is_success() {
             return Ok(reply);
         }
@@ -54,8 +66,45 @@ impl AwsKms {
         // Further lines may quote the signed request.
         let message = [reply.text("/message"), reply.text("/Message")].concat();
         let message = message.lines().next().unwrap_or_default();
-        Err(reply.error(&format!("kms:{action}"), problem(code, message), &format!("{code} {message}")))
+        Err(reply.error(
+            &format!("kms:{action}"),
+            problem(&self.arn, code, message),
+            &format!("{code} {message}"),
+        ))
     }
+
+    /// This call needs no permission.
+    async fn identity(&self) -> KmsResult<String> {
+        let signer = self.signer.clone().with_request_signer(RequestSigner::new("sts", region(&self.arn)));
+        let request =
+            Request::post(format!("{}/", service_endpoint("sts", "AWS_ENDPOINT_URL_STS", &self.arn)?))
+                .header("content-type", "application/x-www-form-urlencoded")
+                .header("accept", "application/json");
+        let reply = self.send(&signer, request, "Action=GetCallerIdentity&Version=2011-06-15", &[]).await?;
+        if !reply.status.is_success() {
+            return Err(reply.error("sts:GetCallerIdentity", None, reply.text("/Error/Code")));
+        }
+        Ok(reply.required("/GetCallerIdentityResponse/GetCallerIdentityResult/Arn")?.to_owned())
+    }
+
+    async fn key_state(&self) -> KmsResult<String> {
+        let reply = self.call_action("DescribeKey", json!({ "KeyId": self.arn }), &[]).await?;
+        Ok(format!("{}, {}", reply.required("/KeyMetadata/KeyState")?, reply.text("/KeyMetadata/KeySpec")))
+    }
+}
+
+fn region(arn: &str) -> &str {
+    arn.split(':').nth(3).unwrap_or_default()
+}
+
+fn account(arn: &str) -> Option<&str> {
+    arn.split(':').nth(4)
+}
+
+fn service_endpoint(service: &str, variable: &str, arn: &str) -> KmsResult<String> {
+    let domain = if arn.starts_with("arn:aws-cn:") { "amazonaws.com.cn" } else { "amazonaws.com" };
+    let endpoint = endpoint(&[variable, "AWS_ENDPOINT_URL"])?;
+    Ok(endpoint.unwrap_or_else(|| format!("https://{service}.{}.{domain}", region(arn))))
 }
 
 /// CloudTrail logs these fields, and policies can test them.
@@ -67,15 +116,22 @@ fn encryption_context(context: WrapContext) -> Value {
     })
 }
 
-fn problem(code: &str, message: &str) -> Option<KmsProblem> {
+fn problem(arn: &str, code: &str, message: &str) -> Option<KmsProblem> {
+    let caller = message.strip_prefix("User: ").filter(|caller| caller.starts_with("arn:"));
+    let is_other_account = caller.is_some_and(|caller| account(caller) != account(arn));
     let is_about_time = ["Signature expired", "not yet current"].iter().any(|text| message.contains(text));
     Some(match code {
         "InvalidSignatureException" if is_about_time => KmsProblem::ClockSkew,
+        "InvalidSignatureException" if message.contains("valid region") => KmsProblem::WrongRegion,
         "RequestExpired" => KmsProblem::ClockSkew,
         "InvalidSignatureException"
         | "UnrecognizedClientException"
         | "InvalidClientTokenId"
         | "ExpiredTokenException" => KmsProblem::CredentialsRejected,
+        // Access across accounts may be intended. Then the message names the caller's own policy if that is the cause.
+        "AccessDeniedException" if is_other_account && !message.contains("identity-based") => {
+            KmsProblem::WrongAccount
+        }
         "AccessDeniedException" => KmsProblem::PermissionDenied,
         "NotFoundException" => KmsProblem::KeyNotFound,
         "KMSInvalidStateException" if message.contains("deletion") => KmsProblem::KeyDeleted,
@@ -109,6 +165,13 @@ impl KmsClient for AwsKms {
         Box::pin(async move {
             let reply = self.call("Decrypt", "CiphertextBlob", ciphertext, context).await?;
             reply.decode("/Plaintext", &BASE64_STANDARD)
+        })
+    }
+
+    fn describe(&self) -> BoxFuture<'_, KmsDescription> {
+        Box::pin(async move {
+            let (identity, key_state) = join(self.identity(), self.key_state()).await;
+            KmsDescription::new(identity, key_state)
         })
     }
 }

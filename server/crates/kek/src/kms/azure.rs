@@ -6,14 +6,15 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD_INDIFFERENT as BASE64_URL;
 use elastickv_crypto::WrapContext;
 use futures_util::future::BoxFuture;
+use http::request::Builder;
 use http::{HeaderValue, Request};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::OnceCell;
 
-use super::error::{KmsProblem, KmsResult};
+use super::error::{KmsError, KmsProblem, KmsResult};
 use super::http::{HttpClient, Reply, endpoint, post_json, sensitive, with_body};
 use super::uri::is_segment;
-use super::{Encrypted, KmsClient, Plaintext, credential, read_credential, variable};
+use super::{Encrypted, KmsClient, KmsDescription, Plaintext, credential, read_credential, variable};
 
 const API_VERSION: &str = "7.4";
 const METADATA_ENDPOINT: &str = "http://169.254.169.254";
@@ -91,22 +92,33 @@ impl AzureKeyVault {
         let request = Request::get(format!("{host}/metadata/identity/oauth2/token?{}", form(&query)));
         self.http.call(with_body(request.header("metadata", "true"), "")?, &[]).await.map_err(|error| {
             let places = "AZURE_CLIENT_SECRET and AZURE_FEDERATED_TOKEN_FILE are not set";
-            KmsProblem::NoCredentials.because(format!("{places}; managed identity: {}", error.detail))
+            error.problem.because(format!("{places}; managed identity: {}", error.detail))
         })
     }
 
     /// An empty version means the newest version of the key.
     async fn call(&self, operation: &str, version: &str, value: &str) -> KmsResult<Reply> {
-        let token = self.token.get_or_try_init(|| self.log_in()).await?;
         let url = format!("{}/{version}/{operation}?api-version={API_VERSION}", self.key_url);
         let body = json!({ "alg": "RSA-OAEP-256", "value": value });
-        let request = with_body(post_json(url).header("authorization", token), body)?;
-        let reply = self.http.call(request, &[value]).await?;
+        self.send(operation, post_json(url), &body.to_string(), &[value]).await
+    }
+
+    async fn send(
+        &self,
+        operation: &str,
+        request: Builder,
+        body: &str,
+        secrets: &[&str],
+    ) -> KmsResult<Reply> {
+        let token = self.token.get_or_try_init(|| self.log_in()).await?;
+        let reply = self.http.call(with_body(request.header("authorization", token), body)?, secrets).await?;
         if reply.status.is_success() {
             return Ok(reply);
         }
         let (code, message) = (reply.text("/error/code"), reply.text("/error/message"));
         let problem = match (operation, code, reply.text("/error/innererror/code")) {
+            // The token comes from another tenant.
+            _ if message.starts_with("AKV10032") => Some(KmsProblem::WrongAccount),
             (_, _, "KeyDisabled") => Some(KmsProblem::KeyDisabled),
             (_, _, "KeyOperationForbidden") | ("wrapkey", "BadParameter", _) => {
                 Some(KmsProblem::WrongKeyType)
@@ -115,6 +127,24 @@ impl AzureKeyVault {
             _ => None,
         };
         Err(reply.error(operation, problem, &format!("{code} {message}")))
+    }
+
+    /// The claims of the token, which is a JWT.
+    fn identity(&self) -> Option<String> {
+        let claims = BASE64_URL.decode(self.token.get()?.to_str().ok()?.split('.').nth(1)?).ok()?;
+        let claims: Value = serde_json::from_slice(&claims).ok()?;
+        Some(format!("principal {} in tenant {}", claims.get("oid")?.as_str()?, claims.get("tid")?.as_str()?))
+    }
+
+    async fn key_state(&self) -> KmsResult<String> {
+        let request = Request::get(format!("{}/?api-version={API_VERSION}", self.key_url));
+        let reply = self.send("get", request, "", &[]).await?;
+        let state = if reply.json.pointer("/attributes/enabled") == Some(&true.into()) {
+            "enabled"
+        } else {
+            "disabled"
+        };
+        Ok(format!("{state}, {}", reply.required("/key/kty")?))
     }
 }
 
@@ -144,6 +174,15 @@ impl KmsClient for AzureKeyVault {
                 return Err(foreign());
             }
             self.call("unwrapkey", version, value).await?.decode("/value", &BASE64_URL)
+        })
+    }
+
+    fn describe(&self) -> BoxFuture<'_, KmsDescription> {
+        Box::pin(async move {
+            // This call comes first, because it gets the token.
+            let key_state = self.key_state().await.map_err(KmsError::cause);
+            let identity = self.identity().ok_or_else(|| "no token names a principal".to_owned());
+            KmsDescription { identity, key_state }
         })
     }
 }

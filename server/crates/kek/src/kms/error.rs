@@ -10,6 +10,13 @@ pub struct KmsError {
     pub detail: String,
 }
 
+impl KmsError {
+    /// The text without the remedy, for a call that a node does not need.
+    pub(super) fn cause(self) -> String {
+        format!("{}: {}", self.problem, self.detail)
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::Display)]
 pub enum KmsProblem {
     #[display("invalid settings")]
@@ -20,6 +27,10 @@ pub enum KmsProblem {
     CredentialsRejected,
     #[display("the clock of this machine is wrong")]
     ClockSkew,
+    #[display("the endpoint is in another region than the key")]
+    WrongRegion,
+    #[display("the credentials belong to another account than the key")]
+    WrongAccount,
     #[display("permission denied")]
     PermissionDenied,
     #[display("the key does not exist")]
@@ -41,6 +52,18 @@ pub enum KmsProblem {
     BadResponse,
     #[display("the KMS rejected the call")]
     Rejected,
+    #[display("this program was built without PKCS#11")]
+    NotBuilt,
+    #[display("the PKCS#11 module cannot be loaded")]
+    NoModule,
+    #[display("the token is not present")]
+    NoToken,
+    #[display("the PIN is wrong")]
+    WrongPin,
+    #[display("the PIN is locked or almost locked")]
+    PinLocked,
+    #[display("the URI is ambiguous")]
+    Ambiguous,
 }
 
 impl KmsProblem {
@@ -52,14 +75,18 @@ impl KmsProblem {
         matches!(self, Self::Throttled | Self::Unreachable | Self::BadResponse)
     }
 
-    fn remedy(self) -> &'static str {
+    pub fn remedy(self) -> &'static str {
         match self {
             Self::Settings => "correct the environment of this process",
             Self::NoCredentials => "provide credentials to the user that runs this process",
             Self::CredentialsRejected => "renew the credentials",
             Self::ClockSkew => "synchronize the clock",
+            Self::WrongRegion => "correct the region in the URI, or the endpoint",
+            Self::WrongAccount => {
+                "correct the URI or the credentials, or give their account access to the key"
+            }
             Self::PermissionDenied => "grant the permissions that `elastickv-admin kms policy URI` prints",
-            Self::KeyNotFound => "check each part of the URI, and the account of the credentials",
+            Self::KeyNotFound => "check each part of the URI, such as the region, the account and the name",
             Self::KeyDisabled => "enable the key",
             Self::KeyDeleted => "cancel the deletion now, and enable the key: without it, the data is lost",
             Self::WrongKeyType => "use a symmetric encryption key (Azure: an RSA key)",
@@ -67,6 +94,12 @@ impl KmsProblem {
             Self::Throttled => "try again later, or raise the request quota",
             Self::Unreachable | Self::BadResponse => "check the endpoint, the network, the proxy and the CA",
             Self::Rejected => "check the audit log of the KMS",
+            Self::NotBuilt => "build it with `--features pkcs11`",
+            Self::NoModule => "check `module-path`, and the configuration of the module",
+            Self::NoToken => "check the token in the URI, and that this user can access the HSM",
+            Self::WrongPin => "write the user PIN to the file that `pin-source` names",
+            Self::PinLocked => "log in with the correct PIN, or unlock it, with the tools of the HSM",
+            Self::Ambiguous => "add `serial` to select one token, or `id` to select one key",
         }
     }
 }

@@ -4,14 +4,16 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use crc32c::crc32c;
 use elastickv_crypto::WrapContext;
-use futures_util::future::BoxFuture;
-use reqsign_core::Signer;
-use reqsign_google::{Credential, DefaultCredentialProvider, RequestSigner};
+use futures_util::future::{BoxFuture, join};
+use http::Request;
+use http::request::Builder;
+use reqsign_core::{ProvideCredential, Signer};
+use reqsign_google::{Credential, DefaultCredentialProvider, RequestSigner, VmMetadataCredentialProvider};
 use serde_json::json;
 
-use super::error::{KmsProblem, KmsResult};
+use super::error::{KmsError, KmsProblem, KmsResult};
 use super::http::{HttpClient, Reply, endpoint, post_json, with_body};
-use super::{Encrypted, KmsClient, Plaintext, signing};
+use super::{Encrypted, KmsClient, KmsDescription, Plaintext, signing, variable};
 
 const CREDENTIAL_PLACES: &str =
     "GOOGLE_APPLICATION_CREDENTIALS, the application default credentials of gcloud, and the metadata server";
@@ -41,14 +43,41 @@ impl GcpKms {
             "additionalAuthenticatedData": BASE64_STANDARD.encode(context.aad()),
             "additionalAuthenticatedDataCrc32c": crc32c(&context.aad()).to_string(),
         });
-        let request = with_body(post_json(format!("{}:{method}", self.key_url)), body)?;
-        let request = signing::sign(&self.signer, request, CREDENTIAL_PLACES).await?;
-        let reply = self.http.call(request, &[&encoded]).await?;
+        self.send(method, post_json(format!("{}:{method}", self.key_url)), &body.to_string(), &[&encoded])
+            .await
+    }
+
+    async fn send(&self, method: &str, request: Builder, body: &str, secrets: &[&str]) -> KmsResult<Reply> {
+        let request = signing::sign(&self.signer, with_body(request, body)?, CREDENTIAL_PLACES).await?;
+        let reply = self.http.call(request, secrets).await?;
         if reply.status.is_success() {
             return Ok(reply);
         }
         let (status, message) = (reply.text("/error/status"), reply.text("/error/message"));
         Err(reply.error(method, problem(status, message), &format!("{status} {message}")))
+    }
+
+    async fn account(&self) -> Option<String> {
+        let used = self.signer.credential_for(None).await.ok()?;
+        if let Some(email) = used.service_account.map(|account| account.client_email).or(used.signer_email) {
+            return Some(email);
+        }
+        // The account of the machine is the answer only if the token comes from the metadata server.
+        let (provider, context) = (VmMetadataCredentialProvider::new(), signing::context(&self.http));
+        if provider.provide_credential(&context).await.ok()??.token?.access_token != used.token?.access_token
+        {
+            return None;
+        }
+        let host = variable("GCE_METADATA_HOST").unwrap_or_else(|| "metadata.google.internal".to_owned());
+        let url =
+            format!("http://{host}/computeMetadata/v1/instance/service-accounts/default/?recursive=true");
+        let request = with_body(Request::get(url).header("metadata-flavor", "Google"), "").ok()?;
+        Some(self.http.call(request, &[]).await.ok()?.required("/email").ok()?.to_owned())
+    }
+
+    async fn key_state(&self) -> KmsResult<String> {
+        let reply = self.send("get", Request::get(&self.key_url), "", &[]).await?;
+        Ok(format!("{}, {}", reply.required("/primary/state")?, reply.text("/primary/algorithm")))
     }
 }
 
@@ -57,6 +86,7 @@ fn problem(status: &str, message: &str) -> Option<KmsProblem> {
         "FAILED_PRECONDITION" if message.contains("DESTROY") => KmsProblem::KeyDeleted,
         "FAILED_PRECONDITION" if message.contains("DISABLED") => KmsProblem::KeyDisabled,
         "FAILED_PRECONDITION" | "INVALID_ARGUMENT" if message.contains("purpose") => KmsProblem::WrongKeyType,
+        "NOT_FOUND" if message.contains("was sent to location") => KmsProblem::WrongRegion,
         "INVALID_ARGUMENT" if message.contains("checksum") => KmsProblem::BadResponse,
         "INVALID_ARGUMENT" if message.contains("Decryption failed") => KmsProblem::ForeignCiphertext,
         _ => return None,
@@ -94,6 +124,14 @@ impl KmsClient for GcpKms {
             let damaged = |_| KmsProblem::ForeignCiphertext.because("it is not Base64");
             let ciphertext = BASE64_STANDARD.decode(ciphertext).map_err(damaged)?;
             verified(&self.call("decrypt", "ciphertext", &ciphertext, context).await?, "/plaintext")
+        })
+    }
+
+    fn describe(&self) -> BoxFuture<'_, KmsDescription> {
+        Box::pin(async move {
+            let (account, key_state) = join(self.account(), self.key_state()).await;
+            let identity = account.ok_or_else(|| "the credentials do not name an account".to_owned());
+            KmsDescription { identity, key_state: key_state.map_err(KmsError::cause) }
         })
     }
 }

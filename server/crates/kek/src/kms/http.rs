@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base64::Engine;
@@ -24,6 +25,18 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: u64 = 1 << 20;
 const MAX_MESSAGE_CHARS: usize = 300;
+
+/// The default metadata services, and whether each has ever answered this process. They exist only in a cloud, so a
+/// failed request is an outage only after an answer.
+static METADATA_HOSTS: [(&str, AtomicBool); 3] = [
+    ("169.254.169.254", AtomicBool::new(false)),
+    ("[fd00:ec2::254]", AtomicBool::new(false)),
+    ("metadata.google.internal", AtomicBool::new(false)),
+];
+
+pub(super) fn is_metadata_host(url: &Uri) -> bool {
+    METADATA_HOSTS.iter().any(|(host, _)| url.host() == Some(*host))
+}
 
 #[derive(Clone, Debug)]
 pub(super) struct HttpClient(Agent);
@@ -74,7 +87,13 @@ impl HttpClient {
         let failed =
             |error: &dyn std::error::Error| KmsProblem::Unreachable.because(format!("{host}: {error}"));
         task::thread("kms", move || drop(sender.send(exchange()))).map_err(|error| failed(&error))?;
-        receiver.await.map_err(|error| failed(&error))?.map_err(|error| failed(&error))
+        let response = receiver.await.map_err(|error| failed(&error))?.map_err(|error| failed(&error));
+        match METADATA_HOSTS.iter().find(|(name, _)| *name == host) {
+            Some((_, has_answered)) if !has_answered.fetch_or(response.is_ok(), Ordering::Relaxed) => {
+                response.map_err(|error| KmsProblem::NoCredentials.because(error.detail))
+            }
+            _ => response,
+        }
     }
 
     /// Makes a call. `secrets` and sensitive headers are removed from the text of an error, because a service or a

@@ -1,10 +1,12 @@
 //! Connects `reqsign`, which has the credential chains of AWS and Google Cloud, to the operating system, the HTTP
 //! client and the crypto library of this program.
 
+use std::cell::Cell;
+
 use aws_lc_rs::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 use aws_lc_rs::{digest, hmac};
 use bytes::Bytes;
-use http::{Request, Response};
+use http::{Request, Response, Uri};
 use reqsign_core::crypto::CryptoProvider;
 use reqsign_core::{
     CommandExecute, CommandOutput, Context, Error, ErrorKind, FileRead, HttpSend, OsEnv, Result, Signer,
@@ -13,8 +15,13 @@ use reqsign_core::{
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
 
-use super::error::{KmsProblem, KmsResult};
-use super::http::HttpClient;
+use super::error::{KmsError, KmsProblem, KmsResult};
+use super::http::{HttpClient, is_metadata_host};
+
+tokio::task_local! {
+    /// The error of [`sign`] if it gets no credentials. The credential chains discard the errors of token services.
+    static TOKEN_ERROR: Cell<Option<KmsError>>;
+}
 
 pub(super) fn context(http: &HttpClient) -> Context {
     let context = Context::new().with_env(OsEnv).with_http_send(http.clone());
@@ -28,21 +35,64 @@ pub(super) async fn sign(
     places: &str,
 ) -> KmsResult<Request<Bytes>> {
     let (mut parts, body) = request.into_parts();
+    let signing = async { (signer.sign(&mut parts, None).await, TOKEN_ERROR.with(Cell::take)) };
+    let (signed, token_error) = TOKEN_ERROR.scope(Cell::new(None), signing).await;
     // The messages of these errors are not shown, because they may quote credentials.
-    signer.sign(&mut parts, None).await.map_err(|error| match error.kind() {
+    let convert = |error: Error| match error.kind() {
         ErrorKind::CredentialInvalid | ErrorKind::ConfigInvalid => {
             KmsProblem::NoCredentials.because(format!("found nothing valid in {places}"))
         }
         ErrorKind::RateLimited => KmsProblem::Throttled.because("the token service throttles calls"),
         _ if error.is_retryable() => KmsProblem::Unreachable.because("cannot reach the token service"),
         _ => KmsProblem::CredentialsRejected.because("the token service did not issue a token"),
-    })?;
+    };
+    signed.map_err(|error| token_error.unwrap_or_else(|| convert(error)))?;
     Ok(Request::from_parts(parts, body))
+}
+
+/// What a response means if the chain ends without credentials. `None` if this source has no credentials.
+fn token_problem(url: &Uri, response: &Response<Bytes>) -> Option<KmsProblem> {
+    let mentions = |text: &str| response.body().windows(text.len()).any(|window| window == text.as_bytes());
+    Some(match response.status().as_u16() {
+        200..300 => KmsProblem::BadResponse,
+        429 => KmsProblem::Throttled,
+        408 | 500.. => KmsProblem::Unreachable,
+        // The metadata service of another cloud may have the same address.
+        _ if is_metadata_host(url) => return None,
+        400 if mentions("Throttling") => KmsProblem::Throttled,
+        400..=403
+            if ["reasonable timeframe", "Signature expired", "not yet current"].into_iter().any(mentions) =>
+        {
+            KmsProblem::ClockSkew
+        }
+        400..=403 => KmsProblem::CredentialsRejected,
+        _ => return None,
+    })
+}
+
+/// Keeps the first failure, because the chain starts with the preferred source. A successful response counts only if
+/// it is the last response.
+fn record_token_error(error: Option<KmsError>) {
+    let is_failure = |earlier: &KmsError| earlier.problem != KmsProblem::BadResponse;
+    TOKEN_ERROR.try_with(|first| first.set(first.take().filter(is_failure).or(error))).ok();
 }
 
 impl HttpSend for HttpClient {
     async fn http_send(&self, request: Request<Bytes>) -> Result<Response<Bytes>> {
-        self.send(request).await.map_err(|error| Error::unexpected(error.detail).set_retryable(true))
+        let url = request.uri().clone();
+        let result = self.send(request).await;
+        match &result {
+            Ok(response) => {
+                let (host, status) = (url.host().unwrap_or_default(), response.status().as_u16());
+                let detail = format!("token service {host}: HTTP {status} without a token");
+                record_token_error(token_problem(&url, response).map(|problem| problem.because(detail)));
+            }
+            Err(error) if error.problem == KmsProblem::NoCredentials => {}
+            Err(error) => {
+                record_token_error(Some(error.problem.because(format!("token service {}", error.detail))));
+            }
+        }
+        result.map_err(|error| Error::unexpected(error.detail).set_retryable(true))
     }
 }
 

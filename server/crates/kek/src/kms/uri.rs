@@ -2,6 +2,8 @@
 
 use aws_lc_rs::digest::{SHA256, digest};
 
+use super::pkcs11_uri::Pkcs11Uri;
+
 const MAX_KEY_NAME_BYTES: usize = 400;
 const FINGERPRINT_BYTES: usize = 4;
 
@@ -13,10 +15,11 @@ pub enum KmsService {
     Gcp = 2,
     Vault = 3,
     Azure = 4,
+    Pkcs11 = 5,
 }
 
 impl KmsService {
-    pub const ALL: [Self; 4] = [Self::Aws, Self::Gcp, Self::Vault, Self::Azure];
+    pub const ALL: [Self; 5] = [Self::Aws, Self::Gcp, Self::Vault, Self::Azure, Self::Pkcs11];
 
     pub fn scheme(self) -> &'static str {
         match self {
@@ -24,7 +27,13 @@ impl KmsService {
             Self::Gcp => "gcp-kms",
             Self::Vault => "vault-transit",
             Self::Azure => "azure-kv",
+            Self::Pkcs11 => "pkcs11",
         }
+    }
+
+    /// The text between the colon and the name of the key.
+    fn slashes(self) -> &'static str {
+        if self == Self::Pkcs11 { "" } else { "//" }
     }
 
     /// The URI of a key, with placeholders.
@@ -34,6 +43,7 @@ impl KmsService {
             Self::Gcp => "gcp-kms://projects/P/locations/L/keyRings/R/cryptoKeys/K",
             Self::Vault => "vault-transit://MOUNT/KEY",
             Self::Azure => "azure-kv://VAULT/keys/NAME",
+            Self::Pkcs11 => "pkcs11:token=T;object=K?module-path=/LIB&pin-source=/FILE",
         }
     }
 
@@ -49,6 +59,7 @@ impl KmsService {
             (Self::Gcp, ["projects", _, "locations", _, "keyRings", _, "cryptoKeys", _])
             | (Self::Vault, [_, _, ..])
             | (Self::Azure, [_, "keys", _]) => segments.iter().all(is_segment),
+            (Self::Pkcs11, _) => Pkcs11Uri::parse(key).is_some(),
             _ => false,
         }
     }
@@ -61,7 +72,7 @@ pub(super) fn is_segment(text: &&str) -> bool {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, derive_more::Display)]
-#[display("{}://{key}", service.scheme())]
+#[display("{}:{}{key}", service.scheme(), service.slashes())]
 pub struct KmsUri {
     service: KmsService,
     key: String,
@@ -70,7 +81,7 @@ pub struct KmsUri {
 impl KmsUri {
     /// `rest` is the part of the URI after the colon.
     pub(crate) fn new(service: KmsService, rest: &str) -> Option<Self> {
-        let key = rest.strip_prefix("//")?;
+        let key = rest.strip_prefix(service.slashes())?;
         let is_valid = key.len() <= MAX_KEY_NAME_BYTES && service.is_key_name(key);
         is_valid.then(|| Self { service, key: key.to_owned() })
     }
@@ -96,6 +107,7 @@ impl KmsUri {
             KmsService::Gcp => super::gcp::policy(&self.key),
             KmsService::Vault => super::vault::policy(&self.key),
             KmsService::Azure => super::azure::policy(&self.key),
+            KmsService::Pkcs11 => Pkcs11Uri::parse(&self.key).unwrap_or_default().policy(self.fingerprint()),
         }
     }
 }

@@ -11,18 +11,32 @@ use tokio::sync::OnceCell;
 
 use super::error::{KmsError, KmsProblem, KmsResult};
 use super::http::{HttpClient, Reply, endpoint, post_json, sensitive, with_body};
-use super::{Encrypted, KmsClient, Plaintext, credential, read_credential, variable};
+use super::{Encrypted, KmsClient, KmsDescription, Plaintext, credential, read_credential, variable};
 
 const KUBERNETES_TOKEN_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 /// Only these types of keys authenticate the context of a wrapped key.
 const AEAD_KEY_TYPES: [&str; 4] = ["aes256-gcm96", "aes128-gcm96", "chacha20-poly1305", "xchacha20-poly1305"];
+const STATIC_TOKEN_ADVICE: &str =
+    "nodes do not renew a static token: use AppRole, Kubernetes login, or Vault Agent with VAULT_TOKEN_FILE";
+
+struct Token {
+    header: HeaderValue,
+    /// The operator has supplied the token, so a new login cannot replace it.
+    is_static: bool,
+}
+
+impl Token {
+    fn new(token: &str, is_static: bool) -> KmsResult<Self> {
+        Ok(Self { header: sensitive(token)?, is_static })
+    }
+}
 
 pub(super) struct VaultTransit {
     address: String,
     mount: String,
     name: String,
     http: HttpClient,
-    token: OnceCell<HeaderValue>,
+    token: OnceCell<Token>,
 }
 
 impl VaultTransit {
@@ -48,12 +62,16 @@ impl VaultTransit {
 
     async fn authorized(&self, request: Builder) -> KmsResult<Builder> {
         let token = self.token.get_or_try_init(|| self.log_in()).await?;
-        Ok(in_namespace(request).header("x-vault-token", token))
+        Ok(in_namespace(request).header("x-vault-token", &token.header))
     }
 
-    async fn log_in(&self) -> KmsResult<HeaderValue> {
+    fn has_static_token(&self) -> bool {
+        self.token.get().is_some_and(|token| token.is_static)
+    }
+
+    async fn log_in(&self) -> KmsResult<Token> {
         if let Some(token) = credential("VAULT_TOKEN")? {
-            return sensitive(&token);
+            return Token::new(&token, true);
         }
         let (method, secret, body) = if let Some(role) = credential("VAULT_ROLE_ID")? {
             let secret = credential("VAULT_SECRET_ID")?.unwrap_or_default();
@@ -66,7 +84,7 @@ impl VaultTransit {
             let detail = "set VAULT_TOKEN_FILE, VAULT_TOKEN, VAULT_ROLE_ID or VAULT_KUBERNETES_ROLE";
             let token =
                 variable("HOME").and_then(|home| read_credential(&format!("{home}/.vault-token")).ok());
-            return sensitive(&token.ok_or_else(|| KmsProblem::NoCredentials.because(detail))?);
+            return Token::new(&token.ok_or_else(|| KmsProblem::NoCredentials.because(detail))?, true);
         };
         let path = format!("auth/{}/login", variable("VAULT_AUTH_MOUNT").as_deref().unwrap_or(method));
         let request = with_body(in_namespace(post_json(self.url(&path))), body)?;
@@ -76,15 +94,43 @@ impl VaultTransit {
                 matches!(reply.status.as_u16(), 400 | 403).then_some(KmsProblem::CredentialsRejected);
             return Err(reply.error(&path, problem, reply.text("/errors/0")));
         }
-        sensitive(reply.required("/auth/client_token")?)
+        Token::new(reply.required("/auth/client_token")?, false)
+    }
+
+    async fn get(&self, path: &str) -> KmsResult<Reply> {
+        self.http.call(with_body(self.authorized(Request::get(self.url(path))).await?, "")?, &[]).await
+    }
+
+    async fn read(&self, path: &str) -> KmsResult<Reply> {
+        let reply = self.get(path).await?;
+        if reply.status.is_success() { Ok(reply) } else { Err(error(path, &reply)) }
+    }
+
+    async fn identity(&self) -> KmsResult<String> {
+        let reply = self.read("auth/token/lookup-self").await?;
+        let (name, data) =
+            (reply.required("/data/display_name")?, reply.json.get("data").unwrap_or_default());
+        let identity = format!("{name} with the policies {}", data["policies"]);
+        Ok(match data["ttl"].as_u64() {
+            Some(ttl @ 1..) if self.has_static_token() => {
+                format!("{identity}; the token expires in {ttl}s, and {STATIC_TOKEN_ADVICE}")
+            }
+            _ => identity,
+        })
+    }
+
+    async fn key_state(&self) -> KmsResult<String> {
+        let reply = self.read(&self.path("keys")).await?;
+        let (key_type, data) = (reply.required("/data/type")?, reply.json.get("data").unwrap_or_default());
+        let deletion = if data["deletion_allowed"] == true { "allowed" } else { "not allowed" };
+        Ok(format!("version {}, {key_type}, deletion {deletion}", data["latest_version"]))
     }
 
     /// `encrypt` creates a missing key if the token allows that, so a typo in the URI would go unnoticed. A token that
     /// may not read the key is assumed to be too weak to create it.
     async fn check_key(&self) -> KmsResult<()> {
         let path = self.path("keys");
-        let request = with_body(self.authorized(Request::get(self.url(&path))).await?, "")?;
-        let reply = self.http.call(request, &[]).await?;
+        let reply = self.get(&path).await?;
         match reply.status {
             StatusCode::FORBIDDEN => Ok(()),
             StatusCode::OK if AEAD_KEY_TYPES.contains(&reply.required("/data/type")?) => Ok(()),
@@ -100,7 +146,15 @@ impl VaultTransit {
         let body = json!({ field: data, "associated_data": BASE64_STANDARD.encode(context.aad()) });
         let request = with_body(self.authorized(post_json(self.url(&path))).await?, body)?;
         let reply = self.http.call(request, &[data]).await?;
-        if reply.status.is_success() { Ok(reply) } else { Err(error(&path, &reply)) }
+        if reply.status.is_success() {
+            return Ok(reply);
+        }
+        let mut error = error(&path, &reply);
+        // Older servers report an expired token like a missing permission.
+        if reply.status == StatusCode::FORBIDDEN && self.has_static_token() {
+            error.detail += &format!("; the token may have expired, because {STATIC_TOKEN_ADVICE}");
+        }
+        Err(error)
     }
 }
 
@@ -155,6 +209,10 @@ impl KmsClient for VaultTransit {
             let reply = self.call("decrypt", "ciphertext", ciphertext, context).await?;
             reply.decode("/data/plaintext", &BASE64_STANDARD)
         })
+    }
+
+    fn describe(&self) -> BoxFuture<'_, KmsDescription> {
+        Box::pin(async move { KmsDescription::new(self.identity().await, self.key_state().await) })
     }
 }
 

@@ -41,6 +41,9 @@ fn the_uri_of_a_kms_key_has_the_form_of_its_service() {
     for service in KmsService::ALL {
         let valid = service.uri_template();
         assert_eq!(valid.parse::<KekUri>().unwrap().to_string(), valid);
+        if service == KmsService::Pkcs11 {
+            continue;
+        }
         let (without_name, _) = valid.rsplit_once('/').unwrap();
         for end in ["", "/", "/..", "/a?b", "/a b", "/a%2Fb"] {
             assert_eq!(reason(&format!("{without_name}{end}")), InvalidKekUri::Kms(service), "{valid} {end}");
@@ -48,6 +51,30 @@ fn the_uri_of_a_kms_key_has_the_form_of_its_service() {
     }
     assert!("aws-kms://arn:aws-cn:kms:cn-north-1:1:alias/team/kek".parse::<KekUri>().is_ok());
     assert!("vault-transit://team/transit/kek".parse::<KekUri>().is_ok());
+}
+
+#[test]
+fn a_pkcs11_uri_names_a_token_a_key_a_module_and_a_pin_file() {
+    let valid = "pkcs11:token=a%20b;object=it's?module-path=/m.so&pin-source=file:/pin";
+    let Ok(KekUri::Kms(uri)) = valid.replace('?', ";id=%00%FF;type=secret-key?").parse() else { panic!() };
+    assert!(uri.policy().contains(r"--token-label 'a b' --label 'it'\''s' --id 00ff"), "{}", uri.policy());
+    for (part, replacement) in [
+        ("token=a%20b;", ""),
+        (";object=it's", ""),
+        ("object", "objekt"),
+        ("it's", ""),
+        ("it's", "a;object=b"),
+        ("it's", "a;type=private"),
+        ("%20", " "),
+        ("%20", "%0A"),
+        ("/m.so", "m.so"),
+        ("file:/pin", "1234"),
+        ("&pin-source=file:/pin", ""),
+    ] {
+        let text = valid.replace(part, replacement);
+        assert_eq!(reason(&text), InvalidKekUri::Kms(KmsService::Pkcs11), "{text}");
+    }
+    assert_eq!(reason(&format!("{valid}&pin-value=1234")), InvalidKekUri::PinValue);
 }
 
 /// If a key, a password or a token is passed as a location by mistake, the error does not repeat it.
@@ -62,6 +89,7 @@ fn errors_do_not_show_a_secret_that_was_given_as_a_location() {
         format!("file:/kek?{secret}"),
         format!("file://{secret}@host/kek"),
         format!("vault-transit://user:{secret}@host/transit"),
+        format!("pkcs11:token=t;object=k?module-path=/m.so&pin-value={secret}"),
         format!("{secret}:x"),
     ];
     for text in texts {

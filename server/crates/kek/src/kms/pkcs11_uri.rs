@@ -1,0 +1,77 @@
+//! The `pkcs11:` URI of a key in an HSM (RFC 7512).
+
+use std::collections::BTreeMap;
+
+use percent_encoding::percent_decode_str;
+
+const PATH_ATTRIBUTES: [&str; 7] = ["token", "serial", "manufacturer", "model", "object", "id", "type"];
+const QUERY_ATTRIBUTES: [&str; 2] = ["module-path", "pin-source"];
+
+/// The decoded attributes. Only `id` can be binary.
+#[derive(Clone, Default)]
+pub(super) struct Pkcs11Uri(BTreeMap<&'static str, Vec<u8>>);
+
+impl Pkcs11Uri {
+    /// `text` is the part after the colon. Unknown attributes are refused, because a typo could select another key.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (path, query) = text.split_once('?')?;
+        let mut uri = Self::default();
+        for (part, separator, names) in [(path, ';', &PATH_ATTRIBUTES[..]), (query, '&', &QUERY_ATTRIBUTES)] {
+            for attribute in part.split(separator) {
+                let (name, value) = attribute.split_once('=')?;
+                let name = *names.iter().find(|known| **known == name)?;
+                let value: Vec<u8> = percent_decode_str(value).collect();
+                let is_text = str::from_utf8(&value).is_ok_and(|text| !text.contains(char::is_control));
+                if value.is_empty() || !(is_text || name == "id") || uri.0.insert(name, value).is_some() {
+                    return None;
+                }
+            }
+        }
+        let is_valid = text.bytes().all(|byte| byte.is_ascii_graphic())
+            // Without a name for the token, the PIN could go to another token and lock it.
+            && uri.text("token").or(uri.text("serial")).is_some()
+            && uri.bytes("object").or(uri.bytes("id")).is_some()
+            && uri.text("type").is_none_or(|class| class == "secret-key")
+            && uri.module().starts_with('/')
+            && uri.pin_file().starts_with('/');
+        is_valid.then_some(uri)
+    }
+
+    pub fn bytes(&self, name: &str) -> Option<&[u8]> {
+        self.0.get(name).map(Vec::as_slice)
+    }
+
+    pub fn text(&self, name: &str) -> Option<&str> {
+        str::from_utf8(self.bytes(name)?).ok()
+    }
+
+    pub fn module(&self) -> &str {
+        self.text("module-path").unwrap_or_default()
+    }
+
+    pub fn pin_file(&self) -> &str {
+        let source = self.text("pin-source").unwrap_or_default();
+        source.strip_prefix("file://").or(source.strip_prefix("file:")).unwrap_or(source)
+    }
+
+    /// The attributes of the key, and the command that creates it. `default_id` is in hexadecimal.
+    pub fn policy(&self, default_id: String) -> String {
+        let option = |(option, name)| {
+            self.text(name).map(|value| format!(" --{option} '{}'", value.replace('\'', r"'\''")))
+        };
+        let options = [("module", "module-path"), ("token-label", "token"), ("label", "object")];
+        let options: String = options.into_iter().filter_map(option).collect();
+        let slot = if self.text("token").is_some() {
+            ""
+        } else {
+            " --slot \"${SLOT:?set it to the slot of the token}\""
+        };
+        let id = self.bytes("id").map_or(default_id, hex::encode);
+        format!(
+            "# A node needs the user PIN, and an AES key with CKA_ENCRYPT and CKA_DECRYPT that allows CKM_AES_GCM.\n\
+             # Set CKA_PRIVATE and CKA_SENSITIVE. This command creates such a key:\n\
+             pkcs11-tool{options}{slot} --id {id} \\\n  \
+             --login --keygen --key-type AES:32 --usage-decrypt --private --sensitive\n"
+        )
+    }
+}

@@ -1,0 +1,71 @@
+//! A SoftHSM token with the key "kek", and with keys that are named after their problem.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Result;
+use elastickv_tests::process::run;
+use elastickv_tests::{debian, workspace};
+
+use super::servers::KEK;
+
+pub const MODULE: &str = "/usr/lib/softhsm/libsofthsm2.so";
+pub const PIN: &str = "canary-pin-4f7a19c2";
+pub const WRONG_PIN: &str = "canary-pin-b83e60d5";
+const CONFIG_VARIABLE: &str = "SOFTHSM2_CONF";
+
+pub struct SoftHsm {
+    dir: PathBuf,
+}
+
+impl SoftHsm {
+    pub fn create(dir: PathBuf, python: &Path) -> Result<Self> {
+        debian::ensure("softhsm2-util", "softhsm2")?;
+        debian::ensure("pkcs11-tool", "opensc")?;
+        let hsm = Self::configure(dir)?;
+        hsm.set_pin(PIN)?;
+        hsm.shell(&format!("softhsm2-util --init-token --free --label ekv --so-pin {PIN} --pin {PIN}"))?;
+        for name in [KEK, "second", "twice", "twice"] {
+            let policy = run(Command::new(workspace::admin()?).args(["kms", "policy", &hsm.uri(name)]))?;
+            hsm.shell(&format!("{} --pin {PIN}", policy.trim_end()))?;
+        }
+        let options = "--keygen --key-type GENERIC:32 --label wrong-type";
+        hsm.shell(&format!("pkcs11-tool --module {MODULE} --pin {PIN} {options}"))?;
+        let script = workspace::root().join("tests/python/restricted_hsm_keys.py");
+        run(Command::new(python).arg(script).args([MODULE, PIN]).envs([hsm.variable()]))?;
+        Ok(hsm)
+    }
+
+    fn configure(dir: PathBuf) -> Result<Self> {
+        fs::create_dir_all(dir.join("tokens"))?;
+        fs::write(dir.join("conf"), format!("directories.tokendir = {}/tokens\n", dir.display()))?;
+        Ok(Self { dir })
+    }
+
+    /// Each login rewrites a file of the token, so processes that run at the same time get their own copies.
+    pub fn copy_to(&self, dir: PathBuf) -> Result<Self> {
+        let copy = Self::configure(dir)?;
+        run(Command::new("cp").arg("-r").arg(self.dir.join("tokens")).arg(&copy.dir))?;
+        Ok(copy)
+    }
+
+    /// The environment variable that lets the module find the token.
+    pub fn variable(&self) -> (String, String) {
+        (CONFIG_VARIABLE.to_owned(), self.dir.join("conf").display().to_string())
+    }
+
+    pub fn uri(&self, name: &str) -> String {
+        format!("pkcs11:token=ekv;object={name}?module-path={MODULE}&pin-source={}/pin", self.dir.display())
+    }
+
+    /// Replace the PIN in the file that the URIs name.
+    pub fn set_pin(&self, pin: &str) -> Result<()> {
+        fs::write(self.dir.join("pin.new"), format!("{pin}\n"))?;
+        Ok(fs::rename(self.dir.join("pin.new"), self.dir.join("pin"))?)
+    }
+
+    fn shell(&self, script: &str) -> Result<String> {
+        run(Command::new("sh").args(["-c", script]).envs([self.variable()]))
+    }
+}
