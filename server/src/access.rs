@@ -63,8 +63,8 @@ const CLASSES: &[(&str, AccessClass, &str)] = &[
     (
         "elastickv.v1.Peer",
         AccessClass::Peer,
-        "Identify Invite Append Vote PreVote TakeLeadership OfferSnapshot SendSnapshot InstallSnapshot \
-         Capability KeyWraps RegisterWriters",
+        "Identify Invite Append StreamAppends Vote PreVote TakeLeadership OfferSnapshot SendSnapshot \
+         InstallSnapshot Capability KeyWraps RegisterWriters",
     ),
     ("EncryptionAdmin", AccessClass::State, "GetCapability"),
     // Some of these RPCs return wrapped keys.

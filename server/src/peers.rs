@@ -1,5 +1,6 @@
 //! Calls to other nodes over gRPC.
 
+mod append_stream;
 mod connections;
 
 use std::sync::Arc;
@@ -19,13 +20,16 @@ use futures_util::stream::{self, Stream, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::transport::Channel;
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 
 use crate::convert;
 use crate::error_response::reason;
 use crate::identity::{ClusterIdentity, LocalIdentity, RequiredSnapshots};
 use crate::net;
 
+pub use append_stream::APPEND_STREAM_LIFETIME;
+use append_stream::AppendStream;
+use connections::AppendRoute;
 pub use connections::PeerConnections;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -213,6 +217,31 @@ impl Peers {
         PeerError::Refused { member: to.name.to_string(), reason: "cannot decode its response".to_owned() }
     }
 
+    async fn send_append(
+        &self,
+        to: &Member,
+        request: v1::AppendRequest,
+    ) -> Result<Response<v1::AppendResponse>, Status> {
+        let peer = || self.connections.to(&to.name, &to.address).map(client).map_err(Status::unavailable);
+        let route = self.connections.for_append(&to.name, &to.address).map_err(Status::unavailable)?;
+        let answered = match route {
+            AppendRoute::SingleCall => return peer()?.append(request).await,
+            AppendRoute::Stream(Some(stream)) => stream.send(&request).await,
+            AppendRoute::Stream(None) => None,
+        };
+        let answered = match answered {
+            Some(answered) => Ok(answered),
+            None => AppendStream::open(peer()?, request.clone()).await,
+        };
+        if answered.as_ref().is_err_and(|status| status.code() == Code::Unimplemented) {
+            self.connections.disable_streams(&to.address);
+            return peer()?.append(request).await;
+        }
+        let (stream, response) = answered?;
+        self.connections.keep_stream(&to.address, stream);
+        Ok(Response::new(response))
+    }
+
     async fn send_snapshot(
         &self,
         group: GroupId,
@@ -295,13 +324,15 @@ impl PeerTransport for Peers {
         Box::pin(async move {
             // Large messages must not delay heartbeats.
             let bytes: usize = call.entries.iter().map(|entry| entry.payload.len()).sum();
-            let bulk = bytes > BULK_APPEND_BYTES;
-            let mut peer = if bulk { self.bulk_client(to)? } else { self.client(to)? };
             let request = convert::append_to_wire(self.envelope(group, to), call);
-            let response = self.wait_for_response(to, timeout, peer.append(request)).await;
-            if bulk {
+            let response = if bytes > BULK_APPEND_BYTES {
+                let response =
+                    self.wait_for_response(to, timeout, self.bulk_client(to)?.append(request)).await;
                 self.replace_bulk_after_timeout(to, &response);
-            }
+                response
+            } else {
+                self.wait_for_response(to, timeout, self.send_append(to, request)).await
+            };
             convert::append_answer_from_wire(response?).ok_or_else(|| Self::malformed(to))
         })
     }

@@ -138,7 +138,7 @@ mod tests {
     fn all_streams_to_clients_are_authorized_again() {
         let mut count = 0;
         for (path, streams) in all_rpcs() {
-            // Streams between nodes are checked for each message.
+            // Streams between nodes end before a check would be due.
             let is_peer_rpc = class_of(&path) == Some(AccessClass::Peer);
             assert_eq!(is_client_stream(&path), streams && !is_peer_rpc, "{path}");
             count += usize::from(is_client_stream(&path));

@@ -216,10 +216,11 @@ async fn shut_down(
     server: elastickv_sys::task::JoinHandle<anyhow::Result<()>>,
 ) -> anyhow::Result<()> {
     node.serving_state.set_stopping();
-    while node.coordinator.pending_writes() > 0 {
+    let group = node.group();
+    // Without a quorum, writes in flight cannot finish.
+    while node.coordinator.pending_writes() > 0 && group.has_quorum() {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let group = node.group();
     group.set_draining(true);
     if group.is_leader()
         && let Err(error) = group.transfer_leadership().await
@@ -227,7 +228,7 @@ async fn shut_down(
         tracing::info!(%error, "no other member took over the leadership; the others will elect a leader");
     }
     stop_serving.send_replace(true);
-    // Streams of peers do not end on their own.
+    // Some streams do not end on their own.
     drop(tokio::time::timeout(FINISH_TIMEOUT, server).await);
     group.shutdown().await.map_err(anyhow::Error::msg)?;
     tracing::info!("stopped");

@@ -30,7 +30,7 @@ pub struct CompareOptions {
     /// Seconds of load before the measurement
     #[arg(long, default_value_t = 3)]
     pub warm_up: u64,
-    /// Rounds of four measurements each
+    /// Rounds, each with two measurements per store
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// Run one round of short measurements, which takes a few minutes
@@ -46,12 +46,15 @@ pub struct CompareOptions {
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [LoadOperation::Put])]
     operations: Vec<LoadOperation>,
     /// Stores to compare
-    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [StoreKind::Elastickv, StoreKind::Etcd])]
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [StoreKind::Elastickv, StoreKind::Sealed, StoreKind::Etcd])]
     stores: Vec<StoreKind>,
     #[arg(long, default_value_t = 100_000)]
     keys: u64,
     #[arg(long, default_value_t = VALUE_BYTES)]
     value_bytes: usize,
+    /// Also print the steps on which each leader spent the most time
+    #[arg(long)]
+    steps: bool,
     /// Do not wait until other heavy tests have ended and the machine is idle
     #[arg(long)]
     pub crowded: bool,
@@ -90,7 +93,10 @@ pub async fn run(mut options: CompareOptions, file: &Path) -> Result<()> {
         }
     }
     println!("{}", versions.join(", "));
-    cells.iter().for_each(|cell| cell.print(&options.stores));
+    if options.steps {
+        cells.iter().for_each(|cell| cell.sides.keys().for_each(|&store| cell.print_steps(store)));
+    }
+    report::print_table(cells.iter().flat_map(ComparisonCell::rows));
     Ok(())
 }
 
@@ -128,29 +134,28 @@ async fn steady_round(
 }
 
 impl ComparisonCell {
-    fn print(&self, stores: &[StoreKind]) {
-        println!("\n{:?}, {:?}, {} clients", self.medium, self.shape.operation, self.shape.clients);
-        report::print_table(self.sides.iter().map(|(store, side)| {
+    /// One row per store. The ratios compare each store with the last one.
+    fn rows(&self) -> impl Iterator<Item = report::Row> {
+        self.sides.iter().map(|(store, side)| {
+            let last = self.sides.values().last().unwrap_or(side);
             vec![
+                ("MEDIUM", format!("{:?}", self.medium)),
+                ("OP", format!("{:?}", self.shape.operation)),
+                ("CLIENTS", self.shape.clients.to_string()),
                 ("STORE", format!("{store:?}")),
                 ("/S", format!("{:.0}", side.per_second)),
+                ("RATIO", format!("{:.2}", side.per_second / last.per_second)),
                 ("LOW..HIGH", format!("{:.0}..{:.0}", side.per_second_low, side.per_second_high)),
                 ("P50 MS", format!("{:.2}", side.p50_us / 1e3)),
                 ("P99 MS", format!("{:.2}", side.p99_us / 1e3)),
                 ("SYNCS/OP", format!("{:.3}", side.syncs_per_operation)),
-                ("FLUSH/OP", format!("{:.3}", side.device_flushes_per_operation)),
                 ("DISK B/OP", format!("{:.0}", side.device_bytes_per_operation)),
+                ("SWITCHES/OP", format!("{:.2}", side.context_switches_per_operation)),
                 ("SRV US/OP", format!("{:.0}", side.servers_cpu_us)),
                 ("LOAD US/OP", format!("{:.0}", side.load_cpu_us)),
+                ("ERRORS", side.errors.to_string()),
             ]
-        }));
-        if let [first, second, ..] = stores
-            && let Some((one, other)) = self.sides.get(first).zip(self.sides.get(second))
-        {
-            let (throughput, p99) = (one.per_second / other.per_second, one.p99_us / other.p99_us);
-            println!("{first:?}/{second:?}: throughput {throughput:.2}, p99 {p99:.2}");
-        }
-        stores.iter().for_each(|&store| self.print_steps(store));
+        })
     }
 
     /// Print the steps on which the leader spent the most time.
@@ -164,7 +169,11 @@ impl ComparisonCell {
         }
         let mut steps: Vec<_> = total.into_iter().collect();
         steps.sort_by(|a, b| b.1.seconds.total_cmp(&a.1.seconds));
-        println!("time per step on the leader of {store:?}");
+        let LoadShape { operation, clients, .. } = self.shape;
+        println!(
+            "{store:?}, {:?}, {operation:?}, {clients} clients: time per step on the leader",
+            self.medium
+        );
         for (step, timing) in steps.iter().take(SHOWN_STEPS) {
             println!("  {step:60} {:>10.0} x {:>9.1} us", timing.count, timing.mean_us());
         }

@@ -71,6 +71,7 @@ pub struct StoreSummary {
     pub syncs_per_operation: f64,
     pub device_flushes_per_operation: f64,
     pub device_bytes_per_operation: f64,
+    pub context_switches_per_operation: f64,
     /// CPU time per operation: all servers, and the load generator.
     pub servers_cpu_us: f64,
     pub load_cpu_us: f64,
@@ -93,6 +94,7 @@ impl StoreSummary {
             syncs_per_operation: per_operation(|one| one.syncs as f64),
             device_flushes_per_operation: per_operation(|one| one.usage.device_flushes as f64),
             device_bytes_per_operation: per_operation(|one| one.usage.device_written as f64),
+            context_switches_per_operation: per_operation(|one| one.usage.context_switches as f64),
             servers_cpu_us: per_operation(|one| one.usage.servers_cpu * 1e6),
             load_cpu_us: per_operation(|one| one.usage.load_cpu * 1e6),
             errors: all().map(|one| one.load.errors).sum(),

@@ -25,13 +25,21 @@ pub struct ResourceUsage {
     pub device_flushes: u64,
     /// Bytes written by the block device.
     pub device_written: u64,
+    /// Context switches of the whole machine. The counters of a process lack the threads that have ended.
+    pub context_switches: u64,
 }
 
 impl ResourceUsage {
     pub fn read(servers: &[u32], data: &Path) -> Result<Self> {
         let (servers_cpu, load_cpu) = (cpu_seconds(servers)?, cpu_seconds(&[std::process::id()])?);
         let (device_written, device_flushes) = device(data).unwrap_or_default();
-        Ok(Self { servers_cpu, load_cpu, device_flushes, device_written })
+        Ok(Self {
+            servers_cpu,
+            load_cpu,
+            device_flushes,
+            device_written,
+            context_switches: context_switches()?,
+        })
     }
 
     pub fn since(&self, before: &Self) -> Self {
@@ -40,6 +48,7 @@ impl ResourceUsage {
             load_cpu: self.load_cpu - before.load_cpu,
             device_flushes: self.device_flushes - before.device_flushes,
             device_written: self.device_written - before.device_written,
+            context_switches: self.context_switches - before.context_switches,
         }
     }
 }
@@ -54,6 +63,11 @@ pub fn cpu_seconds(processes: &[u32]) -> Result<f64> {
         ticks += fields.skip(11).take(2).filter_map(|tick| tick.parse::<f64>().ok()).sum::<f64>();
     }
     Ok(ticks / TICKS_PER_SECOND)
+}
+
+fn context_switches() -> Result<u64> {
+    let text = fs::read_to_string("/proc/stat")?;
+    Ok(text.lines().find_map(|line| line.strip_prefix("ctxt ")).context("no context switches")?.parse()?)
 }
 
 /// Bytes written and completed flushes: the 7th and the 16th field of a block device's statistics.

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
+use super::append_stream::AppendStream;
 use crate::net;
 
 /// The connections by address. Bulk transfers have separate connections, so that they do not delay heartbeats.
@@ -33,8 +34,18 @@ struct PeerConnection {
     dialer: Option<NodeDialer>,
     channel: Channel,
     bulk: Channel,
+    /// Streams on `channel` without a request in flight. `None` if the other node is too old for streams.
+    idle_streams: Option<Vec<AppendStream>>,
     /// When the first of the unanswered calls was made.
     unanswered_since: Option<Instant>,
+}
+
+/// How to send an append.
+#[derive(Debug)]
+pub enum AppendRoute {
+    /// On this stream, or else on a new one.
+    Stream(Option<Box<AppendStream>>),
+    SingleCall,
 }
 
 impl PeerConnections {
@@ -53,6 +64,34 @@ impl PeerConnections {
             connection.unanswered_since.get_or_insert_with(Instant::now);
             connection.channel.clone()
         })
+    }
+
+    /// Like [`Self::for_request`], for an append.
+    pub fn for_append(&self, node: &NodeName, address: &PeerAddress) -> Result<AppendRoute, String> {
+        self.connection(node, address, |connection| {
+            connection.unanswered_since.get_or_insert_with(Instant::now);
+            match &mut connection.idle_streams {
+                None => AppendRoute::SingleCall,
+                Some(idle) => AppendRoute::Stream(idle.pop().map(Box::new)),
+            }
+        })
+    }
+
+    /// Keeps a stream for the next append.
+    pub fn keep_stream(&self, address: &PeerAddress, stream: AppendStream) {
+        let mut by_address = self.by_address.lock();
+        if let Some(idle) =
+            by_address.get_mut(address).and_then(|connection| connection.idle_streams.as_mut())
+        {
+            idle.push(stream);
+        }
+    }
+
+    /// Sends single calls until the connection is replaced.
+    pub fn disable_streams(&self, address: &PeerAddress) {
+        if let Some(connection) = self.by_address.lock().get_mut(address) {
+            connection.idle_streams = None;
+        }
     }
 
     pub fn bulk(&self, node: &NodeName, address: &PeerAddress) -> Result<Channel, String> {
@@ -98,7 +137,14 @@ impl PeerConnections {
             self.certificates.clone().map(|certificates| NodeDialer { certificates, expected: node.clone() });
         let channel = net::channel(address, dialer.clone())?;
         let bulk = net::channel(address, dialer.clone())?;
-        let connection = PeerConnection { target, dialer, channel, bulk, unanswered_since: None };
+        let connection = PeerConnection {
+            target,
+            dialer,
+            channel,
+            bulk,
+            idle_streams: Some(Vec::new()),
+            unanswered_since: None,
+        };
         Ok(select(by_address.entry(address.clone()).or_insert(connection)))
     }
 }

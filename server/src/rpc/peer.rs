@@ -8,8 +8,8 @@ use elastickv_lifecycle::Operations;
 use elastickv_proto::v1;
 use elastickv_proto::v1::peer_server::Peer;
 use elastickv_types::{ClusterId, GroupId, LoadToken, LogIndex, NodeName, StoreId};
-use futures_util::StreamExt;
-use tonic::{Code, Request, Response, Streaming};
+use futures_util::stream::{self, BoxStream, StreamExt};
+use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::{RpcResult, registration, wire};
 use crate::config::ClusterSetup;
@@ -19,8 +19,9 @@ use crate::identity::{ClusterIdentity, JoinError, LocalIdentity, RequiredSnapsho
 use crate::lifecycle;
 use crate::listener::Caller;
 use crate::node::Node;
+use crate::peers::APPEND_STREAM_LIFETIME;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct PeerService {
     pub node: Arc<Node>,
     pub operations: Arc<Operations>,
@@ -96,6 +97,17 @@ impl PeerService {
         let (caller, mut message) = Caller::with_message(request);
         self.check(&caller, envelope(&mut message))?;
         Ok(message)
+    }
+
+    async fn answer_append(
+        &self,
+        caller: &Caller,
+        mut request: v1::AppendRequest,
+    ) -> Result<v1::AppendResponse, Status> {
+        self.check(caller, request.envelope.take())?;
+        let call = convert::append_from_wire(request).ok_or_else(malformed)?;
+        let answer = self.node.group().handle_append(call).await.map_err(ErrorResponse::from)?;
+        Ok(convert::append_answer_to_wire(answer))
     }
 
     /// Rejects candidates that were removed from the cluster. Leaders need no such check: their term decides whether
@@ -175,10 +187,27 @@ impl Peer for PeerService {
     }
 
     async fn append(&self, request: Request<v1::AppendRequest>) -> RpcResult<v1::AppendResponse> {
-        let request = self.checked_message(request, |request| request.envelope.take())?;
-        let call = convert::append_from_wire(request).ok_or_else(malformed)?;
-        let response = self.node.group().handle_append(call).await.map_err(ErrorResponse::from)?;
-        Ok(Response::new(convert::append_answer_to_wire(response)))
+        let (caller, request) = Caller::with_message(request);
+        self.answer_append(&caller, request).await.map(Response::new)
+    }
+
+    type StreamAppendsStream = BoxStream<'static, Result<v1::AppendResponse, Status>>;
+
+    async fn stream_appends(
+        &self,
+        request: Request<Streaming<v1::AppendRequest>>,
+    ) -> RpcResult<Self::StreamAppendsStream> {
+        let expired = tokio::time::sleep(APPEND_STREAM_LIFETIME);
+        let (caller, mut requests) = Caller::with_message(request);
+        // The call succeeds only if its first request does, because a successful call lifts the throttle.
+        let first = requests.message().await?.ok_or_else(malformed)?;
+        let first = self.answer_append(&caller, first).await?;
+        let service = self.clone();
+        let later = requests.take_until(expired).then(move |request| {
+            let (service, caller) = (service.clone(), caller.clone());
+            async move { service.answer_append(&caller, request?).await }
+        });
+        Ok(Response::new(stream::iter([Ok(first)]).chain(later).boxed()))
     }
 
     async fn vote(&self, request: Request<v1::VoteRequest>) -> RpcResult<v1::VoteResponse> {

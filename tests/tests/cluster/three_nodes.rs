@@ -1,4 +1,4 @@
-//! Basic operations without faults.
+//! Basic operations, and shutdowns.
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
@@ -14,7 +14,17 @@ async fn three_nodes_agree_on_data_and_status() -> Result<()> {
     a_write_through_a_follower_is_readable_on_every_node(&cluster).await?;
     all_nodes_report_the_same_status(&cluster).await?;
     data_survives_a_graceful_restart(&cluster).await?;
+    a_leader_without_a_quorum_stops_despite_a_write_in_flight(&cluster).await?;
     cluster.finish().await
+}
+
+async fn a_leader_without_a_quorum_stops_despite_a_write_in_flight(cluster: &Cluster) -> Result<()> {
+    let leader = cluster.node(cluster.leader(TIMEOUT).await?);
+    cluster.kill(&cluster.others(leader.index))?;
+    ensure!(put(&leader.client(), "never", "committed").await.is_err());
+    ensure!(cluster.terminate(leader.index).await?.success());
+    ensure!(!leader.process.log().contains("the shutdown took too long"), "the shutdown was aborted");
+    Ok(())
 }
 
 async fn a_write_through_a_follower_is_readable_on_every_node(cluster: &Cluster) -> Result<()> {

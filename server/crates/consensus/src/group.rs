@@ -452,12 +452,12 @@ impl GroupHandle {
     }
 
     pub fn leader(&self) -> Option<FullNodeId> {
-        self.metrics().current_leader.and_then(FullNodeId::from_u64)
+        self.inner.raft.metrics().borrow_watched().current_leader.and_then(FullNodeId::from_u64)
     }
 
     /// Looks up a member in the current membership, which may not be committed yet.
     pub fn member(&self, id: FullNodeId) -> Option<Member> {
-        self.metrics().membership_config.get_node(&id.get()).cloned()
+        self.inner.raft.metrics().borrow_watched().membership_config.get_node(&id.get()).cloned()
     }
 
     /// Whether a node was a member once and is no longer in the applied membership.

@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use elastickv_log::Vote;
 use elastickv_types::{FullNodeId, GroupId};
+use futures_util::{Stream, StreamExt, stream};
+use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::RPCOption;
+use openraft::network::{RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
@@ -38,6 +40,9 @@ const MIN_BANDWIDTH: f64 = 1024.0 * 1024.0;
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const DAMAGE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
+/// How long a new commit index waits for entries to be sent with. Followers apply entries later by up to this time.
+const COMMIT_DELAY: Duration = Duration::from_millis(2);
 
 /// Creates the clients of the library.
 #[derive(Clone, Debug)]
@@ -100,8 +105,37 @@ fn vote_response(answer: VoteAnswer) -> VoteResponse<TypeConfig> {
     VoteResponse::new(convert::raft_vote(answer.vote), last_log, answer.granted)
 }
 
+/// Delays each request without entries, and drops it if a newer request follows in time. The newer request has the
+/// same or a higher commit index, and its response also acknowledges the dropped request. A heartbeat is not delayed,
+/// because its stream ends with it.
+fn coalesce_commits(
+    requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
+) -> BoxStream<'static, AppendEntriesRequest<TypeConfig>> {
+    Box::pin(stream::unfold(requests.fuse(), async |mut requests| {
+        let mut request = requests.next().await?;
+        let deadline = tokio::time::Instant::now() + COMMIT_DELAY;
+        while request.entries.is_empty()
+            && let Ok(Some(newer)) = tokio::time::timeout_at(deadline, requests.next()).await
+        {
+            request = newer;
+        }
+        Some((request, requests))
+    }))
+}
+
 impl RaftNetworkV2<TypeConfig> for PeerClient {
     type SnapshotData = SnapshotFile;
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        requests: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
+    {
+        stream_append_sequential(self, coalesce_commits(requests), option)
+    }
 
     async fn append_entries(
         &mut self,
@@ -288,5 +322,46 @@ fn call_timeout(call: &AppendCall, heartbeat: Duration, append_timeout: Duration
     match call.entries.is_empty() {
         true => heartbeat,
         false => append_timeout + Duration::from_secs_f64(bytes as f64 / MIN_BANDWIDTH),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::EntryPayload;
+    use tokio::time::{Instant, sleep_until};
+
+    use super::*;
+    use crate::convert::RaftEntry;
+    use crate::tests::log_id;
+
+    /// Each request has the millisecond at which it is ready, its commit index, and whether it has an entry. Returns
+    /// the millisecond and the commit index of each request that is sent.
+    async fn sent(requests: &'static [(u64, u64, bool)]) -> Vec<(u128, u64)> {
+        let start = Instant::now();
+        let requests = stream::iter(requests).then(move |&(ready, committed, has_entry)| async move {
+            sleep_until(start + Duration::from_millis(ready)).await;
+            let id = convert::raft_log_id(log_id(1, committed));
+            let entry = has_entry.then_some(RaftEntry { log_id: id, payload: EntryPayload::Blank });
+            let vote = RaftVote::new(1, 1);
+            AppendEntriesRequest {
+                vote,
+                prev_log_id: None,
+                entries: Vec::from_iter(entry),
+                leader_commit: Some(id),
+            }
+        });
+        let sent = coalesce_commits(requests.boxed());
+        sent.map(|request| (start.elapsed().as_millis(), request.leader_commit.unwrap().index))
+            .collect()
+            .await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_commit_index_waits_for_later_requests() {
+        assert_eq!(sent(&[(0, 1, false)]).await, [(0, 1)], "a heartbeat");
+        assert_eq!(sent(&[(0, 1, true), (1, 2, true)]).await, [(0, 1), (1, 2)]);
+        assert_eq!(sent(&[(0, 1, false), (1, 2, true), (9, 3, true)]).await, [(1, 2), (9, 3)]);
+        let commits = sent(&[(0, 1, false), (1, 2, false), (9, 3, true)]).await;
+        assert_eq!(commits, [(2, 2), (9, 3)], "a newer commit index does not extend the delay");
     }
 }

@@ -20,6 +20,7 @@ use elastickv_fsm::{
 use elastickv_keyring::KeyLookupError;
 use elastickv_mvcc::{AddedRows, RecentChanges, RowLatch, SealedOnly, SharedSealer};
 use elastickv_sys::clock::{MonotonicTime, SharedClock};
+use elastickv_sys::task;
 use elastickv_types::{FullNodeId, GroupId, LogIndex, Purpose};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
@@ -263,7 +264,7 @@ impl Replica {
         *self.tables.lock() = Some(tables);
     }
 
-    /// Writes a batch and publishes the new state.
+    /// Writes a batch and publishes the new state. Can be called from an async task.
     pub(crate) fn write(
         &self,
         batch: Batch,
@@ -273,7 +274,7 @@ impl Replica {
         let end = LogIndex::after(applied.last);
         let added = AddedRows::of(&batch, &self.keyspaces.rows(applied.generation));
         {
-            let mut state = self.state.write();
+            let mut state = self.state.try_write().unwrap_or_else(|| task::in_place(|| self.state.write()));
             self.engine.write(batch)?;
             match applied.generation == state.generation {
                 true => self.recent_changes.record(added),
@@ -303,7 +304,7 @@ impl Replica {
         applied: AppliedState,
         membership: Option<MembershipRecord>,
     ) -> Result<(), EngineError> {
-        let _latch = self.latch.hold();
+        let _latch = task::in_place(|| self.latch.hold());
         // Only a rewrite with the active key is reset. A rewrite with an older key is repeated anyway, unless its
         // job has ended.
         let active = self.keys.store().and_then(|store| store.keyring().active(Purpose::Storage));

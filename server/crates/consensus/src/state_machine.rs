@@ -256,10 +256,11 @@ impl StateMachine {
         let updates = batch.keyring_updates();
         let FinishedBatch { batch, applied, tables } = batch.finish();
         let state = applied.state.clone();
+        let persist = |replica: &Replica| task::in_place(|| replica.engine.persist());
         if updates.sidecar {
             // The sidecar may drop a replaced key. The rows that were re-encrypted with the new key must be durable
             // first.
-            self.wait_for_space(|replica| replica.engine.persist()).await?;
+            self.wait_for_space(persist).await?;
             failpoint!(SidecarDue);
             let record = || self.replica.keys.record(self.replica.group, &state);
             task::in_place(record).map_err(io::Error::other)?;
@@ -270,7 +271,7 @@ impl StateMachine {
             .await?;
         failpoint!(BatchWritten, if updates != KeyringUpdates::default());
         if updates.sidecar {
-            self.wait_for_space(|replica| replica.engine.persist()).await?;
+            self.wait_for_space(persist).await?;
             failpoint!(BatchDurable);
         }
         if updates.keyring {
@@ -292,7 +293,7 @@ impl StateMachine {
     /// Retries while the disk is full. Meanwhile, the entry is safe in the log.
     async fn wait_for_space(&self, attempt: impl Fn(&Replica) -> Result<(), EngineError>) -> io::Result<()> {
         loop {
-            match task::in_place(|| attempt(&self.replica)) {
+            match attempt(&self.replica) {
                 Ok(()) => return Ok(()),
                 Err(EngineError::Full { .. }) => self.replica.set_waiting(Some(GroupWaitReason::DiskSpace)),
                 Err(error) => return Err(io::Error::other(error)),

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_sys::task;
 use tokio::sync::watch;
 
 use crate::replica::Replica;
@@ -14,24 +15,58 @@ use crate::replica::Replica;
 const CHECKS_PER_DEADLINE: u32 = 10;
 
 /// Checks a replica until a call to `apply` takes longer than `deadline`, and then reports a fault.
-pub fn start(replica: Arc<Replica>, deadline: Duration, faults: watch::Sender<Option<String>>) {
-    elastickv_sys::task::spawn(async move {
-        let mut ticks = tokio::time::interval(deadline / CHECKS_PER_DEADLINE);
-        loop {
-            tokio::select! {
-                _ = ticks.tick() => {}
-                () = faults.closed() => return,
-            }
-            if let Some(busy) = replica.applying_for().filter(|busy| *busy > deadline) {
-                let group = replica.group;
+///
+/// The checks need their own thread, because a hanging call may block the worker that drives the timers.
+pub fn start(replica: &Arc<Replica>, deadline: Duration, faults: watch::Sender<Option<String>>) {
+    // In simulation tests, the clock exists only inside of the runtime.
+    if !task::has_threads() {
+        return;
+    }
+    let (group, replica) = (replica.group, Arc::downgrade(replica));
+    let check = move || {
+        while let Some(busy) = replica.upgrade().map(|replica| replica.applying_for()) {
+            if let Some(busy) = busy.filter(|busy| *busy > deadline) {
                 let text = format!("applying an entry of group {group} has not finished for {busy:?}");
                 return report_fault(&faults, text);
             }
+            std::thread::sleep(deadline / CHECKS_PER_DEADLINE);
         }
-    });
+    };
+    if let Err(error) = task::thread("watchdog", check) {
+        tracing::warn!(%group, %error, "cannot start the thread that detects a hanging apply");
+    }
 }
 
 /// Publishes a fault, unless an earlier fault was published.
 pub fn report_fault(faults: &watch::Sender<Option<String>>, reason: String) {
     faults.send_if_modified(|fault| fault.is_none() && fault.replace(reason).is_none());
+}
+
+#[cfg(test)]
+mod tests {
+    use elastickv_engine::{FjallEngine, FjallOptions};
+    use elastickv_test_support::clock::ManualClock;
+    use elastickv_types::GroupId;
+
+    use super::*;
+    use crate::NodeKeys;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_hanging_apply_is_reported_although_it_blocks_the_only_worker() {
+        let (dir, clock) = (tempfile::tempdir().unwrap(), ManualClock::at_unix_ms(0));
+        let engine = Arc::new(FjallEngine::open(dir.path(), FjallOptions::default()).unwrap());
+        let replica =
+            Arc::new(Replica::open(GroupId::CONTROL, engine, NodeKeys::none(), clock.clone()).unwrap());
+        let (deadline, (faults, mut fault)) = (Duration::from_millis(10), watch::channel(None));
+        start(&replica, deadline, faults);
+        let (_unblock, blocked) = std::sync::mpsc::channel::<()>();
+        let applying = replica.clone();
+        task::spawn(async move {
+            applying.set_applying(true);
+            clock.advance(deadline * 2);
+            blocked.recv()
+        });
+        let fault = fault.wait_for(Option::is_some).await.unwrap().clone().unwrap();
+        assert!(fault.contains("has not finished"), "{fault}");
+    }
 }

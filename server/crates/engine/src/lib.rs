@@ -137,7 +137,7 @@ pub trait Engine: Send + Sync + std::fmt::Debug + 'static {
     /// removal and all earlier writes are durable.
     fn drop_keyspace(&self, keyspace: &KeyspaceName) -> Result<()>;
     fn keyspaces(&self) -> Result<Vec<KeyspaceName>>;
-    /// Applies a batch atomically.
+    /// Applies a batch atomically. Can be called from an async task: other tasks continue if the write must wait.
     fn write(&self, batch: Batch) -> Result<()>;
     /// Returns once all earlier writes are durable.
     fn persist(&self) -> Result<()>;

@@ -242,7 +242,7 @@ impl PreparedGroup {
         quorum.watch(raft.metrics());
         let (faults, _) = watch::channel(None);
         let reads = ReadIndex::start(raft.clone(), config.longest_election_timeout());
-        watchdog::start(replica.clone(), config.apply_deadline, faults.clone());
+        watchdog::start(&replica, config.apply_deadline, faults.clone());
         let handle = GroupHandle {
             inner: Arc::new(GroupInner {
                 group,

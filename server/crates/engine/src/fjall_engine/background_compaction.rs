@@ -70,6 +70,11 @@ impl BackgroundCompaction {
         }
     }
 
+    /// Whether a flush or a compaction may be running. The thread runs until both have ended.
+    pub(super) fn is_running(&self) -> bool {
+        self.queue.lock().thread.is_some()
+    }
+
     /// Waits for the thread to end. The caller must cancel the compactions first.
     pub(super) fn end(&self) {
         let thread = self.queue.lock().thread.take();

@@ -35,9 +35,10 @@ mod wait_closed;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use elastickv_sys::task;
 use parking_lot::{Mutex, RwLock};
 
 pub use options::{BlockCache, DiskShortageCounter, FjallOptions};
@@ -56,6 +57,8 @@ const BATCH_BYTES: u64 = 128;
 const OP_BYTES: u64 = 32;
 /// Bytes written when a keyspace is created or removed.
 const KEYSPACE_BYTES: u64 = 64 * 1024;
+/// A batch up to this size takes well under a millisecond to write.
+const QUICK_WRITE_BYTES: u64 = 256 * 1024;
 /// How often to check a condition that sends no notification.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// How long to wait for a flush when the store is closed. An unfinished flush is repeated from the journal.
@@ -104,6 +107,20 @@ impl FjallEngine {
         self.context.guard(|| read(slot.store(&self.context)?))
     }
 
+    /// Whether a write only copies a few bytes, and does not wait for a sync, a flush or a recovery. Flushes and
+    /// compactions hold locks of the trees while they sync, so the trees are only asked if neither is running.
+    fn is_quick_write(&self, bytes: u64) -> bool {
+        let is_calm = |store: &FjallStore| {
+            !store.has_background_work()
+                && store.unflushed_bytes() + bytes < self.flush_at.load(Ordering::Relaxed)
+        };
+        bytes <= QUICK_WRITE_BYTES
+            && !self.disk_reserve.had_shortage()
+            && !self.erasing.is_locked()
+            && !self.slot.is_locked()
+            && self.try_with_store(is_calm) == Some(true)
+    }
+
     /// `None` if the store is being changed or is not open.
     fn try_with_store<T>(&self, read: impl FnOnce(&FjallStore) -> T) -> Option<T> {
         let slot = self.slot.try_read()?;
@@ -138,9 +155,16 @@ impl Engine for FjallEngine {
             let (BatchOp::Put { key, .. } | BatchOp::Delete { key, .. }) = op;
             crate::check_key(&self.context.0, key)?;
         }
-        let _writer = self.writer_lock.lock();
-        self.reserve_space(batch.bytes() as u64 + batch.len() as u64 * OP_BYTES + BATCH_BYTES)?;
-        self.apply_change(|store| store.commit(&batch))
+        let bytes = batch.bytes() as u64 + batch.len() as u64 * OP_BYTES + BATCH_BYTES;
+        let write = |_writer| {
+            self.reserve_space(bytes)?;
+            self.apply_change(|store| store.commit(&batch))
+        };
+        // Moving the other tasks to another thread takes longer than most writes.
+        match self.writer_lock.try_lock() {
+            Some(writer) if self.is_quick_write(bytes) => write(writer),
+            writer => task::in_place(|| write(writer.unwrap_or_else(|| self.writer_lock.lock()))),
+        }
     }
 
     fn persist(&self) -> Result<()> {

@@ -207,6 +207,10 @@ impl FjallStore {
         self.all().map(|keyspace| keyspace.tree.active_memtable().size()).sum()
     }
 
+    pub(super) fn has_background_work(&self) -> bool {
+        self.background_compaction.is_running()
+    }
+
     pub(super) fn is_flushing(&self) -> bool {
         self.all().any(|keyspace| keyspace.tree.sealed_memtable_count() > 0)
     }
