@@ -10,7 +10,7 @@ use elastickv_admin::error::Code;
 use elastickv_admin::model::doctor::{DoctorReport, Examination, of_encryption, of_gate, of_survey};
 use elastickv_admin::model::encryption::{
     BackupNeed, CheckReport, DisableReport, EncryptionStatusReport, EvidenceReport, ForecastReport, Gathered,
-    GivenRates, JudgementView, KeyReport, KeyView, KeysReport, LeakEvidence, MemberReply,
+    GivenRates, JudgementView, KeyReport, KeyView, KeysReport, LeakEvidence, MemberKek, MemberReply,
     OperationHistoryReport, OperationReport, OperationView, RegisteredReport, RegisteredRow,
     SimulationReport,
 };
@@ -72,7 +72,8 @@ fn different_states_at_the_same_index_are_a_fault() {
 
 fn checked(passes: bool) -> FinishedCommand<CheckReport> {
     let judgement = JudgementView::from(&responses::judgement(passes));
-    let report = CheckReport { cluster_name: "prod-tokyo".to_owned(), judgement };
+    let keks = MemberKek::of(&encryption(&samples::healthy(), &responses::sealed()));
+    let report = CheckReport { cluster_name: "prod-tokyo".to_owned(), judgement, keks };
     finished(report.judgement.refusal(), report.judgement.warnings(), report)
 }
 
@@ -214,7 +215,8 @@ fn doctor(survey: &Survey, replies: &MemberReply, gate: &v1::Judgement) -> Docto
         .examined("DEKs and their limits, sidecars, stage", of_encryption(&encryption(survey, replies)));
     examination.examined("KEKs, with a test on each member", of_gate(&JudgementView::from(gate)));
     examination.not_named("backups", "the cluster does not know its backups; use --backup DIR");
-    examination.report("prod-tokyo", samples::NOW, CLI)
+    let keks = MemberKek::of(&encryption(survey, replies));
+    DoctorReport { keks, ..examination.report("prod-tokyo", samples::NOW, CLI) }
 }
 
 #[test]

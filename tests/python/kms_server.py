@@ -284,6 +284,8 @@ class Azure(Service):
         self.environment = {"AZURE_KEYVAULT_ENDPOINT": url, "AZURE_AUTHORITY_HOST": url}
         self.environment |= {"AZURE_TENANT_ID": "tenant", "AZURE_CLIENT_ID": "node", "AZURE_CLIENT_SECRET": self.secret}
         self.environment["AZURE_POD_IDENTITY_AUTHORITY_HOST"] = url
+        # The test's replacement for `az` prints this token.
+        self.environment["TEST_AZ_TOKEN"] = self.token
 
     def error(self, status, code, message, inner=None):
         """Has the fields of both Key Vault and the token service."""
@@ -293,6 +295,11 @@ class Azure(Service):
     def serve(self, method, path, headers, body):
         if path.startswith("/metadata/"):
             return 404, "Not Found"
+        if path.startswith("/msi/token?"):
+            expected = {"api-version": "2019-08-01", "resource": "https://vault.azure.net", "client_id": "node"}
+            if dict(parse_qsl(path.partition("?")[2])) != expected or headers["x-identity-header"] != self.secret:
+                return 401, json.dumps({"message": f"Invalid header {headers['x-identity-header']}"})
+            return 200, json.dumps({"access_token": self.token})
         if path == "/tenant/oauth2/v2.0/token":
             expected = {"grant_type": "client_credentials", "scope": "https://vault.azure.net/.default"}
             if dict(parse_qsl(body)) != expected | {"client_id": "node", "client_secret": self.secret}:

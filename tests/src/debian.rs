@@ -14,18 +14,29 @@ pub fn has(program: &str) -> bool {
 
 /// Install `package` unless `program` is already in the `PATH`.
 pub fn ensure(program: &str, package: &str) -> Result<()> {
+    // While another test installs the package, the program can exist before its libraries do.
+    let _lock = lock()?;
     if !has(program) {
-        install(package).with_context(|| format!("{program} is not installed"))?;
+        apt_install(package).with_context(|| format!("{program} is not installed"))?;
         ensure!(has(program), "{package} does not contain {program}");
     }
     Ok(())
 }
 
 pub fn install(package: &str) -> Result<()> {
-    // Parallel tests may install packages at the same time, but a second apt-get would fail.
+    let _lock = lock()?;
+    apt_install(package)
+}
+
+/// Parallel tests may install packages at the same time, but a second apt-get would fail.
+fn lock() -> Result<File> {
     let lock =
         File::create(workspace::target_dir().join("apt.lock")).context("cannot create the lock file")?;
     lock.lock()?;
+    Ok(lock)
+}
+
+fn apt_install(package: &str) -> Result<()> {
     eprintln!("installing {package}");
     apt_get(&["update", "-qq"])?;
     apt_get(&["install", "-y", "-qq", "--no-install-recommends", package])

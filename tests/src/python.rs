@@ -21,7 +21,7 @@ pub fn environment() -> Result<Option<PathBuf>> {
 }
 
 /// Turns the error about a missing tool into a message, unless `ELASTICKV_STRICT` is set.
-pub(crate) fn or_skip(tool: &str, found: Result<PathBuf>) -> Result<Option<PathBuf>> {
+pub fn or_skip<T>(tool: &str, found: Result<T>) -> Result<Option<T>> {
     match found {
         Ok(program) => Ok(Some(program)),
         Err(error) if std::env::var_os(STRICT_VARIABLE).is_some() => Err(error),

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueHint};
 use elastickv_types::{ClusterName, NodeName, PeerAddress};
 
+use super::KekArgs;
 use super::change::reason;
 use super::scan::rate;
 
@@ -64,6 +65,9 @@ command. When the node starts for the first time, it encrypts all values with
 the new DEK, which takes a while. Then add other nodes with `cluster
 add-learner`.
 
+If the backup contains DEKs, --kek is required. The new cluster does not need
+the KEK of --kek-previous.
+
 Examples:
   elastickv-admin backup restore /backup/2026-11-21 --data-dir /var/lib/elastickv --node-name r1 \\
       --address 10.0.0.21:50051 --cluster-name prod-restored --kek file:/etc/elastickv/kek")]
@@ -100,10 +104,8 @@ pub struct VerifyArgs {
     #[arg(value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub dir: PathBuf,
 
-    /// Location of the KEK: file:/path, env:NAME or a KMS URI
-    // Not parsed by clap: a user may pass the secret itself by mistake, and clap would print the value in its error.
-    #[arg(long, value_name = "URI", value_hint = ValueHint::Other)]
-    pub kek: Option<String>,
+    #[command(flatten)]
+    pub keks: KekArgs,
 
     /// Maximum speed, such as 50MiB/s
     #[arg(long, value_name = "RATE", value_parser = rate)]
@@ -139,9 +141,8 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "NAME")]
     pub cluster_name: ClusterName,
 
-    /// Location of the KEK: file:/path, env:NAME or a KMS URI; required if the backup contains DEKs
-    #[arg(long, value_name = "URI", value_hint = ValueHint::Other)]
-    pub kek: Option<String>,
+    #[command(flatten)]
+    pub keks: KekArgs,
 
     /// Maximum speed, such as 50MiB/s
     #[arg(long, value_name = "RATE", value_parser = rate)]

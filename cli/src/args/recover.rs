@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, ValueHint};
 use elastickv_types::{ClusterName, NodeName, PeerAddress};
 
+use super::KekArgs;
+
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "\
 Use this command only if a majority of the voters has permanently lost its data.
@@ -20,7 +22,8 @@ The new cluster has its own id and its own DEKs. Members of the new cluster and
 of the lost cluster reject each other. The given directories are not changed,
 with one exception: if a member has DEKs, the command increases the counter that
 records how many times that member has started. You need free disk space of
-about three times the size of the data.
+about three times the size of the data. If the cluster has DEKs, --kek is
+required.
 
 To confirm, type the name of the cluster when the command asks for it. In
 scripts, use both --yes and --expect-cluster.
@@ -51,9 +54,8 @@ pub struct RecoverArgs {
     #[arg(long, value_name = "NAME")]
     pub cluster_name: Option<ClusterName>,
 
-    /// Location of the KEK: file:/path, env:NAME or a KMS URI; required if the cluster has DEKs
-    #[arg(long, value_name = "URI", value_hint = ValueHint::Other)]
-    pub kek: Option<String>,
+    #[command(flatten)]
+    pub keks: KekArgs,
 
     /// Compare the members and show what may be lost, without recovering anything
     #[arg(long)]

@@ -10,10 +10,10 @@ The bundle is a tar.gz file that only you can read. Its MANIFEST.md lists all
 files with their checksums. The manifest also says what was left out and why.
 Check the content before you send the bundle.
 
-The bundle never contains your key-value pairs, wrapped DEKs, tokens, private
-keys or the locations of KEKs. If a member does not answer, the bundle lacks its
-diagnostics. The bundle is created even if no member answers; the exit status is
-then 7.
+The bundle never contains your key-value pairs, wrapped DEKs, KEKs, tokens or
+private keys. Reports and logged errors can show the name or the URI of a KEK.
+If a member does not answer, the bundle lacks its diagnostics. The bundle is
+created even if no member answers; the exit status is then 7.
 
 From each log file, the bundle includes only the lines that the server wrote at
 level error, warn or info. Any text that looks like a token or a key is removed

@@ -13,6 +13,7 @@ use elastickv_sys::random::SystemRandom;
 use elastickv_sys::task;
 use tokio::time::{MissedTickBehavior, interval};
 
+use crate::args::KekArgs;
 use crate::client::Session;
 use crate::error::{CliError, Code};
 use crate::model::{bytes_text, duration_text};
@@ -26,10 +27,16 @@ pub fn lock_data_dir(session: &Session, dir: &Path) -> Result<DataDir, CliError>
     Ok(locked)
 }
 
-pub fn open_kek(uri: Option<&str>) -> Result<Option<Kek>, CliError> {
-    let Some(uri) = uri else { return Ok(None) };
-    let uri: KekUri = uri.parse()?;
-    Ok(Some(Kek::open(&uri, SystemRandom::shared())?))
+pub fn open_kek(args: &KekArgs) -> Result<Option<Kek>, CliError> {
+    let open = |uri: &str| -> Result<Kek, CliError> {
+        Ok(Kek::open(&uri.parse::<KekUri>()?, SystemRandom::shared())?)
+    };
+    let Some(uri) = args.uri() else { return Ok(None) };
+    let kek = open(&uri)?;
+    Ok(Some(match &args.kek_previous {
+        Some(previous) => kek.with_previous(open(previous)?),
+        None => kek,
+    }))
 }
 
 pub fn rate_limiter(rate: Option<NonZeroU64>) -> RateLimiter {

@@ -18,7 +18,7 @@ use crate::model::{CommandOutput, RecoverReport, RestoreReport, utc};
 use crate::ui::Ui;
 
 pub async fn run(session: &Session, ui: &Ui, args: &RecoverArgs) -> CommandResult<RecoverReport> {
-    let kek = open_kek(args.kek.as_deref())?;
+    let kek = open_kek(&args.keks)?;
     let survivors = read_survivors(session, args).await?;
     let plan = RecoverReport::of(&survivors);
     let Some(data_dir) = args.data_dir.as_ref().filter(|_| !args.dry_run) else {
@@ -53,7 +53,7 @@ pub async fn run(session: &Session, ui: &Ui, args: &RecoverArgs) -> CommandResul
     })
     .await??;
     session.learn_cluster(restored.cluster.to_string());
-    let recovered = RestoreReport::of(data_dir, &node, lost, &restored, args.kek.as_ref());
+    let recovered = RestoreReport::of(data_dir, &node, lost, &restored, args.keks.uri().as_ref());
     Ok(CommandOutput::changed(RecoverReport { recovered: Some(recovered), ..plan }, true))
 }
 

@@ -329,10 +329,13 @@ fn mismatch(key: KeyId, entry: &SidecarKey, keks: &Keks) -> StopReason {
     let (purpose, wrapped_by, configured) = (entry.purpose, kek_name(&entry.kek), configured.join(" and "));
     let text = format!("{purpose} key {key} was wrapped by {wrapped_by}, and {configured} cannot unwrap it");
     let KekLabel { provider, key: permanent_id, .. } = &entry.kek;
-    // Only AWS KMS has aliases.
-    let remedy = match provider == KmsService::Aws.scheme() {
-        true => format!("{OTHER_KEK}; if an alias was moved, add --kek-previous {provider}://{permanent_id}"),
-        false => OTHER_KEK.to_owned(),
+    let remedy = if provider == KmsService::Aws.scheme() {
+        format!("{OTHER_KEK}; if an alias was moved, add --kek-previous {provider}://{permanent_id}")
+    } else if provider == KmsService::Pkcs11.scheme() {
+        let uri = format!("{provider}:{permanent_id}?module-path=/LIB&pin-source=/FILE");
+        format!("{OTHER_KEK}; if a label was moved to another key, add --kek-previous '{uri}'")
+    } else {
+        OTHER_KEK.to_owned()
     };
     StopReason::refused("KekMismatch", text, remedy)
 }

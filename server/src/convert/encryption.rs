@@ -116,14 +116,18 @@ fn key_index_from_wire(message: &v1::KeyIndex) -> Option<(KeyId, LogIndex)> {
     Some((KeyId::from_u32(message.key_id)?, LogIndex::new(message.index)))
 }
 
+/// The reason of a failed probe if a retry cannot help.
+pub const KEK_REFUSED: &str = "KekRefused";
+
 fn probe_from_wire(probe: &v1::KekProbeResult) -> KekProbeResult {
     match probe.outcome() {
         ProbeOutcome::Unspecified | ProbeOutcome::Mismatch => KekProbeResult::Mismatch,
         ProbeOutcome::Opened => KekProbeResult::Opened,
         ProbeOutcome::OpenedByPrevious => KekProbeResult::OpenedByPrevious,
-        ProbeOutcome::Unavailable => KekProbeResult::Unavailable(
-            probe.reason.as_ref().map(|reason| reason.message.clone()).unwrap_or_default(),
-        ),
+        ProbeOutcome::Unavailable => match probe.reason.clone().unwrap_or_default() {
+            reason if reason.name == KEK_REFUSED => KekProbeResult::Refused(reason.message),
+            reason => KekProbeResult::Unavailable(reason.message),
+        },
         ProbeOutcome::NoKek => KekProbeResult::NoKek,
     }
 }
@@ -394,6 +398,20 @@ pub fn key(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_reason_of_a_failed_probe_tells_whether_a_retry_can_help() {
+        let read = |name: &str| {
+            let reason = Some(v1::Reason { name: name.to_owned(), message: "cause".to_owned() });
+            probe_from_wire(&v1::KekProbeResult {
+                outcome: ProbeOutcome::Unavailable.into(),
+                reason,
+                took_ms: 0,
+            })
+        };
+        assert_eq!(read(KEK_REFUSED), KekProbeResult::Refused("cause".to_owned()));
+        assert_eq!(read("KekUnavailable"), KekProbeResult::Unavailable("cause".to_owned()));
+    }
 
     fn facts_with(change: impl FnOnce(&mut v1::MemberFacts)) -> Option<MemberCapabilities> {
         let mut facts = v1::MemberFacts {

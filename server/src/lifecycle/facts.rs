@@ -48,7 +48,11 @@ async fn run_probe(node: &Node, probe: &v1::KekProbe) -> (Outcome, Option<v1::Re
         Err(error @ KekError::Mismatch { .. }) => {
             (Outcome::Mismatch, reason("KekMismatch", error.to_string()))
         }
-        Err(error) => (Outcome::Unavailable, reason("KekUnavailable", error.to_string())),
+        Err(error) if error.is_transient() => {
+            (Outcome::Unavailable, reason("KekUnavailable", error.to_string()))
+        }
+        // Older leaders would treat a new outcome as a mismatch and drop the message, so only the name differs.
+        Err(error) => (Outcome::Unavailable, reason(encryption::KEK_REFUSED, error.to_string())),
     }
 }
 

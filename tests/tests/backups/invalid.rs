@@ -171,6 +171,12 @@ async fn check_restore_target(operator: &mut Operator, backups: &Backups, other:
     admin(&with_other_kek).await?.expect_error(12, "KekMismatch")?;
     let uri = kek::uri(&other.kek_file());
     operator.expect_error("EK-1507", &format!("backup verify {} --kek {uri}", good.display()), 12)?;
+    let (verify, previous) = (format!("backup verify {}", good.display()), kek::uri(&kek_file));
+    admin(&format!("{verify} --kekFile {}", kek_file.display())).await?.expect_status(0)?;
+    admin(&format!("{verify} --kekUri {uri} --kek-previous {previous}")).await?.expect_status(0)?;
+    admin(&format!("{verify} --kek {uri} --kek-previous {uri}")).await?.expect_error(12, "KekMismatch")?;
+    let moved = restore_line(good, &cluster.scratch().join("moved"), address, Some(&other.kek_file()));
+    admin(&format!("{moved} --kek-previous {previous}")).await?.expect_status(0)?;
     let report = admin(&format!("backup needs-keys {}", good.display())).await?.expect_status(0)?;
     let keys = report["data"]["keys"].as_array().map_or(0, Vec::len);
     ensure!(keys == 3, "expected two storage keys and one raft key: {}", report["data"]);

@@ -9,6 +9,7 @@ use elastickv_sys::files::SystemFiles;
 use elastickv_sys::random::SystemRandom;
 use elastickv_types::ClusterId;
 
+use crate::args::KekArgs;
 use crate::args::backup::{NeedsKeysArgs, RestoreArgs, VerifyArgs};
 use crate::client::Session;
 use crate::commands::CommandResult;
@@ -17,7 +18,7 @@ use crate::error::{CliError, Code};
 use crate::model::{BackupKeysReport, BackupReport, CommandOutput, RestoreReport};
 
 pub async fn run(session: &Session, args: &RestoreArgs) -> CommandResult<RestoreReport> {
-    let kek = open_kek(args.kek.as_deref())?;
+    let kek = open_kek(&args.keks)?;
     // Check the target before reading the backup, which may take an hour.
     let empty = EmptyDir::open(SystemFiles::shared(), &args.data_dir)?;
     let verified = read_and_verify(session, &args.dir, args.rate).await?;
@@ -29,7 +30,7 @@ pub async fn run(session: &Session, args: &RestoreArgs) -> CommandResult<Restore
     let cluster = ClusterId::from_random(random.bytes16());
     session.progress().say("wrapping the DEKs for the new cluster");
     let rekeyed = verified.rekey(kek.as_ref(), cluster, &*random).await;
-    let rekeyed = rekeyed.map_err(|error| rekey_error(error, &args.dir, args.kek.as_deref()))?;
+    let rekeyed = rekeyed.map_err(|error| rekey_error(error, &args.dir, &args.keks))?;
     let node = RestoredNode {
         name: args.node_name.clone(),
         address: args.address.clone(),
@@ -42,18 +43,18 @@ pub async fn run(session: &Session, args: &RestoreArgs) -> CommandResult<Restore
     })
     .await??;
     session.learn_cluster(restored.cluster.to_string());
-    let report = RestoreReport::of(&args.data_dir, &node, source, &restored, args.kek.as_ref());
+    let report = RestoreReport::of(&args.data_dir, &node, source, &restored, args.keks.uri().as_ref());
     Ok(CommandOutput::changed(report, true))
 }
 
 pub async fn verify(session: &Session, args: &VerifyArgs) -> CommandResult<BackupReport> {
-    let kek = open_kek(args.kek.as_deref())?;
+    let kek = open_kek(&args.keks)?;
     let verified = read_and_verify(session, &args.dir, args.rate).await?;
     let proof = match &kek {
         Some(kek) => {
             session.progress().say("unwrapping the DEKs");
             let proof = verified.prove_kek(kek).await;
-            Some(proof.map_err(|error| rekey_error(error, &args.dir, args.kek.as_deref()))?)
+            Some(proof.map_err(|error| rekey_error(error, &args.dir, &args.keks))?)
         }
         None => None,
     };
@@ -76,11 +77,15 @@ async fn read_and_verify(
     Ok(with_progress(session, "verifying", move |progress| backup.verify(limit, progress)).await??)
 }
 
-fn rekey_error(error: RekeyError, dir: &Path, kek: Option<&str>) -> CliError {
+fn rekey_error(error: RekeyError, dir: &Path, keks: &KekArgs) -> CliError {
     match error {
         RekeyError::Kek(KekError::Mismatch { key, purpose }) => {
-            let (dir, kek) = (dir.display(), kek.unwrap_or("the KEK"));
-            CliError::new(Code::KekMismatch, format!("{kek} does not unwrap {purpose} DEK {key} of {dir}"))
+            let (dir, kek) = (dir.display(), keks.uri().unwrap_or_default());
+            let failure = match &keks.kek_previous {
+                Some(previous) => format!("neither {kek} nor {previous} unwraps"),
+                None => format!("{kek} does not unwrap"),
+            };
+            CliError::new(Code::KekMismatch, format!("{failure} {purpose} DEK {key} of {dir}"))
                 .hint(format!("{{cli}} backup needs-keys {dir}   # shows the KEK that wrapped it"))
         }
         other => other.into(),

@@ -17,7 +17,7 @@ use crate::commands::{CommandResult, warn_all};
 use crate::error::CliError;
 use crate::model::CommandOutput;
 use crate::model::doctor::{self, DoctorReport, Examination, Finding};
-use crate::model::encryption::EncryptionStatusReport;
+use crate::model::encryption::{EncryptionStatusReport, MemberKek};
 
 const KEK_CHECK: &str = "KEKs, with a test on each member";
 const JOB_CHECK: &str = "jobs";
@@ -37,7 +37,8 @@ pub async fn run(session: &Session, args: &DoctorArgs, cli: &str) -> CommandResu
         examination.not_examined(JOB_CHECK, "there is no leader");
     }
     examine_backups(session, &survey, &args.backup, &mut examination);
-    Ok(finished(session, examination.report(&survey.cluster_name, session.unix_ms(), cli)))
+    let examined = examination.report(&survey.cluster_name, session.unix_ms(), cli);
+    Ok(finished(session, DoctorReport { keks: MemberKek::of(&report), ..examined }))
 }
 
 pub fn finished(session: &Session, report: DoctorReport) -> CommandOutput<DoctorReport> {

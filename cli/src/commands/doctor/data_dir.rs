@@ -14,6 +14,7 @@ use elastickv_sys::files::{DiskSpace, SystemFiles};
 use tokio::time::Instant;
 
 use super::cluster::finished;
+use crate::args::KekArgs;
 use crate::client::Session;
 use crate::commands::CommandResult;
 use crate::commands::offline::{lock_data_dir, open_kek, with_progress};
@@ -25,8 +26,8 @@ use crate::model::doctor::{DoctorReport, Examination, Finding, Severity};
 const LOW_DISK_SPACE: u64 = 512 << 20;
 const UNWRAP_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub async fn run(session: &Session, dir: &Path, kek: Option<&str>, cli: &str) -> CommandResult<DoctorReport> {
-    let kek = open_kek(kek)?;
+pub async fn run(session: &Session, dir: &Path, keks: &KekArgs, cli: &str) -> CommandResult<DoctorReport> {
+    let kek = open_kek(keks)?;
     let mut examination = Examination::default();
     let shown = dir.display().to_string();
     if is_restore_unfinished(&SystemFiles::shared(), dir).map_err(DataDirError::from)? {

@@ -12,7 +12,7 @@ use crate::error::ExitStatus;
 pub async fn run(runner: CommandRunner<'_>, args: &DoctorArgs) -> ExitStatus {
     let CommandRunner { session, ui, .. } = runner;
     match &args.data_dir {
-        Some(dir) => runner.show(data_dir::run(session, dir, args.kek.as_deref(), ui.cli())).await,
+        Some(dir) => runner.show(data_dir::run(session, dir, &args.keks, ui.cli())).await,
         None => runner.show(cluster::run(session, args, ui.cli())).await,
     }
 }

@@ -1,11 +1,14 @@
 //! `encryption check`, and `--dry-run` of other commands.
 
+use futures_util::future::join_all;
+
 use super::operation::{EncryptionStep, run_preflight_checks};
+use super::status;
 use crate::client::Session;
 use crate::commands::leader::find_leader;
 use crate::commands::{CommandResult, warn_all};
 use crate::model::CommandOutput;
-use crate::model::encryption::CheckReport;
+use crate::model::encryption::{CheckReport, JudgementView, MemberKek};
 
 pub async fn run(
     session: &Session,
@@ -16,6 +19,16 @@ pub async fn run(
     let judgement = run_preflight_checks(session, &survey, step).await?;
     warn_all(session, judgement.warnings());
     let problem = judgement.refusal();
-    let report = CheckReport { cluster_name: survey.cluster_name, judgement };
+    let keks = member_keks(session, &judgement).await;
+    let report = CheckReport { cluster_name: survey.cluster_name, judgement, keks };
     Ok(CommandOutput::read(report).with_problem(problem))
+}
+
+/// Asks only the members that have answered the leader, so that a hanging member causes no second delay.
+async fn member_keks(session: &Session, judgement: &JudgementView) -> Vec<MemberKek> {
+    let queries = judgement.members.iter().filter(|member| member.answered).map(|member| async move {
+        let response = status::query(session, member.address.parse().ok()?).await.ok()?;
+        MemberKek::of_facts(&response.facts?)
+    });
+    join_all(queries).await.into_iter().flatten().collect()
 }

@@ -44,7 +44,10 @@ pub async fn of(session: &Session, survey: &Survey) -> EncryptionStatusReport {
     EncryptionStatusReport::of(survey, &replies, session.unix_ms())
 }
 
-async fn query(session: &Session, address: PeerAddress) -> Result<v1::EncryptionStatusResponse, RpcFailure> {
+pub async fn query(
+    session: &Session,
+    address: PeerAddress,
+) -> Result<v1::EncryptionStatusResponse, RpcFailure> {
     let request = v1::EncryptionStatusRequest {};
     let response = session.ask(&address, TimeLimit::Probe, &request, encryption_rpc::status).await?.message;
     epochs::of_status(&response).map_err(|error| {

@@ -14,6 +14,7 @@ use serde::Serialize;
 
 pub use finding::{Finding, Severity};
 
+use super::encryption::MemberKek;
 use super::{Report, time_of_day, utc};
 use crate::error::{Blocker, CliError, Code, Warning};
 use crate::output::{Cell, Table, Tone};
@@ -36,6 +37,8 @@ pub struct DoctorReport {
     pub findings: Vec<Finding>,
     pub examined: Vec<String>,
     pub not_examined: Vec<NotExamined>,
+    /// Empty for a data directory.
+    pub keks: Vec<MemberKek>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
@@ -93,6 +96,7 @@ impl Examination {
             findings: self.findings,
             examined: self.examined,
             not_examined: self.not_examined,
+            keks: Vec::new(),
         }
     }
 }
@@ -148,9 +152,8 @@ impl Report for DoctorReport {
         };
         let skipped = self.not_examined.iter().filter(|check| !has_warning(&check.what));
         let skipped = skipped.map(|check| format!("Not checked: {} ({})", check.what, check.because));
-        Table::new()
-            .line(self.heading())
-            .lines(self.findings.iter().flat_map(Finding::lines))
+        let table = Table::new().line(self.heading()).lines(self.findings.iter().flat_map(Finding::lines));
+        MemberKek::append(table, &self.keks)
             .line(Cell::new(Tone::Dim, format!("Checked: {}", self.examined.join(", "))))
             .lines(skipped.map(|text| Cell::new(Tone::Warn, text)))
     }

@@ -6,7 +6,7 @@ use elastickv_proto::v1;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::kind_word;
+use super::{MemberKek, kind_word};
 use crate::error::{Blocker, CliError, Code, Warning};
 use crate::model::{Decimal, Millis, Report, non_empty, role_name, utc};
 use crate::output::ColumnVisibility::Always;
@@ -226,13 +226,17 @@ impl JudgementView {
     /// The table of checks and members, and a line for each problem. If the checks have failed, the caller adds an
     /// error.
     pub fn table(&self) -> Table {
+        self.append_to(Table::new())
+    }
+
+    fn append_to(&self, table: Table) -> Table {
         let lines = self.problems().map(|finding| {
             let (word, tone) = if finding.blocks() { ("FAIL", Tone::Bad) } else { ("WARN", Tone::Warn) };
             Cell::new(tone, format!("{word} {}: {}", finding.place(), self.text(finding)))
         });
         let text = format!("PASSED: {} is possible. Nothing was changed.", self.gate);
         let verdict = self.has_passed().then(|| Cell::new(Tone::Good, text));
-        Table::new().grid(self.matrix()).lines(lines).lines(verdict)
+        table.grid(self.matrix()).lines(lines).lines(verdict)
     }
 
     fn matrix(&self) -> Grid<&CheckView> {
@@ -291,13 +295,14 @@ pub struct CheckReport {
     pub cluster_name: String,
     #[serde(flatten)]
     pub judgement: JudgementView,
+    pub keks: Vec<MemberKek>,
 }
 
 impl Report for CheckReport {
     const KIND: &'static str = "EncryptionCheck";
 
     fn table(&self) -> Table {
-        self.judgement.table()
+        self.judgement.append_to(MemberKek::append(Table::new(), &self.keks))
     }
 
     fn short(&self) -> String {

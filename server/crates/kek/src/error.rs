@@ -52,9 +52,7 @@ pub enum InvalidKekUri {
     Variable,
     #[error("expected {}", .0.uri_template())]
     Kms(KmsService),
-    #[error(
-        "other users can see a PIN in the arguments of a process; replace pin-value with pin-source=/FILE"
-    )]
+    #[error("pin-value would show the PIN to other users in the process list; use pin-source=/FILE")]
     PinValue,
 }
 

@@ -15,6 +15,7 @@ pub mod fuzz;
 pub mod kms;
 mod local;
 mod open;
+mod previous;
 mod provider;
 #[cfg(test)]
 mod tests;

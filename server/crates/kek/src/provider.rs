@@ -41,7 +41,7 @@ pub trait KekProvider: Send + Sync + 'static {
 /// A wrapping key, independent of its provider.
 #[derive(Clone, derive_more::Debug)]
 #[debug("Kek({:?})", _0.label())]
-pub struct Kek(Arc<dyn KekProvider>);
+pub struct Kek(pub(crate) Arc<dyn KekProvider>);
 
 impl Kek {
     pub fn new(provider: Arc<dyn KekProvider>) -> Self {

@@ -65,6 +65,9 @@ impl Keks {
             match self.measure(kek, KekOperation::Unwrap, call).await {
                 Ok(key) => return Ok((key, used)),
                 Err(mismatch @ KekError::Mismatch { .. }) => drop(failure.get_or_insert(mismatch)),
+                // A retry may still succeed with the current KEK, even if the previous KEK is disabled.
+                Err(error)
+                    if !error.is_transient() && failure.as_ref().is_some_and(KekError::is_transient) => {}
                 Err(error) => failure = Some(error),
             }
         }

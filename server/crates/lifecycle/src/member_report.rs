@@ -92,6 +92,8 @@ pub enum KekProbeResult {
     Mismatch,
     /// The KEK cannot be reached at the moment.
     Unavailable(String),
+    /// The KEK fails until an operator acts, for example because a permission is missing.
+    Refused(String),
     NoKek,
 }
 

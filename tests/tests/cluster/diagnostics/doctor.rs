@@ -68,6 +68,11 @@ pub async fn doctor_finds_problems(cluster: &Cluster) -> Result<()> {
     succeed(cluster, "encryption rewrite").await?;
     let encrypted = wait_until_healthy(cluster).await?;
     ensure!(findings(&encrypted).is_empty(), "{encrypted}");
+    for report in [encrypted, succeed(cluster, "encryption check rotate-dek --purpose storage").await?] {
+        let is_complete =
+            |row: &&Value| row["kek"]["provider"] == "file" && row["last_success_at"].is_string();
+        ensure!(list(&report["data"]["keks"]).iter().filter(is_complete).count() == 3, "{report}");
+    }
 
     cluster.kill(&[victim])?;
     let unreachable = wait_for_finding(cluster, 9, ["fault", "EK-1203", &name]).await?;
@@ -129,6 +134,7 @@ async fn check_stopped_node(cluster: &Cluster, index: NodeIndex) -> Result<()> {
     let command = format!("doctor --data-dir {} --kek file:{}", dir.display(), other.display());
     let (exit, report) = run(cluster, &command).await?;
     ensure!(exit == 9 && findings(&report).iter().any(|[_, code, _]| *code == "EK-1507"), "{report}");
+    succeed(cluster, &format!("{command} --kek-previous file:{}", cluster.kek_file().display())).await?;
 
     let in_use = cluster.node(cluster.others(index)[0]).data_dir.display().to_string();
     expect(cluster, &format!("doctor --data-dir {in_use}"), 11, "EK-1701").await?;

@@ -121,7 +121,7 @@ pub async fn support_bundle_contains_no_user_data(cluster: &Cluster) -> Result<(
     }
     ensure!(bytes > 50_000, "the bundle has only {bytes} bytes");
     let manifest = std::fs::read_to_string(dir.join("MANIFEST.md"))?;
-    for part in ["lines of", "locations of KEKs", "DEKs, wrapped or not", "nodes/n1/metrics.txt"] {
+    for part in ["lines of", "can still name a KEK", "DEKs, wrapped or not", "nodes/n1/metrics.txt"] {
         ensure!(manifest.contains(part), "no {part} in\n{manifest}");
     }
     check_manifest(&dir, &manifest, names.len())?;

@@ -1,5 +1,6 @@
 //! `kms check` accepts a good key of each service, and names the problem of each bad input.
 
+use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
@@ -82,9 +83,13 @@ async fn check_descriptions(servers: &KmsServers) -> Result<()> {
         ensure!(begins_with("identity", identity) && begins_with("key_state", key_state), "{report}");
         // The last call belongs to the description, so its failure must not fail the command.
         servers.set_fault(service, "echo", servers.calls(service).await?.0 - 1).await?;
-        let document = expect_status(servers.admin(&line)?, 0).await?.to_string();
+        let document = expect_status(servers.admin(&line)?, 0).await?;
+        let is_unknown =
+            |field: &str| document["data"][field].as_str().is_some_and(|it| it.starts_with("unknown ("));
+        // Some providers make both calls at the same time. The identity in Vault is always unknown.
+        ensure!(is_unknown("key_state") || (service != Vault && is_unknown("identity")), "{document}");
+        let document = document.to_string();
         let secrets: Vec<String> = servers.control("secrets").await?;
-        ensure!(document.contains("unknown ("), "{document}");
         ensure!(!secrets.iter().any(|secret| document.contains(secret)), "a secret was found: {document}");
         servers.set_fault(service, "pass", 0).await?;
     }
@@ -160,7 +165,33 @@ async fn check_bad_variables(servers: &KmsServers) -> Result<()> {
     ] {
         check_problem(servers, &uri(service, KEK), Some((name, value)), problem).await?;
     }
+    check_azure_logins(servers).await?;
     check_token_outages(servers, &metadata("down")).await
+}
+
+/// Without a client secret, Azure uses the identity of App Service, or the login of `az`.
+async fn check_azure_logins(servers: &KmsServers) -> Result<()> {
+    const CANARY: &str = "canary-of-a-failed-login";
+    let bin = servers.dir().join("azure-cli");
+    std::fs::create_dir(&bin)?;
+    let script = "#!/bin/sh\necho $TEST_AZ_TOKEN\necho $TEST_AZ_TOKEN >&2\n[ $AZURE_TENANT_ID = tenant ]\n";
+    std::fs::write(bin.join("az"), script)?;
+    std::fs::set_permissions(bin.join("az"), std::fs::Permissions::from_mode(0o755))?;
+    let endpoint = format!("{}/msi/token", servers.environment["AZURE_AUTHORITY_HOST"]);
+    let (app_service, cli) = (("IDENTITY_ENDPOINT", &*endpoint), ("PATH", &*bin.to_string_lossy()));
+    let secret = &*servers.environment["AZURE_CLIENT_SECRET"];
+    for (variables, status) in [
+        (vec![app_service, ("IDENTITY_HEADER", secret)], 0),
+        (vec![app_service, ("IDENTITY_HEADER", CANARY)], EXIT_KEK_UNUSABLE),
+        (vec![cli], 0),
+        (vec![cli, ("AZURE_TENANT_ID", "other"), ("TEST_AZ_TOKEN", CANARY)], EXIT_KEK_UNUSABLE),
+    ] {
+        let mut command = servers.admin(&format!("kms check {}", uri(Azure, KEK)))?;
+        command.env_remove("AZURE_CLIENT_SECRET").envs(variables);
+        let document = expect_status(command, status).await?.to_string();
+        ensure!(!document.contains(CANARY), "{document}");
+    }
+    Ok(())
 }
 
 /// An outage of a token service is temporary, unlike missing credentials.

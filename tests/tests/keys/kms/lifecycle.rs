@@ -16,9 +16,9 @@ use elastickv_tests::process::{Process, ProcessConfig};
 use elastickv_tests::verify::verify;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::workload::{RequestOutcome, WorkloadWriters, WriteHistory, WriterConfig};
-use elastickv_tests::{ports, scale, test_slots};
+use elastickv_tests::{ports, scale, test_slots, workspace};
 
-use super::servers::{KEK, KmsServers, set_kek_flags, uri};
+use super::servers::{KEK, KmsServers, set_kek_flags};
 use super::softhsm::MODULE;
 use crate::admin::{admin, expect_status, listed_keys};
 use crate::common::{
@@ -79,7 +79,6 @@ async fn use_under_load(servers: &KmsServers, cluster: &Cluster, service: KmsSer
     more_writes().await?;
     rolling_restart(cluster).await?;
     more_writes().await?;
-    // A clean stop of the last node would wait for writes that have no quorum.
     cluster.kill(&cluster.node_indexes())?;
     cluster.start_all()?;
     cluster.settle(TIMEOUT).await?;
@@ -139,7 +138,7 @@ async fn restore(servers: &KmsServers, cluster: &Cluster, kek: &str) -> Result<(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_runbook_moves_a_cluster_from_a_file_through_each_kms_and_back() -> Result<()> {
-    let services = scale::pick(&[Gcp, Azure][..], &[Aws, Vault, Gcp, Azure]);
+    let services = scale::pick(&[Aws, Vault, Gcp][..], &[Aws, Vault, Gcp, Azure, Pkcs11]);
     let Some(servers) = KmsServers::start(services).await? else { return Ok(()) };
     let cluster = servers.prepare(ClusterConfig::new("kms-moves")).await?;
     cluster.start_all()?;
@@ -175,13 +174,18 @@ async fn write_slowly(cluster: &Cluster, written: &Cell<usize>) -> Result<()> {
 async fn move_through(servers: &KmsServers, cluster: &Cluster, services: &[KmsService]) -> Result<()> {
     let mut control = NodeControl::on(cluster)?;
     control.environment.extend(servers.environment.clone());
+    if services.contains(&Pkcs11) {
+        control.environment.push(("EK_ADMIN".to_owned(), workspace::testing_admin()?.display().to_string()));
+    }
     let file = cluster.kek_file();
-    let kek_uri = |service: Option<KmsService>| service.map_or(kek::uri(&file), |service| uri(service, KEK));
+    let kek_uri =
+        |service: Option<KmsService>| service.map_or(kek::uri(&file), |service| servers.uri(service, KEK));
     let mut previous = None;
     for next in services.iter().copied().map(Some).chain([None]) {
         control.run("kek-rotation.sh", &["test", &kek_uri(next), &kek_uri(previous)], 0).await?;
         check_provider(cluster, next.map_or("file", KmsService::scheme)).await?;
         match previous {
+            Some(Pkcs11) => servers.hsm().set_pin("")?,
             Some(service) => servers.set_fault(service, "cut-off", 0).await?,
             // The last step uses a new KEK in the same place.
             None => {

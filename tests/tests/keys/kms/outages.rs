@@ -1,16 +1,19 @@
-//! The KMS fails during a rotation or a start, or its alias points to another key.
+//! The KMS fails during a start or an operation, or its alias points to another key.
 
+use std::cell::Cell;
+use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use elastickv_kek::kms::KmsProblem;
-use elastickv_kek::kms::KmsService::{self, Aws, Gcp};
+use elastickv_kek::kms::KmsService::{self, Aws, Gcp, Pkcs11, Vault};
 use elastickv_proto::DekPurpose;
 use elastickv_sys::failpoints::Failpoint;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node, kek};
 use elastickv_tests::wait::{self, PermanentError, TIMEOUT};
 use elastickv_tests::{scale, test_slots};
-use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde_json::{Map, Value};
 
 use super::servers::{HTTP_SERVICES, KEK, KmsServers, set_kek_flags, uri};
 use crate::admin::{admin, encryption, only_key};
@@ -31,6 +34,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(240);
 enum Activity {
     Start,
     Rotation,
+    Bootstrap,
+    Rewrap,
 }
 
 /// An outage that begins after a number of calls.
@@ -43,14 +48,14 @@ struct Outage {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn starts_and_rotations_survive_each_fault_at_each_call() -> Result<()> {
+async fn starts_and_operations_survive_each_fault_at_each_call() -> Result<()> {
     let services = scale::pick(&[Aws][..], &HTTP_SERVICES);
     let Some(servers) = KmsServers::start(services).await? else { return Ok(()) };
     let _slot = test_slots::acquire().await?;
     let all_outages = async {
         let outages = stream::iter(list_outages(&servers, services).await?).map(Ok);
         // The cases mostly wait, so many can run at the same time.
-        outages.try_for_each_concurrent(scale::pick(4, 12), |outage| outage.run(&servers).map_ok(drop)).await
+        outages.try_for_each_concurrent(scale::pick(4, 16), |outage| outage.inject(&servers)).await
     };
     tokio::try_join!(all_outages, rotate_with_distant_kms(&servers)).map(drop)
 }
@@ -59,9 +64,14 @@ async fn starts_and_rotations_survive_each_fault_at_each_call() -> Result<()> {
 async fn list_outages(servers: &KmsServers, services: &[KmsService]) -> Result<Vec<Outage>> {
     let mut outages = Vec::new();
     for &service in services {
-        for (activity, min_calls) in [(Activity::Start, 2), (Activity::Rotation, 6)] {
+        let mut activities = vec![(Activity::Start, 2), (Activity::Rotation, 6)];
+        // These make the same kinds of calls as a rotation, so two services are enough.
+        if matches!(service, Aws | Vault) {
+            activities.extend([(Activity::Bootstrap, 6), (Activity::Rewrap, 6)]);
+        }
+        for (activity, min_calls) in activities {
             let no_outage = Outage { service, activity, fault: "pass", after: 0 };
-            let calls = no_outage.run(servers).await?;
+            let calls = no_outage.run(servers).await?.context("a call has failed")?;
             println!("{service:?}, {activity:?}: {calls} calls");
             ensure!(calls >= min_calls, "{no_outage:?}: only {calls} calls");
             for (number, fault) in FAULTS.into_iter().enumerate() {
@@ -72,6 +82,11 @@ async fn list_outages(servers: &KmsServers, services: &[KmsService]) -> Result<V
             }
         }
     }
+    // The short version has only one case for a bootstrap and one for a rewrap.
+    outages.retain(|outage| {
+        let is_basic = matches!(outage.activity, Activity::Start | Activity::Rotation);
+        scale::pick(is_basic || outage.fault == "not-json", true)
+    });
     // The longest cases start first.
     outages.sort_by_key(|outage| outage.fault != "slow");
     Ok(outages)
@@ -88,17 +103,30 @@ async fn rotate_with_distant_kms(servers: &KmsServers) -> Result<()> {
 }
 
 impl Outage {
-    /// Returns the number of calls since the outage has ended, or of all calls if there is no fault.
-    async fn run(self, servers: &KmsServers) -> Result<usize> {
+    /// Retries can inflate the count of calls. If the activity ends before the fault, its last call gets the fault.
+    async fn inject(mut self, servers: &KmsServers) -> Result<()> {
+        while let Some(calls) = self.run(servers).await? {
+            ensure!((1..=self.after).contains(&calls), "{self:?}: no fault in {calls} calls");
+            self.after = calls - 1;
+        }
+        Ok(())
+    }
+
+    /// Returns the number of calls if the activity has ended without a fault.
+    async fn run(self, servers: &KmsServers) -> Result<Option<usize>> {
         let case = async {
             let servers = servers.with_new_proxy().await?;
             let cluster =
                 servers.start_cluster(ClusterConfig::new("kms-fault").nodes(1), self.service).await?;
-            encrypt(&cluster).await?;
+            if !matches!(self.activity, Activity::Bootstrap) {
+                encrypt(&cluster).await?;
+            }
             put(&cluster, "before", "value").await?;
             let calls = match self.activity {
                 Activity::Start => self.start(&servers, &cluster).await?,
-                Activity::Rotation => self.rotate(&servers, &cluster).await?,
+                Activity::Rotation => self.operate(&servers, &cluster, [2, 3]).await?,
+                Activity::Bootstrap => self.operate(&servers, &cluster, [0, 2]).await?,
+                Activity::Rewrap => self.operate(&servers, &cluster, [2, 2]).await?,
             };
             check_value(&cluster, "before", "value").await?;
             cluster.finish().await.map(|()| calls)
@@ -106,60 +134,89 @@ impl Outage {
         case.await.with_context(|| format!("{self:?}"))
     }
 
-    async fn start(self, servers: &KmsServers, cluster: &Cluster) -> Result<usize> {
+    async fn start(self, servers: &KmsServers, cluster: &Cluster) -> Result<Option<usize>> {
         let node = &cluster.nodes()[0];
         stop_all(cluster).await?;
         servers.set_fault(self.service, self.fault, self.after).await?;
         // Without the checksums of Google Cloud, a wrong plaintext looks like a damaged wrapped key.
-        if self.fault == "wrong-bytes" && self.service != Gcp {
+        let calls = if self.fault == "wrong-bytes" && self.service != Gcp {
             refused_start(&node.process, EXIT_START_REFUSED, "KekMismatch").await?;
             servers.set_fault(self.service, "pass", 0).await?;
             cluster.start_all()?;
+            None
         } else {
             cluster.start_all()?;
-            self.check_until_end(servers, async |_| wait_for_reason(node, "").await.map(drop)).await?;
-        }
-        cluster.settle(TIMEOUT).await?;
-        Ok(servers.calls(self.service).await?.0)
+            let is_ready = async || node.http("/readyz").await.is_ok_and(|page| page.status == 200);
+            self.check_until_end(servers, is_ready, async |_| wait_for_reason(node, "").await.map(drop))
+                .await?
+        };
+        cluster.settle(TIMEOUT).await.map(|_| calls)
     }
 
-    async fn rotate(self, servers: &KmsServers, cluster: &Cluster) -> Result<usize> {
-        let old_key = only_key(cluster, "storage", "active").await?;
+    /// `key_counts` is the number of keys in the sidecar before and after the operation.
+    async fn operate(
+        self,
+        servers: &KmsServers,
+        cluster: &Cluster,
+        key_counts: [usize; 2],
+    ) -> Result<Option<usize>> {
+        let old_keys = sidecar_keys(cluster)?;
         let client = leader_client(cluster).await?.with_deadline(CALL_TIMEOUT);
+        let operation = async || match self.activity {
+            // The first cutover includes the bootstrap.
+            Activity::Bootstrap => client.enable_storage().await.map(drop),
+            Activity::Rewrap => client.rewrap().await.map(drop),
+            _ => client.rotate(DekPurpose::Storage).await.map(drop),
+        };
         servers.set_fault(self.service, self.fault, self.after).await?;
-        let outage = self.check_until_end(servers, async |round| {
+        let has_ended = Cell::new(false);
+        let check = async |round: u32| {
+            let keys = sidecar_keys(cluster)?;
+            ensure!(key_counts.contains(&keys.len()), "the sidecar is incomplete: {keys:?}");
             put(cluster, "during", &round.to_string()).await?;
             check_value(cluster, "during", &round.to_string()).await?;
             check_value(cluster, "before", "value").await
-        });
-        let rotation = async { anyhow::Ok(client.rotate(DekPurpose::Storage).await) };
-        let (result, ()) = tokio::try_join!(rotation, outage)?;
-        let (calls, _) = servers.calls(self.service).await?;
+        };
+        let first_attempt = async {
+            let result = operation().await;
+            has_ended.set(true);
+            anyhow::Ok(result)
+        };
+        let outage = self.check_until_end(servers, async || has_ended.get(), check);
+        let (result, calls) = tokio::try_join!(first_attempt, outage)?;
         if let Err(error) = result {
+            ensure!(calls.is_none(), "the operation failed without a fault: {error}");
             ensure!(!error.reason.is_empty(), "the error has no name: {error}");
-            client.rotate(DekPurpose::Storage).await.context("the repeated rotation failed")?;
+            operation().await.context("the repeated operation failed")?;
         }
-        ensure!(only_key(cluster, "storage", "active").await? != old_key, "the key was not rotated");
         // The restart shows that the stored keys can be unwrapped.
         put(cluster, "after", "value").await?;
         rolling_restart(cluster).await?;
+        let keys = sidecar_keys(cluster)?;
+        let is_changed =
+            keys.iter().any(|(id, key)| old_keys.get(id).is_none_or(|old| old["wrapped"] != key["wrapped"]));
+        ensure!(is_changed && keys.len() == key_counts[1], "unexpected keys: {keys:?}");
         check_value(cluster, "after", "value").await.map(|()| calls)
     }
 
     /// Waits for the first failed call, repeats `check` during the outage, and ends the outage.
+    /// Returns the number of calls if the activity has ended without a fault.
     async fn check_until_end(
         self,
         servers: &KmsServers,
+        has_ended: impl AsyncFn() -> bool,
         check: impl AsyncFn(u32) -> Result<()>,
-    ) -> Result<()> {
-        if self.fault == "pass" {
-            return Ok(());
-        }
-        wait::until("the fault", TIMEOUT, || async {
-            ensure!(servers.calls(self.service).await?.1 > 0, "no call has failed");
-            Ok(())
+    ) -> Result<Option<usize>> {
+        let (calls, faults) = wait::until("the fault", TIMEOUT, || async {
+            let has_ended = has_ended().await;
+            let (calls, faults) = servers.calls(self.service).await?;
+            ensure!(faults > 0 || has_ended, "no call has failed");
+            Ok((calls, faults))
         })
         .await?;
+        if faults == 0 {
+            return servers.set_fault(self.service, "pass", 0).await.map(|()| Some(calls));
+        }
         let full_length = if self.fault == "slow" { SLOW_OUTAGE } else { Duration::from_secs(3) };
         let length = scale::pick(Duration::from_millis(400), full_length);
         let mut interval = tokio::time::interval(length / CHECKS_PER_OUTAGE);
@@ -167,8 +224,43 @@ impl Outage {
             interval.tick().await;
             check(round).await?;
         }
-        servers.set_fault(self.service, "pass", 0).await
+        servers.set_fault(self.service, "pass", 0).await.map(|()| None)
     }
+}
+
+/// The keys in the sidecar of the first node, by id. Fails if the file is half-written.
+fn sidecar_keys(cluster: &Cluster) -> Result<Map<String, Value>> {
+    let path = cluster.nodes()[0].data_dir.join("encryption/keys.json");
+    if !path.exists() {
+        return Ok(Map::new());
+    }
+    let sidecar: Value = serde_json::from_slice(&fs::read(path)?)?;
+    sidecar["keys"].as_object().cloned().with_context(|| format!("no keys: {sidecar}"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_serves_without_its_hsm_and_a_start_waits_for_it() -> Result<()> {
+    let Some(servers) = KmsServers::start(&[Pkcs11]).await? else { return Ok(()) };
+    let cluster = servers.start_cluster(ClusterConfig::new("hsm-outage").nodes(1), Pkcs11).await?;
+    encrypt(&cluster).await?;
+    let (node, old_key) = (&cluster.nodes()[0], only_key(&cluster, "storage", "active").await?);
+    let tokens = cluster.scratch().join(format!("hsm-{}/tokens", node.name));
+    fs::rename(&tokens, tokens.with_extension("gone"))?;
+    let rotation = node.client().with_deadline(Duration::from_secs(3)).rotate(DekPurpose::Storage).await;
+    ensure!(rotation.is_err(), "the rotation has succeeded without the HSM");
+    ensure!(only_key(&cluster, "storage", "active").await? == old_key, "the active key has changed");
+    put(&cluster, "kept", "value").await?;
+    check_value(&cluster, "kept", "value").await?;
+    stop_all(&cluster).await?;
+    cluster.start_all()?;
+    wait_for_reason(node, &KmsProblem::NoModule.to_string()).await?;
+    fs::rename(tokens.with_extension("gone"), &tokens)?;
+    cluster.settle(TIMEOUT).await?;
+    // The first rotation may still be running.
+    wait::until("a rotation", TIMEOUT, || async { Ok(node.client().rotate(DekPurpose::Storage).await?) })
+        .await?;
+    check_value(&cluster, "kept", "value").await?;
+    cluster.finish().await
 }
 
 /// Wait until the node reports that it waits for a key, for this reason. Returns the report.

@@ -37,6 +37,13 @@ pub async fn check_all(servers: &KmsServers) -> Result<()> {
         ensure!(is_quoted, "no error quotes the message of {service:?}: {outputs:?}");
         servers.set_fault(service, "pass", 0).await?;
     }
+    let static_token: String = servers.control("vault-token").await?;
+    for fault in ["echo", "pass"] {
+        servers.set_fault(Vault, fault, 0).await?;
+        let mut command = servers.admin(&format!("kms check {}", uri(Vault, KEK)))?;
+        command.env("VAULT_TOKEN", &static_token);
+        outputs.push(("a static token".to_owned(), text_of(command).await?));
+    }
     let uri = servers.uri(Pkcs11, KEK);
     outputs.push(admin_output(servers, &format!("kms check {uri}")).await?);
     outputs.push(admin_output(servers, &format!("kms check {uri}&pin-value={PIN}")).await?);
@@ -44,7 +51,7 @@ pub async fn check_all(servers: &KmsServers) -> Result<()> {
         collect_from_node(servers, service, &mut outputs).await?;
     }
     let mut secrets: Vec<String> = servers.control("secrets").await?;
-    secrets.extend([PIN, WRONG_PIN].map(String::from));
+    secrets.extend([PIN, WRONG_PIN, &static_token].map(String::from));
     let leaks = find(&secrets, &outputs);
     ensure!(leaks.is_empty(), "secrets were found: {leaks:#?}");
     // As a control, the search must find the credentials that the clients were given.
@@ -70,8 +77,12 @@ fn find(secrets: &[String], outputs: &Outputs) -> Vec<String> {
 }
 
 async fn admin_output(servers: &KmsServers, line: &str) -> Result<(String, String)> {
-    let output = output_of(servers.admin(line)?).await?;
-    Ok((line.to_owned(), String::from_utf8([output.stdout, output.stderr].concat())?))
+    Ok((line.to_owned(), text_of(servers.admin(line)?).await?))
+}
+
+async fn text_of(command: Command) -> Result<String> {
+    let output = output_of(command).await?;
+    Ok(String::from_utf8([output.stdout, output.stderr].concat())?)
 }
 
 /// The node first uses the KMS successfully, and then restarts while the KMS quotes all requests, or with a wrong PIN.

@@ -66,6 +66,7 @@ impl KmsServers {
             servers.start_vault(vault, &dir).await?;
         }
         if services.contains(&Pkcs11) {
+            let Some(()) = python::or_skip("SoftHSM", SoftHsm::install())? else { return Ok(None) };
             servers.hsm = Some(SoftHsm::create(servers.dir().join("hsm"), &python)?);
         }
         let script = workspace::root().join("tests/python/kms_server.py").display().to_string();

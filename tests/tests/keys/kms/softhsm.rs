@@ -20,9 +20,12 @@ pub struct SoftHsm {
 }
 
 impl SoftHsm {
-    pub fn create(dir: PathBuf, python: &Path) -> Result<Self> {
+    pub fn install() -> Result<()> {
         debian::ensure("softhsm2-util", "softhsm2")?;
-        debian::ensure("pkcs11-tool", "opensc")?;
+        debian::ensure("pkcs11-tool", "opensc")
+    }
+
+    pub fn create(dir: PathBuf, python: &Path) -> Result<Self> {
         let hsm = Self::configure(dir)?;
         hsm.set_pin(PIN)?;
         hsm.shell(&format!("softhsm2-util --init-token --free --label ekv --so-pin {PIN} --pin {PIN}"))?;

@@ -2,6 +2,8 @@
 //!
 //! RSA-OAEP has no additional data. Only the one-time key binds a DEK to its context.
 
+use std::process::Stdio;
+
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD_INDIFFERENT as BASE64_URL;
 use elastickv_crypto::WrapContext;
@@ -43,7 +45,7 @@ impl AzureKeyVault {
         })
     }
 
-    /// Uses a client secret, a workload identity or a managed identity, in this order.
+    /// Uses a client secret, a workload identity, a managed identity or the login of the Azure CLI, in this order.
     async fn log_in(&self) -> KmsResult<HeaderValue> {
         let reply = if let Some(secret) = credential("AZURE_CLIENT_SECRET")? {
             self.request_token(&[("client_secret", &secret)], &secret).await?
@@ -51,20 +53,46 @@ impl AzureKeyVault {
             let jwt = read_credential(&path)?;
             self.request_token(&[("client_assertion_type", JWT_ASSERTION), ("client_assertion", &jwt)], &jwt)
                 .await?
+        } else if let (Some(url), Some(secret)) = (variable("IDENTITY_ENDPOINT"), variable("IDENTITY_HEADER"))
+        {
+            // App Service and Container Apps. Their endpoint may use plain HTTP on a link-local address.
+            let request =
+                self.identity_request(&url, "2019-08-01").header("x-identity-header", sensitive(&secret)?);
+            self.http.call(with_body(request, "")?, &[]).await?
         } else {
-            self.request_managed_token().await?
-        };
-        if !reply.status.is_success() {
-            let problem = match reply.status.as_u16() {
-                400..=403 => Some(KmsProblem::CredentialsRejected),
-                // The metadata service returns these while it is being updated.
-                404 | 410 if reply.json.is_object() => Some(KmsProblem::Unreachable),
-                404 => Some(KmsProblem::NoCredentials),
-                _ => None,
+            return match self.request_managed_token().await.and_then(|reply| bearer(&reply)) {
+                // An outage must not change the identity of a node.
+                Err(error) if !error.problem.is_transient() => self.cli_token().await.map_err(|cli| {
+                    error.problem.because(format!("{}; Azure CLI: {}", error.detail, cli.detail))
+                }),
+                result => result,
             };
-            return Err(reply.error("login", problem, reply.text("/error_description")));
+        };
+        bearer(&reply)
+    }
+
+    /// Errors omit the output of `az`, because it may contain a token.
+    async fn cli_token(&self) -> KmsResult<HeaderValue> {
+        let mut command = tokio::process::Command::new("az");
+        command.args(["account", "get-access-token", "--query", "accessToken", "--output", "tsv"]);
+        command.args(["--resource", &self.resource]);
+        if let Some(tenant) = variable("AZURE_TENANT_ID") {
+            command.args(["--tenant", &tenant]);
         }
-        sensitive(&format!("Bearer {}", reply.required("/access_token")?))
+        let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await;
+        let output =
+            output.map_err(|error| KmsProblem::NoCredentials.because(format!("cannot run az: {error}")))?;
+        match String::from_utf8_lossy(&output.stdout).trim() {
+            token if output.status.success() && !token.is_empty() => sensitive(&format!("Bearer {token}")),
+            _ => Err(KmsProblem::NoCredentials.because("az returned no token; run `az login`")),
+        }
+    }
+
+    fn identity_request(&self, url: &str, api_version: &str) -> Builder {
+        let client = variable("AZURE_CLIENT_ID");
+        let mut query = vec![("api-version", api_version), ("resource", &self.resource)];
+        query.extend(client.as_deref().map(|client| ("client_id", client)));
+        Request::get(format!("{url}?{}", form(&query)))
     }
 
     async fn request_token(&self, proof: &[(&str, &str)], secret: &str) -> KmsResult<Reply> {
@@ -86,10 +114,7 @@ impl AzureKeyVault {
     async fn request_managed_token(&self) -> KmsResult<Reply> {
         let host = variable("AZURE_POD_IDENTITY_AUTHORITY_HOST");
         let host = host.as_deref().unwrap_or(METADATA_ENDPOINT);
-        let client = variable("AZURE_CLIENT_ID");
-        let mut query = vec![("api-version", "2018-02-01"), ("resource", &self.resource)];
-        query.extend(client.as_deref().map(|client| ("client_id", client)));
-        let request = Request::get(format!("{host}/metadata/identity/oauth2/token?{}", form(&query)));
+        let request = self.identity_request(&format!("{host}/metadata/identity/oauth2/token"), "2018-02-01");
         self.http.call(with_body(request.header("metadata", "true"), "")?, &[]).await.map_err(|error| {
             let places = "AZURE_CLIENT_SECRET and AZURE_FEDERATED_TOKEN_FILE are not set";
             error.problem.because(format!("{places}; managed identity: {}", error.detail))
@@ -148,6 +173,23 @@ impl AzureKeyVault {
     }
 }
 
+/// The `authorization` header with the token that a token service has returned.
+fn bearer(reply: &Reply) -> KmsResult<HeaderValue> {
+    if !reply.status.is_success() {
+        let problem = match reply.status.as_u16() {
+            400..=403 => Some(KmsProblem::CredentialsRejected),
+            // The metadata service returns these while it is being updated.
+            404 | 410 if reply.json.is_object() => Some(KmsProblem::Unreachable),
+            404 => Some(KmsProblem::NoCredentials),
+            _ => None,
+        };
+        // App Service puts its text into `message`.
+        let message = format!("{} {}", reply.text("/error_description"), reply.text("/message"));
+        return Err(reply.error("login", problem, &message));
+    }
+    sensitive(&format!("Bearer {}", reply.required("/access_token")?))
+}
+
 fn form(fields: &[(&str, &str)]) -> String {
     form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish()
 }
@@ -181,7 +223,9 @@ impl KmsClient for AzureKeyVault {
         Box::pin(async move {
             // This call comes first, because it gets the token.
             let key_state = self.key_state().await.map_err(KmsError::cause);
-            let identity = self.identity().ok_or_else(|| "no token names a principal".to_owned());
+            let identity = self
+                .identity()
+                .ok_or_else(|| "there is no access token, or it does not contain the identity".to_owned());
             KmsDescription { identity, key_state }
         })
     }

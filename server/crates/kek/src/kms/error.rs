@@ -96,9 +96,13 @@ impl KmsProblem {
             Self::Rejected => "check the audit log of the KMS",
             Self::NotBuilt => "build it with `--features pkcs11`",
             Self::NoModule => "check `module-path`, and the configuration of the module",
-            Self::NoToken => "check the token in the URI, and that this user can access the HSM",
+            Self::NoToken => {
+                "check the token in the URI, and that this user can access the HSM; if the token was added later, restart the node"
+            }
             Self::WrongPin => "write the user PIN to the file that `pin-source` names",
-            Self::PinLocked => "log in with the correct PIN, or unlock it, with the tools of the HSM",
+            Self::PinLocked => {
+                "use the tools of the HSM to unlock the PIN, or to log in once with the correct PIN"
+            }
             Self::Ambiguous => "add `serial` to select one token, or `id` to select one key",
         }
     }

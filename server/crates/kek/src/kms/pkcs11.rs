@@ -2,7 +2,7 @@
 //!
 //! Each call opens a session and logs in, so no handle becomes stale while the HSM restarts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
@@ -32,13 +32,14 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'
 
 /// A process can initialize a module only once, and all its sessions share one login. So calls run one at a time.
 static MODULES: Mutex<Modules> =
-    Mutex::const_new(Modules { loaded: BTreeMap::new(), rejected_pins: BTreeSet::new() });
+    Mutex::const_new(Modules { loaded: BTreeMap::new(), rejected_pins: BTreeMap::new() });
 
 struct Modules {
     /// By path. Modules are never unloaded.
     loaded: BTreeMap<String, Pkcs11>,
-    /// Hashes of a token and a PIN. A token locks itself after a few wrong PINs, so each PIN gets one attempt.
-    rejected_pins: BTreeSet<Vec<u8>>,
+    /// Login errors, by the hash of a token and a PIN.
+    /// A token locks itself after a few wrong PINs, so each PIN gets one attempt.
+    rejected_pins: BTreeMap<Vec<u8>, KmsError>,
 }
 
 impl Modules {
@@ -63,8 +64,10 @@ impl Modules {
         }
         let attempt = Zeroizing::new([token.serial_number(), token.label(), pin.as_str()].join("\0"));
         let attempt = digest(&SHA256, attempt.as_bytes()).as_ref().to_vec();
-        if self.rejected_pins.contains(&attempt) {
-            return Err(KmsProblem::WrongPin.because("this process does not try the same PIN again"));
+        if let Some(KmsError { problem, detail }) = self.rejected_pins.get(&attempt) {
+            return Err(problem.because(format!(
+                "{detail}; this process does not try the same PIN again: restart the node if this PIN is now correct"
+            )));
         }
         // Other nodes and earlier processes may have used the other attempts.
         if token.user_pin_final_try() {
@@ -74,8 +77,9 @@ impl Modules {
             Ok(()) | Err(Error::Pkcs11(RvError::UserAlreadyLoggedIn, _)) => return Ok(()),
             Err(error) => KmsError::from(error),
         };
-        if error.problem == KmsProblem::WrongPin {
-            self.rejected_pins.insert(attempt);
+        // A vendor may report a wrong PIN with its own code.
+        if matches!(error.problem, KmsProblem::WrongPin | KmsProblem::Rejected) {
+            self.rejected_pins.insert(attempt, error.clone());
         }
         Err(error)
     }

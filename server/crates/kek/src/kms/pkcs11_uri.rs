@@ -6,6 +6,8 @@ use percent_encoding::percent_decode_str;
 
 const PATH_ATTRIBUTES: [&str; 7] = ["token", "serial", "manufacturer", "model", "object", "id", "type"];
 const QUERY_ATTRIBUTES: [&str; 2] = ["module-path", "pin-source"];
+/// The shell draws the id, so each run of the same command creates a key with another id.
+const RANDOM_ID: &str = "\"$(od -An -N8 -tx1 /dev/urandom | tr -d ' ')\"";
 
 /// The decoded attributes. Only `id` can be binary.
 #[derive(Clone, Default)]
@@ -54,8 +56,8 @@ impl Pkcs11Uri {
         source.strip_prefix("file://").or(source.strip_prefix("file:")).unwrap_or(source)
     }
 
-    /// The attributes of the key, and the command that creates it. `default_id` is in hexadecimal.
-    pub fn policy(&self, default_id: String) -> String {
+    /// The attributes of the key, and the command that creates it.
+    pub fn policy(&self) -> String {
         let option = |(option, name)| {
             self.text(name).map(|value| format!(" --{option} '{}'", value.replace('\'', r"'\''")))
         };
@@ -66,7 +68,7 @@ impl Pkcs11Uri {
         } else {
             " --slot \"${SLOT:?set it to the slot of the token}\""
         };
-        let id = self.bytes("id").map_or(default_id, hex::encode);
+        let id = self.bytes("id").map_or(RANDOM_ID.to_owned(), hex::encode);
         format!(
             "# A node needs the user PIN, and an AES key with CKA_ENCRYPT and CKA_DECRYPT that allows CKM_AES_GCM.\n\
              # Set CKA_PRIVATE and CKA_SENSITIVE. This command creates such a key:\n\

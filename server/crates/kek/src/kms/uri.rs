@@ -107,7 +107,7 @@ impl KmsUri {
             KmsService::Gcp => super::gcp::policy(&self.key),
             KmsService::Vault => super::vault::policy(&self.key),
             KmsService::Azure => super::azure::policy(&self.key),
-            KmsService::Pkcs11 => Pkcs11Uri::parse(&self.key).unwrap_or_default().policy(self.fingerprint()),
+            KmsService::Pkcs11 => Pkcs11Uri::parse(&self.key).unwrap_or_default().policy(),
         }
     }
 }

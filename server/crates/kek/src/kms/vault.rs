@@ -17,7 +17,7 @@ const KUBERNETES_TOKEN_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccou
 /// Only these types of keys authenticate the context of a wrapped key.
 const AEAD_KEY_TYPES: [&str; 4] = ["aes256-gcm96", "aes128-gcm96", "chacha20-poly1305", "xchacha20-poly1305"];
 const STATIC_TOKEN_ADVICE: &str =
-    "nodes do not renew a static token: use AppRole, Kubernetes login, or Vault Agent with VAULT_TOKEN_FILE";
+    "nodes do not renew a static token: unless Vault Agent renews it, use AppRole or Kubernetes login";
 
 struct Token {
     header: HeaderValue,

@@ -57,6 +57,7 @@ fn needs_previous_kek(report: &MemberReport, at: LogIndex, now_ms: u64) -> Optio
     match &facts.probe {
         KekProbeResult::OpenedByPrevious => wait("KekIsPrevious", "it unwraps keys with its previous KEK"),
         KekProbeResult::Unavailable(text) => wait("KekUnavailable", text),
+        KekProbeResult::Refused(text) => wait("KekRefused", text),
         KekProbeResult::Mismatch | KekProbeResult::NotAsked => {
             wait("KekMismatch", "its current KEK cannot unwrap the keys")
         }

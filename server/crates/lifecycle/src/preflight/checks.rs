@@ -280,6 +280,7 @@ fn kek(facts: &MemberCapabilities) -> Outcome {
         // A probe was sent, so `NotAsked` is not a valid answer.
         KekProbeResult::Mismatch | KekProbeResult::NotAsked => blocks(GateProblem::KekMismatch),
         KekProbeResult::Unavailable(text) => blocks(GateProblem::KekUnavailable(text.clone())),
+        KekProbeResult::Refused(text) => blocks(GateProblem::KekRefused(text.clone())),
         KekProbeResult::NoKek => blocks(GateProblem::NoKek),
     }
 }

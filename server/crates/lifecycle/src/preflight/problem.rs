@@ -130,6 +130,8 @@ pub enum GateProblem {
     KekIsPrevious,
     #[error("its KEK is currently unavailable: {0}")]
     KekUnavailable(String),
+    #[error("it cannot use its KEK: {0}")]
+    KekRefused(String),
     #[error("it has applied the control group up to index {applied}, but must reach {wanted}")]
     StateBehind { applied: LogIndex, wanted: LogIndex },
     #[error("it had applied more than the leader when it was asked")]
@@ -200,6 +202,7 @@ impl GateProblem {
             GateProblem::KekMismatch => "KekMismatch",
             GateProblem::KekIsPrevious => "KekIsPrevious",
             GateProblem::KekUnavailable(_) => "KekUnavailable",
+            GateProblem::KekRefused(_) => "KekRefused",
             GateProblem::StateBehind { .. } | GateProblem::StateAhead => "StateBehind",
             GateProblem::StateDiffers { .. } => "StateDiffers",
             GateProblem::KeyNotOpen { .. } => "KeyNotOpen",

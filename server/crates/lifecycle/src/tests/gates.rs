@@ -150,6 +150,7 @@ fn a_member_must_decrypt_a_probe_to_prove_that_it_has_the_kek() {
         (KekProbeResult::NotAsked, Blocks),
         (KekProbeResult::NoKek, Blocks),
         (KekProbeResult::Unavailable("out".into()), Blocks),
+        (KekProbeResult::Refused("denied".into()), Blocks),
         (KekProbeResult::OpenedByPrevious, Warns),
     ];
     for (probe, expected) in cases {
@@ -168,9 +169,11 @@ fn a_kek_outage_on_all_members_is_temporary() {
     for gate in GATES {
         assert!(!case.judge(gate).passed() && case.judge(gate).may_pass_soon(false), "{gate:?}");
     }
-    case.facts(2).probe = KekProbeResult::Mismatch;
-    for gate in GATES {
-        assert!(!case.judge(gate).may_pass_soon(false), "{gate:?}");
+    for permanent in [KekProbeResult::Mismatch, KekProbeResult::Refused("denied".into())] {
+        case.facts(2).probe = permanent;
+        for gate in GATES {
+            assert!(!case.judge(gate).may_pass_soon(false), "{gate:?}");
+        }
     }
 }
 
