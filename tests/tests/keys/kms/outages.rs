@@ -337,8 +337,8 @@ async fn start_during_outage(servers: &KmsServers, cluster: &Cluster) -> Result<
     servers.set_fault(Aws, "pass", 0).await?;
     cluster.settle(TIMEOUT).await?;
     let calls = failed + servers.calls(Aws).await?.0;
-    // A node has two keys. It retries about ten times quickly, and then once in five seconds.
-    let limit = cluster.nodes().len() * 2 * (15 + started_at.elapsed().as_secs() as usize / 4);
+    // A node has two keys. It retries about ten times quickly, and then after 2.5 to 5 seconds.
+    let limit = cluster.nodes().len() * 2 * (15 + started_at.elapsed().as_secs() as usize * 2 / 5);
     println!("calls during the start: {calls}, of which {failed} failed");
     ensure!(calls <= limit, "{calls} calls, expected at most {limit}");
     Ok(())
