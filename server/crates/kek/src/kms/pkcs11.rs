@@ -84,12 +84,12 @@ impl Modules {
         Err(error)
     }
 
-    fn open(&mut self, hsm: Hsm) -> KmsResult<OpenKey> {
+    fn open(&mut self, hsm: Hsm) -> KmsResult<HsmKey> {
         let module = self.load(hsm.uri.module())?;
         let (slot, token) = find_token(&module, &hsm.uri)?;
         let session = module.open_ro_session(slot)?;
         self.log_in(&session, &token, hsm.uri.pin_file())?;
-        Ok(OpenKey { handle: find_key(&session, &hsm.uri)?, session, token, random: hsm.random })
+        Ok(HsmKey { handle: find_key(&session, &hsm.uri)?, session, token, random: hsm.random })
     }
 }
 
@@ -130,14 +130,14 @@ fn find_key(session: &Session, uri: &Pkcs11Uri) -> KmsResult<ObjectHandle> {
 }
 
 /// A key in a session that is logged in.
-struct OpenKey {
+struct HsmKey {
     handle: ObjectHandle,
     session: Session,
     token: TokenInfo,
     random: SharedRandom,
 }
 
-impl OpenKey {
+impl HsmKey {
     /// Returns nonce ‖ ciphertext ‖ tag.
     fn encrypt(&self, plaintext: &[u8], aad: &[u8]) -> Result<Vec<u8>, Error> {
         // Some HSMs overwrite the nonce with their own.
@@ -199,7 +199,7 @@ impl Hsm {
     /// A module can block forever. It then holds one thread, which does not delay the exit of the process.
     async fn with_key<T: Send + 'static>(
         &self,
-        work: impl FnOnce(OpenKey) -> KmsResult<T> + Send + 'static,
+        work: impl FnOnce(HsmKey) -> KmsResult<T> + Send + 'static,
     ) -> KmsResult<T> {
         let (hsm, (sender, receiver)) = (self.clone(), oneshot::channel());
         let mut modules = MODULES.lock().await;
