@@ -89,6 +89,13 @@ pub enum InvalidKeyText {
 }
 
 impl KekError {
+    /// Chooses the error to report if both the current KEK (`self`) and the previous KEK have failed. A temporary error
+    /// comes first, because a retry may succeed. A mismatch comes last, because a failing KEK may be the right one.
+    pub fn or_previous(self, previous: Self) -> Self {
+        let rank = |error: &Self| (error.is_transient(), !matches!(error, Self::Mismatch { .. }));
+        if rank(&previous) > rank(&self) { previous } else { self }
+    }
+
     pub(crate) fn io(doing: &'static str, path: &std::path::Path, error: &io::Error) -> Self {
         Self::Io { doing, path: path.to_owned(), kind: error.kind(), text: error.to_string() }
     }

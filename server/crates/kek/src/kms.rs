@@ -87,9 +87,7 @@ trait KmsClient: Send + Sync {
     ) -> BoxFuture<'a, KmsResult<Plaintext>>;
 
     /// Best effort: the minimal policy of a node may not allow the calls. The texts must not contain secrets.
-    fn describe(&self) -> BoxFuture<'_, KmsDescription> {
-        Box::pin(async { KmsDescription::unknown("the provider does not report it") })
-    }
+    fn describe(&self) -> BoxFuture<'_, KmsDescription>;
 }
 
 struct CachedClient {

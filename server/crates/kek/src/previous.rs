@@ -6,7 +6,7 @@ use elastickv_crypto::{KeyMaterial, WrapContext};
 use elastickv_types::{ClusterId, KekLabel, WrappedKey};
 use futures_util::future::BoxFuture;
 
-use crate::{Kek, KekError, KekProvider, Result, WrappedDataKey};
+use crate::{Kek, KekProvider, Result, WrappedDataKey};
 
 struct WithPrevious {
     current: Arc<dyn KekProvider>,
@@ -29,7 +29,6 @@ impl KekProvider for WithPrevious {
         self.current.wrap(cluster, key)
     }
 
-    /// Returns a mismatch only if both KEKs report one, because a failing KEK may be the right one.
     fn unwrap<'a>(
         &'a self,
         context: WrapContext,
@@ -38,8 +37,9 @@ impl KekProvider for WithPrevious {
         Box::pin(async move {
             match self.current.unwrap(context, wrapped).await {
                 Ok(key) => Ok(key),
-                Err(KekError::Mismatch { .. }) => self.previous.unwrap(context, wrapped).await,
-                Err(error) => self.previous.unwrap(context, wrapped).await.or(Err(error)),
+                Err(error) => {
+                    self.previous.unwrap(context, wrapped).await.map_err(|other| error.or_previous(other))
+                }
             }
         })
     }

@@ -58,20 +58,18 @@ impl Keks {
         commitment: Commitment,
         timeout: Duration,
     ) -> Result<(KeyMaterial, UsedKek), KekError> {
-        let mut failure = None;
-        let keks = std::iter::once(&self.current).chain(&self.previous);
-        for (kek, used) in keks.zip([UsedKek::Current, UsedKek::Previous]) {
-            let call = kek.unwrap(context, wrapped, commitment, Instant::now() + timeout);
-            match self.measure(kek, KekOperation::Unwrap, call).await {
-                Ok(key) => return Ok((key, used)),
-                Err(mismatch @ KekError::Mismatch { .. }) => drop(failure.get_or_insert(mismatch)),
-                // A retry may still succeed with the current KEK, even if the previous KEK is disabled.
-                Err(error)
-                    if !error.is_transient() && failure.as_ref().is_some_and(KekError::is_transient) => {}
-                Err(error) => failure = Some(error),
-            }
+        let unwrap = |kek| {
+            let call = Kek::unwrap(kek, context, wrapped, commitment, Instant::now() + timeout);
+            self.measure(kek, KekOperation::Unwrap, call)
+        };
+        match (unwrap(&self.current).await, &self.previous) {
+            (Ok(key), _) => Ok((key, UsedKek::Current)),
+            (Err(error), None) => Err(error),
+            (Err(error), Some(previous)) => match unwrap(previous).await {
+                Ok(key) => Ok((key, UsedKek::Previous)),
+                Err(other) => Err(error.or_previous(other)),
+            },
         }
-        Err(failure.unwrap_or(KekError::Mismatch { key: context.key, purpose: context.purpose }))
     }
 
     async fn measure<T>(

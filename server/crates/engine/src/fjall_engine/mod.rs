@@ -57,7 +57,7 @@ const BATCH_BYTES: u64 = 128;
 const OP_BYTES: u64 = 32;
 /// Bytes written when a keyspace is created or removed.
 const KEYSPACE_BYTES: u64 = 64 * 1024;
-/// A batch up to this size takes well under a millisecond to write.
+/// A larger batch is never written on a worker of the runtime.
 const QUICK_WRITE_BYTES: u64 = 256 * 1024;
 /// How often to check a condition that sends no notification.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
