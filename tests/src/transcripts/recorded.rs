@@ -10,10 +10,10 @@ const LINES_AT_EACH_END: usize = 10;
 pub struct RecordedCommand {
     pub line: String,
     pub status: i32,
-    /// Text output: stdout and stderr. JSON output: the document.
+    /// What the command printed: stdout and stderr, or the JSON document in JSON mode.
     pub text: String,
     pub document: Option<Value>,
-    /// The code of the error or warning that the command was run to produce.
+    /// The error or warning code that this command is expected to trigger.
     pub code: Option<String>,
 }
 

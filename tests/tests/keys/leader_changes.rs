@@ -35,7 +35,7 @@ use crate::failpoints::table::NodeRole;
 
 const COMMANDS: [KeyCommand; 4] =
     [KeyCommand::EnableStorage, KeyCommand::EnableRaft, KeyCommand::RotateStorage, KeyCommand::RotateRaft];
-/// How many times, at most, a read and a write are started at the same time.
+/// The maximum number of attempts to race a read against a write.
 const ATTEMPTS: usize = 50;
 /// While a node is paused at these points, it does not answer requests about keys. It can be killed there,
 /// but not observed.

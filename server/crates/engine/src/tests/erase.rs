@@ -65,7 +65,7 @@ fn assert_holds(engine: &dyn Engine, values: &[impl AsRef<[u8]>]) {
     }
 }
 
-/// Rows of this total size. The keys are in pseudo-random order, because sequential ones would never need compaction.
+/// Generates rows with a total size of `mib` MiB. The keys are in pseudo-random order, because sequential ones would never need compaction.
 fn large_rows(mib: usize) -> impl Iterator<Item = (String, Vec<u8>)> {
     let rows = (mib << 20) / LARGE_VALUE;
     (0..rows).map(move |number| (format!("x{:05}", number * 7919 % rows), vec![number as u8; LARGE_VALUE]))
