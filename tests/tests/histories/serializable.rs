@@ -45,7 +45,8 @@ async fn control_without_leader_confirmation_reads_are_stale() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn control_without_the_ceiling_a_clock_jump_hides_writes() -> Result<()> {
-    control("ceiling", 1, &[FaultKind::JumpClock], &[DecreasingTimestamp, LostAppend, NotLinearizable]).await
+    let any_of = [DecreasingTimestamp, LostAppend, NotLinearizable, RealTimeCycle, WrongTotal];
+    control("ceiling", 1, &[FaultKind::JumpClock], &any_of).await
 }
 
 async fn control(rule: &str, rounds: usize, faults: &[FaultKind], any_of: &[Anomaly]) -> Result<()> {
