@@ -15,7 +15,6 @@ pub mod fuzz;
 pub mod kms;
 mod local;
 mod open;
-mod previous;
 mod provider;
 #[cfg(test)]
 mod tests;

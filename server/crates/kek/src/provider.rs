@@ -5,7 +5,7 @@ use std::sync::Arc;
 use elastickv_crypto::{KeyMaterial, WrapContext};
 use elastickv_types::{ClusterId, Commitment, KekLabel, WrappedKey};
 use futures_util::future::BoxFuture;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::kms::KmsDescription;
 use crate::{KekError, Result};
@@ -40,20 +40,29 @@ pub trait KekProvider: Send + Sync + 'static {
 
 /// A wrapping key, independent of its provider.
 #[derive(Clone, derive_more::Debug)]
-#[debug("Kek({:?})", _0.label())]
-pub struct Kek(pub(crate) Arc<dyn KekProvider>);
+#[debug("Kek({:?})", provider.label())]
+pub struct Kek {
+    provider: Arc<dyn KekProvider>,
+    previous: Option<Arc<dyn KekProvider>>,
+}
 
 impl Kek {
     pub fn new(provider: Arc<dyn KekProvider>) -> Self {
-        Self(provider)
+        Self { provider, previous: None }
+    }
+
+    /// Adds a KEK that only unwraps, for a backup or a data directory from the middle of a KEK change. If this KEK
+    /// cannot unwrap a key, the previous KEK gets the same amount of time to try.
+    pub fn with_previous(self, previous: Kek) -> Self {
+        Self { previous: Some(previous.provider), ..self }
     }
 
     pub fn label(&self) -> KekLabel {
-        self.0.label()
+        self.provider.label()
     }
 
     pub async fn describe(&self) -> Option<KmsDescription> {
-        self.0.describe().await
+        self.provider.describe().await
     }
 
     pub async fn wrap(
@@ -62,7 +71,9 @@ impl Kek {
         key: &KeyMaterial,
         deadline: Instant,
     ) -> Result<WrappedDataKey> {
-        timeout_at(deadline, self.0.wrap(cluster, key)).await.map_err(|_| self.timed_out())?
+        timeout_at(deadline, self.provider.wrap(cluster, key))
+            .await
+            .map_err(|_| timed_out(&*self.provider))?
     }
 
     /// Unwraps a key, and verifies that it has the expected commitment.
@@ -87,15 +98,23 @@ impl Kek {
         wrapped: &WrappedKey,
         deadline: Instant,
     ) -> Result<KeyMaterial> {
-        let unwrapped = timeout_at(deadline, self.0.unwrap(context, wrapped)).await;
-        let key = unwrapped.map_err(|_| self.timed_out())??;
+        let limit = deadline.saturating_duration_since(Instant::now());
+        let unwrap = |provider: Arc<dyn KekProvider>| async move {
+            timeout(limit, provider.unwrap(context, wrapped)).await.map_err(|_| timed_out(&*provider))?
+        };
+        let key = match (unwrap(self.provider.clone()).await, self.previous.clone()) {
+            (Err(error), Some(previous)) => {
+                unwrap(previous).await.map_err(|other| error.or_previous(other))?
+            }
+            (result, _) => result?,
+        };
         match (key.id(), key.purpose()) == (context.key, context.purpose) {
             true => Ok(key),
             false => Err(KekError::Mismatch { key: context.key, purpose: context.purpose }),
         }
     }
+}
 
-    fn timed_out(&self) -> KekError {
-        KekError::Deadline { provider: self.label().provider }
-    }
+fn timed_out(provider: &dyn KekProvider) -> KekError {
+    KekError::Deadline { provider: provider.label().provider }
 }

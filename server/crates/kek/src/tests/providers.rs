@@ -54,7 +54,8 @@ async fn a_wrong_wrapping_key_or_commitment_is_a_mismatch() {
 
 /// Unwraps to a key of its own choice, and never finishes wrapping.
 struct FaultyProvider {
-    unwraps_to: u32,
+    /// If this is `None`, unwrapping never finishes either.
+    unwraps_to: Option<u32>,
     /// Locked while a call to `wrap` exists.
     wrapping: Arc<Mutex<()>>,
 }
@@ -73,7 +74,7 @@ impl KekProvider for FaultyProvider {
     }
 
     fn unwrap<'a>(&'a self, _: WrapContext, _: &'a WrappedKey) -> BoxFuture<'a, Result<KeyMaterial>> {
-        ready(Ok(material(self.unwraps_to))).boxed()
+        self.unwraps_to.map_or(pending().boxed(), |id| ready(Ok(material(id))).boxed())
     }
 }
 
@@ -82,7 +83,8 @@ async fn a_provider_that_returns_a_wrong_key_is_detected() {
     let key = material(3);
     let wrapped = WrappedKey::new(vec![1].into()).unwrap();
     let unwrap = async |unwraps_to: u32, commitment: Commitment| {
-        let kek = Kek::new(Arc::new(FaultyProvider { unwraps_to, wrapping: Arc::default() }));
+        let kek =
+            Kek::new(Arc::new(FaultyProvider { unwraps_to: Some(unwraps_to), wrapping: Arc::default() }));
         kek.unwrap(key.context(cluster()), &wrapped, commitment, in_5_seconds()).await.map(|key| key.id())
     };
     let mismatch = Err(KekError::Mismatch { key: key.id(), purpose: key.purpose() });
@@ -94,7 +96,7 @@ async fn a_provider_that_returns_a_wrong_key_is_detected() {
 #[tokio::test(start_paused = true)]
 async fn cancelled_and_late_calls_are_cancelled_at_the_provider() {
     let wrapping = Arc::new(Mutex::new(()));
-    let kek = Kek::new(Arc::new(FaultyProvider { unwraps_to: 3, wrapping: wrapping.clone() }));
+    let kek = Kek::new(Arc::new(FaultyProvider { unwraps_to: None, wrapping: wrapping.clone() }));
     let (key, deadline) = (material(3), in_5_seconds());
     let mut call = Box::pin(kek.wrap(cluster(), &key, deadline));
     assert!(futures_util::poll!(&mut call).is_pending());
@@ -107,6 +109,21 @@ async fn cancelled_and_late_calls_are_cancelled_at_the_provider() {
     assert!(late.is_transient());
     assert_eq!(Instant::now().duration_since(deadline).as_secs(), 0);
     assert!(wrapping.try_lock().is_ok(), "the late call has ended");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hanging_kek_does_not_hide_the_previous_kek() {
+    let hanging = || Kek::new(Arc::new(FaultyProvider { unwraps_to: None, wrapping: Arc::default() }));
+    let key = material(3);
+    let wrapped = local(9).wrap(cluster(), &key, in_5_seconds()).await.unwrap().key;
+    let unwrap = async |kek: Kek| {
+        kek.unwrap(key.context(cluster()), &wrapped, key.commitment(), in_5_seconds()).await.err()
+    };
+    assert_eq!(unwrap(hanging().with_previous(local(9))).await, None);
+    // A KEK that does not answer may be the right one, so the error is not a mismatch.
+    let late = Some(KekError::Deadline { provider: "liar".to_owned() });
+    assert_eq!(unwrap(hanging().with_previous(local(8))).await, late);
+    assert_eq!(unwrap(local(8).with_previous(hanging())).await, late);
 }
 
 #[test]
