@@ -3,7 +3,9 @@
 usage: kms_server.py DIR HOST:PORT VAULT_URL SCHEME...
 
 Each service is served below /SCHEME. AWS KMS is moto. Vault is a real server; DIR has its CA certificate and its
-policies. Google Cloud KMS and Azure Key Vault are implemented here, with the message types of their makers' SDKs.
+policies. For Google Cloud KMS and Azure Key Vault, the routes and messages are generated from the interface
+descriptions in their makers' SDKs, and the operations are implemented here. The HSM is SoftHSM, behind a module that
+asks the proxy for its faults.
 Each service has the key "kek", and keys that are named after their problem. The test uses these pages:
 
   /control/environment                       the variables that a client needs
@@ -23,7 +25,6 @@ import secrets
 import ssl
 import sys
 import threading
-import time
 from collections import defaultdict
 from http.client import HTTPSConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -56,13 +57,20 @@ class Service:
 class Faults:
     """The fault of one service at one proxy."""
 
-    fault, after, calls, faults = "pass", 0, 0, 0
+    def __init__(self, fault="pass", after=0):
+        self.fault, self.after, self.calls, self.faults = fault, after, 0, 0
+        self.ended = threading.Event()
 
     def next_fault(self):
         self.calls += 1
         fault = self.fault if self.calls > self.after else "pass"
         self.faults += fault != "pass"
         return fault
+
+
+class Hsm(Service):
+    def __init__(self, url):
+        self.environment = {"HSM_FAULT_PROXY": ADDRESS}
 
 
 class Aws(Service):
@@ -207,9 +215,18 @@ class Gcp(Service):
 
     def __init__(self, url):
         from google.cloud import kms_v1
+        from google.cloud.kms_v1.services.key_management_service.transports import rest_base
         from google_crc32c import value
 
         self.types, self.crc32c = kms_v1, value
+        # The HTTP rules of each RPC in Google's service.proto.
+        service = rest_base._BaseKeyManagementServiceRestTransport
+        rpcs = {"GetCryptoKey": self.get_crypto_key, "Encrypt": self.encrypt, "Decrypt": self.decrypt}
+        self.routes = [
+            (rule, getattr(kms_v1, f"{rpc}Request"), handler)
+            for rpc, handler in rpcs.items()
+            for rule in getattr(service, f"_Base{rpc}")._get_http_options()
+        ]
         self.key, self.token = AESGCM(os.urandom(32)), new_secret()
         self.environment = {"CLOUDSDK_API_ENDPOINT_OVERRIDES_CLOUDKMS": url}
         self.environment["GCE_METADATA_HOST"] = url.removeprefix("http://")
@@ -218,6 +235,8 @@ class Gcp(Service):
         return status, json.dumps({"error": {"code": status, "message": message, "status": code}})
 
     def serve(self, method, path, headers, body):
+        from google.api_core import path_template
+
         prefix, is_metadata, page = path.partition("/computeMetadata/v1/instance/service-accounts/default/")
         if is_metadata:
             token = {"": self.token, "/revoked": new_secret()}.get(prefix)
@@ -228,35 +247,42 @@ class Gcp(Service):
             return 200, json.dumps({"access_token": token, "expires_in": 3599, "token_type": "Bearer"})
         if headers["authorization"] != f"Bearer {self.token}":
             return self.error(401, "UNAUTHENTICATED", "Request had invalid authentication credentials.")
-        pattern = r"/v1/(projects/p/locations/global/keyRings/r/cryptoKeys/([\w-]+))(?::(encrypt|decrypt))?"
-        resource, name, operation = re.fullmatch(pattern, path).groups()
+        for rule, request_type, handler in self.routes:
+            if rule["method"] == method.lower() and path_template.validate(rule["uri"], path):
+                request = request_type.from_json(body if "body" in rule else "{}")
+                before, after = re.split(r"\{name=.*\}", rule["uri"])
+                request.name = path.removeprefix(before).removesuffix(after)
+                return self.call(handler, request)
+        return self.error(404, "NOT_FOUND", "The interface has no such route.")
+
+    def call(self, handler, request):
+        name = request.name.removeprefix("projects/p/locations/global/keyRings/r/cryptoKeys/")
         if name != "kek":
             return self.error(*self.ERRORS[name])
-        if method == "GET":
-            key = self.types.CryptoKey(primary={"state": "ENABLED", "algorithm": "GOOGLE_SYMMETRIC_ENCRYPTION"})
-            return 200, type(key).to_json(key, use_integers_for_enums=False)
-        if operation == "encrypt":
-            request = self.types.EncryptRequest.from_json(body)
-            data, checksum = request.plaintext, request.plaintext_crc32c
-        else:
-            request = self.types.DecryptRequest.from_json(body)
-            data, checksum = request.ciphertext, request.ciphertext_crc32c
-        aad = request.additional_authenticated_data
-        if (checksum, request.additional_authenticated_data_crc32c) != (self.crc32c(data), self.crc32c(aad)):
-            return self.error(400, "INVALID_ARGUMENT", "The checksum did not match the data.")
-        if operation == "encrypt":
-            nonce = os.urandom(12)
-            data = nonce + self.key.encrypt(nonce, data, aad)
-            reply = self.types.EncryptResponse(ciphertext=data, ciphertext_crc32c=self.crc32c(data))
-            reply.name = f"{resource}/cryptoKeyVersions/1"
-            reply.verified_plaintext_crc32c = reply.verified_additional_authenticated_data_crc32c = True
-        else:
-            try:
-                data = self.key.decrypt(data[:12], data[12:], aad)
-            except InvalidTag:
-                return self.error(400, "INVALID_ARGUMENT", "Decryption failed: the ciphertext is invalid.")
-            reply = self.types.DecryptResponse(plaintext=data, plaintext_crc32c=self.crc32c(data))
-        return 200, type(reply).to_json(reply)
+        for checksum in [field for field in type(request).meta.fields if field.endswith("_crc32c")]:
+            if getattr(request, checksum) != self.crc32c(getattr(request, checksum.removesuffix("_crc32c"))):
+                return self.error(400, "INVALID_ARGUMENT", "The checksum did not match the data.")
+        try:
+            reply = handler(request)
+        except InvalidTag:
+            return self.error(400, "INVALID_ARGUMENT", "Decryption failed: the ciphertext is invalid.")
+        return 200, type(reply).to_json(reply, use_integers_for_enums=False)
+
+    def get_crypto_key(self, request):
+        return self.types.CryptoKey(primary={"state": "ENABLED", "algorithm": "GOOGLE_SYMMETRIC_ENCRYPTION"})
+
+    def encrypt(self, request):
+        nonce = os.urandom(12)
+        data = nonce + self.key.encrypt(nonce, request.plaintext, request.additional_authenticated_data)
+        reply = self.types.EncryptResponse(ciphertext=data, ciphertext_crc32c=self.crc32c(data))
+        reply.name = f"{request.name}/cryptoKeyVersions/1"
+        reply.verified_plaintext_crc32c = reply.verified_additional_authenticated_data_crc32c = True
+        return reply
+
+    def decrypt(self, request):
+        data = request.ciphertext
+        data = self.key.decrypt(data[:12], data[12:], request.additional_authenticated_data)
+        return self.types.DecryptResponse(plaintext=data, plaintext_crc32c=self.crc32c(data))
 
 
 class Azure(Service):
@@ -275,7 +301,15 @@ class Azure(Service):
 
     def __init__(self, url):
         from azure.keyvault.keys._generated import models
+        from azure.keyvault.keys._generated._operations import _operations
 
+        # The request builders are generated from Azure's API description. Placeholders turn their URLs into patterns.
+        self.routes = []
+        for handler in [self.get_key, self.wrap_key, self.unwrap_key]:
+            build = getattr(_operations, f"build_key_vault_{handler.__name__}_request")
+            request = build("NAME", "VERSION", api_version="API")
+            pattern = re.escape(request.url).replace("NAME", r"([\w-]+)").replace("VERSION", r"(\w*)")
+            self.routes.append((request.method, pattern.replace("API", r"7\.\d"), handler))
         self.models, self.key = models, rsa.generate_private_key(65537, 2048)
         claims = base64.urlsafe_b64encode(b'{"oid":"node","tid":"tenant"}').decode().rstrip("=")
         self.token = f"e30.{claims}.{new_secret()}"
@@ -307,15 +341,27 @@ class Azure(Service):
             return 200, json.dumps({"token_type": "Bearer", "expires_in": 3599, "access_token": self.token})
         if headers["authorization"] != f"Bearer {self.token}":
             return self.error(401, "Unauthorized", "AKV10000: Request is missing a Bearer or PoP token.")
-        pattern = rf"/keys/([\w-]+)/(?:/(wrapkey)|{self.VERSION}/unwrapkey)?\?api-version=7\.\d"
-        name, is_wrap = re.fullmatch(pattern, path).groups()
-        if name != "kek":
-            return self.error(*self.ERRORS[name])
-        if method == "GET":
-            return 200, json.dumps({"key": {"kty": "RSA"}, "attributes": {"enabled": True}})
+        for route_method, pattern, handler in self.routes:
+            if route_method == method and (match := re.fullmatch(pattern, path)):
+                name, version = match.groups()
+                return handler(version, body) if name == "kek" else self.error(*self.ERRORS[name])
+        return self.error(404, "NotFound", "The interface has no such route.")
+
+    def get_key(self, version, body):
+        bundle = self.models.KeyBundle(key={"kty": "RSA"}, attributes=self.models.KeyAttributes(enabled=True))
+        return 200, json.dumps(bundle.as_dict())
+
+    def wrap_key(self, version, body):
+        return self.transform(self.key.public_key().encrypt, body)
+
+    def unwrap_key(self, version, body):
+        # Without a version, Azure would use the newest one, which may not have wrapped the key.
+        assert version == self.VERSION
+        return self.transform(self.key.decrypt, body)
+
+    def transform(self, operation, body):
         request = self.models.KeyOperationsParameters(json.loads(body))
         assert request.algorithm == self.models.JsonWebKeyEncryptionAlgorithm.RSA_OAEP256
-        operation = self.key.public_key().encrypt if is_wrap else self.key.decrypt
         try:
             value = operation(request.value, padding.OAEP(padding.MGF1(SHA256()), SHA256(), None))
         except ValueError:
@@ -339,7 +385,6 @@ def listen(address):
 
 
 def control(server, page, service=None, fault=None, after=None, address=None):
-    service = server.faults[service]
     if page == "listen":
         return listen(address)
     if page == "environment":
@@ -354,8 +399,9 @@ def control(server, page, service=None, fault=None, after=None, address=None):
         old, aws.arn = aws.arn, aws.new_key("UpdateAlias", "kek")
         return old
     if page == "fault":
-        service.fault, service.after, service.calls, service.faults = fault, int(after), 0, 0
-    return [service.calls, service.faults]
+        server.faults[service].ended.set()
+        server.faults[service] = Faults(fault, int(after))
+    return [server.faults[service].calls, server.faults[service].faults]
 
 
 class Proxy(BaseHTTPRequestHandler):
@@ -366,13 +412,15 @@ class Proxy(BaseHTTPRequestHandler):
             if name == "control":
                 page, _, query = path.partition("?")
                 return self.reply(200, json.dumps(control(self.server, page, **dict(parse_qsl(query)))))
-            service = SERVICES[name]
-            fault = self.server.faults[name].next_fault()
+            service, faults = SERVICES[name], self.server.faults[name]
+            fault = faults.next_fault()
             SECRETS.update(KEY_FIELD.findall(body) if re.search(r'laintext"|/wrapkey', body + path) else [])
-        time.sleep(DELAY_SECONDS.get(fault, 0))
-        if fault == "throttle":
+        faults.ended.wait(DELAY_SECONDS.get(fault, 0))
+        if name == "pkcs11":
+            self.reply(200, fault)
+        elif fault == "throttle":
             self.reply(*service.error(*service.throttled, "Rate exceeded"))
-        elif fault == "not-json":
+        elif fault == "garbage":
             self.reply(200, "<html>Please log in</html>")
         elif fault == "echo":
             # The credentials come first, because a client may shorten the message.
@@ -393,7 +441,7 @@ class Proxy(BaseHTTPRequestHandler):
         self.wfile.write(text.encode())
 
 
-CLASSES = {"aws-kms": Aws, "vault-transit": Vault, "gcp-kms": Gcp, "azure-kv": Azure}
+CLASSES = {"aws-kms": Aws, "vault-transit": Vault, "gcp-kms": Gcp, "azure-kv": Azure, "pkcs11": Hsm}
 SERVICES = {name: CLASSES[name](f"http://{ADDRESS}/{name}") for name in sys.argv[4:]}
 LOCK = threading.Lock()
 ThreadingHTTPServer.request_queue_size = 128

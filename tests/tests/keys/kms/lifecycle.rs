@@ -1,10 +1,9 @@
 //! A cluster uses a KMS from its bootstrap to the restore of a backup, and moves from one KMS to the next.
 
-use std::cell::Cell;
 use std::ffi::OsString;
 use std::fs;
 use std::ops::Range;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use elastickv_kek::kms::KmsService::{self, Aws, Azure, Gcp, Pkcs11, Vault};
@@ -15,7 +14,9 @@ use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
 use elastickv_tests::process::{Process, ProcessConfig};
 use elastickv_tests::verify::verify;
 use elastickv_tests::wait::{self, TIMEOUT};
-use elastickv_tests::workload::{RequestOutcome, WorkloadWriters, WriteHistory, WriterConfig};
+use elastickv_tests::workload::{
+    RequestOutcome, WorkloadProgress, WorkloadWriters, WriteHistory, WriterConfig,
+};
 use elastickv_tests::{ports, scale, test_slots, workspace};
 
 use super::servers::{KEK, KmsServers, set_kek_flags};
@@ -27,7 +28,6 @@ use crate::common::{
 use crate::runbooks::node_control::NodeControl;
 
 const WRITES_PER_STEP: u64 = 20;
-const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_under_load_uses_a_kms_from_bootstrap_to_restore() -> Result<()> {
@@ -144,34 +144,21 @@ async fn the_runbook_moves_a_cluster_from_a_file_through_each_kms_and_back() -> 
     cluster.start_all()?;
     cluster.settle(TIMEOUT).await?;
     encrypt(&cluster).await?;
-    let written = Cell::new(0);
-    tokio::select! {
-        moved = move_through(&servers, &cluster, services) => moved?,
-        failed = write_slowly(&cluster, &written) => failed?,
-    }
-    ensure!(written.get() > services.len(), "only {} writes were acknowledged", written.get());
-    for number in 0..written.get() {
-        check_value(&cluster, &format!("k{number}"), "value").await?;
-    }
+    let load = WriterConfig { writers: scale::pick(2, 8), ..WriterConfig::default() };
+    let writers = WorkloadWriters::start(&all_clients(&cluster), load);
+    move_through(&servers, &cluster, services, &writers.progress()).await?;
+    let history = writers.finish().await;
+    println!("{} writes", history.operations().len());
+    check_writes(&leader_client(&cluster).await?, &history).await?;
     cluster.finish().await
 }
 
-/// Counts the acknowledged writes. Returns only if there is an error.
-async fn write_slowly(cluster: &Cluster, written: &Cell<usize>) -> Result<()> {
-    loop {
-        let key = format!("k{}", written.get());
-        let mut nodes = cluster.nodes().iter().cycle();
-        wait::until("a write to be acknowledged", TIMEOUT, || {
-            let (node, key) = (nodes.next(), key.clone());
-            async move { Ok(node.context("no nodes")?.client().put(key.into(), "value".into(), "".into()).await?) }
-        })
-        .await?;
-        written.set(written.get() + 1);
-        tokio::time::sleep(WRITE_INTERVAL).await;
-    }
-}
-
-async fn move_through(servers: &KmsServers, cluster: &Cluster, services: &[KmsService]) -> Result<()> {
+async fn move_through(
+    servers: &KmsServers,
+    cluster: &Cluster,
+    services: &[KmsService],
+    progress: &WorkloadProgress,
+) -> Result<()> {
     let mut control = NodeControl::on(cluster)?;
     control.environment.extend(servers.environment.clone());
     if services.contains(&Pkcs11) {
@@ -194,6 +181,7 @@ async fn move_through(servers: &KmsServers, cluster: &Cluster, services: &[KmsSe
             }
         }
         restart(cluster, any_follower(cluster).await?).await?;
+        progress.wait_for_acknowledged(WRITES_PER_STEP, TIMEOUT).await?;
         previous = next;
     }
     Ok(())

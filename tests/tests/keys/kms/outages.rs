@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use elastickv_kek::kms::KmsProblem;
-use elastickv_kek::kms::KmsService::{self, Aws, Gcp, Pkcs11, Vault};
+use elastickv_kek::kms::KmsService::{self, Aws, Gcp, Pkcs11};
 use elastickv_proto::DekPurpose;
 use elastickv_sys::failpoints::Failpoint;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node, kek};
@@ -15,14 +15,14 @@ use elastickv_tests::{scale, test_slots};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::{Map, Value};
 
-use super::servers::{HTTP_SERVICES, KEK, KmsServers, set_kek_flags, uri};
+use super::servers::{KEK, KmsServers, set_kek_flags, uri};
 use crate::admin::{admin, encryption, only_key};
 use crate::common::{
     EXIT_START_REFUSED, any_follower, check_value, encrypt, leader_client, put, refused_start, restart,
     rolling_restart, stop, stop_all,
 };
 
-const FAULTS: [&str; 5] = ["slow", "cut-off", "throttle", "not-json", "wrong-bytes"];
+const FAULTS: [&str; 5] = ["slow", "cut-off", "throttle", "garbage", "wrong-bytes"];
 /// The proxy delays a slow call for this long.
 const SLOW_OUTAGE: Duration = Duration::from_secs(30);
 const CHECKS_PER_OUTAGE: u32 = 10;
@@ -49,13 +49,13 @@ struct Outage {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn starts_and_operations_survive_each_fault_at_each_call() -> Result<()> {
-    let services = scale::pick(&[Aws][..], &HTTP_SERVICES);
+    let services = scale::pick(&[Aws, Pkcs11][..], &KmsService::ALL);
     let Some(servers) = KmsServers::start(services).await? else { return Ok(()) };
     let _slot = test_slots::acquire().await?;
     let all_outages = async {
         let outages = stream::iter(list_outages(&servers, services).await?).map(Ok);
         // The cases mostly wait, so many can run at the same time.
-        outages.try_for_each_concurrent(scale::pick(4, 16), |outage| outage.inject(&servers)).await
+        outages.try_for_each_concurrent(scale::pick(4, 32), |outage| outage.inject(&servers)).await
     };
     tokio::try_join!(all_outages, rotate_with_distant_kms(&servers)).map(drop)
 }
@@ -64,11 +64,8 @@ async fn starts_and_operations_survive_each_fault_at_each_call() -> Result<()> {
 async fn list_outages(servers: &KmsServers, services: &[KmsService]) -> Result<Vec<Outage>> {
     let mut outages = Vec::new();
     for &service in services {
-        let mut activities = vec![(Activity::Start, 2), (Activity::Rotation, 6)];
-        // These make the same kinds of calls as a rotation, so two services are enough.
-        if matches!(service, Aws | Vault) {
-            activities.extend([(Activity::Bootstrap, 6), (Activity::Rewrap, 6)]);
-        }
+        let activities =
+            [(Activity::Start, 2), (Activity::Rotation, 6), (Activity::Bootstrap, 6), (Activity::Rewrap, 6)];
         for (activity, min_calls) in activities {
             let no_outage = Outage { service, activity, fault: "pass", after: 0 };
             let calls = no_outage.run(servers).await?.context("a call has failed")?;
@@ -85,7 +82,7 @@ async fn list_outages(servers: &KmsServers, services: &[KmsService]) -> Result<V
     // The short version has only one case for a bootstrap and one for a rewrap.
     outages.retain(|outage| {
         let is_basic = matches!(outage.activity, Activity::Start | Activity::Rotation);
-        scale::pick(is_basic || outage.fault == "not-json", true)
+        scale::pick(is_basic || outage.fault == "garbage", true)
     });
     // The longest cases start first.
     outages.sort_by_key(|outage| outage.fault != "slow");
@@ -150,7 +147,17 @@ impl Outage {
             self.check_until_end(servers, is_ready, async |_| wait_for_reason(node, "").await.map(drop))
                 .await?
         };
+        self.restart_if_pin_may_be_wrong(cluster).await?;
         cluster.settle(TIMEOUT).await.map(|_| calls)
+    }
+
+    /// An unknown error code of a login can mean a wrong PIN. A process never repeats such a PIN, because the HSM would
+    /// lock it. So the error tells the operator to restart the node.
+    async fn restart_if_pin_may_be_wrong(self, cluster: &Cluster) -> Result<()> {
+        if (self.service, self.fault) == (Pkcs11, "garbage") {
+            restart(cluster, cluster.nodes()[0].index).await?;
+        }
+        Ok(())
     }
 
     /// `key_counts` is the number of keys in the sidecar before and after the operation.
@@ -184,6 +191,7 @@ impl Outage {
         };
         let outage = self.check_until_end(servers, async || has_ended.get(), check);
         let (result, calls) = tokio::try_join!(first_attempt, outage)?;
+        self.restart_if_pin_may_be_wrong(cluster).await?;
         if let Err(error) = result {
             ensure!(calls.is_none(), "the operation failed without a fault: {error}");
             ensure!(!error.reason.is_empty(), "the error has no name: {error}");

@@ -22,7 +22,6 @@ use crate::common::replace_flags;
 /// The name of the key that works.
 pub const KEK: &str = "kek";
 
-/// The services behind the fault proxy.
 pub const HTTP_SERVICES: [KmsService; 4] = [Aws, Gcp, Vault, Azure];
 
 /// For one of [`HTTP_SERVICES`]. [`KmsServers::uri`] works for all services.
@@ -72,8 +71,7 @@ impl KmsServers {
         let script = workspace::root().join("tests/python/kms_server.py").display().to_string();
         let mut arguments =
             vec![script, dir.clone(), servers.proxy_address.clone(), servers.vault_url.clone()];
-        let proxied = services.iter().filter(|service| HTTP_SERVICES.contains(service));
-        arguments.extend(proxied.map(|service| service.scheme().to_owned()));
+        arguments.extend(services.iter().map(|service| service.scheme().to_owned()));
         servers.spawn("proxy", python, arguments, "ready for calls").await?;
         servers.environment = servers.control("environment").await?;
         servers.environment.extend([("HOME".into(), dir), ("NO_PROXY".into(), "127.0.0.1".into())]);
@@ -130,7 +128,7 @@ impl KmsServers {
         if service == Pkcs11 { self.hsm().uri(name) } else { uri(service, name) }
     }
 
-    /// The same HTTP servers behind another proxy, which has its own faults. It works as long as `self` exists.
+    /// The same services behind another proxy, which has its own faults. It works as long as `self` exists.
     pub async fn with_new_proxy(&self) -> Result<Self> {
         let proxy_address = ports::free()?.to_string();
         self.control::<()>(&format!("listen?address={proxy_address}")).await?;
@@ -139,7 +137,8 @@ impl KmsServers {
             .values_mut()
             .for_each(|value| *value = value.replace(&self.proxy_address, &proxy_address));
         let (vault_url, scratch) = (self.vault_url.clone(), self.scratch.clone());
-        Ok(Self { environment, proxy_address, vault_url, hsm: None, processes: Vec::new(), scratch })
+        let hsm = self.hsm.as_ref().map(SoftHsm::with_faults);
+        Ok(Self { environment, proxy_address, vault_url, hsm, processes: Vec::new(), scratch })
     }
 
     pub fn dir(&self) -> &Path {

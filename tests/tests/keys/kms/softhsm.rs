@@ -13,16 +13,20 @@ use super::servers::KEK;
 pub const MODULE: &str = "/usr/lib/softhsm/libsofthsm2.so";
 pub const PIN: &str = "canary-pin-4f7a19c2";
 pub const WRONG_PIN: &str = "canary-pin-b83e60d5";
+const HEADERS: &str = "/usr/include/p11-kit-1";
 const CONFIG_VARIABLE: &str = "SOFTHSM2_CONF";
 
+#[derive(Clone)]
 pub struct SoftHsm {
     dir: PathBuf,
+    module: PathBuf,
 }
 
 impl SoftHsm {
     pub fn install() -> Result<()> {
         debian::ensure("softhsm2-util", "softhsm2")?;
-        debian::ensure("pkcs11-tool", "opensc")
+        debian::ensure("pkcs11-tool", "opensc")?;
+        if Path::new(HEADERS).exists() { Ok(()) } else { debian::install("libp11-kit-dev") }
     }
 
     pub fn create(dir: PathBuf, python: &Path) -> Result<Self> {
@@ -37,13 +41,21 @@ impl SoftHsm {
         hsm.shell(&format!("pkcs11-tool --module {MODULE} --pin {PIN} {options}"))?;
         let script = workspace::root().join("tests/python/restricted_hsm_keys.py");
         run(Command::new(python).arg(script).args([MODULE, PIN]).envs([hsm.variable()]))?;
+        let source = workspace::root().join("tests/tests/keys/kms/faulty_hsm.c");
+        let options = ["-shared", "-fPIC", "-I", HEADERS, &format!("-DSOFTHSM={MODULE:?}"), "-o"];
+        run(Command::new("cc").args(options).args([hsm.with_faults().module, source]).arg("-ldl"))?;
         Ok(hsm)
+    }
+
+    /// The same token, behind a module that injects the faults of the proxy.
+    pub fn with_faults(&self) -> Self {
+        Self { module: self.dir.join("faulty_hsm.so"), ..self.clone() }
     }
 
     fn configure(dir: PathBuf) -> Result<Self> {
         fs::create_dir_all(dir.join("tokens"))?;
         fs::write(dir.join("conf"), format!("directories.tokendir = {}/tokens\n", dir.display()))?;
-        Ok(Self { dir })
+        Ok(Self { dir, module: MODULE.into() })
     }
 
     /// Each login rewrites a file of the token, so processes that run at the same time get their own copies.
@@ -59,7 +71,8 @@ impl SoftHsm {
     }
 
     pub fn uri(&self, name: &str) -> String {
-        format!("pkcs11:token=ekv;object={name}?module-path={MODULE}&pin-source={}/pin", self.dir.display())
+        let (module, dir) = (self.module.display(), self.dir.display());
+        format!("pkcs11:token=ekv;object={name}?module-path={module}&pin-source={dir}/pin")
     }
 
     /// Replace the PIN in the file that the URIs name.
