@@ -1,4 +1,4 @@
-//! Generates the Rust code of the .proto files, with a compiler written in Rust, so `protoc` is not required.
+//! Generates Rust code from the .proto files. It uses the `protox` crate, so `protoc` is not required.
 
 #![allow(clippy::disallowed_methods, reason = "a build script writes what it generates")]
 

@@ -1,4 +1,4 @@
-//! Numbers, durations and sizes, for programs and for people.
+//! Formats numbers, durations and sizes, for JSON output and for tables.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -79,7 +79,7 @@ pub fn bytes_text(bytes: u64) -> String {
     if unit == 0 || rest >= 99.95 { format!("{rest:.0} {name}") } else { format!("{rest:.1} {name}") }
 }
 
-/// The used share of a budget, with one decimal.
+/// Formats `used` as a percentage of `limit`, with one decimal place.
 pub fn percent_text(used: u64, limit: u64) -> String {
     let tenths = used.min(limit).saturating_mul(1000) / limit.max(1);
     format!("{}.{} %", tenths / 10, tenths % 10)
@@ -91,7 +91,7 @@ pub fn utc(unix_ms: u64) -> String {
     time.map_or_else(|| "unknown".to_owned(), |time| format!("{time:.3}"))
 }
 
-/// Converts a time from a report to Unix milliseconds.
+/// Converts an RFC 3339 time to Unix milliseconds.
 pub fn unix_ms(time: &str) -> Option<u64> {
     let time: jiff::Timestamp = time.parse().ok()?;
     u64::try_from(time.as_millisecond()).ok()
@@ -101,7 +101,7 @@ pub fn non_empty(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-/// Shortens a time from a report to the time of day in UTC, for tables.
+/// Shortens an RFC 3339 time to the time of day, such as `08:14:03Z`.
 pub fn time_of_day(time: &str) -> String {
     format!("{}Z", time.get(11..19).unwrap_or(time))
 }

@@ -13,7 +13,7 @@ use crate::error::{CliError, Code};
 
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(10);
 const LONG_DEADLINE: Duration = Duration::from_secs(300);
-/// A member may need hours to build and read a snapshot of all data, and sends nothing meanwhile.
+/// A member may need hours to build a snapshot of all data. It sends no response during this time.
 const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(86_400);
 /// Effectively no limit.
 const NO_DEADLINE: Duration = Duration::from_secs(30 * 86_400);
@@ -38,8 +38,8 @@ pub fn prepare(cli: &Cli, environment: &Environment) -> Result<(ContextSettings,
     Ok((settings, session))
 }
 
-/// Commands that need no cluster do not read the context file, so they work even if the file is invalid. Commands that
-/// edit contexts do not use the settings of any context.
+/// Resolves the settings. Commands that need no cluster do not read the context file, so an invalid file cannot break
+/// them. Among the `context` commands, only `context test` uses the settings of a context.
 fn settings(cli: &Cli, environment: &Environment) -> Result<ContextSettings, CliError> {
     let Cli { global, command, path } = cli;
     if let AdminCommand::Context(command) = command
@@ -91,7 +91,8 @@ fn default_deadline(command: &AdminCommand) -> Duration {
     }
 }
 
-/// Returns the program name and the connection options that the user typed. Suggested commands start with this text.
+/// Returns the program name and the connection options that the user typed. Error hints use this text to suggest a
+/// command.
 pub fn pasteable(global: &GlobalArgs) -> String {
     let context = global.context.as_ref().map(|name| format!(" --context {name}")).unwrap_or_default();
     let endpoints: Vec<&str> = global.endpoint.iter().map(PeerAddress::as_str).collect();

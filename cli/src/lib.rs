@@ -1,14 +1,14 @@
-//! The operator's command line.
+//! The command-line tool `elastickv-admin`.
 //!
-//! `args` parses the command line, and `invocation` adds settings from the environment and the context file. A
-//! file in `commands` does the work with the `client` and returns a report from `model`. `output` formats the
-//! report, and `ui` prints it. Errors take the same path.
+//! `args` parses the command line, and `invocation` adds settings from the environment and the context file. A module
+//! in `commands` calls the cluster through `client`, and returns a report type from `model`. `output` formats the
+//! report or the error, and `ui` prints the result.
 //!
-//! `args` does no I/O. `client` does not know the commands. `model` and `output` do not know the terminal: only
-//! `ui` prints. Only `error` knows the numbers of error codes and exit statuses.
+//! `args` does no I/O. `client` does not depend on any command. Only `ui` prints. Only `error` defines the numbers of
+//! error codes and exit statuses.
 //!
-//! Modules depend on each other in one direction only: `commands`, `completion`, `ui`, `model`, `client`, `contexts`,
-//! `args`, `output`, `error`.
+//! Each module may depend only on the modules after it in this list: `commands`, `completion`, `ui`, `model`, `client`,
+//! `contexts`, `args`, `output`, `error`.
 
 pub mod amounts;
 pub mod args;
@@ -63,7 +63,7 @@ pub fn main(line: Vec<OsString>) -> ExitStatus {
         Err(error) => return usage_error::refuse(&ui, &cli.path, error),
     };
     let exit = runtime.block_on(commands::run(&cli, &settings, &session, &ui));
-    // An unanswered prompt may still be reading from the terminal. Do not wait for it.
+    // After an interrupted prompt, a thread may still be reading from the terminal. Do not wait for that thread.
     runtime.shutdown_background();
     exit
 }

@@ -1,8 +1,7 @@
-//! Files that the operator names on the command line.
+//! Reads and writes the operator's local files.
 //!
-//! These files may be pipes (`<(command)`), which have no known length. Also, generated pages must be readable for
-//! everyone. The server's file layer supports neither pipes nor public files, so this module uses the standard library
-//! directly.
+//! This module uses `std::fs` instead of the server's file layer. That layer cannot read from pipes, such as
+//! `<(command)`. It also cannot create world-readable files, such as manual pages.
 
 #![expect(clippy::disallowed_methods, reason = "the operator's files")]
 
@@ -62,7 +61,7 @@ pub fn create_private_directory(path: &Path) -> io::Result<()> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-/// Locks a private file until the returned handle is dropped. Creates the file's directory if necessary. Returns `None`
+/// Locks the file `PATH.lock` until the returned handle is dropped. Creates the directory if necessary. Returns `None`
 /// if another process holds the lock for longer than `time_limit`.
 pub fn lock(path: &Path, time_limit: Duration) -> io::Result<Option<File>> {
     create_private_directory(path.parent().unwrap_or(Path::new("/")))?;
@@ -93,7 +92,7 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".new");
     let temporary = Path::new(&temporary);
-    // A leftover file may be readable by others.
+    // Do not reuse an old temporary file, because other users may be able to read it.
     remove(temporary)?;
     let mut file = create_new(temporary)?;
     file.write_all(bytes)?;

@@ -1,4 +1,4 @@
-//! `elastickv-admin`: see the library.
+//! The entry point of `elastickv-admin`. The implementation is in `lib.rs`.
 
 use std::process::ExitCode;
 

@@ -1,7 +1,7 @@
 //! Keys and values as text: how they are typed and displayed.
 //!
-//! All notations except `text` can parse what they display. `text` takes input literally, but displays unprintable
-//! bytes like `escaped`, so that control characters cannot affect the terminal.
+//! The output of `escaped`, `hex` and `base64` can be used as input again. `text` is different: its input is taken
+//! literally, but its output escapes unprintable bytes. This prevents control characters from affecting the terminal.
 
 use std::ffi::OsStr;
 use std::fmt::Write;
@@ -20,7 +20,7 @@ pub enum Notation {
     Base64,
 }
 
-/// Why a text is invalid in its notation. Contains positions but no content, which may be secret.
+/// A parse error. It never contains the input, because the input may be secret.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NotationError {
     #[error("not hexadecimal: {0}")]
@@ -64,7 +64,7 @@ fn read_hex(text: &str) -> Result<Vec<u8>, NotationError> {
     })
 }
 
-/// Escapes what is not printable. `backslash` replaces each backslash.
+/// Escapes unprintable bytes. The parameter `backslash` is the text to write for each `\`.
 fn escape(bytes: &[u8], backslash: &str) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
@@ -85,7 +85,7 @@ fn escape(bytes: &[u8], backslash: &str) -> String {
     text
 }
 
-/// Unicode characters that move or hide text on a terminal, although they are not control characters.
+/// True for Unicode formatting characters. Like control characters, they can move or hide text on a terminal.
 fn is_formatting(character: char) -> bool {
     matches!(character, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
 }

@@ -29,7 +29,7 @@ const BAR_TEXT_WIDTH: usize = 60;
 pub struct MemberProgressBar {
     #[serde(rename = "member")]
     pub name: String,
-    /// `None` while unknown.
+    /// `None` if the percentage is not known yet.
     pub per_cent: Option<u64>,
     pub text: String,
 }
@@ -73,7 +73,7 @@ impl Progress {
         }
     }
 
-    /// Clears the drawn progress, so that something else can be printed. Returns whether there was any.
+    /// Clears the drawn progress, so that something else can be printed. Returns true if progress was visible.
     pub fn clear(&self) -> bool {
         self.drawing.take().map(Drawing::clear).is_some()
     }
@@ -82,7 +82,7 @@ impl Progress {
 #[derive(Debug)]
 pub struct ProgressDisplay<'a> {
     progress: &'a Progress,
-    /// `Auto` is the animated line.
+    /// `Auto` selects the animated line. The caller has already checked that there is a terminal.
     style: ProgressStyle,
     ascii: bool,
     /// When the last plain line was printed.
@@ -94,8 +94,8 @@ impl<'a> ProgressDisplay<'a> {
         Self { progress, style, ascii, last: None }
     }
 
-    /// Called at regular intervals. Redraws the animated line, or returns lines to print. `elapsed` is the time since
-    /// the command started.
+    /// Call this at regular intervals. It redraws the animated line, or returns lines to print. `elapsed` is the time
+    /// since the command started.
     pub fn tick(&mut self, elapsed: Duration) -> Option<String> {
         let text = self.progress.text.borrow().clone();
         if text.is_empty() || self.progress.hidden.get() {
@@ -113,7 +113,7 @@ impl<'a> ProgressDisplay<'a> {
             ProgressStyle::Plain => plain_lines(&text, &bars, elapsed),
             ProgressStyle::Json => json_line(&text, &bars, elapsed),
         };
-        // After a prompt, `elapsed` restarts at zero.
+        // Use `abs_diff`, because `elapsed` restarts at zero after a confirmation prompt.
         if self.last.is_some_and(|last| elapsed.abs_diff(last) < PLAIN_LINE_INTERVAL) {
             return None;
         }

@@ -3,7 +3,7 @@
 use pulldown_cmark::{Event, HeadingLevel, Options, Parser, Tag, TagEnd};
 use roff::{Inline, Roff, bold, roman};
 
-/// Appends Markdown to a page. Skips the introduction of the web page, which ends at the first second-level heading.
+/// Appends Markdown to a manual page. Everything before the first `##` heading is skipped.
 pub fn render_markdown(page: Roff, markdown: &str) -> String {
     let section_begins =
         |event: &Event<'_>| matches!(event, Event::Start(Tag::Heading { level: HeadingLevel::H2, .. }));
@@ -18,9 +18,9 @@ struct RoffRenderer {
     page: Roff,
     line: Vec<Inline>,
     bold: bool,
-    /// Text after a heading or a list marker belongs to that heading or marker and does not start a paragraph.
+    /// True directly after a heading or a list marker. The next text then needs no paragraph break.
     after_heading: bool,
-    /// A table becomes a list of definitions: the first cell of a row is the term.
+    /// True in the first cell of a table row. This cell is rendered as a bold label for the rest of the row.
     first_cell: bool,
 }
 
@@ -67,7 +67,7 @@ impl RoffRenderer {
                 self.after_heading = true;
             }
             TagEnd::CodeBlock => {
-                // The block ends with a line break of its own.
+                // Remove the trailing newline of the code block, because `flush` adds one.
                 if let Some(Inline::Roman(text)) = self.line.last_mut() {
                     text.truncate(text.trim_end().len());
                 }

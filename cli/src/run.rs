@@ -37,7 +37,7 @@ pub async fn run_interruptibly<T>(
             },
         }
     };
-    // The terminal has echoed Ctrl-C. If there was animated progress, clearing the progress has also removed the echo.
+    // The terminal echoes `^C`. Clearing the progress erases this echo. If no progress was drawn, start a new line.
     if !session.progress().clear() && ctrl_c {
         ui.behind_interrupt();
     }

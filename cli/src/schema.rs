@@ -1,7 +1,8 @@
 //! JSON Schemas of all documents that the program writes.
 //!
-//! They are generated from the types of the reports: comments on fields become descriptions. Within a version, fields
-//! may be added but are never removed or renamed. Readers must ignore unknown fields, and the schemas allow them.
+//! The schemas are generated from the report types, and doc comments become descriptions. Within a schema version,
+//! fields may be added, but never removed or renamed. The schemas therefore allow unknown fields, and readers must
+//! ignore such fields.
 
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema};
@@ -15,7 +16,7 @@ use crate::usage_error::NoReport;
 #[derive(Clone, Copy, Debug)]
 pub struct DocumentKind {
     pub name: &'static str,
-    /// Where documents of this kind appear: as the result of a command in its envelope, or as a line before it.
+    /// Says whether the document is the result of a command, or one line of `-o ndjson`.
     pub form: &'static str,
     document: fn() -> Schema,
 }
@@ -120,8 +121,7 @@ impl DocumentKind {
         schema.to_value()
     }
 
-    /// Checks the paths of a query. Returns the first one that cannot exist in documents of this kind, for example
-    /// because it is misspelled.
+    /// Returns the first path of the query that is not in the schema. This detects typos.
     pub fn unknown_path(&self, query: &Query) -> Option<String> {
         let schema = self.schema();
         let unknown = query.paths().into_iter().find(|path| !has_path(&schema, &schema, path))?;
@@ -139,7 +139,7 @@ fn has_path(root: &Value, schema: &Value, path: &[&str]) -> bool {
     let list = |name: &str| schema.get(name).and_then(Value::as_array).into_iter().flatten();
     let variants: Vec<&Value> = list("anyOf").chain(list("oneOf")).chain(list("allOf")).collect();
     if variants.is_empty() && schema.get("type").is_none() {
-        // Any value.
+        // A schema without a type allows any value.
         return true;
     }
     let fields = schema.get("properties").and_then(Value::as_object).into_iter().flatten();

@@ -56,7 +56,7 @@ impl Ui {
         }
     }
 
-    /// The program name with its connection options. Suggested commands start with this text.
+    /// The program name with its connection options. Error hints use this text to suggest a command.
     pub fn cli(&self) -> &str {
         &self.cli
     }
@@ -126,7 +126,7 @@ impl Ui {
         self.print_part(text)
     }
 
-    /// Draws a result over the previous one, cut to the size of the terminal.
+    /// Returns text that overwrites the previous result on the screen. Lines that do not fit are left out.
     fn redrawn<R: Report>(&self, finished: &FinishedCommand<R>, every: Duration) -> String {
         // The terminal may have been resized.
         let theme = Theme { width: width(true), ..self.theme };
@@ -174,12 +174,12 @@ impl Ui {
     /// Prints text to standard error.
     pub fn aside(&self, text: &str) {
         let mut err = io::stderr().lock();
-        // There is no other place to report this error.
+        // If standard error cannot be written, the failure cannot be reported.
         let _ = err.write_all(text.as_bytes()).and_then(|()| err.flush());
     }
 
-    /// Starts a new line after the terminal has echoed Ctrl-C. At a prompt, does nothing, because [`Ui::error`] starts
-    /// the new line.
+    /// Starts a new line after the terminal has echoed Ctrl-C. During a prompt, this method does nothing, because
+    /// [`Ui::error`] prints the newline.
     pub fn behind_interrupt(&self) {
         if io::stderr().is_terminal() && !self.at_prompt.get() {
             self.aside("\n");
@@ -203,7 +203,7 @@ impl Ui {
             (read.ok()? > 0).then(|| line.trim().to_owned())
         });
         let line = line.await.ok().flatten();
-        // Enter moves the cursor to a new line. The end of the input does not.
+        // After Ctrl-D, the cursor stays at the prompt. After Enter, it is on a new line.
         self.at_prompt.set(line.is_none());
         line
     }
@@ -287,7 +287,7 @@ fn theme<S: IsTerminal + RawStream>(stream: &S, global: &GlobalArgs) -> Theme {
     let colour = match global.color {
         Colour::Always => true,
         Colour::Never => false,
-        // If CI is set, `choice` assumes that every terminal supports colors.
+        // `AutoStream::choice` ignores `TERM=dumb` if the variable `CI` is set, so check `TERM` first.
         Colour::Auto if is_terminal && terminal_is_dumb() => false,
         Colour::Auto => AutoStream::choice(stream) != ColorChoice::Never,
     };

@@ -1,4 +1,4 @@
-//! Prints the help, and errors in the command line.
+//! Prints help texts and usage errors.
 
 use std::ffi::OsString;
 
@@ -26,13 +26,13 @@ pub fn show(line: &[OsString], error: &clap::Error) -> ExitStatus {
     }
 }
 
-/// Ends a command that could not start.
+/// Prints the error of a command that could not start, and returns the exit status.
 pub fn refuse(ui: &Ui, command: &str, error: CliError) -> ExitStatus {
     let result: Result<CommandOutput<NoReport>, CliError> = Err(error);
     ui.finish(&FinishedCommand::new(command, result, CommandFacts::default(), Strictness::default()))
 }
 
-/// Takes the place of the report if a command did not start.
+/// A placeholder for the report of a command that did not start.
 #[derive(Debug, serde::Serialize, schemars::JsonSchema)]
 pub struct NoReport;
 
@@ -44,7 +44,7 @@ impl Report for NoReport {
     }
 }
 
-/// The first paragraph of clap's message as one line, with clap's tip as the hint.
+/// Converts a clap error. Its first paragraph becomes the message, and its tip becomes the hint.
 fn to_cli_error(line: &[OsString], error: &clap::Error) -> CliError {
     let text = error.render().to_string();
     let lines: Vec<&str> = text.lines().map(str::trim).collect();
@@ -63,7 +63,7 @@ fn to_cli_error(line: &[OsString], error: &clap::Error) -> CliError {
     CliError::new(Code::Usage, message).hint(hint)
 }
 
-/// Looks for the unknown command in other groups: for `status`, returns `cluster status`.
+/// Suggests the full path of an unknown subcommand. For example, `status` gives `cluster status`.
 fn command_elsewhere(error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand) else { return None };
     let paths = paths_to(&Cli::command(), name, "");
@@ -90,7 +90,7 @@ fn subcommands(line: &[OsString]) -> Vec<String> {
         let Some(next) = command.find_subcommand(word) else { continue };
         command = next;
         names.push(next.get_name().to_owned());
-        // Two levels are enough for a hint. Later words may be arguments that look like a command.
+        // Stop after two subcommands. A later word may be an argument that happens to equal a command name.
         if names.len() == 2 {
             break;
         }
@@ -98,7 +98,7 @@ fn subcommands(line: &[OsString]) -> Vec<String> {
     names
 }
 
-/// The output options, as far as they can be found in an invalid command line.
+/// Extracts `--output` and `--ascii` from a command line that clap could not parse.
 fn guess_output_options(line: &[OsString]) -> GlobalArgs {
     let words: Vec<&str> = line.iter().filter_map(|word| word.to_str()).collect();
     let format = words.iter().enumerate().find_map(|(at, word)| {

@@ -1,4 +1,4 @@
-//! `backup create` against a node that creates a snapshot but does not send it.
+//! Tests `backup create` against a fake node that creates a snapshot but does not send it.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
 mod fake;
@@ -7,7 +7,6 @@ mod program;
 use fake::{FakeBehaviour, FakeNode, FakeState};
 use program::RunWithJson;
 
-/// A single read error is no reason to fetch everything again.
 #[test]
 fn keeps_fetched_data_after_a_read_error() {
     let behaviour = FakeBehaviour::Refuses("SnapshotFailed");

@@ -1,4 +1,4 @@
-//! The program without a cluster.
+//! Tests of `elastickv-admin` that need no cluster.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
 mod program;
@@ -13,7 +13,7 @@ use predicates::str::{contains, starts_with};
 use program::{PROGRAM, RunWithJson, admin, assert_contains, parse, unused_address};
 use serde_json::Value;
 
-/// The program with an endpoint where nothing listens.
+/// Builds a command with an endpoint on which no server listens.
 fn unconnected(line: &str) -> assert_cmd::Command {
     admin(&format!("{line} --endpoint {}", unused_address()))
 }
@@ -166,12 +166,12 @@ fn tries_and_names_all_endpoints() {
         .code(5)
         .stderr(contains(one.as_str()).and(contains(two.as_str())))
         .stderr(contains("endpoint source: ").and(contains("ELASTICKV_ENDPOINT")))
-        // The environment still applies when the suggested command is pasted.
+        // The hint omits `--endpoint`, because the environment variable also applies to the suggested command.
         .stderr(contains("--endpoint 127").not());
 }
 
-/// A peer that accepts connections but never answers. A write is sent only to a node that has answered before. So the
-/// command knows that its write had no effect.
+/// The server accepts connections but never answers. The program sends a write only to a node that has already
+/// answered. So no write is sent, and the program reports `changed: false`.
 #[test]
 fn stops_waiting_for_a_silent_peer_after_the_timeout() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -244,7 +244,7 @@ fn writes_manual_pages() {
     admin("man /does/not/exist").assert().code(1).stderr(contains("EK-0011"));
 }
 
-/// The reader takes one line and closes the pipe, like `| head -1`.
+/// The test closes the pipe early, as `| head` does.
 #[test]
 fn a_closed_pipe_is_no_error() {
     for line in ["explain", "completions zsh", "explain -o json", "--help"] {

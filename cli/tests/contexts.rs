@@ -1,4 +1,4 @@
-//! Contexts: how they are saved, selected and applied.
+//! Tests how contexts (saved connection settings) are stored, selected and applied.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
 mod fake;
@@ -106,7 +106,7 @@ fn rejects_contradicting_context_names() {
     ] {
         home.succeeds(line);
     }
-    // The suggested command must work as it is.
+    // The suggested command must not repeat the wrong `--context`.
     let document = home.refused("--context prud cluster status", 2, "EK-0013");
     assert_eq!(document["error"]["try"], "elastickv-admin context list");
 }
@@ -177,7 +177,7 @@ fn sends_no_requests_to_another_cluster_than_the_pinned_one() {
         assert_eq!(document["changed"], false);
     }
     assert_eq!(node.inspect(|state| (state.requests.len(), state.checks)), sent);
-    // Control run: the same endpoint without a pinned id.
+    // For comparison, the same endpoint works without a pinned id.
     home.succeeds(&format!("--context none --endpoint {endpoint} encryption rotate-dek --purpose raft"));
     assert_eq!(node.inspect(|state| state.requests.len()), sent.0 + 1);
 }
@@ -209,7 +209,7 @@ fn a_protected_context_requires_a_reason_and_the_clusters_name() {
     home.succeeds("cluster status");
     home.succeeds(&format!("{rotate} --reason why --expect-cluster demo"));
     assert_eq!(node.inspect(|state| state.requests.len()), 1);
-    // Control run: the same command without protection.
+    // For comparison, the same command works in an unprotected context.
     home.succeeds(&format!("--context open {rotate}"));
     assert_eq!(node.inspect(|state| state.requests.len()), 2);
 }
@@ -250,7 +250,8 @@ fn uses_a_remembered_member_if_the_endpoint_is_down() {
     let with_down_in = |list: &str| {
         remembered.replacen(&format!("\"{list}\": ["), &format!("\"{list}\": [\n      \"{down}\","), 1)
     };
-    // The endpoint may be a tunnel that now leads to another cluster.
+    // The program fails over only from the address of a known member. Any other endpoint may be a tunnel that now
+    // points to another cluster.
     std::fs::write(&members, with_down_in("endpoints")).unwrap();
     home.refused(&line, 5, "EK-1001");
     std::fs::write(&members, with_down_in("members")).unwrap();

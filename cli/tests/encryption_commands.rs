@@ -1,4 +1,4 @@
-//! The encryption commands against a fake node: which requests are sent how many times, and how the commands end.
+//! Tests the encryption commands against a fake node. The tests check the requests and the exit statuses.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
 mod fake;
@@ -55,7 +55,7 @@ fn starts_each_operation_and_waits_for_its_end() {
         assert_eq!(document["data"]["state"], "done", "{document}");
         assert_eq!(sent(&node), [wanted]);
         assert_eq!(document["data"]["operation_id"], document["op_id"], "{document}");
-        // The stream ended between the two states, and another one was opened.
+        // The first stream ended before the operation did, so the program opened a second stream.
         assert_eq!(node.inspect(|state| state.watches), 2);
     }
 }
@@ -144,7 +144,7 @@ fn the_outcome_is_unknown_if_all_responses_are_lost() {
     let behaviour = FakeBehaviour::Refuses("OutcomeUnknown");
     let node = FakeNode::start(FakeState { behaviour, ..node_state(Kind::Rotate) });
     let document = encryption(&node, "rotate-dek --purpose storage --deadline 1200ms").ends_with(13);
-    // Indexing would also return null for a missing field.
+    // Use `get`, because `document["changed"]` is also null if the field is missing.
     assert_eq!(document.get("changed"), Some(&serde_json::Value::Null), "{document}");
     assert_contains(&document["error"]["try"], &format!("--op-id {}", document["op_id"].as_str().unwrap()));
 }
@@ -161,7 +161,6 @@ fn an_unfinished_operation_has_exit_status_8_and_a_command_to_continue() {
     }
 }
 
-/// A member that is down must not make the command wait until its deadline.
 #[test]
 fn a_rotation_does_not_wait_for_a_member_that_is_down() {
     let waiting = v1::Waiting { member: "n3".into(), message: "no answer".into(), ..Default::default() };

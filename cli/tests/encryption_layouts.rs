@@ -1,4 +1,4 @@
-//! The output of the encryption and diagnostic commands, compared with the files in tests/golden.
+//! Compares the output of the encryption and diagnostic commands with the files in tests/golden.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
 mod encryption_samples;
@@ -57,7 +57,6 @@ fn status_without_a_leader() {
     assert_eq!(report.stage.as_deref(), Some("storage-sealed"));
 }
 
-/// Fingerprints are compared only at the same index.
 #[test]
 fn different_states_at_the_same_index_are_a_fault() {
     let mut replies = responses::sealed();

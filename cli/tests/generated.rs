@@ -72,7 +72,6 @@ fn bash_completes_commands_options_and_values() {
     assert!(!offered.iter().any(|word| word == "--endpoint"), "{offered:?}");
 }
 
-/// No cluster listens at this address, so nothing is offered and nothing is printed.
 #[test]
 fn offers_no_values_if_the_cluster_does_not_answer() {
     let mut complete = program::admin("-- 5 elastickv-admin --endpoint 127.0.0.1:1 cluster remove");

@@ -1,4 +1,4 @@
-//! The output of all commands, compared with the files in tests/golden.
+//! Compares the output of all commands with the files in tests/golden.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
 mod golden_files;
@@ -252,7 +252,7 @@ fn all_document_formats_contain_the_same_data() {
     assert_eq!(line.lines().count(), 1);
 }
 
-/// Adds the names of all fields in a schema, by the path of their object.
+/// Collects the field names of a schema in `found`, grouped by the path of their parent object.
 fn list_fields(path: &str, schema: &Value, types: &Value, found: &mut BTreeMap<String, BTreeSet<String>>) {
     let reference = schema["$ref"].as_str().and_then(|link| link.strip_prefix("#/$defs/"));
     let alternatives = ["anyOf", "oneOf", "allOf"].iter().filter_map(|key| schema[*key].as_array()).flatten();
@@ -268,7 +268,7 @@ fn list_fields(path: &str, schema: &Value, types: &Value, found: &mut BTreeMap<S
     }
 }
 
-/// Clients rely on these names. Within a version of the envelope, fields are never removed or renamed.
+/// Clients rely on these field names. Within one version of the JSON output, fields are never removed or renamed.
 #[test]
 fn fields_of_all_documents() {
     let mut found = BTreeMap::new();

@@ -1,5 +1,5 @@
-//! Lists in the program must match the source tree: it knows all error reasons of the server, and it has a schema for
-//! every kind of document.
+//! Checks two lists in `elastickv-admin` against the source tree. The program must know all error reasons of the
+//! server. It must also have a schema for every kind of document.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use std::path::Path;
 use elastickv_admin::error::{Code, RejectionReason};
 use elastickv_admin::schema::KINDS;
 
-/// What precedes the reasons in the server's code.
+/// In the server's code, each error reason follows one of these prefixes.
 const REASON_PREFIXES: [&str; 4] = ["Code::", "bad_request(", "precondition(", "limited("];
 
 /// The text of a source file, or of all source files below a directory. The path is relative to this crate.
@@ -23,7 +23,7 @@ fn sources(path: impl AsRef<Path>) -> String {
     }
 }
 
-/// The string literal after one of the prefixes, with at most a word and a comma in between.
+/// Extracts the error reason from the text after a prefix. The reason is the first string literal.
 fn name_after(text: &str) -> Option<&str> {
     let (between, rest) = text.split_once('"')?;
     let name = rest.split('"').next()?;
@@ -53,7 +53,7 @@ fn all_reasons_in_the_servers_code_are_known() {
     assert_known(names);
 }
 
-/// Covers all documented reasons, including those that the server does not send at present.
+/// The server does not send all of these reasons at present.
 #[test]
 fn all_documented_reasons_have_a_code() {
     assert_known(["NotLeader", "NoLeader", "NoQuorum", "OutcomeUnknown", "Busy", "StorageFull", "NotReady"]);
@@ -63,7 +63,7 @@ fn all_documented_reasons_have_a_code() {
     assert_known(["ForeignCluster", "WrongNode", "Unreachable"]);
 }
 
-/// Rejections of the replicated state machine are sent under their own names.
+/// The server uses the name of a rejection as the error reason.
 #[test]
 fn all_rejections_of_the_state_machine_have_a_code() {
     let text = sources("../server/crates/fsm/src/state/records/rejection.rs");

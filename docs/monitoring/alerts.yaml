@@ -37,7 +37,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has been more than 100,000 log entries behind for 10 minutes"
-          action: "Check its disk and see the reason: elastickv-admin cluster status -o wide"
+          action: "Check the disk of the node, and look for the reason: elastickv-admin cluster status -o wide"
       - alert: ElastickvLeaderChangesOften
         expr: max by (job, group) (increase(elastickv_raft_term[15m])) > 5
         labels: {severity: warning}
@@ -49,7 +49,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "the write queue of {{ $labels.instance }} is half full; it rejects writes above 8,192"
+          summary: "the write queue of {{ $labels.instance }} is half full; the node rejects writes when more than 8,192 are waiting"
           action: "See which stage is slow: elastickv_write_stage_seconds"
       - alert: ElastickvSlowRequests
         expr: sum by (job, instance) (rate(elastickv_slow_requests_total[5m])) > 1
@@ -80,7 +80,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the wall clock of {{ $labels.instance }} has jumped by more than a second since the node started"
-          action: "Fix its time synchronization. No data is lost, but encryption operations may be refused"
+          action: "Fix the time synchronization of that machine. No data is lost, but encryption operations may be refused"
 
   - name: elastickv-encryption
     rules:
@@ -89,21 +89,21 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot decrypt some data: {{ $labels.reason }}"
-          action: "Find the affected rows and their key: elastickv-admin encryption status --verify"
+          action: "Find the affected rows and their encryption key: elastickv-admin encryption status --verify"
       - alert: ElastickvKeyNotOpen
         expr: elastickv_encryption_unopened_keys > 0
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot unwrap a data encryption key of the cluster"
-          action: "Test its KEK on that machine: elastickv-admin kms check URI"
+          action: "Test the KEK on that machine: elastickv-admin kms check URI"
       - alert: ElastickvSealsUnderOldKey
         expr: elastickv_encryption_seal_dek_id != on (instance, purpose) elastickv_encryption_active_dek_id
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} still encrypts with a replaced {{ $labels.purpose }} key"
-          action: "Check whether it can use the new key: elastickv-admin encryption status"
+          action: "Check whether the node can use the new key: elastickv-admin encryption status"
       - alert: ElastickvMembersDisagreeOnTheActiveKey
         expr: count by (job, purpose) (count_values by (job, purpose) ("key", elastickv_encryption_active_dek_id)) > 1
         for: 10m
@@ -115,7 +115,7 @@ groups:
         expr: elastickv_encryption_writes_per_dek > 3221225472
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has used three quarters of its nonces under key {{ $labels.key_id }}"
+          summary: "{{ $labels.instance }} has used three quarters of its nonces for key {{ $labels.key_id }}"
           action: "Rotate the key: elastickv-admin encryption rotate-dek --purpose storage (or raft)"
       - alert: ElastickvEpochsRunOut
         expr: elastickv_encryption_local_epoch > 65280
@@ -128,13 +128,13 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "unwrapping a key with the KEK takes {{ $labels.instance }} more than two seconds"
-          action: "Node starts and key rotations are delayed. Test the KEK: elastickv-admin kms check URI"
+          summary: "{{ $labels.instance }} needs more than two seconds to unwrap a key with the KEK"
+          action: "This delays the startup of nodes and the rotation of keys. Test the KEK: elastickv-admin kms check URI"
       - alert: ElastickvKekCallsFail
         expr: sum by (job, instance, provider) (increase(elastickv_encryption_kek_call_seconds_count{outcome=~"unavailable|failed"}[10m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "calls of {{ $labels.instance }} to its KEK ({{ $labels.provider }}) fail"
+          summary: "{{ $labels.instance }} gets errors when it uses its KEK ({{ $labels.provider }})"
           action: "Do not restart nodes until this is fixed. Test the KEK on that machine: elastickv-admin kms check URI"
       - alert: ElastickvRewriteStands
         expr: elastickv_encryption_rewrite_remaining_rows > 0 and changes(elastickv_encryption_rewrite_rows_total[30m]) == 0
@@ -142,7 +142,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the rewrite on {{ $labels.instance }} has made no progress for half an hour"
-          action: "See what it waits for: elastickv-admin encryption rewrite status"
+          action: "See what the rewrite is waiting for: elastickv-admin encryption rewrite status"
       - alert: ElastickvGateRefused
         expr: increase(elastickv_encryption_gate_refusals_total[10m]) > 0
         labels: {severity: info}

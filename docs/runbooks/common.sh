@@ -1,11 +1,11 @@
 # shellcheck shell=sh
 # Functions shared by the runbooks. This file is sourced, not executed.
 #
-# Runbooks are idempotent: they read the state of the cluster, do what is missing, and exit with the status of the
-# first failed command. They use exit statuses and JSON fields (`--query`), and never parse text output.
+# Runbooks are idempotent: they read the state of the cluster and run only the missing steps. They use exit statuses and
+# JSON fields (`--query`), and never parse text output.
 #
 #   ELASTICKV_ENDPOINT  addresses of members: HOST:PORT,HOST:PORT
-#   EK_ADMIN            command to use instead of elastickv-admin, for example a script that adds certificates or a token
+#   EK_ADMIN            command to use instead of elastickv-admin, such as a script that adds certificates or a token
 #   EK_NODE             command that stops and starts nodes, see README.md
 #   EK_PATIENCE         how long to wait for a node (default 10m)
 #   EK_REWRITE_PATIENCE how long to wait for a rewrite (default 24h)
@@ -15,7 +15,7 @@
 : "${EK_PATIENCE:=10m}"
 : "${EK_REWRITE_PATIENCE:=24h}"
 : "${EK_REASON:=runbook $(basename "$0" .sh)}"
-# Set by the runbook to the expected cluster name.
+# The runbook sets this variable to the expected cluster name.
 : "${cluster:=}"
 
 # Prints the help of the runbook: its lines that start with "#:".
@@ -37,7 +37,7 @@ say() {
     printf '%s: %s\n' "$(basename "$0" .sh)" "$*" >&2
 }
 
-# refuse REASON: exits before the next change.
+# refuse REASON: prints the reason and exits with status 3.
 refuse() {
     say "refused: $*"
     exit 3
@@ -59,17 +59,18 @@ ask() {
     [ -z "$answer" ] || printf '%s\n' "$answer"
 }
 
-# change COMMAND...: changes the cluster, after checking its name, and records the reason.
+# change COMMAND...: runs a command that changes the cluster. Passes the expected cluster name and the reason.
 change() {
     ek "$@" --expect-cluster "$cluster" --reason "$EK_REASON"
 }
 
-# step COMMAND...: like change, for irreversible steps. Has no effect if the step is already done.
+# step COMMAND...: like `change`, but adds --yes to confirm an irreversible step.
 step() {
     change "$@" --yes
 }
 
-# again change|step COMMAND...: retries after a lost leader, a conflict or a lost response, up to five attempts.
+# again FUNCTION COMMAND...: calls `change` or `step` up to five times. Retries if there is no leader (exit status 5),
+# after a conflict (11), and after a lost response (13).
 again() {
     tries=0
     while :; do
@@ -85,7 +86,7 @@ again() {
     done
 }
 
-# gate STEP: waits up to 5 seconds until the preflight checks pass, because members may have just started.
+# gate STEP: waits up to 5 seconds for the preflight checks of STEP to pass. They can fail briefly after a restart.
 gate() {
     tries=0
     while [ "$tries" -lt 5 ]; do
@@ -97,7 +98,7 @@ gate() {
     done
 }
 
-# await CONDITION...: waits for each condition; exit status 8 on timeout.
+# await CONDITION...: waits for each condition. Fails with exit status 8 after a timeout.
 await() {
     for condition in "$@"; do
         ek cluster wait --for "$condition" --deadline "$EK_PATIENCE"
@@ -110,7 +111,7 @@ right_cluster() {
     [ "$found" = "$cluster" ] || refuse "this is the cluster $found, not $cluster"
 }
 
-# no_pause: refuses if a rewrite is paused, because the runbook would wait for it forever.
+# no_pause: exits if the job that re-encrypts old data (the rewrite) is paused. The runbook would wait for it forever.
 no_pause() {
     job=$(ask /data/job/state encryption rewrite status) || return
     [ "$job" != paused ] || refuse "a rewrite is paused; run '$EK_ADMIN encryption rewrite resume' or 'cancel'"
@@ -126,10 +127,10 @@ right_directory() {
     found=$(of_directory "$1" cluster_name)
     [ "$found" = "$cluster" ] || refuse "$1 belongs to the cluster $found, not $cluster"
     found=$(of_directory "$1" node_name)
-    [ "$found" = "$2" ] || refuse "$1 is that of the node $found, not of $2"
+    [ "$found" = "$2" ] || refuse "$1 belongs to the node $found, not $2"
 }
 
-# other_owner PATH: if run as root, prints the owner of the path unless that is root.
+# other_owner PATH: prints the owner of PATH. Prints nothing if root owns PATH, or if the script does not run as root.
 other_owner() {
     [ "$(id -u)" -eq 0 ] || return 0
     row=$(ls -ld "$1") || return
@@ -147,16 +148,16 @@ leader() {
     ask /data/leader cluster status
 }
 
-# of NAME PATH COMMAND...: prints the row that starts with NAME, without NAME.
+# of NAME PATH COMMAND...: runs `ask PATH COMMAND...`, finds the line that starts with NAME, and prints the rest of it.
 of() {
     word=$1
     shift
-    # No pipe: it would hide the exit status of ask.
+    # A pipe would hide the exit status of `ask`, so the output goes into a variable first.
     rows=$(ask "$@") || return
     printf '%s\n' "$rows" | awk -v word="$word" '$1 == word { sub(/^[^ ]+ /, ""); print }'
 }
 
-# signals_end_it: makes signals exit the script, so that its EXIT trap runs.
+# signals_end_it: turns a signal into a normal exit, so that the EXIT trap runs.
 signals_end_it() {
     trap 'exit 129' HUP
     trap 'exit 130' INT
@@ -170,8 +171,8 @@ in_order() {
         awk '{ print ($2 == "learner" ? 1 : $3 == "leader" ? 3 : 2), $1 }' | sort | awk '{ print $2 }'
 }
 
-# all_in_service start SETTING...: starts members that do not answer and undrains drained ones. An interrupted run may
-# have left them in this state, and this run would wait for them until it times out.
+# all_in_service start SETTING...: starts stopped members and undrains drained members. An interrupted run may have left
+# members stopped or drained. Without this step, the runbook would wait for them until it times out.
 all_in_service() {
     rows=$(ask '/data/members/*/{name,answered,draining}' cluster status) || return
     silent=$(printf '%s\n' "$rows" | awk '$2 == "false" { print $1 }')
@@ -185,8 +186,8 @@ all_in_service() {
     [ -z "$silent$drained" ] || await ready
 }
 
-# restarted NAME SETTING...: drains and restarts a member while all others are ready, and waits until it is ready
-# again. If the script ends early, the member is undrained.
+# restarted NAME SETTING...: drains and restarts the member NAME. Before and after the restart, waits until all members
+# are ready. If the script is interrupted, `put_back` undrains the member.
 restarted() {
     await ready
     restarting=$1
@@ -210,7 +211,7 @@ put_back() {
     exit "$ended"
 }
 
-# in_sync NAME: checks that the sidecar of the member matches the state of the leader.
+# in_sync NAME: checks that the member's sidecar (its file of encryption keys) matches the state of the leader.
 in_sync() {
     sidecar=$(of "$1" '/data/members/*/{name,sidecar}' encryption status) || return
     [ "$sidecar" = in-sync ] && return

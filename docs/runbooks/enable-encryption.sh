@@ -1,14 +1,14 @@
 #!/bin/sh
 #: enable-encryption.sh CLUSTER
 #:
-#: Encrypts a running cluster: new values, new log entries, and then all old data. The cluster stays available. First
-#: start every node with --encryption-enabled and the same --kek.
+#: Encrypts a running cluster: first new values, then new log entries, then all old data. The cluster stays available.
+#: Before you run the script, start every node with --encryption-enabled and the same key encryption key (--kek).
 #:
 #: The runbook can be repeated at any time.
 #:
 #: Exit status:
 #:   3  a member failed the preflight checks; the output shows which one and why
-#:   8  the rewrite of old data took longer than EK_REWRITE_PATIENCE; it continues in the background
+#:   8  encrypting the old data took longer than EK_REWRITE_PATIENCE; it continues in the background
 set -eu
 . "$(dirname "$0")/common.sh"
 arguments 1 "$@"
@@ -21,8 +21,8 @@ again step encryption enable-storage-envelope --deadline "$EK_PATIENCE"
 gate raft-envelope
 again step encryption enable-raft-envelope --deadline "$EK_PATIENCE"
 
-# If a rewrite is already running (exit status 11), wait for it and start another one, because the log may contain
-# plaintext that was written after it started. If nothing is left to do, the new one ends at once.
+# A rewrite encrypts the old data. Exit status 11 means that an earlier rewrite is still running. That rewrite may miss
+# plaintext that was logged after it began. So wait until it ends, and then start a new rewrite.
 while :; do
     ended=0
     change encryption rewrite --deadline "$EK_REWRITE_PATIENCE" || ended=$?

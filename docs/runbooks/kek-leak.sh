@@ -1,11 +1,11 @@
 #!/bin/sh
 #: kek-leak.sh CLUSTER NEW_KEK OLD_KEK
 #:
-#: Use this after a key encryption key (KEK) has leaked. It replaces the KEK (kek-rotation.sh), and then every DEK
-#: that was wrapped with the old one (rotate.sh), because anyone with the old KEK and an old disk or backup can unwrap
-#: the DEKs.
+#: Use this runbook after a key encryption key (KEK) has leaked. Anyone with that KEK and an old disk or backup can
+#: unwrap the data encryption keys (DEKs). So the runbook first replaces the KEK (kek-rotation.sh), and then replaces
+#: every old DEK (rotate.sh).
 #:
-#: Old backups and disks can still be read with the old KEK. Destroy them.
+#: Old backups and disks can still be read with the old KEK. Destroy these backups and disks.
 set -eu
 . "$(dirname "$0")/common.sh"
 arguments 3 "$@"
@@ -13,7 +13,7 @@ cluster=$1
 here=$(dirname "$0")
 right_cluster
 
-# Log index of the last rewrap.
+# Prints the log index of the last `encryption rewrap-deks`, which encrypts the DEKs with a new KEK.
 wrapped_at() {
     history=$(ask '/data/operations/*/{kind,state,ended_index}' encryption history --limit 200) || return
     printf '%s\n' "$history" | awk '$1 == "rewrap-deks" && $2 == "done" { print $3; exit }'
@@ -28,7 +28,8 @@ for key in $before; do
     "$here/rotate.sh" "$cluster" "$key"
 done
 say "all old DEKs are retired; create a new backup and destroy the old ones"
-# Otherwise an earlier run replaced the KEK, or the arguments were swapped and the "old" KEK is the one in use.
+# The user may have swapped NEW_KEK and OLD_KEK by mistake. OLD_KEK is then the KEK in use, and must not be destroyed.
+# So the script says "destroy" only if it has really replaced the KEK.
 if [ "$wrapped" != "$was" ]; then
     say "destroy $3"
 else

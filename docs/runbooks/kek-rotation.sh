@@ -1,14 +1,16 @@
 #!/bin/sh
 #: kek-rotation.sh CLUSTER NEW_KEK OLD_KEK
 #:
-#: Replaces the key encryption key (KEK): restarts every node with both KEKs, rewraps all DEKs, and restarts every
-#: node with the new KEK only. NEW_KEK and OLD_KEK are URIs such as file:/etc/elastickv/kek-2. This machine must be
-#: able to read the new KEK. Keep the old KEK as long as a backup needs it (elastickv-admin backup needs-keys).
+#: Replaces the key encryption key (KEK). The script restarts every node with both KEKs. It then wraps (encrypts) all
+#: data encryption keys (DEKs) with the new KEK. Finally, it restarts every node without the old KEK. NEW_KEK and
+#: OLD_KEK are URIs such as file:/etc/elastickv/kek-2. This machine must be able to read the new KEK. Keep the old KEK
+#: as long as a backup needs it (elastickv-admin backup needs-keys).
 #:
-#: If an alias in a KMS was moved, NEW_KEK is the alias, and OLD_KEK is the URI with the permanent id of the old key.
+#: In a key management service (KMS), you can also replace the KEK by pointing its alias to a new key. In that case,
+#: NEW_KEK is the alias, and OLD_KEK is a URI with the permanent id of the old key.
 #:
 #: The runbook can be repeated; it restarts only nodes that need it. The last line of the output names the KEK in use.
-#: Read it before you destroy a KEK.
+#: Read this line before you destroy a KEK.
 #:
 #: Exit status:
 #:   3   both KEKs are the same
@@ -18,12 +20,12 @@ set -eu
 arguments 3 "$@"
 cluster=$1 new=$2 old=$3
 right_cluster
-# A label is "VERSION KEY". In a KMS, the version identifies only the URI, and the key is the permanent id.
+# A label has two words: "VERSION KEY". For a KEK in a KMS, VERSION is derived from the URI, and KEY is the key's id.
 label=$(ask '/data/kek/{version,key}' kms check "$new")
-# This machine may be unable to read the old KEK.
+# If this machine cannot read the old KEK, its label stays empty.
 old_label=$(ask '/data/kek/{version,key}' kms check "$old" 2>/dev/null) || old_label=""
 version=${label%% *} was=${old_label%% *}
-# The version also matches for a copy of a file. The permanent id also matches for an alias.
+# Refuse if both URIs lead to the same KEK. For files, VERSION is then equal. For a KMS key and its alias, KEY is equal.
 [ "$version" != "$was" ] || refuse "both are the same wrapping key"
 case $new in
 file:* | env:*) ;;
@@ -41,13 +43,13 @@ with() {
     of "$1" '/data/members/*/{name,kek/version,previous_kek/version}' encryption status
 }
 
-# With both KEKs, a member can start no matter which one wrapped its DEKs.
+# Pass both KEKs, because the DEKs of a stopped member may be wrapped with either KEK.
 all_in_service start --kek "$new" --kek-previous "$old"
 changed=""
 others=$(other_labels)
 
-# prepared VERSION PREVIOUS_VERSION: whether a member has the new KEK, and also the old one if a DEK needs it. After
-# an alias was moved, a member has the new version without a restart.
+# prepared VERSION PREVIOUS_VERSION: succeeds if a member needs no restart. The member must have the new KEK. While some
+# DEKs still use the old KEK, the member must also have the old KEK as --kek-previous.
 prepared() {
     [ "$1" = "$version" ] || return 1
     [ -n "$others" ] || return 0
@@ -72,7 +74,7 @@ if [ -n "$others" ]; then
     [ -z "$others" ] || refuse "a DEK is not wrapped with the new KEK; see '$EK_ADMIN encryption keys list'"
 fi
 
-# Old logs and snapshots may still need the old KEK (warning EK-1509). This is known only if all members answer.
+# Old logs and snapshots may still need the old KEK (warning EK-1509). All members must answer this check.
 needed() {
     codes=$("$EK_ADMIN" --progress off --query '/warnings/*/code' encryption status) || return
     case $codes in *EK-1509*) echo yes ;; esac
@@ -81,7 +83,7 @@ old_is_needed=$(needed)
 if [ -n "$old_is_needed" ]; then
     change cluster snapshot --all --purge
     old_is_needed=$(needed)
-    [ -z "$old_is_needed" ] || refuse "the old KEK is still needed; '$EK_ADMIN encryption status' shows by which member"
+    [ -z "$old_is_needed" ] || refuse "the old KEK is still needed; '$EK_ADMIN encryption status' names the member"
 fi
 
 order=$(in_order)
@@ -95,7 +97,7 @@ for name in $order; do
         ;;
     esac
 done
-# If the arguments were swapped, there is nothing to change either, and NEW_KEK is the KEK in use.
+# The user may have swapped NEW_KEK and OLD_KEK by mistake. So the last line of output always names the KEK to keep.
 if [ -n "$changed" ]; then
     say "$cluster no longer needs $old, but older backups do"
 else

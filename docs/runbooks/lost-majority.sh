@@ -1,18 +1,18 @@
 #!/bin/sh
 #: lost-majority.sh CLUSTER KEK NODE ADDRESS DATA_DIR SURVIVOR...
 #:
-#: Creates a new cluster from the remaining members after the data of a majority was lost, and starts its first node.
+#: Use this runbook if a majority of the voters has lost its data. It creates a new cluster and starts the first node.
 #: CLUSTER is the name of the lost cluster; the new one gets the same name. KEK is the URI of the key encryption key of
-#: the lost cluster, or - if it had no keys. NODE, ADDRESS and DATA_DIR describe the new node. Each SURVIVOR is the data
-#: directory of a stopped member, or a copy of it, on this machine. Run this as the user of the node, and set
-#: ELASTICKV_ENDPOINT to ADDRESS.
+#: the lost cluster. Pass "-" if that cluster had no keys. NODE, ADDRESS and DATA_DIR describe the new node. Stop the
+#: remaining members and copy their data directories to this machine. Each SURVIVOR is one of these directories. Run the
+#: script as the user that will run the node, and set ELASTICKV_ENDPOINT to ADDRESS.
 #:
-#: Acknowledged writes that only the lost members had are lost. To see what is missing, run
-#: 'elastickv-admin recover SURVIVOR... --dry-run' first.
+#: Acknowledged writes can be lost if no remaining member has them. To see which members are missing, first run
+#: 'elastickv-admin recover SURVIVOR... --dry-run'.
 #:
 #: Exit status:
 #:   3   DATA_DIR belongs to another node or to the lost cluster
-#:   12  the KEK does not match
+#:   12  KEK is not the key of the lost cluster
 set -eu
 . "$(dirname "$0")/common.sh"
 arguments 6 "$@"
@@ -21,7 +21,7 @@ shift 5
 [ "$kek" != - ] || kek=""
 
 if [ -e "$data_dir/identity.json" ]; then
-    # identity.json is written last. So the recovery is already complete, or the directory belongs to another node.
+    # `recover` writes identity.json last. If the file names the new node, an earlier run has finished the recovery.
     right_directory "$data_dir" "$name"
     [ "$(of_directory "$data_dir" cluster_id)" != "$(of_directory "$1" cluster_id)" ] ||
         refuse "$data_dir belongs to the lost cluster; use a new directory"

@@ -2,12 +2,13 @@
 #: lost-sidecar.sh CLUSTER NODE DATA_DIR
 #: lost-sidecar.sh --offline CLUSTER NODE DATA_DIR
 #:
-#: Recreates the sidecar (encryption/keys.json) of a node that does not start because of it (SidecarMissing,
-#: SidecarDamaged, SidecarBehindRaftLog). Run it on the machine of the node, as root or as the user of the node. The
-#: sidecar is recreated from the store of the node or from the leader. The old file is kept next to it.
+#: Recreates the sidecar (encryption/keys.json), which holds the encryption keys of a node. Use the script if a node
+#: fails with SidecarMissing, SidecarDamaged or SidecarBehindRaftLog. Run it on the machine of the node, as root or as
+#: the user that runs the node. The keys come from the store of the node or from the leader. The old sidecar is kept
+#: next to the new one.
 #:
-#: --offline uses only the data directory of the node. Use it if there is no leader because most or all nodes are
-#: down. Run it on each node that lost its sidecar, then start the other nodes.
+#: --offline uses only the data directory of the node. Use this option if the cluster has no leader because too many
+#: nodes are down. Run the script on each node that lost its sidecar, then start the other nodes.
 #:
 #: Exit status:
 #:   3  parts of the data directory were restored from an old copy; use replace-node.sh instead
@@ -22,7 +23,7 @@ fi
 arguments 3 "$@"
 cluster=$1 name=$2 data_dir=$3
 
-# resync OPTION...: recreates the sidecar as the user of the node, who must be able to read it.
+# resync OPTION...: recreates the sidecar. Runs as the user of the node, so that the node can read the new file.
 resync() {
     owner=$(other_owner "$data_dir/identity.json") || return
     set -- "$EK_ADMIN" "$@" encryption resync-sidecar --data-dir "$data_dir"
@@ -34,8 +35,8 @@ resync() {
 # explain_no_leader STATUS: explains what to do if there is no leader (exit status 5).
 explain_no_leader() {
     [ "$1" -eq 5 ] || exit "$1"
-    say "there is no leader, which is needed to check the recorded starts of $name"
-    say "if the cluster cannot elect one without $name, run: $0 --offline $cluster $name $data_dir"
+    say "cannot check the earlier registrations of $name, because there is no leader"
+    say "if the cluster cannot elect a leader without $name, run: $0 --offline $cluster $name $data_dir"
     exit 5
 }
 

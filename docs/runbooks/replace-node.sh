@@ -1,9 +1,9 @@
 #!/bin/sh
 #: replace-node.sh CLUSTER OLD NEW ADDRESS
 #:
-#: Replaces the node OLD by the node NEW. NEW is a name that was never used in this cluster. ADDRESS is where the
-#: other members can reach it. The runbook starts the new node with --join, adds it as a learner, promotes it after it
-#: has caught up, and then removes the old node permanently. The old node may be down.
+#: Replaces the node OLD by the node NEW. NEW is a name that was never used in this cluster. ADDRESS is the address of
+#: the new node. The runbook starts the new node with --join, adds it as a learner, and promotes it after it has caught
+#: up. Then the runbook removes the old node permanently. The old node may be down.
 #:
 #: Exit status:
 #:   3  the cluster would lose its majority, or NEW is already a member with another address
@@ -11,7 +11,7 @@ set -eu
 . "$(dirname "$0")/common.sh"
 arguments 4 "$@"
 cluster=$1 old=$2 new=$3 address=$4
-[ "$new" != "$old" ] || refuse "$old can not take its own place: NEW must be a name that was never used"
+[ "$new" != "$old" ] || refuse "$old cannot replace itself: NEW must be a name that was never used"
 right_cluster
 
 part_of() {
@@ -21,15 +21,15 @@ part_of() {
 was=$(part_of "$old")
 is=$(part_of "$new")
 if [ -z "$is" ]; then
-    # With a mistyped OLD, the cluster would grow by one node instead.
+    # If OLD is mistyped, the script would add a node without removing one.
     [ -n "$was" ] || refuse "neither $old nor $new is a member"
     on_node "$new" start --join
     is=learner
 fi
-# The new node may not be ready for an invitation yet. If it is already a member, this only checks its address.
+# Retry, because the new node may still be starting. If an earlier run added it, this only verifies its address.
 again change cluster add-learner "$new" "$address" --deadline "$EK_PATIENCE"
-# The new node gets a vote only if the old one has a vote. If the old one is no longer a member, it was a learner or
-# was removed by someone else.
+# Promote the new node if the old node is a voter. If the old node is already removed, the script cannot know whether it
+# was a voter. The script then only tells the operator how to promote the new node.
 case "$is $was" in
 'learner voter')
     await "learner-caught-up=$new"

@@ -1,12 +1,12 @@
 #!/bin/sh
 #: rolling-upgrade.sh CLUSTER [BUILD]
 #:
-#: Restarts all members one by one while the cluster stays available: learners first, the leader last. Install the new
-#: version on every machine first. BUILD is the new build as shown by `elastickv-admin cluster status -o wide`. If you
-#: give it, members that already run it are skipped, so an interrupted run can be continued.
+#: Restarts all members one by one while the cluster stays available: learners first, the leader last. Before you run
+#: the script, install the new version on every machine. BUILD is the id of the new build, as in
+#: `elastickv-admin cluster status -o wide`. The script skips members that already run BUILD.
 #:
-#: Members that are stopped or drained, for example by an interrupted run, are started and undrained first. A member
-#: is restarted only while all others are ready.
+#: An interrupted run may leave members stopped or drained. The script first starts and undrains these members. Before
+#: each restart, the script waits until all members are ready.
 #:
 #: Exit status:
 #:   8  some members were not ready within EK_PATIENCE
@@ -20,7 +20,7 @@ build_of() {
     of "$1" '/data/members/*/{name,build/sha}' cluster status
 }
 
-# wanted NAME: succeeds if BUILD was given and the member runs it.
+# wanted NAME: succeeds if BUILD was given and the member runs that build.
 wanted() {
     [ -n "$build" ] || return 1
     runs=$(build_of "$1") || exit

@@ -1,13 +1,13 @@
 #!/bin/sh
 #: rotate.sh CLUSTER KEY_ID
 #:
-#: Replaces a data encryption key (DEK): rotates it, encrypts its data again under the new one, and retires it. List
-#: the keys with `elastickv-admin encryption keys list`. If the runbook is repeated with the same KEY_ID, it does not
-#: rotate twice.
+#: Replaces a data encryption key (DEK). The runbook creates a new DEK, encrypts the data with it, and retires the old
+#: DEK. List the keys with `elastickv-admin encryption keys list`. If the runbook is repeated with the same KEY_ID, it
+#: does not rotate twice.
 #:
 #: Exit status:
-#:   3  the key is still needed, for example by a running backup, or a member does not answer; the output shows the reasons
-#:   8  the rewrite took longer than EK_REWRITE_PATIENCE; it continues in the background
+#:   3  a member does not answer, or the DEK is still needed (for example by a running backup); see the output
+#:   8  encrypting the old data again took longer than EK_REWRITE_PATIENCE; it continues in the background
 set -eu
 . "$(dirname "$0")/common.sh"
 arguments 2 "$@"
@@ -34,8 +34,8 @@ in_use() {
     case $state in *' active' | *' installed') ;; *) return 1 ;; esac
 }
 
-# If the response to a rotation was lost, the state of the key shows whether it happened. If the key is only
-# installed, the first rotation activates it and the second one replaces it.
+# Rotate until the key is no longer in use. The loop checks the state of the key, because a response can get lost. A key
+# in the state "installed" is not active yet. One rotation activates that key, and a second one replaces it.
 tries=0 ended=0
 while in_use; do
     if [ "$tries" -ge 5 ]; then
@@ -45,7 +45,7 @@ while in_use; do
     tries=$((tries + 1)) before=$state ended=0
     change encryption rotate-dek --purpose "${state% *}" || ended=$?
     case $ended in 0 | 5 | 8 | 11 | 13) ;; *) exit "$ended" ;; esac
-    # Wait for the change to become visible, because another rotation would be one too many.
+    # Wait until the new state is visible. With the old state, the loop would rotate a second time.
     for _ in 1 2 3 4 5; do
         state=$(state_of "$key")
         [ "$state" = "$before" ] || break

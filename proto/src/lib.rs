@@ -1,7 +1,7 @@
 //! gRPC messages and services, generated from the `.proto` files.
 //!
-//! The compatible services have no package and live at the root of this crate; this project's own services are
-//! in [`v1`]. Messages carry users' keys and values, so none of them implements `Debug` by itself.
+//! The services for older clients have no protobuf package, and are at the root of this crate. The newer services are
+//! in [`v1`]. No message derives `Debug`, because messages can contain user data.
 
 #![allow(clippy::all, missing_debug_implementations, reason = "generated")]
 
@@ -16,7 +16,7 @@ pub mod v1 {
     tonic::include_proto!("elastickv.v1");
 }
 
-/// The path by which the generated code of the compatible services refers to `v1` messages.
+/// The generated code at the crate root refers to `v1` messages as `elastickv::v1`.
 mod elastickv {
     pub use crate::v1;
 }

@@ -1,8 +1,8 @@
-//! `PreWriteRequest`, whose fields have two sets of numbers.
+//! A handwritten codec for `PreWriteRequest`, which has two wire formats.
 //!
-//! Clients number them from 2, as published. Earlier builds of this server numbered them from 1 and cannot decode
-//! anything else. Members therefore forward the message in the earlier form, so that `PreWrite` works on every member
-//! during a rolling upgrade. The first field on the wire tells the two forms apart.
+//! Clients use the published field numbers, which start at 2. Older builds of this server understand only field numbers
+//! that start at 1. During a rolling upgrade, a member may forward the request to an older build. So members always
+//! forward in the old format. If the decoder sees field number 1, the message has the old format.
 
 use bytes::{Buf, BufMut};
 use prost::DecodeError;
@@ -16,7 +16,7 @@ pub struct PreWriteRequest {
     pub mutations: Vec<Kv>,
     pub start_ts: u64,
     pub lock_ttl: u64,
-    /// Number the fields from 1. Set when a member forwards the request.
+    /// If true, the field numbers start at 1. A member sets this flag when it forwards the request.
     pub between_members: bool,
 }
 
@@ -25,7 +25,7 @@ impl PreWriteRequest {
         if self.between_members { 1 } else { 2 }
     }
 
-    /// The numeric fields after the mutations. Zero is the default and not encoded.
+    /// Returns `start_ts` and `lock_ttl` with their field numbers. A field is omitted if its value is zero.
     fn numeric_fields(&self) -> impl Iterator<Item = (u32, &u64)> {
         let fields = (self.first_field() + 1..).zip([&self.start_ts, &self.lock_ttl]);
         fields.filter(|(_, value)| **value != 0)
@@ -68,7 +68,7 @@ impl Message for PreWriteRequest {
 mod tests {
     use super::*;
 
-    /// One mutation with the key `k`, start timestamp 5, lock TTL 9 ms.
+    /// Both arrays encode one mutation of the key `k`, with start timestamp 5 and a lock TTL of 9 ms.
     #[test]
     fn both_field_numberings_round_trip() {
         let published = [0x12, 3, 0x12, 1, b'k', 0x18, 5, 0x20, 9];

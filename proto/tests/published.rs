@@ -1,4 +1,4 @@
-//! The compatible services keep the field numbers, types and JSON names that existing clients use.
+//! Checks that the services for older clients keep their published field numbers, types and JSON names.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 
 const PUBLISHED: &str = include_str!("published.txt");
-/// Types that only this server's extensions use.
+/// Types that this project has added. They are not in `published.txt`.
 const EXTENSION_TYPES: [&str; 2] = ["ReadConsistency", "RegisteredWriter"];
 const FIRST_EXTENSION_FIELD: i32 = 100;
 

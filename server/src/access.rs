@@ -1,23 +1,23 @@
 //! The access class of each RPC. An RPC that is not in the table is rejected.
 
-/// Set on requests that a node forwards. A forwarded request is not forwarded again.
+/// A node sets this header when it forwards a request. A forwarded request is not forwarded again.
 pub const FORWARDED_HEADER: &str = "x-elastickv-forwarded";
-/// The id of the cluster that the caller expects this node to belong to.
+/// The cluster id that the caller expects.
 pub const CLUSTER_HEADER: &str = "x-elastickv-cluster-id";
 /// Identifies a request in the logs of all nodes that handle it.
 pub const REQUEST_ID_HEADER: &str = "x-request-id";
-/// An RPC for operators that members may call, too.
+/// This RPC is meant for operators, but members may also call it.
 pub const SNAPSHOT_RPC: &str = "/elastickv.v1.Cluster/Snapshot";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AccessClass {
-    /// No authentication, and available at any time: health and reflection.
+    /// Health checks and reflection. They need no authentication and are always available.
     Open,
-    /// Any authenticated caller, at any time: the identity of a node.
+    /// RPCs that return the identity of a node. They need authentication and are always available.
     Known,
-    /// Only nodes.
+    /// RPCs that only other nodes may call.
     Peer,
-    /// Any authenticated caller: the state of the cluster.
+    /// RPCs that return the state of the cluster. Any authenticated caller may call them.
     State,
     Read,
     Write,
@@ -44,7 +44,7 @@ impl AccessClass {
     }
 }
 
-/// The access class of each RPC: the service, the class, and the RPCs of the service that are in this class.
+/// Each row has a service, an access class, and the names of the RPCs in that class.
 const CLASSES: &[(&str, AccessClass, &str)] = &[
     ("RawKV", AccessClass::Read, "RawGet RawLatestCommitTS RawScanAt"),
     ("RawKV", AccessClass::Write, "RawPut RawDelete"),

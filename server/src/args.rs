@@ -46,7 +46,7 @@ struct Cli {
 enum Command {
     /// Run the node (default).
     Run(Box<Flags>),
-    /// Run a single node for development, on loopback and ready for encryption.
+    /// Run a single node for development. It listens on loopback and has its own KEK.
     Dev(DevFlags),
     /// Inspect the settings without starting the node.
     #[command(subcommand)]
@@ -115,7 +115,7 @@ pub struct Flags {
     /// Address for /metrics, /healthz and /readyz, or "off" [default: off].
     #[arg(long, env = "ELASTICKV_HTTP_LISTEN", value_name = "HOST:PORT")]
     pub http_listen: Option<String>,
-    /// Certificate of this node (PEM); enables TLS, together with --tls-key, --tls-ca and --access-file.
+    /// Certificate of this node (PEM); TLS also requires --tls-key, --tls-ca and --access-file.
     #[arg(long, env = "ELASTICKV_TLS_CERT", value_name = "FILE")]
     pub tls_cert: Option<String>,
     /// Private key of the certificate; only its owner may have access to the file.
@@ -148,7 +148,7 @@ pub struct Flags {
     /// Log level: error, warn, info, debug, trace, or a filter such as elastickv_log=debug [default: info].
     #[arg(long, env = "ELASTICKV_LOG_LEVEL", value_name = "LEVEL")]
     pub log_level: Option<String>,
-    /// Log client requests that take longer than this; "off" disables it [default: 1s].
+    /// Log client requests that take longer than this; "off" logs none [default: 1s].
     #[arg(long, env = "ELASTICKV_SLOW_REQUEST", value_name = "DURATION")]
     pub slow_request: Option<String>,
     /// Interval between heartbeats of the leader [default: 150ms].
@@ -160,7 +160,8 @@ pub struct Flags {
     /// Take a snapshot and purge the Raft log after this many entries; 0 disables it [default: 500000].
     #[arg(long, env = "ELASTICKV_SNAPSHOT_ENTRIES", value_name = "N")]
     pub snapshot_entries: Option<String>,
-    /// Also take a snapshot when new entries reach this size, or the last snapshot's size if larger [default: 1GiB].
+    /// Also take a snapshot when the new log entries reach this size. If the last snapshot is larger, its size is the
+    /// limit instead [default: 1GiB].
     #[arg(long, env = "ELASTICKV_SNAPSHOT_LOG_SIZE", value_name = "SIZE")]
     pub snapshot_log_size: Option<String>,
     /// Number of Raft log entries to keep after a snapshot; --snapshot-log-size limits their size [default: 50000].
@@ -169,7 +170,7 @@ pub struct Flags {
     /// Free disk space below which writes are rejected [default: 256MiB].
     #[arg(long, env = "ELASTICKV_STORAGE_RESERVE", value_name = "SIZE")]
     pub storage_reserve: Option<String>,
-    /// Time for which old versions can be read before they are removed [default: 10m].
+    /// How long old versions stay readable before garbage collection removes them [default: 10m].
     #[arg(long, env = "ELASTICKV_GC_RETENTION", value_name = "DURATION")]
     pub gc_retention: Option<String>,
     /// Rows per second that garbage collection examines; 0 disables it [default: 50000].
@@ -181,23 +182,23 @@ pub struct Flags {
     /// Maximum number of connections; clients without a certificate can use at most half [default: 10000].
     #[arg(long, env = "ELASTICKV_MAX_CONNECTIONS", value_name = "N")]
     pub max_connections: Option<String>,
-    /// Prepare this node for encryption; the cluster decides what is encrypted. Requires --kek.
+    /// Allow this node to encrypt data; requires --kek. `elastickv-admin encryption` starts the encryption.
     #[arg(long, env = "ELASTICKV_ENCRYPTION_ENABLED")]
     pub encryption_enabled: bool,
-    /// Key encryption key (KEK), which encrypts the data encryption keys (DEKs): file:/path, a KMS URI (aws-kms://,
-    /// gcp-kms://, vault-transit://, azure-kv:// or pkcs11:), or env:NAME for tests.
+    /// Key encryption key (KEK), which encrypts the data encryption keys (DEKs). Use file:/path, env:NAME (for tests),
+    /// or a KMS URI (aws-kms://, gcp-kms://, vault-transit://, azure-kv://, pkcs11:).
     #[arg(long, alias = "kekUri", env = "ELASTICKV_KEK", value_name = "URI")]
     pub kek: Option<String>,
     /// The same as --kek file:PATH.
     #[arg(long = "kekFile", value_name = "PATH", conflicts_with = "kek", hide = true)]
     pub kek_file: Option<String>,
-    /// Previous KEK, while the KEK is being replaced; required until all DEKs are wrapped with the new KEK.
+    /// Old KEK during a KEK replacement; required until all DEKs are wrapped with the new KEK.
     #[arg(long, env = "ELASTICKV_KEK_PREVIOUS", value_name = "URI")]
     pub kek_previous: Option<String>,
     /// When this node becomes the leader, rotate all DEKs that were created before this node started.
     #[arg(long, env = "ELASTICKV_ROTATE_ON_STARTUP")]
     pub rotate_on_startup: bool,
-    /// Start even if this node has used all epochs of a DEK (each restart uses one); you must then rotate the DEK.
+    /// Start even if this node has reached the restart limit (the last epoch) of a DEK. You must then rotate the DEK.
     #[arg(long, env = "ELASTICKV_ACCEPT_EXHAUSTED_EPOCH")]
     pub accept_exhausted_epoch: bool,
     #[command(flatten)]
@@ -239,7 +240,7 @@ mod tests {
 
     use super::*;
 
-    /// Hides the flags for tests, and the subcommands, which have no manual pages.
+    /// Renders the manual page. The page omits the subcommands and the flags for tests.
     fn manual() -> Vec<u8> {
         let shown = |arg: clap::Arg| {
             let hidden = arg.is_hide_set() || arg.get_long().is_some_and(|flag| flag.starts_with("testing"));

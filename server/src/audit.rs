@@ -1,9 +1,9 @@
-//! The audit log. Each privileged call gets one line with its caller, address, operation id and result, but
-//! never its content.
+//! The audit log. Each privileged call is logged with its caller, address, operation id and result. The content of a
+//! call is never logged.
 //!
-//! If the caller gives a reason, the reason is logged, too. A write of user data is audited if its caller gives a
-//! reason. A call is logged even if its client disconnects, because the call may have had an effect. Streams are logged
-//! when they end.
+//! A caller can attach a reason to a call, and the reason is logged too. Writes of user data are logged only if they
+//! have a reason. A call is logged even if its client disconnects, because the call may have had an effect. Streams are
+//! logged when they end.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -39,8 +39,8 @@ pub fn authorize(
     authorized
 }
 
-/// Limits the log lines about unknown callers, so that these lines cannot fill the disk. Calls of known callers are
-/// always logged, including calls of nodes that the access file blocks.
+/// Rate-limits the log lines about unknown callers, so that these lines cannot fill the disk. Known callers are always
+/// logged. A node that the access file blocks is a known caller.
 fn may_log(authorizer: &Authorizer, refusal: &ErrorResponse) -> bool {
     if refusal.reason != "Unauthenticated" || refusal.facts.contains_key("actor") {
         return true;
@@ -58,7 +58,7 @@ pub fn log_rejected(caller: &Caller, refusal: &ErrorResponse) {
     write(&actor.to_string(), *address, path, request_id, &refusal.reason, "");
 }
 
-/// A call that was accepted. Its result is logged when it is known.
+/// An accepted call whose audit line is written as soon as the result is known.
 #[derive(Debug)]
 pub struct PendingAudit {
     /// `None` after the line was written.
@@ -70,7 +70,7 @@ impl PendingAudit {
         Self { caller: Some(caller) }
     }
 
-    /// An error has its status in the headers. A success has its status in the trailers.
+    /// Logs the gRPC status. The status is in the headers for an error, and in the trailers for a success.
     pub fn log_result(mut self, response: Response<Body>) -> Response<Body> {
         if let Some(code) = grpc_code(response.headers()) {
             self.write(&format!("{code:?}"));

@@ -25,7 +25,7 @@ use crate::startup::Startup;
 pub use assemble::{assemble, lock_data_dir};
 pub use bootstrap::create_or_join_cluster;
 
-/// The parts of a node that exist before its group is opened.
+/// The parts of a node that exist before its Raft group is opened.
 #[derive(Debug)]
 pub struct BootContext<'a> {
     config: &'a Config,

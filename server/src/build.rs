@@ -5,7 +5,7 @@ use elastickv_proto::v1;
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub const SHA: &str = env!("ELASTICKV_BUILD_SHA");
 
-/// The newest version of each format. A format has the name of its page in docs/formats.
+/// The newest version of each format. Each name refers to a page in docs/formats.
 pub const FORMATS: [(&str, u32); 11] = [
     ("identity", 1),
     ("raft-log", 1),

@@ -49,13 +49,13 @@ pub struct TlsSettings {
 /// How a new node gets its cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ClusterSetup {
-    /// It creates a cluster with one member.
+    /// The node creates a cluster with one member.
     Bootstrap,
-    /// It creates a cluster together with these nodes. The list contains the node itself.
+    /// The node creates a cluster together with these nodes. The list contains the node itself.
     BootstrapMembers(Vec<(NodeName, PeerAddress)>),
-    /// It waits for an invitation.
+    /// The node waits for an invitation.
     Join,
-    /// It must already belong to a cluster.
+    /// The node must already belong to a cluster.
     None,
 }
 
@@ -73,12 +73,12 @@ pub struct Config {
     pub listen: SocketAddr,
     pub advertise: PeerAddress,
     pub http_listen: Option<SocketAddr>,
-    /// `None` without authentication.
+    /// `None` if TLS and authentication are disabled.
     pub tls: Option<TlsSettings>,
     pub cluster_setup: ClusterSetup,
     pub log_format: LogFormat,
     pub log_level: String,
-    /// Client calls that take longer than this are logged. `None` disables this.
+    /// Client calls that take longer than this are logged. If `None`, no calls are logged as slow.
     pub slow_request: Option<Duration>,
     pub heartbeat_interval: Duration,
     pub election_timeout: Duration,
@@ -92,7 +92,7 @@ pub struct Config {
     pub request_timeout: Duration,
     pub max_connections: usize,
     pub encryption: EncryptionConfig,
-    /// Printed to standard output once the node serves.
+    /// A text to print to standard output when the node is ready.
     pub banner: Option<String>,
     pub settings: ServerSettings,
     pub testing: TestingSettings,

@@ -75,7 +75,7 @@ pub fn append_from_wire(request: v1::AppendRequest) -> Option<AppendCall> {
     })
 }
 
-/// A conflict has no details: it always refers to the `previous` entry of the request.
+/// Converts the answer to an append. A conflict needs no fields: it always refers to the request's `previous` entry.
 pub fn append_answer_to_wire(answer: AppendAnswer) -> v1::AppendResponse {
     use v1::append_response::Result as Wire;
     let result = match answer {

@@ -18,7 +18,7 @@ pub struct DevDirectory {
 }
 
 impl DevDirectory {
-    /// Creates the directory and a KEK in it, unless they exist.
+    /// Creates the directory and the KEK file if they are missing.
     pub fn prepare(dir: &Path) -> Result<Self, StopReason> {
         Self::create(dir).map_err(|error| {
             let what = format!("cannot prepare {}: {error}", dir.display());
@@ -39,8 +39,8 @@ impl DevDirectory {
         {
             return Err(io::Error::other(format!("it contains other files, such as {name}")));
         }
-        // If data exists, do not create a KEK: it could not decrypt that data. The node then reports that the KEK file
-        // is missing.
+        // Do not create a new KEK for existing data, because the new KEK could not decrypt that data. The node will
+        // report that the KEK file is missing.
         if !SystemFiles.exists(&kek)? && !SystemFiles.exists(&data_dir)? {
             elastickv_kek::file::generate(&kek, &*SystemRandom::shared()).map_err(io::Error::other)?;
         }
@@ -49,8 +49,8 @@ impl DevDirectory {
     }
 }
 
-/// The text to print once the node serves. Its commands name the endpoint, because the user's default
-/// may be a real cluster.
+/// The text to print when the node is ready. The example commands include `--endpoint`, because the user's default
+/// endpoint may be a real cluster.
 pub fn banner(dir: &Path, listen: &str, http_listen: &str) -> String {
     let (dir, admin) = (dir.display(), format!("elastickv-admin --endpoint {listen}"));
     format!(

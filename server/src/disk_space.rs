@@ -24,13 +24,13 @@ pub fn store_reserve(reserve: u64) -> u64 {
     reserve / 2
 }
 
-/// Free space in bytes below which deletes are rejected. This limit is higher than the store's reserve, because a
-/// committed entry that the store cannot apply blocks all later entries.
+/// Free space in bytes below which deletes are rejected. This limit is higher than the store's reserve, so that the
+/// store can still apply every accepted delete. An entry that cannot be applied would block all later entries.
 pub fn delete_floor(reserve: u64) -> u64 {
     store_reserve(reserve) + reserve / 8
 }
 
-/// Free space in bytes below which a compaction that frees space is cancelled.
+/// Free space in bytes below which even a compaction is cancelled.
 fn compaction_floor(reserve: u64) -> u64 {
     store_reserve(reserve) + reserve / 32
 }

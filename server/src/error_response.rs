@@ -1,5 +1,5 @@
-//! Converts errors to gRPC statuses. Each status has a reason in its `ErrorInfo` detail. Programs can rely on this
-//! reason.
+//! Converts errors to gRPC statuses. The `ErrorInfo` detail of each status contains a reason, such as "NotLeader".
+//! These reasons are stable, so programs can rely on them.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -23,13 +23,13 @@ use crate::convert::encryption;
 
 const DOMAIN: &str = "elastickv";
 const JUDGEMENT_TYPE_URL: &str = "type.googleapis.com/elastickv.v1.Judgement";
-/// A full queue is usually empty again after a few commits.
+/// The retry delay that is suggested to clients. A full write queue is usually empty again after a few commits.
 const RETRY_AFTER_MS: u64 = 20;
 
 #[derive(Debug)]
 pub struct ErrorResponse {
     pub code: Code,
-    /// The stable name of the error. The name can come from the replicated state, so this version may not know it.
+    /// The stable name of the error. It is not always a constant, because it can come from the replicated state.
     pub reason: Cow<'static, str>,
     pub message: String,
     pub facts: HashMap<String, String>,
@@ -168,7 +168,7 @@ impl ErrorResponse {
         }
     }
 
-    /// A value supplied by an older client is invalid. Nothing was proposed.
+    /// The error for an invalid value that an older client supplied. Nothing was proposed to Raft.
     pub fn supplied(error: SuppliedError) -> Self {
         let message = error.to_string();
         match error {

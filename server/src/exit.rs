@@ -1,4 +1,4 @@
-//! Exit codes and output to the terminal. Apart from this module, only the log writes to the terminal.
+//! Exit codes and terminal output. Only this module and the logger write to the terminal.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -13,7 +13,7 @@ pub enum ServerExitCode {
     Refused = 3,
     /// This node failed at runtime.
     Fault = 4,
-    /// The cluster refuses to register this node as a writer of its keys.
+    /// The cluster does not allow this node to encrypt data: it rejected the node's registration.
     Unregistered = 5,
 }
 

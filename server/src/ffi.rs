@@ -1,5 +1,4 @@
-//! The two things that the server needs from the C library and that have no safe interface. This is the only unsafe code
-//! of the project.
+//! Two uses of the C library that have no safe interface. This is the only unsafe code of the project.
 
 #![expect(unsafe_code, reason = "see the reason at each block")]
 
@@ -8,14 +7,14 @@ use std::ffi::{CString, c_int, c_void};
 /// Replaces `madvise` of the C library, so that the allocator can return freed pages while all memory is locked.
 ///
 /// The allocator returns pages with `MADV_DONTNEED`, which the kernel rejects for locked memory. Since Linux 5.18,
-/// `MADV_DONTNEED_LOCKED` does the same for locked memory. A page is locked again when it is next used.
+/// `MADV_DONTNEED_LOCKED` can discard locked pages. A page is locked again when it is next used.
 ///
 /// # Safety
 ///
 /// The contract is that of `madvise(2)`.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn madvise(address: *mut c_void, length: usize, advice: c_int) -> c_int {
-    // SAFETY: The arguments are those of the caller, and both kinds of advice discard the same pages.
+    // SAFETY: The caller's arguments are passed on. `MADV_DONTNEED_LOCKED` discards the same pages as `MADV_DONTNEED`.
     let succeeds = |advice: c_int| unsafe { libc::syscall(libc::SYS_madvise, address, length, advice) == 0 };
     match succeeds(advice) || (advice == libc::MADV_DONTNEED && succeeds(libc::MADV_DONTNEED_LOCKED)) {
         true => 0,
@@ -27,8 +26,8 @@ unsafe extern "C" fn madvise(address: *mut c_void, length: usize, advice: c_int)
 /// `/proc/PID/environ`.
 pub fn erase_variable(name: &str) {
     let Ok(name) = CString::new(name) else { return };
-    // SAFETY: `getenv` returns null or a writable string. The server never changes the list of variables, and it has
-    // finished reading this one. Only KMS clients read all variables, and they are first called later.
+    // SAFETY: `getenv` returns null or a writable string. The server never adds or removes variables, and it has
+    // finished reading this variable. Only the KMS clients read all variables, and they do not run yet.
     unsafe {
         let value = libc::getenv(name.as_ptr());
         if !value.is_null() {

@@ -67,7 +67,7 @@ async fn readyz(State(startup): State<Arc<Startup>>) -> impl IntoResponse {
     (StatusCode::SERVICE_UNAVAILABLE, lines)
 }
 
-/// Requires the same permissions as the status of the cluster.
+/// Callers need the same permissions as for reading the cluster status.
 async fn metrics(
     State(startup): State<Arc<Startup>>,
     ConnectInfo(info): ConnectInfo<ConnectionInfo>,

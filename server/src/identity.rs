@@ -19,7 +19,8 @@ pub struct ClusterIdentity {
     pub name: ClusterName,
 }
 
-/// For each group whose old log entries are plaintext: the index that the first snapshot of a new node must include.
+/// For each group, the minimum index of a new node's first snapshot. The entries up to this index are plaintext, so the
+/// node must not receive them as log entries.
 pub type RequiredSnapshots = BTreeMap<GroupId, LogIndex>;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -90,8 +91,8 @@ impl LocalIdentity {
         self.record.lock().begins_with.iter().filter_map(entry).collect()
     }
 
-    /// Joins a cluster permanently. A repeated call can increase the required indexes, but changes nothing else. This
-    /// is needed because the cluster may have been encrypted since the first invitation.
+    /// Joins a cluster permanently. A repeated call can only increase the indexes in `required`. They increase if
+    /// encryption was enabled after the first invitation.
     pub fn join(&self, cluster: &ClusterIdentity, required: &RequiredSnapshots) -> Result<(), JoinError> {
         let mut record = self.record.lock();
         if let Some((id, name)) = record.cluster.clone()
@@ -115,8 +116,8 @@ impl LocalIdentity {
     }
 }
 
-/// Fails if there is data but no identity: the file was lost, or a restore is unfinished. A new identity
-/// would turn the directory into another node.
+/// Fails if the directory has data but no identity file. Either the file was lost, or a restore is unfinished. Creating
+/// a new identity would assign the old data to a different node.
 fn check_not_orphaned(files: &SharedFiles, dir: &Path) -> Result<(), StopReason> {
     if datadir::is_restoring(&**files, dir)? {
         return Err(StopReason::refused(

@@ -1,5 +1,5 @@
-//! The data keys of a node that was started with encryption: unwrapping them, and registering the node as a
-//! writer.
+//! Manages the DEKs of a node that was started with encryption. Unwraps the DEKs, and registers the node as a writer (a
+//! node that may encrypt with them).
 
 mod opener;
 mod peers;
@@ -19,7 +19,7 @@ pub use opener::KeyOpener;
 pub use peers::KeyPeers;
 pub use writers::{WriterRegistrar, registration_rejected};
 
-/// The data keys, the KEKs that wrap them, and their background tasks.
+/// The DEKs, the KEKs that wrap them, and the background tasks for the keys.
 #[derive(Clone, Debug)]
 pub struct KeyManager {
     pub store: Arc<Keystore>,

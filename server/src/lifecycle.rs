@@ -1,5 +1,4 @@
-//! Connects the `lifecycle` crate to the groups and members of the cluster, and reports the state of this
-//! node.
+//! Connects the `lifecycle` crate, which runs encryption operations, to the Raft groups and members of the cluster.
 
 mod facts;
 mod groups;
@@ -16,8 +15,8 @@ use crate::node::Node;
 pub use facts::{capability, key_wraps, member_facts};
 pub use sidecars::sidecar_state;
 
-/// Starts the task that runs encryption operations while this node leads. `started_ms` is the start
-/// time of the process in Unix milliseconds.
+/// Starts the task that runs encryption operations while this node is the leader. `started_ms` is the start time of the
+/// process in Unix milliseconds.
 pub fn start(node: &Arc<Node>, started_ms: u64) -> Arc<Operations> {
     let operations = Operations::new(OperationsParts {
         cluster: node.clone(),

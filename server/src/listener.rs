@@ -1,9 +1,11 @@
 //! Listeners and authentication of callers.
 //!
-//! Without certificates, all callers are anonymous and may do everything. A node without certificates listens only on
-//! loopback, unless its operator accepts the risk. With certificates, all connections are encrypted. Members identify
-//! themselves with their certificates. Other callers use a certificate or a token that the access file lists.
-//! Permissions are checked for each call, so changes also apply to existing connections.
+//! If the node has no TLS certificate, all callers are anonymous and may do everything. The node then listens only on
+//! loopback, unless the operator sets `--allow-insecure`.
+//!
+//! With a certificate, all connections are encrypted. Members identify themselves with their certificates. Other
+//! callers use a certificate or a token that the access file lists. Permissions are checked for each call, so a changed
+//! access file also affects existing connections.
 
 mod accept;
 mod access_file;

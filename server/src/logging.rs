@@ -1,10 +1,10 @@
 //! Structured logs on standard error. The log level can be changed at runtime, for a limited time.
 //!
-//! Changes at runtime affect only this program's own modules. At their most verbose levels, libraries can log headers
-//! and frames, and with them tokens and user data. So libraries are never more verbose than `info`.
+//! A change at runtime can make only this program's own modules more verbose than `info`. At higher verbosity,
+//! libraries can log HTTP headers and frames, which contain tokens and user data.
 //!
-//! Each line contains the module that wrote it. Levels can be set per module, and `support-bundle` uses the module name
-//! to recognize lines of this program.
+//! Each line contains the name of the module that wrote it. Levels can be set per module. `support-bundle` uses the
+//! module name to recognize lines of this program.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,11 +19,11 @@ use tracing_subscriber::filter::LevelFilter;
 use crate::config::{Config, LogFormat};
 use crate::convert::millis;
 
-/// Levels of libraries. Most of their messages are only useful to their developers, and errors that matter are logged
-/// by this program. `lsm_tree::compaction` warns when a compaction waits for another one, which is normal.
+/// The log levels of libraries. They are quiet, because this program logs the important errors itself.
+/// `lsm_tree::compaction` warns whenever one compaction waits for another, although this wait is normal.
 const LIBRARY_LEVELS: &str =
     "openraft=error,h2=error,fjall=warn,lsm_tree=warn,lsm_tree::compaction=error,rustls=warn";
-/// The libraries that call a KMS can log tokens and keys. The configured level cannot enable them.
+/// The libraries that call a KMS can log tokens and keys. So their logging is always off, at any configured level.
 const SILENT_LIBRARIES: &str = "ureq=off,ureq_proto=off,reqsign=off";
 /// The names of all crates of this program begin with this.
 const OWN_PREFIX: &str = "elastickv";
@@ -57,7 +57,7 @@ struct LevelState {
     /// `None` if the configured level applies.
     level: Option<String>,
     until_ms: u64,
-    /// The number of changes, so that the timer of an earlier change does not revert a later change.
+    /// Counts the level changes. A timer resets the level only if no later change was made.
     changes: u64,
 }
 
@@ -90,7 +90,7 @@ impl Logs {
         }
     }
 
-    /// Changes the log level, until the time is over or the process ends. An empty level restores the configured level.
+    /// Changes the log level for `duration`, or until the process ends. An empty level restores the configured level.
     pub fn set(self: &Arc<Self>, level: &str, duration: Option<Duration>) -> Result<(), LevelError> {
         if let Some(duration) = duration.filter(|duration| *duration > MAX_DURATION) {
             return Err(LevelError::TooLong(duration));

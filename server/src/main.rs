@@ -45,8 +45,8 @@ use mimalloc::MiMalloc;
 use crate::args::ServerCommand;
 use crate::exit::ServerExitCode;
 
-/// Writes allocate memory on one thread and free it on another. The allocator of the C library uses a tenth of the CPU
-/// time for this pattern.
+/// A write request allocates memory on one thread and frees it on another thread. With this pattern, the allocator of
+/// the C library would use 10% of the CPU time.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 

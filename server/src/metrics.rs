@@ -1,5 +1,5 @@
-//! The Prometheus metrics of a node. Most of them are read from its state for each response. Counters and
-//! histograms are in [`crate::recorder`].
+//! The Prometheus metrics of a node. Most values are read from the node's state on each scrape. Counters and histograms
+//! are in [`crate::recorder`].
 
 mod encryption;
 

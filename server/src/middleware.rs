@@ -88,14 +88,15 @@ where
         let audit = is_audited.then(|| audit::PendingAudit::new(caller.clone()));
         request.extensions_mut().insert(caller.clone());
         let timer = RequestTimer::start(self.node.clone(), class, caller.clone());
-        // Only the original service was polled for readiness, so the original, not the clone, must handle the call.
+        // Only the original service was polled for readiness. So the original handles the call, and `self` keeps the
+        // clone.
         let clone = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, clone);
         Box::pin(async move {
             let result = inner.call(bounded(request, class)).await;
             timer.finish(result.as_ref().ok().map(Response::headers));
             result.map(|mut response| {
-                // Only an error has its status in the headers.
+                // The headers contain `grpc-status` only if the call has failed.
                 if !is_anonymous && !response.headers().contains_key("grpc-status") {
                     calls.lift_throttle();
                 }
@@ -118,7 +119,7 @@ where
     }
 }
 
-/// Keeps the charge alive until the response has ended.
+/// Keeps the memory charged to its budget until the response has ended.
 fn keep_charged<T>(_charge: &MemoryCharge, frame: T) -> T {
     frame
 }

@@ -1,4 +1,4 @@
-//! Replaces `testing.rs` in a release. It has the same interface, but no flags and no effect.
+//! Release builds use this module instead of `testing.rs`. It has the same interface, but no flags and no effect.
 
 use std::io;
 

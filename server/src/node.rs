@@ -27,7 +27,7 @@ use crate::recorder::MetricsRecorder;
 
 pub use readiness::NotReadyReason;
 
-/// Whether the node accepts requests. Shared with the proposer, which is created before the node.
+/// Whether the node accepts requests. This is a separate type, because the write path needs it before `Node` exists.
 #[derive(Debug, Default)]
 pub struct ServingState {
     serving: AtomicBool,
@@ -43,7 +43,7 @@ pub struct Node {
     /// `None` on a node without encryption.
     pub keys: Option<KeyManager>,
     pub coordinator: Coordinator,
-    /// The node's part of rewrite jobs, and its row counts.
+    /// Re-encrypts this node's rows during a rewrite job.
     pub rewriter: Arc<LocalRewriter>,
     pub row_counter: Arc<RowCounter>,
     pub space: Arc<DiskSpaceMonitor>,
@@ -101,7 +101,7 @@ impl Node {
         self.coordinator.group()
     }
 
-    /// If the invitation requires a first snapshot, the group rejects entries until it has received that snapshot.
+    /// Makes the group reject log entries until a snapshot has arrived, if the invitation to the cluster requires this.
     pub fn require_first_snapshot(&self) {
         if let Some(&min_index) = self.identity.required_snapshots().get(&self.group().group())
             && !SafetyRule::FirstSnapshot.is_disabled()

@@ -33,9 +33,9 @@ use connections::AppendRoute;
 pub use connections::PeerConnections;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// The member may have to call its KEK provider first.
+/// The timeout for a capability request. The member may have to call its KEK provider before it answers.
 const CAPABILITY_TIMEOUT: Duration = Duration::from_millis(2500);
-/// Larger batches of entries use the connection for bulk transfers.
+/// Appends above this size use the separate connection for bulk transfers.
 const BULK_APPEND_BYTES: usize = 256 << 10;
 /// A snapshot transfer fails if the receiver reads nothing for this long.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -56,8 +56,8 @@ pub struct Peers {
     pub connections: PeerConnections,
     /// The member that reported that this node was removed from the cluster.
     pub removed_by: Mutex<Option<String>>,
-    /// The member that called this node but expected another data directory, and the store id that it expected.
-    /// If this is set, another node has used this name before.
+    /// Set if a member called this node but expected another data directory. This means that another node has used this
+    /// node's name before. The values are the caller's name and the expected store id.
     pub predecessor: Mutex<Option<(String, StoreId)>>,
 }
 
@@ -104,7 +104,7 @@ impl Peers {
         self.wait_for_response(to, REQUEST_TIMEOUT, self.client(to)?.invite(request)).await.map(|_| ())
     }
 
-    /// Asks a member for the facts that the preflight checks need.
+    /// Asks a member for the information that the preflight checks of encryption operations need.
     pub async fn capability(
         &self,
         to: &Member,
@@ -114,7 +114,7 @@ impl Peers {
         self.wait_for_response(to, CAPABILITY_TIMEOUT, self.client(to)?.capability(request)).await
     }
 
-    /// Asks a member to register this node as a writer. Returns `None` if it does not lead.
+    /// Asks a member to register this node as a writer. Returns `None` if the member is not the leader.
     pub async fn register_writers(
         &self,
         to: &Member,
@@ -155,7 +155,7 @@ impl Peers {
         Ok(self.wait_for_response(to, timeout, client.key_wraps(request)).await?.keys)
     }
 
-    /// The caller must report the response with [`Self::check_response`]; otherwise the connection is replaced.
+    /// The caller must pass the response to [`Self::check_response`]. Otherwise, the connection is considered dead.
     fn client(&self, to: &Member) -> Result<PeerClient<Channel>, PeerError> {
         let channel = self.connections.for_request(&to.name, &to.address);
         channel.map(client).map_err(|reason| unreachable(to.name.as_str(), &to.address, reason))
@@ -267,8 +267,8 @@ impl Peers {
             self.check_response(to, response)?;
         }
         let install = v1::InstallSnapshotRequest { envelope: envelope(), vote, meta };
-        // Installing a snapshot can take very long, and no other snapshot can be installed meanwhile. If the connection
-        // breaks, the call ends.
+        // There is no timeout, because installing a snapshot can take very long. A retry could not start during the
+        // installation anyway. If the connection breaks, the call ends.
         let installed = self.check_response(to, bulk.install_snapshot(install).await)?;
         installed.vote.map(convert::vote_from_wire).ok_or_else(|| Self::malformed(to))
     }
@@ -287,8 +287,8 @@ async fn wait_while_transferring<T>(last_read: &Mutex<Instant>, call: impl Futur
     }
 }
 
-/// Streams the chunks of a snapshot, starting at an offset. Only the first chunk has the envelope. The next chunk is
-/// read when the previous one is being sent, and `last_read` records that time.
+/// Streams the chunks of a snapshot, starting at offset `from`. Only the first chunk has the envelope (the names of
+/// sender and receiver). `last_read` records when the transport last took a chunk.
 fn chunk_stream(
     mut envelope: Option<v1::Envelope>,
     id: SnapshotId,

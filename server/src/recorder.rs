@@ -1,4 +1,4 @@
-//! Records what happens, for metrics. Metrics that only show the current state are in [`crate::metrics`].
+//! Records events in counters and histograms. Metrics that only show the current state are in [`crate::metrics`].
 
 mod latency;
 mod stages;
@@ -30,12 +30,12 @@ pub struct MetricsRecorder {
     clock: SharedClock,
     kek_unwraps: Histogram,
     kek_calls: Family<[(&'static str, String); 3], Histogram>,
-    /// Unix time in milliseconds.
+    /// The time of the last successful KEK call, in Unix milliseconds.
     kek_last_success: Mutex<Option<u64>>,
     gate_refusals: Family<Label<&'static str>, Counter>,
     rewrite_rows: Counter,
     rewrite_bytes: Counter,
-    /// The progress of the rewrite in rows and bytes when it was last read.
+    /// The last recorded progress of the rewrite job, in rows and bytes.
     rewritten: Mutex<(u64, u64)>,
     /// The latency of client calls. Background work slows down if the latency rises.
     clients: ClientLatency,

@@ -1,8 +1,8 @@
 //! Repeats the authorization of long response streams.
 //!
 //! A stream can last for hours. In the meantime, its caller may lose a role, or the caller's certificate may expire. So
-//! the call is authorized again before a message is sent, at most once a second. If the call is not allowed anymore,
-//! the stream ends with the error.
+//! the node checks the authorization again before it sends a message, at most once per second. If the check fails, the
+//! stream ends with an error.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -34,8 +34,7 @@ pub fn is_client_stream(path: &str) -> bool {
     )
 }
 
-/// Returns the function that wraps the response body, or `None` if the response is not a stream or the node has no
-/// authentication.
+/// Returns a function that adds the repeated check to a response body. Returns `None` if no check is needed.
 pub fn revalidation(
     authorizer: &Arc<Authorizer>,
     class: AccessClass,
@@ -56,13 +55,13 @@ pub fn revalidation(
     Some(move |body| revalidated(body, clock, authorize))
 }
 
-/// Authorizes the call again while its response lasts. If the authorization fails, the stream ends with the error.
+/// Repeats the authorization while the body is streamed. If the authorization fails, the stream ends with the error.
 fn revalidated(
     body: Body,
     clock: SharedClock,
     authorize: impl Fn() -> Result<(), ErrorResponse> + Send + 'static,
 ) -> Body {
-    // If an error response has no body, its headers frame must also close the stream. Otherwise, some clients do not find its status.
+    // Do not wrap an empty body. Its headers frame must close the stream, or some clients do not find the error status.
     if body.is_end_stream() {
         return body;
     }
@@ -138,7 +137,7 @@ mod tests {
     fn all_streams_to_clients_are_authorized_again() {
         let mut count = 0;
         for (path, streams) in all_rpcs() {
-            // Streams between nodes end before a check would be due.
+            // Streams between nodes are so short that they need no second check.
             let is_peer_rpc = class_of(&path) == Some(AccessClass::Peer);
             assert_eq!(is_client_stream(&path), streams && !is_peer_rpc, "{path}");
             count += usize::from(is_client_stream(&path));

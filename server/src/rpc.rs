@@ -1,4 +1,4 @@
-//! The gRPC services, one file each, and what they share.
+//! The gRPC services and their shared helpers. Each service has its own file.
 
 mod admin;
 mod backup;

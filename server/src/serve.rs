@@ -36,7 +36,7 @@ use crate::startup::Startup;
 use crate::{boot, http, lifecycle, net, rpc, systemd};
 
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
-/// How long running calls may take to end after a signal to stop.
+/// How long a shutdown waits for running calls.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -53,8 +53,8 @@ pub fn run(config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     result
 }
 
-/// Keeps keys out of core dumps, and data keys out of swap. Memory is not locked for a TLS key, which is in a file
-/// anyway.
+/// Keeps all keys out of core dumps, and keeps DEKs out of swap. A TLS key may be swapped, because it is already stored
+/// on disk.
 fn protect_memory(has_data_keys: bool) {
     let memory = match has_data_keys {
         true => memory_protection::lock_memory().to_string(),
@@ -178,7 +178,7 @@ async fn grpc(
         };
     }
     let connections = Box::pin(listener.connections());
-    // With the listener closed, new clients are refused immediately and try another node.
+    // Close the listener, so that new clients are refused immediately and try another node.
     drop(listener);
     let (node, operations) = (runner.node.clone(), runner.operations.clone());
     let middleware_node = node.clone();

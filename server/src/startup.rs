@@ -1,8 +1,8 @@
 //! Answers requests while the node is starting.
 //!
 //! Startup can take a long time: the store applies missing entries from the log, and waits if the disk is full.
-//! Meanwhile, `/healthz` and `/readyz` work, and members learn the identity of this node and that it does not lead. All
-//! other calls are rejected with `NotReady`.
+//! Meanwhile, `/healthz` and `/readyz` work. Other members can ask for this node's identity, and they are told that
+//! this node is not the leader. All other calls are rejected with `NotReady`.
 
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -31,7 +31,7 @@ pub struct Startup {
     data_dir: PathBuf,
     storage_reserve: u64,
     node: OnceLock<Arc<Node>>,
-    /// What this node tells other members while it starts.
+    /// The information that this node gives to other members during its startup.
     starting: Mutex<Option<StartingNode>>,
     waiting: Mutex<Option<GroupWaitReason>>,
 }
@@ -59,8 +59,8 @@ impl Startup {
         *self.starting.lock() = Some(StartingNode { identity, encryption, start_info: None });
     }
 
-    /// From now on, members learn the load token of this process, and whether this node's store contradicts their
-    /// registrations.
+    /// From now on, this node reports the token that identifies its process. It also checks the writer registrations of
+    /// other members against its store.
     pub fn set_start_info(&self, start_info: StartInfo) {
         if let Some(node) = &mut *self.starting.lock() {
             node.start_info = Some(Arc::new(start_info));
@@ -99,7 +99,7 @@ impl Startup {
         let why = reasons.last().map_or("Starting", |reason| reason.name);
         let messages: Vec<_> = reasons.iter().map(|reason| reason.message.as_str()).collect();
         let mut text = format!("this node is not ready: {}", messages.join("; "));
-        // A starting node has no status that could show these numbers.
+        // Add the disk space to the error, because `cluster status` cannot show it for a starting node.
         if *self.waiting.lock() == Some(GroupWaitReason::DiskSpace)
             && let Ok(space) = SystemFiles.space(&self.data_dir)
         {
@@ -110,7 +110,7 @@ impl Startup {
         ErrorResponse::new(Code::Unavailable, "NotReady", text).with("why", why)
     }
 
-    /// Answers the calls between members that work while the node is starting. Rejects all other calls.
+    /// Answers the few member calls that are available during startup. Rejects all other calls.
     async fn answer(&self, request: Request<Body>) -> Response<Body> {
         let class = class_of(request.uri().path()).unwrap_or(AccessClass::Known);
         // Request ids are only assigned by a running node.

@@ -1,7 +1,7 @@
-//! Notifies systemd when the node has started and when it is stopping. The status text shows whether it is ready.
+//! Notifies systemd when the node has started and when it is stopping. The status text shows whether the node is ready.
 //!
-//! `READY=1` means only that the startup checks have passed, not that the node serves. A member serves only once a
-//! majority runs. `READY=1` must not wait for a majority, because systemd may start the nodes one by one.
+//! `READY=1` means only that the startup checks have passed. The node serves requests only when a majority of the
+//! voters is running. `READY=1` must not wait for a majority, because systemd may start the nodes one by one.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Settings and fault injection of test builds. A release is built with `no_testing.rs` instead.
+//! Settings and fault injection for test builds. Release builds use `no_testing.rs` instead.
 
 use std::io;
 use std::path::PathBuf;
@@ -29,16 +29,16 @@ pub struct TestingSettings {
     /// Disable one safety rule, to prove that a test notices it.
     #[arg(long = "testing-without", value_name = "RULE")]
     without: Option<DisabledRule>,
-    /// Directory for reached failpoints and for the actions to take at them.
+    /// Directory in which the node reports the failpoints that it reaches, and reads the action for each failpoint.
     #[arg(long = "testing-points-dir", value_name = "DIR")]
     points_dir: Option<PathBuf>,
     /// File to which each used nonce is written.
     #[arg(long = "testing-nonces-file", value_name = "FILE")]
     nonces_file: Option<PathBuf>,
-    /// First nonce counter of each start.
+    /// Initial value of the nonce counter.
     #[arg(long = "testing-first-nonce", value_name = "COUNTER")]
     first_nonce: Option<u32>,
-    /// File that tells when KEKs are unavailable.
+    /// File that controls when KEKs are unavailable.
     #[arg(long = "testing-kek-fault-file", value_name = "FILE")]
     kek_fault_file: Option<PathBuf>,
     /// Pretend not to support this format.
@@ -112,8 +112,8 @@ impl TestingSettings {
         Ok(files)
     }
 
-    /// Activates everything that applies to the whole process. The files of these settings belong to the test, so they
-    /// are not on the simulated disk.
+    /// Activates the settings that apply to the whole process. The files that these settings name belong to the test.
+    /// So they are on the real disk, not on the simulated disk.
     pub fn activate(&self) -> io::Result<()> {
         self.without.iter().flat_map(|rule| rule.safety_rules()).for_each(|rule| rule.disable());
         if let Some(dir) = &self.points_dir {
@@ -154,7 +154,7 @@ impl TestingSettings {
         let rule = match self.without {
             Some(DisabledRule::ReadValidation) => PlanningRule::ReadSets,
             Some(DisabledRule::Sessions) => PlanningRule::Idempotency,
-            // Timestamps of the wall clock may decrease.
+            // Without this rule, timestamps come from the wall clock and may decrease.
             Some(DisabledRule::Ceiling) => PlanningRule::Timestamps,
             Some(DisabledRule::StrictlyAbove) => PlanningRule::StrictlyAbove,
             Some(DisabledRule::KeyFloor) => PlanningRule::KeyFloor,

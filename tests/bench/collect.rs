@@ -1,7 +1,8 @@
-//! Disk usage and reads while all keys are overwritten repeatedly, with and without garbage collection.
+//! Measures disk usage and reads while all keys are overwritten repeatedly, with and without garbage collection.
 //!
-//! Both runs get the same writes at the same rate, in transactions with many keys. Reads are measured after
-//! each key has the configured number of versions, while the writes continue.
+//! There is one run with garbage collection and one without. Both runs write the same data at the same rate. The
+//! measurement of reads begins when each key has the configured number of versions. The writes continue during the
+//! measurement.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ const VALUE_BYTES: usize = 64;
 const KEYS_PER_TRANSACTION: u64 = 500;
 const WRITERS: u64 = 8;
 const READERS: usize = 8;
-/// One in this many errors is printed.
+/// One error in every 20 is printed.
 const PRINT_ERROR_ONE_IN: u64 = 20;
 
 #[derive(clap::Args, Clone, Debug, Serialize)]
@@ -46,7 +47,7 @@ pub struct CollectOptions {
     /// Rows to write per second while reads are measured
     #[arg(long, default_value_t = 20_000)]
     measured_pace: u64,
-    /// Seconds of measured reads
+    /// Seconds during which reads are measured
     #[arg(long, default_value_t = 30)]
     measured: u64,
     #[arg(long, default_value_t = 3)]
@@ -58,7 +59,6 @@ pub struct CollectOptions {
     medium: Medium,
 }
 
-/// The disk usage of one node.
 #[derive(Clone, Copy, Debug, Serialize)]
 struct Sample {
     seconds: f64,
@@ -107,7 +107,7 @@ pub async fn run(options: CollectOptions, file: &Path) -> Result<()> {
 
 async fn run_once(options: &CollectOptions, gc_rate: u64) -> Result<CollectionRun> {
     let config = elastickv::cluster_config(options.medium)?.nodes(options.nodes);
-    // The log is small enough to be truncated several times.
+    // Keep the log small, so that it is truncated several times.
     let config = config.setting("snapshot-log-size", "256MiB");
     let cluster = config.setting("gc-retention", "5s").setting("gc-rate", gc_rate).start().await?;
     let channel = elastickv::leader(&cluster).await?.client().channel();
@@ -145,7 +145,6 @@ async fn run_once(options: &CollectOptions, gc_rate: u64) -> Result<CollectionRu
     Ok(CollectionRun { curve, writes_failed: progress.failed.load(Ordering::Relaxed), reads })
 }
 
-/// Write at the current rate until the task is aborted.
 async fn write(channel: Channel, keys: u64, progress: Arc<WriteProgress>, seed: u64) {
     let mut random = StdRng::seed_from_u64(seed);
     let mut service = v1::txn_client::TxnClient::new(channel);

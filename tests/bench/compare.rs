@@ -16,7 +16,7 @@ use crate::report;
 use crate::store::StoreKind;
 
 const CLIENTS_PER_CONNECTION: usize = 16;
-/// Number of the leader's steps in the output. The file contains all.
+/// How many of the leader's steps are printed. The result file contains all steps.
 const SHOWN_STEPS: usize = 8;
 /// A round is repeated if the disk speed changes by more than this factor during the round.
 const MAX_DRIFT: f64 = 1.15;
@@ -52,7 +52,7 @@ pub struct CompareOptions {
     keys: u64,
     #[arg(long, default_value_t = VALUE_BYTES)]
     value_bytes: usize,
-    /// Also print the steps on which each leader spent the most time
+    /// Also print the processing steps that took each leader the most time
     #[arg(long)]
     steps: bool,
     /// Do not wait until other heavy tests have ended and the machine is idle
@@ -60,7 +60,6 @@ pub struct CompareOptions {
     pub crowded: bool,
 }
 
-/// All stores under the same load.
 #[derive(Debug, Serialize)]
 struct ComparisonCell {
     medium: Medium,
@@ -109,7 +108,7 @@ async fn measure(medium: Medium, shape: LoadShape, options: &CompareOptions) -> 
     Ok(ComparisonCell { medium, shape, sides, measurements })
 }
 
-/// Run one round. Repeat it if the disk speed changed during the round and the load depends on the disk.
+/// Run one round. For workloads that depend on the disk, repeat the round if the disk speed has changed.
 async fn steady_round(
     medium: Medium,
     shape: LoadShape,
@@ -119,7 +118,7 @@ async fn steady_round(
     let mut repeats_left = if is_disk_bound && !options.quick { MAX_REPEATS } else { 0 };
     loop {
         let mut measurements = Vec::new();
-        // With the order A B B A, a steady change in the machine's speed affects both stores equally.
+        // Measure stores A and B in the order A B B A, so that a gradual change in machine speed affects both equally.
         for &store in options.stores.iter().chain(options.stores.iter().rev()) {
             measurements.push(measurement::run(store, medium, shape, options).await?);
         }
@@ -134,7 +133,7 @@ async fn steady_round(
 }
 
 impl ComparisonCell {
-    /// One row per store. The ratios compare each store with the last one.
+    /// Returns one row per store. The ratios compare each store with the last store.
     fn rows(&self) -> impl Iterator<Item = report::Row> {
         self.sides.iter().map(|(store, side)| {
             let last = self.sides.values().last().unwrap_or(side);

@@ -25,7 +25,6 @@ pub async fn get(channel: Channel, key: Bytes) -> Result<bool> {
     Ok(RawKvClient::new(channel).raw_get(request).await?.into_inner().exists)
 }
 
-/// A put of a value that does not compress.
 pub fn random_put(key: Bytes, value_bytes: usize, random: &mut StdRng) -> v1::Mutation {
     let mut value = vec![0; value_bytes];
     random.fill_bytes(&mut value);
@@ -40,7 +39,7 @@ pub async fn leader(cluster: &Cluster) -> Result<&Node> {
     Ok(cluster.node(cluster.leader(TIMEOUT).await?))
 }
 
-/// Run both cutovers. The cluster needs a KEK.
+/// Enable encryption for rows and for log entries. The cluster needs a KEK.
 pub async fn enable_encryption(cluster: &Cluster) -> Result<()> {
     let client = leader(cluster).await?.client();
     client.enable_storage().await?;

@@ -1,9 +1,9 @@
-//! Compare encrypted operations with plaintext ones, in short turns.
+//! Compare encrypted operations with plaintext operations, in short alternating measurements (*turns*).
 //!
-//! Encryption costs a few percent, but the speed of a shared machine changes by more than that within a
-//! minute. So an encrypted and a plaintext cluster both run all the time, and the load alternates between
-//! them. The two measurements of a ratio are at most a second or two apart. The spread of many such pairs
-//! shows how reliable their median is.
+//! Encryption costs a few percent, but the speed of a shared machine varies by more than that within a minute. So an
+//! encrypted cluster and a plaintext cluster both run all the time, and the load alternates between them. Each pair of
+//! consecutive turns gives one ratio. The two turns are at most a second or two apart. The spread of many ratios shows
+//! how reliable their median is.
 
 use std::path::Path;
 use std::time::Duration;
@@ -19,10 +19,10 @@ use crate::report;
 use crate::resource_usage::cpu_seconds;
 use crate::store::{StoreCluster, StoreKind};
 
-/// Warm-up before each turn, because the first calls of clients that start together are not representative.
+/// Warm-up time before each turn. All clients start together, so their first calls are not representative.
 const WARM_UP: Duration = Duration::from_millis(100);
 const TURN: Duration = Duration::from_millis(500);
-/// Limit for the ratio of the 99th percentiles.
+/// Limit for the p99 latency with encryption, divided by the p99 latency without encryption.
 const MAX_P99_RATIO: f64 = 1.05;
 
 #[derive(clap::Args, Clone, Debug)]
@@ -61,14 +61,13 @@ struct Ratio {
 struct CostCell {
     medium: Medium,
     operation: LoadOperation,
-    /// Encrypted divided by plaintext.
+    /// Encrypted throughput divided by plaintext throughput.
     throughput: Ratio,
     p99: Ratio,
     servers_cpu: Ratio,
     pairs: Vec<Pair>,
 }
 
-/// A running store and its clients.
 struct StoreUnderLoad {
     store: StoreCluster,
     load: LoadGenerator,
@@ -93,7 +92,6 @@ async fn measure(medium: Medium, operation: LoadOperation, pair_count: usize) ->
     let clear = StoreUnderLoad::start(StoreKind::Elastickv, medium, shape).await?;
     let mut pairs = Vec::new();
     for number in 0..pair_count {
-        // Alternate which store goes first.
         if number.is_multiple_of(2) {
             pairs.push(Pair { sealed: sealed.turn().await?, clear: clear.turn().await? });
         } else {
@@ -149,7 +147,7 @@ impl Ratio {
     }
 }
 
-/// Whether a limit is met, or `unclear` if the confidence interval contains the limit.
+/// Returns whether a limit is met. The result is `unclear` if the limit lies inside the confidence interval.
 fn verdict(is_met: bool, is_missed: bool) -> &'static str {
     match (is_met, is_missed) {
         (true, _) => "met",

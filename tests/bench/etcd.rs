@@ -104,7 +104,6 @@ pub struct Etcd {
     _scratch: Scratch,
 }
 
-/// Installs etcd if it is missing.
 pub fn program() -> Result<PathBuf> {
     debian::ensure("etcd", "etcd-server")?;
     Ok("etcd".into())
@@ -190,7 +189,7 @@ impl Etcd {
 
     pub async fn end(self) -> Result<()> {
         for node in &self.nodes {
-            // etcd exits with the signal instead of an exit code.
+            // etcd is ended by the signal, so it has no exit code to check.
             node.process.terminate(TIMEOUT).await?;
         }
         Ok(())

@@ -1,7 +1,7 @@
-//! Compare each store's own count of disk syncs with strace.
+//! Compare the number of disk syncs that each store reports with the number that strace counts.
 //!
-//! strace is limited to sync calls, but it still slows down a store with many syncs. So this is a separate
-//! check and not part of the benchmarks.
+//! strace traces only sync calls, but it still slows down a store that syncs often. So this check is separate from the
+//! benchmarks.
 
 use std::fs;
 use std::path::Path;
@@ -38,7 +38,7 @@ pub async fn run() -> Result<()> {
     Ok(())
 }
 
-/// Run a process under strace, with the output in `dir`. The process id stays that of the server (`-D`).
+/// Run a server under strace, and write the trace to `dir`. The flag `-D` keeps the server as our direct child process.
 fn trace(config: &mut ProcessConfig, dir: &Path) {
     let output = dir.join(format!("{}.strace", config.name));
     let options = "-D -f --seccomp-bpf -q -e trace=fsync,fdatasync -e signal=none -o";

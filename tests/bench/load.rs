@@ -1,4 +1,4 @@
-//! The load generator: a fixed number of clients, each with one call at a time.
+//! The load generator. It runs a fixed number of clients, and each client makes one call at a time.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -22,14 +22,12 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Concurrent writers that create the initial data.
 const FILL_WRITERS: usize = 64;
 
-/// Values are random slices of these random bytes.
 static POOL: LazyLock<Bytes> = LazyLock::new(|| {
     let mut pool = vec![0; 16 << 20];
     StdRng::seed_from_u64(0).fill_bytes(&mut pool);
     pool.into()
 });
 
-/// The operation that the clients repeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LoadOperation {
@@ -38,7 +36,6 @@ pub enum LoadOperation {
     Get,
 }
 
-/// The configuration of a load.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct LoadShape {
     pub operation: LoadOperation,
@@ -60,7 +57,6 @@ impl Default for LoadShape {
     }
 }
 
-/// The results of all clients.
 #[derive(Clone, Debug, Serialize)]
 pub struct LoadResult {
     pub operations: u64,
@@ -113,7 +109,6 @@ impl LoadGenerator {
         Self { store, connections, shape, started_clients: AtomicU64::default() }
     }
 
-    /// New clients. Several of them share a connection.
     pub fn clients(&self, count: usize) -> impl Iterator<Item = LoadClient> {
         self.connections.iter().cycle().take(count).map(|channel| {
             let random = StdRng::seed_from_u64(self.started_clients.fetch_add(1, Ordering::Relaxed));
@@ -121,7 +116,6 @@ impl LoadGenerator {
         })
     }
 
-    /// Write every key once.
     pub async fn fill(&self) -> Result<()> {
         let mut running = JoinSet::new();
         for (first, mut client) in (0..).zip(self.clients(FILL_WRITERS)) {
@@ -135,8 +129,8 @@ impl LoadGenerator {
         running.join_all().await.into_iter().collect()
     }
 
-    /// Run all clients. Only calls after the warm-up are counted. Also returns the results of `read_counters` at the
-    /// beginning and at the end of the measured time.
+    /// Run all clients, and count the calls after the warm-up. Also returns the results of `read_counters` from the
+    /// beginning and from the end of the measurement.
     pub async fn run<T>(
         &self,
         warm_up: Duration,
@@ -173,7 +167,6 @@ struct ClientResult {
 }
 
 impl LoadClient {
-    /// Run the operation once, on a random key.
     pub async fn call(&mut self) -> Result<()> {
         let key = key(self.random.random_range(0..self.shape.keys));
         match self.shape.operation {

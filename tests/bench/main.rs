@@ -1,10 +1,11 @@
-//! Benchmarks: elastickv compared with etcd, and the cost of encryption.
+//! Benchmarks that compare elastickv with etcd, and that measure the cost of encryption.
 //!
-//! On a small shared machine, absolute numbers change with the load of its neighbours. The ratio of two stores
-//! stays stable if they are measured alternately. So both stores get the same load from the same generator
-//! ([`load`]), on a new cluster for each measurement, in the order A B B A ([`compare`]). Before each measurement,
-//! the idle CPU time and the sync speed of the disk are recorded ([`probe`]). The number of syncs comes from the
-//! metrics of each store; `fsyncs` compares these metrics with strace.
+//! On a small shared machine, absolute numbers depend on the other users of the hardware. The ratio between two stores
+//! stays stable if the stores are measured alternately. So stores A and B are measured in the order A B B A
+//! ([`compare`]). Each measurement uses a new cluster and the same load generator ([`load`]).
+//!
+//! Before each measurement, [`probe`] records the idle CPU time and the sync speed of the disk. The number of syncs
+//! comes from the metrics of each store. The `fsyncs` command checks these metrics with strace.
 
 #![allow(
     clippy::disallowed_methods,
@@ -71,7 +72,7 @@ enum Benchmark {
     Rewrite(rewrite::RewriteOptions),
     /// Measure response times of status, help and shell completion
     Operator(operator::OperatorOptions),
-    /// Compare each store's own count of disk syncs with strace
+    /// Compare the number of disk syncs that each store reports with strace's count
     Fsyncs,
 }
 

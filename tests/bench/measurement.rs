@@ -72,7 +72,7 @@ pub struct StoreSummary {
     pub device_flushes_per_operation: f64,
     pub device_bytes_per_operation: f64,
     pub context_switches_per_operation: f64,
-    /// CPU time per operation: all servers, and the load generator.
+    /// CPU time of all servers per operation.
     pub servers_cpu_us: f64,
     pub load_cpu_us: f64,
     pub errors: u64,

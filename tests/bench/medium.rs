@@ -19,7 +19,6 @@ pub enum Medium {
 }
 
 impl Medium {
-    /// The directory for the data of a benchmark.
     pub fn dir(self) -> Result<PathBuf> {
         let path = match self {
             Medium::Disk => workspace::target_dir().join("bench"),

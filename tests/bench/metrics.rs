@@ -24,7 +24,7 @@ pub fn value(page: &str, name: &str) -> Option<f64> {
     samples(page).filter(|(found, _, _)| *found == name).map(|(_, _, value)| value).reduce(|a, b| a + b)
 }
 
-/// All duration histograms whose name begins with `prefix`. The key is the name with its labels.
+/// Returns all duration histograms whose name begins with `prefix`. Each map key is a name with its labels.
 pub fn timings(page: &str, prefix: &str) -> Timings {
     let mut timings = Timings::new();
     for (name, labels, value) in samples(page).filter(|(name, _, _)| name.starts_with(prefix)) {
@@ -47,7 +47,7 @@ pub fn since(before: &Timings, after: &Timings) -> Timings {
     added.filter(|(_, timing)| timing.count > 0.0).collect()
 }
 
-/// Name, labels in their braces, and value of each sample.
+/// Returns the name, the labels (including the braces) and the value of each sample.
 fn samples(page: &str) -> impl Iterator<Item = (&str, &str, f64)> {
     page.lines().filter(|line| !line.starts_with('#')).filter_map(|line| {
         let (series, value) = line.rsplit_once(' ')?;

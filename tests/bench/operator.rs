@@ -1,8 +1,8 @@
 //! Response times of the command line: status, help and shell completion.
 //!
-//! Each call is a new process, measured from start to exit, as in a shell. The cluster is fully encrypted and
-//! has no other load. If a time limit is missed, the benchmark exits with an error after it has saved all
-//! results.
+//! Each command runs in a new process, as in a shell, and is measured from start to exit. The cluster is fully
+//! encrypted and has no other load. If a command exceeds its time limit, the benchmark saves all results and then exits
+//! with an error.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -73,7 +73,6 @@ fn measure(endpoint: &str, line: &str, runs: usize) -> Result<Vec<f64>> {
         command.args(line.split(' ').map(|word| if word == "ENDPOINT" { endpoint } else { word }));
         let completes = line.starts_with("-- ");
         if completes {
-            // The word to complete.
             command.arg("").env("ELASTICKV_ADMIN_COMPLETE", "bash");
         }
         let began = Instant::now();
@@ -97,7 +96,7 @@ impl ResponseTimes {
         Self { name, p50_ms: at(50), p99_ms: at(99), most_ms: at(100), limit_ms }
     }
 
-    /// Without a measurement (NaN), the limit counts as missed.
+    /// Returns whether the command meets its limit. A missing measurement (NaN) does not meet the limit.
     fn holds(&self) -> bool {
         self.limit_ms.is_none_or(|limit| self.p99_ms <= limit)
     }

@@ -1,8 +1,8 @@
 //! How many bytes encryption adds to each value and log entry.
 //!
-//! The same writes run with and without encryption, one at a time, so that each has its own log entry. The
-//! size of rows is taken from a snapshot, which stores them in the same format. Log segments are
-//! preallocated, so only their written part counts.
+//! The benchmark writes the same values with and without encryption. It writes one value at a time, so that each write
+//! has its own log entry. The size of rows is measured in a snapshot, which has the same row format as the store. Log
+//! segments are preallocated, so the benchmark measures only their written part.
 
 use std::fs;
 use std::path::Path;

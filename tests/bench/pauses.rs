@@ -1,8 +1,8 @@
 //! The longest pause for clients during cutovers and key rotations.
 //!
-//! Encryption can be enabled only once, so each sample needs a new cluster. Under constant load, the cluster gets
-//! its first keys, passes both cutovers, and rotates both keys. A time window without any operation, measured
-//! first, shows the pauses that the machine itself causes.
+//! Encryption can be enabled only once, so each sample needs a new cluster. Under constant load, the cluster creates
+//! its first keys, runs both cutovers, and rotates both keys. Before these steps, the benchmark measures a period
+//! without any encryption operation. That period shows the pauses that the machine itself causes.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -37,7 +37,6 @@ pub struct PausesOptions {
     medium: Medium,
 }
 
-/// The operation within a time window.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum MeasuredStep {
@@ -51,7 +50,7 @@ enum MeasuredStep {
 
 #[derive(Clone, Copy, Debug, Serialize)]
 struct Window {
-    /// The longest time without an acknowledged write to any client.
+    /// The longest time in which no client got an acknowledgement of a write.
     longest_gap_ms: f64,
     acknowledged: u64,
     failed: u64,
@@ -138,7 +137,7 @@ impl MeasuredStep {
         Ok(())
     }
 
-    /// The limits for a pause, in milliseconds: for the median and for the maximum.
+    /// Returns the limits for the median pause and for the longest pause, in milliseconds.
     fn limits(self) -> Option<(f64, f64)> {
         match self {
             MeasuredStep::Nothing | MeasuredStep::Bootstrap => None,

@@ -18,7 +18,7 @@ pub struct MachineProbe {
     pub syncs_per_second: f64,
 }
 
-/// Wait until the machine is idle, at most for `idle_timeout`. Then sync single blocks for `seconds`.
+/// Wait up to `idle_timeout` for the machine to become idle. Then write and sync single blocks for `seconds`.
 pub async fn measure(dir: &Path, seconds: f64, idle_timeout: Duration) -> Result<MachineProbe> {
     let begun = Instant::now();
     let mut idle = idle_share().await?;

@@ -1,8 +1,8 @@
 //! Resource usage of processes and of the disk.
 //!
-//! The number of written bytes comes from the block device, not from the process. For a process, the kernel counts
-//! a whole folio when its first byte is changed. One kilobyte in a large file can count as 256 KiB. The device
-//! counts real writes, but it includes the writes of other processes.
+//! The number of written bytes comes from the block device, not from the process. The counter of a process is too high:
+//! when one byte changes, the kernel counts a whole group of pages (a folio). So a write of one kilobyte to a large
+//! file can count as 256 KiB. The device counts only real writes, but it includes the writes of other processes.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -14,7 +14,6 @@ use serde::Serialize;
 const TICKS_PER_SECOND: f64 = 100.0;
 const SECTOR: u64 = 512;
 
-/// Counters at one point in time.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct ResourceUsage {
     /// CPU seconds of all servers.
@@ -25,7 +24,7 @@ pub struct ResourceUsage {
     pub device_flushes: u64,
     /// Bytes written by the block device.
     pub device_written: u64,
-    /// Context switches of the whole machine. The counters of a process lack the threads that have ended.
+    /// Context switches of the whole machine. Per-process counters are not used, because they omit finished threads.
     pub context_switches: u64,
 }
 
@@ -79,7 +78,7 @@ fn device(data: &Path) -> Option<(u64, u64)> {
     Some((figure(6)? * SECTOR, figure(15)?))
 }
 
-/// Disk usage of a directory. Files may disappear in the meantime.
+/// Returns the disk usage of a directory. Files may be deleted while this function runs.
 pub fn disk_usage(directory: &Path) -> u64 {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let sizes = entries.map(|entry| match entry.metadata() {

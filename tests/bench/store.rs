@@ -53,7 +53,6 @@ impl StoreKind {
     }
 }
 
-/// A running cluster of three nodes.
 #[derive(Debug)]
 pub enum StoreCluster {
     Elastickv(Box<Cluster>),
@@ -82,7 +81,6 @@ impl StoreCluster {
         Ok(Self::Elastickv(Box::new(cluster)))
     }
 
-    /// The address of the leader.
     pub async fn leader(&self) -> Result<String> {
         match self {
             Self::Elastickv(cluster) => Ok(elastickv::leader(cluster).await?.address.to_string()),

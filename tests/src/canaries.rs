@@ -1,6 +1,6 @@
 //! Search for canaries: random byte strings that a test has written to a cluster.
 //!
-//! It uses the same code as `elastickv-admin scan leak`.
+//! The search uses the same code as `elastickv-admin scan leak`.
 
 use std::fmt;
 use std::ops::Deref;
@@ -11,7 +11,6 @@ use elastickv_offline::leak::{self, Canaries};
 use elastickv_offline::{ProgressCounter, RateLimiter};
 
 pub const BYTES: usize = 32;
-/// Findings to print.
 const MAX_EXAMPLES: usize = 5;
 
 pub type Canary = [u8; BYTES];

@@ -1,5 +1,4 @@
-//! A test certificate authority. It issues valid and invalid certificates, and writes the server's access
-//! file.
+//! A test certificate authority (CA). It issues valid and invalid certificates, and writes the server's access file.
 
 use std::ffi::OsString;
 use std::fs;
@@ -23,7 +22,6 @@ use rustls::{ClientConfig, RootCertStore};
 /// The client identity that has all roles.
 pub const OWNER: &str = "owner";
 
-/// The files of a certificate and its private key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CertificateFiles {
     pub certificate: PathBuf,
@@ -62,7 +60,7 @@ pub struct TestCa {
 }
 
 impl TestCa {
-    /// Create a CA in `dir`, with an access file that lists only the owner.
+    /// Create a CA in `dir`, with an access file that lists only [`OWNER`].
     pub fn new(dir: &Path) -> Result<Self> {
         fs::create_dir_all(dir)?;
         let key = KeyPair::generate()?;
@@ -89,8 +87,7 @@ impl TestCa {
         &self.owner
     }
 
-    /// Issue a certificate and write it to `file.crt` and `file.key`. Existing files are replaced, first the
-    /// key, then the certificate.
+    /// Issue a certificate and write it to `file.crt` and `file.key`. Existing files are replaced, the key file first.
     pub fn issue(&self, file: &str, spec: &CertificateSpec) -> Result<CertificateFiles> {
         let key = KeyPair::generate()?;
         let mut params = params(spec);
@@ -118,7 +115,7 @@ impl TestCa {
         self.dir.join("access.yaml")
     }
 
-    /// Replace the access file. It always contains the owner, followed by `entries`.
+    /// Replace the access file. The new file contains [`OWNER`], followed by `entries`.
     pub fn allow(&self, entries: &str) -> Result<()> {
         let owner = format!("{{ name: {OWNER}, roles: [read, write, operate, admin] }}");
         replace_file(&self.access_file(), format!("certificates:\n  - {owner}\n{entries}").as_bytes())

@@ -14,7 +14,7 @@ pub fn has(program: &str) -> bool {
 
 /// Install `package` unless `program` is already in the `PATH`.
 pub fn ensure(program: &str, package: &str) -> Result<()> {
-    // While another test installs the package, the program can exist before its libraries do.
+    // Take the lock first. During an installation by another test, the program may exist without its libraries.
     let _lock = lock()?;
     if !has(program) {
         apt_install(package).with_context(|| format!("{program} is not installed"))?;
@@ -28,7 +28,7 @@ pub fn install(package: &str) -> Result<()> {
     apt_install(package)
 }
 
-/// Parallel tests may install packages at the same time, but a second apt-get would fail.
+/// Take a lock for apt-get. Parallel tests may need packages at the same time, but only one apt-get can run.
 fn lock() -> Result<File> {
     let lock =
         File::create(workspace::target_dir().join("apt.lock")).context("cannot create the lock file")?;

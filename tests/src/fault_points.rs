@@ -1,7 +1,7 @@
 //! Fault injection points: kill or pause a test server at a given step.
 //!
-//! Test and server communicate through files in a shared directory. The server defines the names of the
-//! points (`elastickv_sys::failpoint!`).
+//! The test and the server communicate through files in a shared directory. The server defines the names of the points
+//! (`elastickv_sys::failpoint!`).
 
 use std::fs;
 use std::io;
@@ -16,13 +16,12 @@ use crate::wait;
 /// The file in which the server records the points it has reached.
 const REACHED_FILE: &str = "passed";
 
-/// The fault injection directory of one node.
 #[derive(Clone, Debug)]
 pub struct FaultPoints {
     dir: PathBuf,
 }
 
-/// A point that was reached, and what happened there: `passed`, `held`, `killed` or `done`.
+/// A point that the server has reached, and what happened at that point: `passed`, `held`, `killed` or `done`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReachedPoint {
     pub point: String,
@@ -55,8 +54,8 @@ impl FaultPoints {
         replace_file(&self.dir.join(name), action.as_bytes())
     }
 
-    /// Remove an action. If the action has paused the server, the server resumes. Returns whether the action
-    /// existed.
+    /// Remove a planned kill or pause. If the server is paused at that point, it resumes. Returns whether there was
+    /// anything to remove.
     pub fn release(&self, name: &str) -> Result<bool> {
         match fs::remove_file(self.dir.join(name)) {
             Ok(()) => Ok(true),
@@ -78,12 +77,12 @@ impl FaultPoints {
         text.lines().map(parse).collect()
     }
 
-    /// How many times `what` happened at a point.
+    /// How many times the event `what` (such as `killed`) happened at a point.
     pub fn count(&self, point: &str, what: &str) -> Result<usize> {
         Ok(self.reached()?.iter().filter(|reached| reached.point == point && reached.what == what).count())
     }
 
-    /// Wait until the server has paused at a point for the `times`th time.
+    /// Wait until the server has paused `times` times at a point.
     pub async fn wait_for_pause(&self, point: &str, times: usize, limit: Duration) -> Result<()> {
         wait::until(&format!("the server to pause at {point}"), limit, || async {
             ensure!(self.count(point, "held")? >= times, "not reached");

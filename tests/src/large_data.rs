@@ -14,7 +14,7 @@ const PREFIX: &str = "bulk/";
 const VALUE_BYTES: usize = 32 << 10;
 const CONCURRENT_PUTS: usize = 16;
 
-/// A number of key-value pairs. Each value is derived from its number and does not compress.
+/// A set of numbered key-value pairs. Each value is derived from the number of its pair and does not compress.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LargeData {
     pairs: u64,

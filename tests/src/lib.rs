@@ -1,13 +1,13 @@
 //! Test harness: clusters of real server processes, clients, faults, and checks of the results.
 //!
-//! The harness does not depend on the internals of a server. A test starts the built binary in a scratch
-//! directory ([`cluster`]) and calls it like any client ([`client`]). It kills, suspends and partitions nodes
-//! ([`process`], [`links`], [`nemesis`]) while writers run ([`workload`]), and then compares every answer
-//! with the data in the cluster ([`verify`]). Other tests run concurrent transactions and reads
-//! ([`histories`]), and `elastickv-check` decides whether the recorded history is consistent.
+//! The harness does not depend on the internals of a server. A test starts the built binary in a scratch directory
+//! ([`cluster`]) and calls it like any client ([`client`]). The test kills, suspends and partitions nodes ([`process`],
+//! [`links`], [`nemesis`]) while writers run ([`workload`]). Then it compares every response with the data in the
+//! cluster ([`verify`]). Other tests run concurrent transactions and reads ([`histories`]), and `elastickv-check`
+//! decides whether the recorded history is consistent.
 //!
-//! Tests wait for a condition with a deadline ([`wait`]) and never for a fixed time. Every process that a test
-//! starts ends with the test, even if the test is killed ([`scratch`]).
+//! Tests wait for a condition with a deadline ([`wait`]) and never for a fixed time. When a test ends or is killed, all
+//! its processes are stopped ([`scratch`]).
 
 #![allow(
     clippy::disallowed_methods,

@@ -1,7 +1,7 @@
 //! Check that no nonce was used twice.
 //!
-//! Test servers record every nonce before they use it, in 16 bytes: key id and nonce. All processes of a node
-//! append to the same file. The files of a cluster are checked together, because its nodes share keys.
+//! Test servers record every nonce before they use it. A record has 16 bytes: the key id and the nonce. All processes
+//! of a node append to the same file. The files of a cluster are checked together, because its nodes share keys.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -12,10 +12,8 @@ use anyhow::{Context, Result};
 
 pub const SUFFIX: &str = "nonces";
 const RECORD_BYTES: usize = 16;
-/// Repeated nonces to print.
 const MAX_EXAMPLES: usize = 5;
 
-/// The result for all nodes of a cluster.
 #[derive(Clone, Debug, Default)]
 pub struct NonceReport {
     pub files: usize,
@@ -41,7 +39,7 @@ pub fn check(dir: &Path) -> Result<NonceReport> {
 impl NonceReport {
     fn add(&mut self, path: &Path, bytes: &[u8], seen: &mut HashSet<[u8; RECORD_BYTES]>) {
         for (number, record) in bytes.as_chunks::<RECORD_BYTES>().0.iter().enumerate() {
-            // A record that a killed server had reserved but not written.
+            // Skip empty records. A server can be killed after it has reserved a record but before it writes the nonce.
             if record == &[0; RECORD_BYTES] {
                 continue;
             }

@@ -1,8 +1,8 @@
 //! Reserve free ports.
 //!
-//! A server binds its port some time after the test has chosen it. Until then, another test could choose the same
-//! port, or the kernel could use it for an outgoing connection. To keep other tests away, each port is locked with
-//! a file as long as this process lives. To keep the kernel away, all ports are below the kernel's range for
+//! A server binds its port some time after the test has chosen it. In the meantime, another test could choose the same
+//! port, or the kernel could use it for an outgoing connection. To prevent the first problem, this process holds a lock
+//! file for each port until it exits. To prevent the second problem, all ports are below the kernel's range for
 //! outgoing connections.
 
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ const END_PORT: u16 = 32_000;
 
 static RESERVED: Mutex<BTreeMap<u16, File>> = Mutex::new(BTreeMap::new());
 
-/// A loopback address whose port no other test gets while this process lives.
+/// Returns a loopback address with a free port. No other test gets this port until this process exits.
 pub fn free() -> Result<SocketAddr> {
     let dir = lock_dir();
     std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
@@ -38,7 +38,7 @@ pub fn free() -> Result<SocketAddr> {
     bail!("no free port between {FIRST_PORT} and {END_PORT}")
 }
 
-/// One directory per user, because users cannot write each other's files.
+/// Each user has a separate directory, because users cannot write each other's files.
 fn lock_dir() -> PathBuf {
     std::env::temp_dir().join(format!("elastickv-ports-{}", rustix::process::getuid().as_raw()))
 }

@@ -1,7 +1,7 @@
 //! A server process that a test starts, suspends, kills and terminates.
 //!
-//! Its output is appended to one log file across restarts. A failed test prints the end of this log. Because the
-//! log is a file and not a pipe, the server never blocks on writing output.
+//! The output of the process is appended to one log file across restarts. A failed test prints the end of this log.
+//! Because the log is a file and not a pipe, the server never blocks on writing output.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -17,10 +17,9 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::wait;
 
-/// Bytes at the end of the log that a failed test prints.
+/// A failed test prints this many bytes from the end of the log.
 const TAIL_BYTES: usize = 6_000;
 
-/// How to start the process.
 #[derive(Clone, Debug)]
 pub struct ProcessConfig {
     pub name: String,
@@ -70,8 +69,7 @@ impl Process {
         locked(&self.running).as_ref().map(Child::id)
     }
 
-    /// The exit status, if the process has ended since its start. Until this is called, the process counts as
-    /// running.
+    /// Returns the exit status if the process has ended. Afterwards, the process is no longer reported as running.
     pub fn ended(&self) -> Option<ExitStatus> {
         let mut running = locked(&self.running);
         let status = running.as_mut().and_then(|child| child.try_wait().ok().flatten());
@@ -88,8 +86,8 @@ impl Process {
         Ok(was_running)
     }
 
-    /// Send SIGKILL without waiting for the end. To kill several processes at the same time, call this for all of
-    /// them first, and then call [`Self::reap`].
+    /// Send SIGKILL without waiting for the process to end. To kill several processes at the same time, first call this
+    /// method for each process, and then call [`Self::reap`].
     pub fn send_kill(&self) -> Result<bool> {
         let mut running = locked(&self.running);
         let Some(child) = running.as_mut() else { return Ok(false) };

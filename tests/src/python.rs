@@ -1,8 +1,8 @@
 //! A Python environment for test clients written in Python.
 //!
-//! It is created in `.venv` at the top of the source tree when it is first needed, from pinned requirements. If
-//! that fails because Python or the network is missing, tests that need the environment are skipped with a message.
-//! If `ELASTICKV_STRICT` is set, as in CI, these tests fail instead.
+//! The first test that needs the environment creates it from pinned requirements, in `.venv` at the top of the source
+//! tree. If Python or the network is missing, the tests that need the environment are skipped with a message. If
+//! `ELASTICKV_STRICT` is set, as in CI, these tests fail instead.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ pub fn environment() -> Result<Option<PathBuf>> {
     or_skip("Python", find_or_create())
 }
 
-/// Turns the error about a missing tool into a message, unless `ELASTICKV_STRICT` is set.
+/// If a tool is missing, prints a message and returns `None`. If `ELASTICKV_STRICT` is set, returns the error instead.
 pub fn or_skip<T>(tool: &str, found: Result<T>) -> Result<Option<T>> {
     match found {
         Ok(program) => Ok(Some(program)),

@@ -1,7 +1,7 @@
 //! Continuous readers that measure the longest time without a response.
 //!
-//! A writer increments a counter in one key. A linearizable read must return at least the last value
-//! acknowledged before the read. A stale read may return any older value, but every node must answer it.
+//! A writer increments a counter in one key. A linearizable read must not return less than the last value that was
+//! acknowledged before the read. A stale read may return any older value, but every node must answer stale reads.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -39,7 +39,7 @@ pub struct ReadMonitor {
 #[derive(Clone, Debug, Default)]
 pub struct ReadStats {
     pub reads: u64,
-    /// Reads that returned a lower value than one that was acknowledged before they began.
+    /// Reads that missed a write, although that write was acknowledged before the read began.
     pub outdated: u64,
     /// The longest time without a response. `reason` is the last error during that time.
     pub longest_gap: Duration,
@@ -77,8 +77,8 @@ impl ReadMonitor {
 }
 
 impl ReadReport {
-    /// Check that no reader was without a response for longer than `longest_gap`. Each kind of reader must have
-    /// made at least `reads` reads, and no linearizable read may be outdated.
+    /// Check that no reader waited longer than `longest_gap` for a response. `reads` is the minimum number of reads for
+    /// each kind of reader. No linearizable read may be outdated.
     pub fn require(&self, longest_gap: Duration, reads: u64) -> Result<()> {
         for stats in [&self.linearizable, &self.stale] {
             ensure!(stats.longest_gap <= longest_gap, "reads stopped: {self}");
@@ -121,7 +121,7 @@ async fn read(shared: Arc<MonitorState>, client: Client, consistency: Consistenc
 }
 
 async fn increment(shared: Arc<MonitorState>, clients: Vec<Client>) {
-    // A write with an unknown outcome may still take effect, but the next write has a higher number.
+    // Every write uses a new, higher number, because a failed write may still take effect.
     for (number, client) in (1..).zip(clients.iter().cycle()) {
         if shared.stop.load(Ordering::Relaxed) {
             return;

@@ -3,7 +3,7 @@
 /// Set to `full` to run the long versions.
 const SCALE_VARIABLE: &str = "ELASTICKV_SCALE";
 
-/// Returns `full` if the long version was requested.
+/// Returns `full` if the long version was requested, and `short` otherwise.
 pub fn pick<T>(short: T, full: T) -> T {
     if std::env::var(SCALE_VARIABLE).is_ok_and(|scale| scale == "full") { full } else { short }
 }

@@ -1,9 +1,9 @@
 //! A scratch directory for one test. When the test ends, the directory is removed and its processes are killed.
 //!
-//! Dropping a [`Scratch`] removes the directory. A killed test cannot do that, so each directory has a guardian.
-//! The guardian is a small shell process in its own process group, and it reads from a pipe that the test holds.
-//! When the pipe closes, the guardian kills every process that has the directory's unique name in its command line.
-//! This includes every server. Then the guardian removes the directory.
+//! Dropping a [`Scratch`] removes the directory. A killed test cannot do that, so each directory has a *guardian*: a
+//! small shell process in its own process group. The guardian reads from a pipe that the test keeps open. When the pipe
+//! closes, the guardian kills every process that has the directory's unique name in its command line. Every server has
+//! this name in its command line. Then the guardian removes the directory.
 
 use std::ffi::OsStr;
 use std::os::unix::process::CommandExt;
@@ -40,7 +40,7 @@ impl Guardian {
 
 impl Drop for Guardian {
     fn drop(&mut self) {
-        // `wait` closes the pipe first.
+        // `wait` first closes the pipe, which makes the guardian clean up and exit.
         if let Err(error) = self.0.wait() {
             eprintln!("cannot wait for a guardian: {error}");
         }
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
     use crate::wait;
 
-    /// Start an endless process that has the directory in its command line.
+    /// Start a process that never exits and that has the directory in its command line.
     fn start_child(scratch: &Scratch) -> Child {
         let script = "while :; do sleep 0.05; done";
         Command::new("sh").args(["-c", script]).arg(scratch.path().join("child")).spawn().expect("a child")
@@ -111,7 +111,8 @@ mod tests {
 
     const VICTIM_VARIABLE: &str = "SCRATCH_TEST_PLAYS_VICTIM";
 
-    /// Does nothing in a normal test run. The test below starts it as a separate process and kills it.
+    /// This function is a helper for the test below, which runs it in a separate process and kills that process. In a
+    /// normal test run, the function does nothing.
     #[test]
     fn victim() {
         if std::env::var_os(VICTIM_VARIABLE).is_none() {

@@ -1,8 +1,8 @@
 //! The statistics of a test run, and their required minimums.
 //!
-//! A fault test without effective faults or with hardly any writes proves nothing. Each run therefore counts
-//! how many faults took effect, how many operations ran, and what share of them succeeded or overlapped a
-//! fault. The test fails if a number is below its minimum.
+//! A fault test proves nothing if its faults had no effect or if there were very few writes. Each run therefore counts
+//! its operations and its effective faults. It also computes which share of the operations succeeded, and which share
+//! ran during a fault. The test fails if a number is below its minimum.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,7 +12,7 @@ use anyhow::{Result, ensure};
 
 use crate::workload::{RequestOutcome, TimedCall};
 
-/// An injected fault, from its start until the cluster has recovered.
+/// An injected fault. It lasts until the cluster has recovered.
 #[derive(Clone, Debug)]
 pub struct InjectedFault {
     pub what: String,

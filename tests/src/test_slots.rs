@@ -13,7 +13,7 @@ use anyhow::{Context, Result};
 const SLOTS: usize = 2;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Held while a heavy test runs.
+/// Permission to run a heavy test. The test keeps this value until it ends.
 #[derive(Debug)]
 pub struct TestSlot(#[expect(dead_code, reason = "only kept alive")] Vec<File>);
 

@@ -1,7 +1,8 @@
 //! Small file systems in memory, and a file that fills them.
 //!
-//! Mounting needs root, or `sudo` without a password. To unmount even if the test is killed, a small shell
-//! process waits until a pipe from the test closes, as for [scratch directories](crate::scratch).
+//! Mounting needs root, or `sudo` without a password. A file system must be unmounted even if the test is killed. So a
+//! small shell process unmounts it when a pipe from the test closes. [Scratch directories](crate::scratch) use the same
+//! method.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -14,7 +15,7 @@ use crate::scratch::Guardian;
 
 const GUARDIAN: &str = r#"$SUDO umount -l "$DIR" && rmdir "$DIR""#;
 
-/// The file that takes the space.
+/// The name of the file that fills the file system.
 const FILLER: &str = "filler";
 const BLOCK_BYTES: u64 = 4096;
 const MAX_STEP_BYTES: u64 = 4 << 20;
@@ -47,16 +48,16 @@ impl Tmpfs {
         Ok(space.f_bavail * space.f_frsize)
     }
 
-    /// Fill the file system except for `leave` bytes. Filling the rest later is then fast, because most of
-    /// the memory is already allocated.
+    /// Fill the file system until only `leave` bytes are free. Call this early, so that filling the remaining space is
+    /// fast.
     pub fn fill_except(&self, leave: u64) -> Result<()> {
         let file = File::options().create(true).truncate(false).write(true).open(self.dir.join(FILLER))?;
         let (mut allocated, mut step) = (file.metadata()?.len(), MAX_STEP_BYTES);
         if let Some(missing) = leave.checked_sub(self.free()?) {
             return Ok(file.set_len(allocated.saturating_sub(missing))?);
         }
-        // Other files grow in the meantime, and `fallocate` fails if it cannot allocate everything. So halve
-        // the size after each failure.
+        // `fallocate` fails if other files have taken some of the space in the meantime. So halve the size after each
+        // failure.
         while step >= BLOCK_BYTES {
             let more = self.free()?.saturating_sub(leave).min(step) / BLOCK_BYTES * BLOCK_BYTES;
             if more > 0 && fallocate(&file, FallocateFlags::empty(), allocated, more).is_ok() {
@@ -72,7 +73,6 @@ impl Tmpfs {
         self.fill_except(0)
     }
 
-    /// Free the space again.
     pub fn remove_filler(&self) -> Result<()> {
         Ok(fs::remove_file(self.dir.join(FILLER))?)
     }

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use crate::process::run;
 use crate::{python, workspace};
 
-/// The program from `PATH` or else from conda-forge, or `None` if the test should be skipped.
+/// Returns the program from `PATH`, or installs it from conda-forge. Returns `None` if the test should be skipped.
 pub fn program() -> Result<Option<PathBuf>> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path).map(|dir| dir.join("vault")).find(|program| program.is_file());

@@ -1,9 +1,9 @@
 //! Compare the final content of a cluster with the responses that the writers got.
 //!
-//! Each key has one writer, so the order in which its writes were requested is known. Let L be the last
-//! acknowledged write. Every acknowledged write before L is overwritten by L. A write with an unknown outcome may
-//! take effect at any time, even after L. So the key must have the value of L or of any unknown write. Without an
-//! acknowledged write, the key may also be absent. A rejected write must not be visible.
+//! Each key has only one writer, so the order of the requests for a key is known. Let L be the last acknowledged write
+//! to a key. L overwrites all earlier acknowledged writes. A write with an unknown outcome may take effect at any time,
+//! even after L. So the key must have the value of L, or the value of a write with an unknown outcome. If no write was
+//! acknowledged, the key may also be absent. A rejected write must not be visible.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,10 +13,9 @@ use bytes::Bytes;
 use crate::client::KeyValue;
 use crate::workload::{RequestOutcome, WriteHistory, WriteOperation, is_workload_key};
 
-/// Wrong keys to print.
 const MAX_EXAMPLES: usize = 10;
 
-/// The errors that were found, and the number of unknown writes that took effect.
+/// The result of the comparison.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct WriteFindings {
     /// Keys that lost their last acknowledged write.
@@ -25,7 +24,6 @@ pub struct WriteFindings {
     pub rejected_but_visible: usize,
     /// Keys with a value that was never written to them, or keys that were never written at all.
     pub foreign: usize,
-    /// Keys that were checked.
     pub keys: usize,
     /// Keys with the value of a write whose outcome was unknown.
     pub unknown_but_visible: usize,
@@ -59,7 +57,7 @@ impl fmt::Display for WriteFindings {
     }
 }
 
-/// Check every key of the history, and every other key in the cluster with the prefix of the writers.
+/// Check every key of the history. Also check every other key in the cluster that has the writers' key prefix.
 pub fn verify(history: &WriteHistory, content: &[KeyValue]) -> WriteFindings {
     let content: BTreeMap<&Bytes, &Bytes> = content.iter().map(|(key, value)| (key, value)).collect();
     let mut keys: BTreeMap<&Bytes, Vec<&WriteOperation>> = BTreeMap::new();
@@ -124,7 +122,8 @@ mod tests {
     const UNKNOWN: RequestOutcome = RequestOutcome::Unknown(String::new());
     const REFUSED: RequestOutcome = RequestOutcome::Refused(String::new());
 
-    /// Verify writes to `KEY` against keys that have the values of the puts with these numbers.
+    /// Run the verification for `writes`, which all go to `KEY`. `content` lists each stored key with the number of the
+    /// put that wrote its value.
     fn check(writes: &[(WriteKind, RequestOutcome)], content: &[(&'static str, u64)]) -> WriteFindings {
         let (writer, now) = (WriterId(0), Instant::now());
         let operations = writes.iter().cloned().map(|(change, outcome)| {

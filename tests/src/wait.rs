@@ -1,7 +1,8 @@
 //! Wait for a condition with a deadline.
 //!
-//! A probe is called repeatedly until it succeeds or the time limit has passed. The resulting error contains
-//! the probe's last error. No test depends on the length of the pause between two calls.
+//! A *probe* is a function that checks the condition. It is called repeatedly until it succeeds or the time limit has
+//! passed. After a timeout, the error includes the last error of the probe. No test depends on the length of the pause
+//! between two calls.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,7 @@ use anyhow::{Context, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Time limit for anything that should happen, even if other tests keep the machine busy.
+/// Time limit for any expected event. It is long enough even if other tests keep the machine busy.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A permanent error of a probe. It ends the wait immediately.

@@ -1,14 +1,13 @@
 //! Find or build the binaries under test.
 //!
 //! By default, tests build the binaries from their own source tree, once per process. `ELASTICKV_BIN`,
-//! `ELASTICKV_TESTING_BIN`, `ELASTICKV_ADMIN_BIN` and `ELASTICKV_TESTING_ADMIN_BIN` can name existing binaries
-//! instead. Cargo writes every build of a package to the same path, whatever its features are. So each variant is
-//! copied to its own directory, under a lock that prevents concurrent builds.
+//! `ELASTICKV_TESTING_BIN`, `ELASTICKV_ADMIN_BIN` and `ELASTICKV_TESTING_ADMIN_BIN` can name existing binaries instead.
+//! Cargo writes every build of a package to the same path, regardless of the features. So each variant is copied to its
+//! own directory. A lock prevents concurrent builds.
 //!
-//! Cargo builds a library again for each combination of features, and the selected packages determine the features.
-//! The selections below reuse libraries that exist already. The plain server reuses the libraries of a
-//! `cargo build` or `cargo run` without a package. The testing server reuses the libraries of
-//! `cargo test --workspace`.
+//! Cargo rebuilds a library for each combination of features, and the features depend on the selected packages. This
+//! module selects the packages so that Cargo can reuse existing libraries. The plain server reuses the libraries of a
+//! `cargo build` or `cargo run` without `-p`. The testing server reuses the libraries of `cargo test --workspace`.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -17,7 +16,7 @@ use std::sync::OnceLock;
 
 use anyhow::{Context, Result, ensure};
 
-/// Binaries. Each has a package with the same name.
+/// Names of the binaries. Each binary is in a package with the same name.
 const SERVER: &str = "elastickv";
 const ADMIN: &str = "elastickv-admin";
 /// A small test target that `cargo test --workspace` has already built: server/crates/tls/tests/certificates.rs.
@@ -27,7 +26,8 @@ const SMALL_TEST: &str = "certificates";
 enum BuildVariant {
     /// The released server.
     Plain,
-    /// With the features of test dependencies. The server also has `testing`, which adds flags for fault injection.
+    /// A build for tests. The server has the feature `testing`, which adds flags for fault injection. The features of
+    /// test dependencies are enabled too.
     Testing,
 }
 
@@ -70,7 +70,7 @@ pub fn testing_admin() -> Result<PathBuf> {
 
 type FoundPath = OnceLock<Result<PathBuf, String>>;
 
-/// Use the path in the first of `variables` that is set. Otherwise build the binary.
+/// `variables` are environment variables. Use the path in the first one that is set. If none is set, build the binary.
 fn find_once(found: &FoundPath, variables: &[&str], binary: &str, variant: BuildVariant) -> Result<PathBuf> {
     let find = || match variables.iter().find_map(std::env::var_os) {
         Some(given) => Ok(given.into()),
@@ -110,7 +110,7 @@ fn selection(binary: &str, variant: BuildVariant) -> Vec<&str> {
     }
 }
 
-/// Replace the file by renaming, so that running servers keep the old one.
+/// Replace the file by renaming, so that running servers keep the old binary.
 fn replace(built: &Path, path: &Path) -> Result<()> {
     let (source, temporary) = (fs::metadata(built)?, path.with_extension("new"));
     let modified = source.modified()?;

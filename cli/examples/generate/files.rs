@@ -1,5 +1,5 @@
-//! Files that are generated from the command-line definition and the error catalogue: completion scripts, manual
-//! pages and tables in the documentation. They are committed, and a test checks that they are up to date.
+//! Generates completion scripts, manual pages and documentation tables from the command-line definition and the error
+//! catalogue. The files are committed to Git, and a test checks that they are up to date.
 
 use std::fmt::Write;
 

@@ -11,10 +11,10 @@ use super::change::reason;
 use super::scan::rate;
 
 const LEGEND: &str = "\
-A backup is a directory with MANIFEST.json, keys.json (the wrapped DEKs) and one
-file for each group. Values are encrypted as in the cluster, so you need the KEK
-to read them. Store the KEK separately from the backup: anyone who has both can
-read the data.
+A backup is a directory. It contains MANIFEST.json, one data file for each Raft
+group, and keys.json. This last file holds the data encryption keys (DEKs),
+wrapped (encrypted) with the key encryption key (KEK). Store the KEK separately
+from the backup: anyone who has both can read the data.
 
 Examples:
   elastickv-admin backup create /backup/2026-11-21
@@ -29,9 +29,8 @@ pub enum BackupCommand {
     /// Create a backup of a running cluster in a new directory
     #[command(after_help = "\
 The backup contains all writes that were acknowledged before the backup began.
-The leader sends the data in its stored form, so encrypted values stay
-encrypted. Until the backup is complete, the directory is called DIR.partial.
-Use --resume to continue an interrupted backup.
+Encrypted values stay encrypted. Until the backup is complete, the directory is
+called DIR.partial. Use --resume to continue an interrupted backup.
 
 Examples:
   elastickv-admin backup create /backup/2026-11-21
@@ -41,16 +40,16 @@ Examples:
 
     /// Verify a backup, without a cluster; exits with 9 if it is damaged or incomplete
     #[command(after_help = "\
-The command compares all files with the manifest, reads all values, and checks
-that the backup contains all DEKs that the values need. With --kek, the command
-also unwraps each DEK, and decrypts one value with each DEK.
+The command compares all files with the manifest and reads all values. It checks
+that the backup contains every DEK that the values need. With --kek, the command
+also unwraps each DEK and uses it to decrypt one value.
 
 Examples:
   elastickv-admin backup verify /backup/2026-11-21
   elastickv-admin backup verify /backup/2026-11-21 --kek file:/etc/elastickv/kek")]
     Verify(VerifyArgs),
 
-    /// List the DEKs that a backup needs, and the KEKs that wrapped them
+    /// List the DEKs that a backup needs, and the KEK that encrypts each DEK
     #[command(after_help = "\
 Examples:
   elastickv-admin backup needs-keys /backup/2026-11-21
@@ -59,14 +58,13 @@ Examples:
 
     /// Create a data directory from a backup, for the first node of a new cluster
     #[command(after_help = "\
-The new cluster has its own id and its own DEKs, so it can run beside the
-original cluster. Start the node with the same name, address and KEK as in this
-command. When the node starts for the first time, it encrypts all values with
-the new DEK, which takes a while. Then add other nodes with `cluster
-add-learner`.
+The new cluster gets its own id and DEKs, so the original cluster can keep
+running. Start the node with the name, address and KEK that you pass to this
+command. During its first start, the node encrypts all values with a new DEK.
+This takes a while. Then add more nodes with `cluster add-learner`.
 
-If the backup contains DEKs, --kek is required. The new cluster does not need
-the KEK of --kek-previous.
+If the backup contains DEKs, --kek is required. The restored data does not
+depend on the KEK in --kek-previous.
 
 Examples:
   elastickv-admin backup restore /backup/2026-11-21 --data-dir /var/lib/elastickv --node-name r1 \\
@@ -129,7 +127,7 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub data_dir: PathBuf,
 
-    /// Name of the new node; preferably one that the original cluster has never used
+    /// Name of the new node. Prefer a name that the original cluster has never used
     #[arg(long, value_name = "NAME")]
     pub node_name: NodeName,
 

@@ -7,10 +7,10 @@ use elastickv_types::NodeName;
 
 const LEGEND: &str = "\
 These commands create a certificate authority (CA) and certificates for tests
-and small clusters. If you already have a CA, use your own CA instead. A node
-certificate must allow server and client authentication. It must contain the
-host names of the node and the URI elastickv:node:NAME. A client certificate
-must allow client authentication. Its common name identifies the client.
+and small clusters. If you use your own CA instead, each node certificate must
+allow server and client authentication. It must also contain the host names of
+the node and the URI elastickv:node:NAME. Client certificates must allow client
+authentication. The common name (CN) identifies the client.
 
 The files of the CA are ca.crt and ca.key. A certificate is written to NAME.crt
 and NAME.key, and a token to NAME.token. Existing files are never overwritten.
@@ -27,8 +27,8 @@ Examples:
 pub enum CertsCommand {
     /// Create a certificate authority (CA)
     #[command(after_help = "\
-Keep ca.key away from the nodes: this key can sign a certificate for any
-identity.
+Do not store ca.key on the nodes. Anyone who has this key can create a
+certificate for any identity.
 
 Examples:
   elastickv-admin certs ca --dir certs
@@ -42,13 +42,13 @@ Examples:
   elastickv-admin certs node n1 --dir certs --host 10.0.0.11 --host n1.example.com --days 90")]
     Node(NodeCertificateArgs),
 
-    /// Create a client certificate, and print its entry for the access file of the servers
+    /// Create a client certificate, and print the entry to add to the servers' access file
     #[command(after_help = "\
 Examples:
   elastickv-admin certs client alice --dir certs")]
     Client(ClientCertificateArgs),
 
-    /// Create a token, and print its entry for the access file of the servers
+    /// Create a token, and print the entry to add to the servers' access file
     #[command(after_help = "\
 Servers store only the hash of a token. Anyone who can read the token file can
 use the token.
@@ -82,7 +82,7 @@ pub struct NodeCertificateArgs {
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath, default_value = ".")]
     pub dir: PathBuf,
 
-    /// Host name or address at which the node is reached; repeat the option, or separate hosts with commas
+    /// Host name or IP address of the node; repeat the option, or separate hosts with commas
     #[arg(long, value_name = "HOST", value_delimiter = ',', value_hint = ValueHint::Hostname)]
     #[arg(default_values = ["localhost", "127.0.0.1", "::1"])]
     pub host: Vec<String>,

@@ -6,7 +6,7 @@ use elastickv_types::RequestId;
 /// The operation id, and options that prevent unintended changes.
 #[derive(Args, Debug, Clone, Default)]
 pub struct ChangeArgs {
-    /// Operation id. To retry a command whose outcome is unknown, pass the id that the first attempt printed
+    /// Operation id. To retry a command safely after an unknown outcome, pass the id that the command printed
     #[arg(long, value_name = "UUID", value_parser = op_id, help_heading = "Safety")]
     pub op_id: Option<RequestId>,
 
@@ -21,7 +21,7 @@ pub struct ExpectArgs {
     #[arg(long, value_name = "NAME", help_heading = "Safety")]
     pub expect_cluster: Option<String>,
 
-    /// Reason to record in the history and the audit log; required in a protected context
+    /// Reason to record in the history and the audit log. Required if the context was added with --protected
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true, value_parser = reason)]
     #[arg(help_heading = "Safety")]
     pub reason: String,
@@ -35,7 +35,7 @@ pub struct ExpectArgs {
 pub struct SafetyOptions<'a> {
     pub expect: &'a ExpectArgs,
     pub op_id: Option<RequestId>,
-    /// Whether the command always asks for the cluster's name, because the change cannot be undone.
+    /// True if the change cannot be undone. The user must then confirm it by typing the cluster's name.
     pub asks: bool,
 }
 
@@ -44,7 +44,7 @@ impl<'a> SafetyOptions<'a> {
         Self { expect: &change.expect, op_id: change.op_id, asks: false }
     }
 
-    /// For commands that have no operation id: they send several changes, or are safe to repeat.
+    /// Creates the options for a command that has no `--op-id`.
     pub fn of_many(expect: &'a ExpectArgs) -> Self {
         Self { expect, op_id: None, asks: false }
     }

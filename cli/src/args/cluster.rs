@@ -12,10 +12,10 @@ use super::{ChangeArgs, ExpectArgs, SafetyOptions, WatchArgs};
 const LEGEND: &str = "\
 Terms:
   member    a node that belongs to the cluster, as a voter or a learner
-  voter     votes in elections and on commits, and can become the leader
-  learner   replicates the data without a vote; new members start as learners
+  voter     a member that counts for the quorum, and can become the leader
+  learner   a member that has the data but no vote; new members start as learners
   leader    the voter that accepts all writes
-  lag       log entries that the leader has committed and a member has not applied
+  lag       the number of committed log entries that a member has not applied yet
   drain     take a node out of service for maintenance: it hands over its leadership,
             and reports that it is not ready
   digest    a hash of all data at one log index, to compare replicas
@@ -40,7 +40,7 @@ Examples:
   elastickv-admin cluster status -o json | jq '.data.members[] | {name, ready}'")]
     Status(ClusterStatusArgs),
 
-    /// List the members of the cluster, as its leader knows them
+    /// List the members of the cluster, according to the leader
     #[command(after_help = "\
 Examples:
   elastickv-admin cluster members
@@ -58,7 +58,7 @@ Examples:
   elastickv-admin cluster promote n4")]
     AddLearner(AddLearnerArgs),
 
-    /// Give a learner a vote
+    /// Make a learner a voter
     #[command(after_help = "\
 The learner must have caught up with the leader. If a new voter is far behind,
 the cluster can lose its quorum.
@@ -70,8 +70,8 @@ Examples:
     /// Remove a node from the cluster permanently; its name can never be used again
     #[command(after_help = "\
 To confirm, type the name of the cluster when the command asks for it. In
-scripts, use both --yes and --expect-cluster. The leader removes a voter only if
-a majority of the remaining voters answers.
+scripts, use both --yes and --expect-cluster. A voter can be removed only if a
+majority of the other voters is reachable.
 
 Examples:
   elastickv-admin cluster remove n3
@@ -86,7 +86,7 @@ Examples:
   elastickv-admin cluster transfer-leader n2 --max-lag 100")]
     TransferLeader(TransferLeaderArgs),
 
-    /// Write a snapshot now; with --purge, also purge the Raft log entries that it covers
+    /// Write a snapshot now; with --purge, also delete the log entries that the snapshot covers
     #[command(after_help = "\
 Examples:
   elastickv-admin cluster snapshot                      on the leader
@@ -94,7 +94,7 @@ Examples:
   elastickv-admin cluster snapshot --member n2 --purge")]
     Snapshot(SnapshotArgs),
 
-    /// Compare the data of all replicas; exits with 9 if two differ
+    /// Compare the data of all replicas; exits with 9 if the data differs
     #[command(after_help = "\
 First, the leader hashes its data. Then the other members hash their data at the
 same log index and timestamp.
@@ -135,10 +135,10 @@ Examples:
 
     /// Show the log levels of the members, or change them temporarily
     #[command(after_help = "\
-Without LEVEL, the command shows the level of each member. After the time given
-with --for, a node returns to the level that it was started with. The levels
-debug and trace apply only to modules of the server, not to libraries. Each
-change is recorded in the audit log.
+Without LEVEL, the command shows the level of each member. A new level lasts for
+the time that you set with --for. Then the node returns to its configured level.
+Third-party libraries never log at the levels debug and trace. Each change is
+recorded in the audit log.
 
 Examples:
   elastickv-admin cluster log-level
@@ -149,7 +149,6 @@ Examples:
 }
 
 impl ClusterCommand {
-    /// The safety options, if the command changes something.
     pub fn safety(&self) -> Option<SafetyOptions<'_>> {
         match self {
             Self::AddLearner(args) => Some(SafetyOptions::of_change(&args.change)),
@@ -183,11 +182,10 @@ pub struct AddLearnerArgs {
     pub change: ChangeArgs,
 }
 
-/// The membership on which a change is based.
+/// An option that detects concurrent membership changes.
 #[derive(Args, Debug, Clone, Default)]
 pub struct PreviousIndexArgs {
-    /// Make the change only if the last membership change has this log index, as `cluster members` shows it
-    /// (default: the current index)
+    /// Fail unless the current membership has this log index; see `cluster members` (default: the current index)
     #[arg(long, value_name = "INDEX", help_heading = "Safety", value_parser = log_index)]
     pub previous_index: Option<LogIndex>,
 }
@@ -228,7 +226,7 @@ pub struct TransferLeaderArgs {
     /// Name or address of the new leader (default: the current leader chooses a voter)
     #[arg(value_name = "MEMBER")]
     pub member: Option<String>,
-    /// Refuse if the new leader is more than this number of log entries behind
+    /// Maximum number of log entries that the new leader may be behind
     #[arg(long, value_name = "ENTRIES")]
     pub max_lag: Option<u64>,
     #[command(flatten)]
@@ -237,10 +235,10 @@ pub struct TransferLeaderArgs {
 
 #[derive(Args, Debug, Clone)]
 pub struct SnapshotArgs {
-    /// Purge the part of the log that the snapshot covers
+    /// Delete the log entries that the snapshot covers
     #[arg(long)]
     pub purge: bool,
-    /// Write the snapshot on this member, by name or address; can be repeated (default: the leader)
+    /// Name or address of the member that writes the snapshot; can be repeated (default: the leader)
     #[arg(long, value_name = "MEMBER", conflicts_with = "all")]
     pub member: Vec<String>,
     /// Write a snapshot on every member
@@ -261,7 +259,7 @@ pub struct DigestArgs {
 /// Selects a Raft group.
 #[derive(Args, Debug, Clone)]
 pub struct GroupArgs {
-    /// Number of the Raft group; 1 is the control group
+    /// Number of the Raft group; the first group (the control group) has number 1
     #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     pub group: u64,
 }
@@ -280,14 +278,14 @@ pub struct WaitArgs {
     /// Condition to wait for; if you repeat the option, all conditions must be true at the same time
     #[arg(long = "for", value_name = "CONDITION", required = true)]
     pub conditions: Vec<WaitCondition>,
-    /// A learner counts as caught up if it is at most this many log entries behind
+    /// Maximum lag for the condition learner-caught-up, in log entries
     #[arg(long, value_name = "ENTRIES", default_value_t = 100)]
     pub max_lag: u64,
 }
 
 #[derive(Args, Debug, Clone)]
 pub struct LogLevelArgs {
-    /// error, warn, info, debug or trace; for a single module, write MODULE=LEVEL, such as elastickv_log=debug
+    /// New level: error, warn, info, debug or trace. For one module, use MODULE=LEVEL, such as elastickv_log=debug
     #[arg(value_name = "LEVEL", conflicts_with = "reset")]
     pub level: Option<String>,
     /// Name or address of a single member (default: all members)
@@ -299,7 +297,7 @@ pub struct LogLevelArgs {
     /// Keep the change until the node is restarted
     #[arg(long, requires = "level", conflicts_with = "lasting")]
     pub until_restart: bool,
-    /// Return to the level that the nodes were started with
+    /// Return to the configured level
     #[arg(long)]
     pub reset: bool,
     #[command(flatten)]

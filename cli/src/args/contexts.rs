@@ -7,11 +7,12 @@ use super::rewrite::RateLimit;
 use super::{ContextChoice, ContextName};
 
 const LEGEND: &str = "\
-A context contains the connection settings of a cluster: its endpoints, the
-paths of certificates or a token, the expected cluster id, and whether changes
-must be confirmed. Contexts are stored in $XDG_CONFIG_HOME/elastickv/admin.yaml,
-by default in ~/.config/elastickv/admin.yaml. Options override environment
-variables, and environment variables override the context.
+A context stores how to connect to a cluster: the endpoints, and the paths of
+the credential files. A context can also store the expected cluster id. A
+protected context requires a confirmation for every change. Contexts are stored
+in $XDG_CONFIG_HOME/elastickv/admin.yaml (default:
+~/.config/elastickv/admin.yaml). Options override environment variables, and
+environment variables override the context.
 
 Examples:
   elastickv-admin context add prod --endpoint 10.0.0.11:50051 --tls-ca ca.crt --token-file token --pin --protected
@@ -32,10 +33,9 @@ pub enum ContextCommand {
     Use(ContextArgs),
     /// Create a context with the given endpoints and files
     #[command(after_help = "\
-The context stores the values of --endpoint, --tls-* and --token-file. It
-contains the absolute paths of the files, not their content. With --pin, the
-context also stores the id of the cluster. Commands then reject any other
-cluster.
+The context stores the values of --endpoint, --tls-* and --token-file. For
+files, only the absolute path is stored. With --pin, the context also stores the
+id of the cluster. Commands then refuse to use any other cluster.
 
 Examples:
   elastickv-admin context add staging --endpoint 10.1.0.11:50051,10.1.0.12:50051
@@ -45,14 +45,14 @@ Examples:
     /// Delete a context; the cluster is not affected
     #[command(after_help = "Examples:\n  elastickv-admin context remove staging")]
     Remove(ContextArgs),
-    /// Show the settings of a context; with --resolved, all effective settings and their sources
+    /// Show the settings of a context; with --resolved, show all effective settings and their sources
     #[command(after_help = "\
 Examples:
   elastickv-admin context show
   elastickv-admin context show prod -o yaml
   elastickv-admin --endpoint 10.0.0.13:50051 context show --resolved")]
     Show(ShowArgs),
-    /// Connect to the cluster of a context, and check its id and your credentials
+    /// Connect to the cluster of a context, and check the cluster id and your credentials
     #[command(after_help = "Examples:\n  elastickv-admin context test\n  elastickv-admin context test prod")]
     Test(ShownArgs),
 }
@@ -66,7 +66,7 @@ impl ContextCommand {
         }
     }
 
-    /// Returns an error text if `--context` and the argument of the command name different contexts.
+    /// Returns an error text if `--context` contradicts the argument of the command.
     pub fn contradiction(&self, given: Option<&ContextChoice>) -> Option<String> {
         let given = given?;
         let target = match self {
@@ -105,7 +105,7 @@ pub struct ShownArgs {
 pub struct ShowArgs {
     #[command(flatten)]
     pub shown: ShownArgs,
-    /// Show all effective settings, and whether they come from an option, the environment, the context or a default
+    /// Show each effective setting and its source: option, environment, context or default
     #[arg(long)]
     pub resolved: bool,
 }
@@ -115,7 +115,7 @@ pub struct AddArgs {
     /// Name of the context
     #[arg(value_name = "NAME")]
     pub name: ContextName,
-    /// Id of the only cluster that the context accepts
+    /// Expected cluster id; commands refuse to use any other cluster
     #[arg(long, value_name = "UUID")]
     pub cluster_id: Option<ClusterId>,
     /// Ask the cluster for its id, and accept no other cluster from now on

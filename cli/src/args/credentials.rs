@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueHint};
 
-/// Secrets can only be given as files, because other users can see the command line and the environment.
+/// Secrets are read only from files, because other users can see the command line and the environment.
 #[derive(Args, Debug, Clone, Default)]
 pub struct CredentialArgs {
     /// Certificates of the CAs that you trust (PEM); enables TLS
@@ -29,7 +29,7 @@ pub struct CredentialArgs {
 }
 
 impl CredentialArgs {
-    /// Returns the credential options that the user typed. Suggested commands repeat these options.
+    /// Returns the credential options that the user typed, so that error hints can repeat these options.
     pub fn pasteable(&self) -> String {
         let files = [
             ("--tls-ca", &self.tls_ca),

@@ -15,25 +15,25 @@ Examples:
   elastickv-admin demo walk
   elastickv-admin demo quick")]
 pub enum DemoCommand {
-    /// Encrypt a cluster of three nodes under load, and search its files for plaintext
+    /// Encrypt a three-node cluster while a client writes to it, then search the files for plaintext
     #[command(after_help = "\
 Examples:
   elastickv-admin demo quick
   elastickv-admin demo quick --server target/debug/elastickv --keep")]
     Quick(DemoArgs),
 
-    /// Show the whole life of a cluster, with a killed leader, a damaged sidecar and a restored backup
+    /// Demonstrate encryption, key rotation, recovery from failures, and backups
     #[command(after_help = "\
-Three voters and a learner start without encryption, and a client writes all the
-time. The demo enables encryption of new values, and then of the log. During the
-second step, it kills the leader. Next, the demo rotates a DEK, rewrites old
-values and retires the old DEK. It damages and recreates a sidecar. It creates,
-verifies and restores a backup.
+The demo starts three voters and a learner without encryption. A client writes
+all the time. The demo enables encryption of new values. Then it enables
+encryption of the log, and kills the leader during this step. Next, the demo
+replaces a data encryption key. It damages and repairs the key file (sidecar) of
+a node. Finally, it creates, verifies and restores a backup.
 
 At the end, the demo reads back all acknowledged writes. It also searches the
-files of all nodes for the written values, and must find none. To show that the
-search works, the demo also searches the files before it enables encryption.
-This earlier search must find the values.
+files of all nodes for the written values, and fails if it finds any. To test
+the search itself, the demo also searches once before it enables encryption.
+That first search must find the values.
 
 Examples:
   elastickv-admin demo walk
@@ -41,7 +41,7 @@ Examples:
   elastickv-admin demo walk --assert -o json         for automated tests")]
     Walk(DemoArgs),
 
-    /// Run another program that ends together with the demo
+    /// Run another program, and stop it when the demo ends
     #[command(hide = true)]
     Attached(AttachedArgs),
 }

@@ -8,16 +8,16 @@ use super::KekArgs;
 
 #[derive(Args, Debug, Clone, Default)]
 #[command(after_help = "\
-Each finding has a code, says what it means for the data, and shows a command to
-run. The exit status is 9 if there is a fault. With --fail-on warn, warnings
-cause exit status 4. If a check cannot run, the command reports a warning. The
-command does not change the cluster.
+For each problem, the command shows an error code, the effect on your data, and
+a command to run. The exit status is 9 if there is a fault. With --fail-on warn,
+the exit status is 4 if there are warnings. If a check cannot run, the command
+reports a warning. The command does not change the cluster.
 
-With --data-dir, the command examines the data directory of a stopped node,
-without a cluster. Run the command as the user of the node. The command opens
-the store and the log as a starting node does, which can change their files. The
-command writes nothing else. With --kek, which requires --data-dir, the command
-also checks that the KEK unwraps the DEKs of the node.
+With --data-dir, the command examines a stopped node instead of a cluster. Run
+the command as the OS user that runs the node. Opening the store and the Raft
+log can modify their files. The command writes no other files. If you add --kek,
+the command also checks that the given key can decrypt the node's data
+encryption keys (DEKs).
 
 Examples:
   elastickv-admin doctor

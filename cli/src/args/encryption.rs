@@ -13,17 +13,17 @@ const LEGEND: &str = "\
 Terms:
   DEK       data encryption key: encrypts values (storage) or log entries (raft)
   KEK       key encryption key: wraps (encrypts) the DEKs; see: elastickv-admin kms --help
-  sidecar   the file in which a node stores its wrapped DEKs; needed to start
+  sidecar   the file with a node's wrapped DEKs; the node cannot start without it
   rotate    replace the active DEK; only new data uses the new DEK
   rewrap    wrap the same DEKs with another KEK
   rewrite   encrypt old data again with the active DEK
   retire    remove a replaced DEK from all nodes, when nothing needs it any more
   nonce     a number that must be unique for each encryption with the same DEK
-  epoch     a counter in each nonce; it increases when the node starts, or has
-            used all nonces of the epoch
+  epoch     a counter that is part of each nonce; a node increases it at every
+            start, and whenever the node runs out of nonces
   short id  two bytes computed from the name of a node; part of each nonce
   writer    a node that is registered to encrypt with a DEK
-  stage     how much of the cluster is encrypted
+  stage     which of the encryption steps below the cluster has completed
 
 To encrypt a cluster:
   encryption check storage-envelope     check whether all members are prepared
@@ -70,7 +70,7 @@ Examples:
 
     /// Encrypt every value that is written from now on
     #[command(after_help = "\
-Older values stay as they are until you run `encryption rewrite`. The command
+Older values remain plaintext until you run `encryption rewrite`. The command
 returns when all members have applied the change. If --deadline passes first,
 the exit status is 8. The change cannot be undone.
 
@@ -82,9 +82,9 @@ Examples:
 
     /// Encrypt every log entry that is written from now on
     #[command(after_help = "\
-While encryption is being enabled, writes can take up to a few seconds longer,
-but they do not fail. If some Raft groups still do not encrypt their log
-afterwards, run the command again. Encryption of the log cannot be disabled.
+While the command runs, writes can be a few seconds slower, but they do not
+fail. If `encryption status` later shows a Raft group with an unencrypted log,
+run the command again. Encryption of the log cannot be disabled.
 
 Examples:
   elastickv-admin encryption enable-raft-envelope --dry-run
@@ -103,7 +103,7 @@ Examples:
   elastickv-admin encryption rotate-dek --purpose storage -o json | jq .data.key_id")]
     RotateDek(RotateArgs),
 
-    /// Replace all DEKs: rotate both, rewrite all data, and retire the old ones
+    /// Replace the storage DEK and the raft DEK, rewrite all data, and retire the old DEKs
     #[command(after_help = "\
 This runs `rotate-dek` for the storage DEK and the raft DEK, and then
 `retire-dek --all --prepare`. To continue after an interruption, add --resume.
@@ -114,11 +114,11 @@ Examples:
   elastickv-admin encryption replace-deks --yes --expect-cluster prod-tokyo --reason 'every quarter'")]
     ReplaceDeks(ReplaceArgs),
 
-    /// Wrap all DEKs with the KEK that the leader was started with
+    /// Wrap all DEKs again, with the KEK that the leader has in its --kek option
     #[command(after_help = "\
-To replace the KEK, restart every node with the new KEK as --kek and the old KEK
-as --kek-previous. Then run this command. When `encryption status` says that the
-previous KEK can be removed, restart the nodes without --kek-previous.
+To replace the KEK, restart every node with --kek NEW --kek-previous OLD. Then
+run this command. When `encryption status` says that the previous KEK can be
+removed, restart the nodes without --kek-previous.
 
 If the KEK has leaked, a rewrap is not enough: also rotate, rewrite and retire
 the DEKs.
@@ -128,16 +128,16 @@ Examples:
   elastickv-admin encryption rewrap-deks")]
     RewrapDeks(OperationArgs),
 
-    /// Encrypt old data with the active DEK: plaintext values, and values that still use a replaced DEK
+    /// Use the active DEK to encrypt all values that are plaintext or still use an old DEK
     #[command(after_help = "\
-Each member encrypts all versions of its values, including the markers of
-deleted keys. Then it erases the old copies from the store, the log and old
-snapshots. The rewrite continues after restarts, gives priority to clients, and
-reports what it waits for. Ctrl-C only ends the command (exit 8), not the
-rewrite.
+Each member encrypts all versions of its values, including tombstones. Then the
+member erases the previous copies of these values from its store, log and
+snapshots. Client requests have priority over the rewrite. The rewrite continues
+after a restart. If you press Ctrl-C, the command exits with 8, but the rewrite
+continues.
 
-If log entries are not encrypted yet, the command ends with a warning, because
-the log still contains plaintext.
+If encryption of the log is not enabled yet, the log still contains plaintext.
+The command then ends with a warning.
 
 Examples:
   elastickv-admin encryption rewrite --rate 20MiB/s
@@ -148,13 +148,13 @@ Examples:
 
     /// Retire a replaced DEK: stop using it, and remove it from all nodes
     #[command(after_help = "\
-First, the DEK is closed: no new data is encrypted with it. If a member still
-needs the DEK, the command fails and lists the reasons. No option overrides this
-check. The DEK stays closed, and you can run the command again at any time.
+The command first closes the DEK: nodes may no longer encrypt new data with it.
+If a member still needs the DEK, the command fails and shows why. You cannot
+override this check. After a failure, the DEK stays closed, and you can try
+again later.
 
-With --prepare, the command first makes sure that no member needs the DEK. It
-rewrites the data that is encrypted with the DEK, and purges old logs and
-snapshots. Then it checks that no value still uses the DEK.
+With --prepare, the command first rewrites all data that uses the DEK. It also
+purges old logs and snapshots. Then it checks that no value still uses the DEK.
 
 Examples:
   elastickv-admin encryption retire-dek --key-id 286331153 --simulate      shows what needs the DEK
@@ -164,11 +164,11 @@ Examples:
   elastickv-admin encryption retire-dek --key-id 2863 --yes --expect-cluster prod-tokyo --prepare")]
     RetireDek(RetireArgs),
 
-    /// Register nodes as writers, if their automatic registration has failed
+    /// Register nodes manually, so that they can encrypt with a DEK
     #[command(after_help = "\
 A node must be registered as a writer before it can encrypt with a DEK. Nodes
-register automatically whenever they start. The nodes that you specify must be
-running, because the leader asks each of them for its epoch.
+register automatically whenever they start. Start the nodes before you run this
+command, because the leader must ask each node for its current epoch.
 
 Examples:
   elastickv-admin encryption register-writer n3
@@ -204,16 +204,16 @@ Examples:
   elastickv-admin encryption history --id 01937a5e-0000-7000-8000-000000000001")]
     History(OperationHistoryArgs),
 
-    /// Estimate when the active DEKs will reach a limit: used nonces, number of node restarts, or age
+    /// Estimate when the active DEKs must be rotated
     #[command(after_help = "\
-The forecast uses two measurements for each node: the number of encryptions
-since the node started, and how many times the node has started since the DEK
-was created. If there is too little data, the forecast shows no date. In that
-case, pass --seals-per-second or --starts-per-day.
+The forecast measures how fast each node encrypts, and how often each node
+restarts. If there is too little data, the forecast shows no date. You can then
+set these two rates with --seals-per-second and --starts-per-day.
 
-The leader rotates a DEK automatically when nine tenths of its nonces are used,
-or shortly before a node has started 65,535 times with that DEK. The leader does
-not rotate a DEK because of its age.
+The leader rotates a DEK automatically when 90% of its nonces are used. In
+addition, each node can start at most 65,535 times with one DEK. The leader
+rotates the DEK before a node reaches this limit. The forecast also warns about
+old DEKs, but the leader does not rotate a DEK because of its age.
 
 Examples:
   elastickv-admin encryption forecast
@@ -221,14 +221,15 @@ Examples:
   elastickv-admin encryption forecast --seals-per-second 20000")]
     Forecast(ForecastArgs),
 
-    /// Create a report for auditors: members, DEKs, past operations and leak scans
+    /// Create a report for auditors: members, DEKs, past operations and results of `scan leak`
     #[command(after_help = "\
-Prints Markdown, or the same data with -o json. Each member reports its build,
-its KEK, its encryption stage, and a fingerprint of its DEKs and stage. At the
-same log index, all members must have the same fingerprint.
+The report is in Markdown, or in JSON with -o json. It shows the build, the KEK
+and the encryption stage of each member. It also shows a fingerprint, which is a
+hash of the member's DEKs and stage. Members at the same log index must have the
+same fingerprint.
 
 The exit status is 7 if a member did not answer. It is 9 if the fingerprints of
-two members differ, or if a leak scan has found plaintext.
+two members differ, or if `scan leak` has found plaintext.
 
 Examples:
   elastickv-admin encryption report > evidence.md
@@ -239,31 +240,31 @@ Examples:
     /// Recreate the sidecar of a stopped node, if it is lost, damaged or outdated
     #[command(after_help = "\
 The sidecar (encryption/keys.json) contains the wrapped DEKs, which a node needs
-to start. The command recreates the sidecar from the node's own store, or from
-the leader if the store cannot be read. If the cluster is running, always pass
---endpoint: the cluster may have recorded a higher epoch for the node than the
-node's own files show. If there is an old sidecar, it is kept beside the new
-one. Afterwards, start the node, and check that `encryption status` shows the
-sidecar as in sync.
+to start. The command reads the DEKs from the node's own store. If the store is
+unreadable, the command asks the leader. If the cluster is running, always pass
+--endpoint. The node's files may contain an outdated epoch (restart counter),
+and the cluster knows the latest epoch. The command keeps a copy of the old
+sidecar. Afterwards, start the node and check its sidecar in
+`encryption status`.
 
-If parts of the directory were restored from copies that were made at different
-times, the command is refused (EK-1403).
+The command fails with EK-1403 if some files in the directory were restored from
+an older copy than the other files.
 
 Examples:
   elastickv-admin --endpoint 10.0.0.11:50051 encryption resync-sidecar --data-dir /var/lib/elastickv
   elastickv-admin encryption resync-sidecar --data-dir /var/lib/elastickv     use this if the whole cluster is down")]
     ResyncSidecar(ResyncArgs),
 
-    /// Show how to move the data to a cluster without encryption; encryption cannot be disabled
+    /// Explain how to copy the data to a new, unencrypted cluster (encryption cannot be turned off)
     #[command(after_help = "Examples:\n  elastickv-admin encryption disable")]
     Disable,
 
     /// Show the short ids of node names, and find names with the same short id
     #[command(after_help = "\
 The short id of a node is computed from its name and is part of all its nonces.
-Two nodes with the same short id cannot be members of the same cluster, so check
-a name before you create the node. With --members, the names are also compared
-with the names of the current members.
+Each member of a cluster needs a different short id, so check a name before you
+create the node. With --members, the names are also compared with the names of
+the current members.
 
 Examples:
   elastickv-admin encryption probe-node-id n1 n2 n3
@@ -281,7 +282,7 @@ Examples:
   elastickv-admin encryption keys list --all     includes retired DEKs
   elastickv-admin encryption keys list -o short | while read key purpose state; do ...; done")]
     List(KeysListArgs),
-    /// Show the KEK, the writers and the last log entries of a DEK
+    /// Show a DEK with its KEK, its writers, and the last log entries that were encrypted with the DEK
     #[command(after_help = "\
 Examples:
   elastickv-admin encryption keys show 305419896
@@ -291,7 +292,6 @@ Examples:
 }
 
 impl EncryptionCommand {
-    /// The safety options, if the command changes something.
     pub fn safety(&self) -> Option<SafetyOptions<'_>> {
         match self {
             Self::Bootstrap(step) | Self::EnableStorageEnvelope(step) | Self::EnableRaftEnvelope(step) => {
@@ -308,7 +308,7 @@ impl EncryptionCommand {
         }
     }
 
-    /// Whether the command has no time limit by default, because it may wait until all values are processed.
+    /// True for commands that have no default time limit. They may have to process all values.
     pub fn is_unbounded(&self) -> bool {
         match self {
             Self::Rewrite(rewrite) => match &rewrite.command {
@@ -323,7 +323,7 @@ impl EncryptionCommand {
         }
     }
 
-    /// Whether the command has a longer default time limit, because the servers may need minutes.
+    /// True for commands that can take minutes. They get a longer default time limit.
     pub fn takes_long(&self) -> bool {
         matches!(
             self,
@@ -346,7 +346,7 @@ pub struct ResyncArgs {
 
 #[derive(Args, Debug, Clone, Default)]
 pub struct EncryptionStatusArgs {
-    /// Check all values of all members, and count them by DEK; exits with 9 if there is a problem
+    /// Check the values on all members, and show how many values use each DEK; exits with 9 if there is a problem
     #[arg(long, conflicts_with = "watch")]
     pub verify: bool,
     /// Check at most this number of values per second on each member
@@ -410,13 +410,13 @@ pub struct RetireArgs {
     /// Retire all replaced DEKs
     #[arg(long, conflicts_with_all = ["key_id", "simulate", "dry_run", "no_wait", "op_id"])]
     pub all: bool,
-    /// First rewrite the data that uses the DEK, purge old logs and snapshots, and check all values
+    /// Before retiring the DEK, rewrite its data, purge old logs and snapshots, and check all values
     #[arg(long, conflicts_with_all = ["simulate", "no_wait"])]
     pub prepare: bool,
     /// Show what still needs the DEK, without changing anything
     #[arg(long)]
     pub simulate: bool,
-    /// Also check whether this backup needs the DEK, according to its manifest; can be repeated
+    /// Also check whether this backup needs the DEK; can be repeated
     #[arg(long, value_name = "DIR", requires = "simulate", value_hint = ValueHint::DirPath)]
     pub backup: Vec<PathBuf>,
     #[command(flatten)]
@@ -424,13 +424,13 @@ pub struct RetireArgs {
 }
 
 impl RetireArgs {
-    /// The DEK as it was typed. Empty with `--all`.
+    /// Returns the value of `--key-id`, or an empty string with `--all`.
     pub fn key(&self) -> &str {
         self.key_id.as_deref().unwrap_or_default()
     }
 }
 
-/// What a data key encrypts.
+/// What a DEK encrypts.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeyPurpose {
     Storage,
@@ -508,10 +508,10 @@ pub struct OperationHistoryArgs {
 
 #[derive(Args, Debug, Clone)]
 pub struct ForecastArgs {
-    /// Assume this many encryptions per second on the busiest node, instead of using the measured rate
+    /// Encryptions per second on the busiest node (default: the measured rate)
     #[arg(long, value_name = "NUMBER", value_parser = rate)]
     pub seals_per_second: Option<f64>,
-    /// Assume that a node starts this many times per day, instead of using the measured rate
+    /// Restarts of a node per day (default: the measured rate)
     #[arg(long, value_name = "NUMBER", value_parser = rate)]
     pub starts_per_day: Option<f64>,
     /// Warn if a limit will be reached within this time
@@ -521,7 +521,7 @@ pub struct ForecastArgs {
 
 #[derive(Args, Debug, Clone)]
 pub struct ReportArgs {
-    /// Include this output of `scan leak -o json`; can be repeated
+    /// File with the output of `scan leak -o json`, to include in the report; can be repeated
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub leak_scan: Vec<PathBuf>,
 }

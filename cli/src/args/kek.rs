@@ -1,11 +1,11 @@
-//! The KEK options of commands that read a backup or a data directory.
+//! Options that specify the key encryption key (KEK), for commands that read a backup or a data directory.
 
 use clap::{Args, ValueHint};
 
-// Clap does not parse the values: a user may pass the secret itself by mistake, and clap would print it in an error.
+// Clap must not validate these values. A user may type a secret here by mistake, and clap's error would print it.
 #[derive(Args, Debug, Clone, Default)]
 pub struct KekArgs {
-    /// KEK that unwraps the DEKs: file:/path, env:NAME or a KMS URI
+    /// KEK that decrypts the data encryption keys (DEKs): file:/path, env:NAME or a KMS URI
     #[arg(long, alias = "kekUri", value_name = "URI", value_hint = ValueHint::Other, group = "current_kek")]
     kek: Option<String>,
 
@@ -14,7 +14,7 @@ pub struct KekArgs {
     #[arg(hide = true)]
     kek_file: Option<String>,
 
-    /// Previous KEK, for DEKs that were not yet rewrapped; requires --kek
+    /// Previous KEK, if some DEKs are still encrypted with it; requires --kek
     #[arg(long, value_name = "URI", value_hint = ValueHint::Other, requires = "current_kek")]
     pub kek_previous: Option<String>,
 }

@@ -21,7 +21,7 @@ Locations of a KEK:
   env:NAME     64 hex digits or Base64 in a variable; only for tests, because other users of the
                machine may be able to read it
 
-A KEK can also stay in a key management service (KMS):
+A KEK can also be kept in a key management service (KMS):
   {kms_uris}
 
 Examples:
@@ -43,21 +43,20 @@ Examples:
   elastickv-admin kms generate /etc/elastickv/kek && elastickv-admin kms check file:/etc/elastickv/kek")]
     Generate(GenerateArgs),
 
-    /// Test a KEK: wrap and unwrap a random key, and check that other clusters cannot use the wrapped key
+    /// Test a KEK by wrapping and unwrapping a random key
     #[command(
         alias = "test",
         after_help = "\
-Run this command on the machine of the server, as the user of the server. The
-command does not contact a cluster. `kms test` is an alias.
+Run this command on the server's machine, as the OS user that runs the server.
+The command does not contact a cluster. `kms test` is an alias.
 
-A wrapped key is valid only for one cluster, key id and purpose. The command
-also tries to unwrap its test key with a wrong cluster, key id or purpose. These
-attempts must fail. The exit status is 12 if such an attempt succeeds, or if the
-KEK cannot be used.
+Each wrapped key is bound to a cluster id, a key id and a purpose. The command
+also tries to unwrap its test key with wrong values for these fields. These
+attempts must fail. If any test has a wrong result, the exit status is 12.
 
-For a key in a KMS, the command also shows the identity that it uses and the
-state of the key. If the KMS does not report them, they are \"unknown\", and
-the test still passes.
+For a key in a KMS, the command also shows your identity in the KMS and the
+state of the key. If the KMS does not report these details, the command shows
+\"unknown\". This is not an error.
 
 Examples:
   elastickv-admin kms check file:/etc/elastickv/kek
@@ -68,7 +67,7 @@ Examples:
 
     /// Print the minimal permissions that a node needs for a key in a KMS
     #[command(after_help = "\
-The output has the form that the tools of the KMS accept. The command does not
+You can pass the output directly to the tools of the KMS. The command does not
 contact the KMS.
 
 Examples:

@@ -1,4 +1,4 @@
-//! The command line: all commands and options with their help. Completions and manual pages are generated from it.
+//! Defines all commands, options and help texts. Completions and manual pages are generated from this module.
 //!
 //! This module only parses. It does no I/O.
 
@@ -70,7 +70,7 @@ Output formats:
   wide                all columns
   short               the essential values, without headings
   json, yaml, ndjson  a document for programs; errors are printed in the same format
-  --query PATH        single values of the JSON document, for scripts without a JSON parser
+  --query PATH        selected values of the JSON document, as plain text
 
 Exit status:
   0 success   1 unexpected error   2 invalid arguments   3 refused   4 warnings (--fail-on warn)
@@ -82,7 +82,6 @@ Exit status:
 /// In the help of each command, this line replaces the list of global options.
 const GLOBAL_OPTIONS: &str = "Global options (--endpoint, --context, --output ...): elastickv-admin --help";
 
-/// The whole command line.
 #[derive(Parser, Debug, Clone)]
 #[command(name = PROGRAM, bin_name = PROGRAM, version, about = ABOUT, after_help = EXAMPLES)]
 #[command(propagate_version = true, disable_help_subcommand = true, subcommand_required = true)]
@@ -100,7 +99,7 @@ pub struct Cli {
 impl Cli {
     pub fn of_line(line: &[OsString]) -> Result<Self, clap::Error> {
         let matches = Self::command().try_get_matches_from(line);
-        // clap returns `--help` as an error. Parse again, so that the help hides the global options.
+        // clap returns the help text as an error. Parse again in that case, so that the help omits the global options.
         let matches = matches.or_else(|_| documented(Self::command()).try_get_matches_from(line))?;
         let subcommands = successors(matches.subcommand(), |(_, matches)| matches.subcommand());
         let path = subcommands.map(|(name, _)| name).collect::<Vec<_>>().join(" ");
@@ -143,7 +142,7 @@ pub enum AdminCommand {
     /// Create, verify and restore backups
     #[command(subcommand)]
     Backup(BackupCommand),
-    /// Create a new cluster from a remaining member, after a majority of the voters was permanently lost
+    /// Recover from the permanent loss of a quorum: create a new cluster from a remaining member
     Recover(RecoverArgs),
     /// Search files for plaintext
     #[command(subcommand)]
@@ -182,9 +181,9 @@ impl AdminCommand {
         }
     }
 
-    /// Whether other users may read files that the command writes, as with certificates and manual pages.
+    /// True if the command creates files that other users may read, such as certificates and manual pages.
     pub fn writes_public_files(&self) -> bool {
-        // `kv lock` is included because its child process inherits the umask.
+        // `kv lock` must not restrict the umask, because the user's command would inherit the restriction.
         matches!(self, AdminCommand::Certs(_) | AdminCommand::Man(_) | AdminCommand::Kv(KvCommand::Lock(_)))
     }
 
@@ -218,13 +217,13 @@ impl AdminCommand {
 /// The options of all commands.
 #[derive(Args, Debug, Clone)]
 pub struct GlobalArgs {
-    /// Name of a context (saved connection settings), or `none` to use no context. Default: ELASTICKV_CONTEXT, then
-    /// the context that was set with `context use`
+    /// Name of a context (saved connection settings), or `none` for no context. Default: ELASTICKV_CONTEXT if it is
+    /// set, otherwise the context that you chose with `context use`
     #[arg(long, global = true, value_name = "NAME", help_heading = "Connection")]
     pub context: Option<ContextChoice>,
 
-    /// Address of any member; repeat the option, or separate addresses with commas. Default: ELASTICKV_ENDPOINT, then
-    /// the context, then 127.0.0.1:50051
+    /// Address of any member; repeat the option, or separate addresses with commas. Defaults, in order of priority:
+    /// ELASTICKV_ENDPOINT, the context, 127.0.0.1:50051
     #[arg(long, global = true, value_name = "HOST:PORT", value_delimiter = ',', value_parser = endpoint)]
     #[arg(value_hint = ValueHint::Hostname, help_heading = "Connection")]
     pub endpoint: Vec<PeerAddress>,
@@ -248,7 +247,7 @@ pub struct GlobalArgs {
     #[arg(long, global = true, value_name = "PATH", conflicts_with = "output", help_heading = "Output")]
     pub query: Option<Query>,
 
-    /// When to use colors; auto means on a terminal, unless NO_COLOR is set or TERM is dumb
+    /// When to use colors. `auto` uses colors on a terminal, unless NO_COLOR is set or TERM is dumb
     #[arg(long, global = true, value_enum, default_value_t = Colour::Auto, help_heading = "Output")]
     pub color: Colour,
 
@@ -265,7 +264,7 @@ pub struct GlobalArgs {
     pub ascii: bool,
 }
 
-/// What causes a nonzero exit status even though the command has succeeded.
+/// The value of `--fail-on`.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FailOn {
     Warn,
@@ -273,20 +272,17 @@ pub enum FailOn {
 
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OutputFormat {
-    // Columns that fit the terminal.
     Table,
-    // All columns, even if they do not fit the terminal.
     Wide,
-    // The essentials without headings, for scripts and `while read`.
     Short,
     Json,
     Yaml,
-    // The document on one line. Commands with long results first print each item on its own line.
+    // Long results print one JSON line for each item. The last line is always the result document.
     Ndjson,
 }
 
 impl OutputFormat {
-    /// Whether a program reads the output. If so, errors have the same format as results.
+    /// True for machine-readable formats. Errors are then printed in the same format as results.
     pub fn is_for_machines(self) -> bool {
         matches!(self, OutputFormat::Json | OutputFormat::Yaml | OutputFormat::Ndjson)
     }
@@ -294,7 +290,6 @@ impl OutputFormat {
 
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Colour {
-    // On a terminal, unless NO_COLOR is set or TERM is dumb.
     Auto,
     Always,
     Never,
@@ -302,7 +297,7 @@ pub enum Colour {
 
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ProgressStyle {
-    // An animated line on a terminal, plain lines elsewhere.
+    // A terminal gets an animated line. Other outputs get plain lines.
     Auto,
     Plain,
     Json,

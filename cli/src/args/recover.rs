@@ -10,20 +10,20 @@ use super::KekArgs;
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "\
 Use this command only if a majority of the voters has permanently lost its data.
-If enough members can still be started with their own data, start those members
-instead, so that you lose nothing.
+If a majority still has its data, restart those voters instead. A restart loses
+no data.
 
 Specify the data directories of all remaining members. The directories must be
-on this machine, and their nodes must be stopped. The command recovers the
-member with the most advanced log, and keeps that whole log. If an acknowledged
-write was stored only on the lost members, the write is lost.
+on this machine, and their nodes must be stopped. The command chooses the member
+with the most recent log, and keeps all entries of that log. If a write was
+stored only on the lost members, that write is lost, even if it was
+acknowledged.
 
-The new cluster has its own id and its own DEKs. Members of the new cluster and
-of the lost cluster reject each other. The given directories are not changed,
-with one exception: if a member has DEKs, the command increases the counter that
-records how many times that member has started. You need free disk space of
-about three times the size of the data. If the cluster has DEKs, --kek is
-required.
+The new cluster gets its own id and data encryption keys (DEKs). Nodes of the
+old cluster cannot connect to the new cluster. If the lost cluster has DEKs,
+--kek is required. You need free disk space of about three times the size of the
+data. The command does not change the data in the old directories. If a
+directory contains DEKs, the command increases its restart counter (epoch).
 
 To confirm, type the name of the cluster when the command asks for it. In
 scripts, use both --yes and --expect-cluster.

@@ -20,7 +20,7 @@ pub struct RewriteArgs {
 
 #[derive(Args, Debug, Clone, Default)]
 pub struct StartArgs {
-    /// Maximum speed on each member, such as 20MiB/s (default: the rate in the context, or unlimited)
+    /// Maximum speed on each member, such as 20MiB/s (default: the rate saved in the context, otherwise unlimited)
     #[arg(long, value_name = "RATE")]
     pub rate: Option<RateLimit>,
     /// Return as soon as the rewrite has started, with exit status 8
@@ -35,11 +35,11 @@ pub struct StartArgs {
 
 #[derive(Subcommand, Debug, Clone)]
 pub enum RewriteCommand {
-    /// Show the progress of the rewrite on each member, or the result of the last one
+    /// Show the progress of the current rewrite, or the result of the last rewrite
     #[command(after_help = "\
 Examples:
   elastickv-admin encryption rewrite status
-  elastickv-admin encryption rewrite status --watch      watch until it ends; Ctrl-C stops only the watching
+  elastickv-admin encryption rewrite status --watch      follow the progress; Ctrl-C does not stop the rewrite
   elastickv-admin encryption rewrite status -o json | jq '.data.job.members[] | {member, activity, waiting_for}'")]
     Status(JobStatusArgs),
     /// Pause the rewrite
@@ -54,13 +54,12 @@ Examples:
   elastickv-admin encryption rewrite set-rate 5MiB/s
   elastickv-admin encryption rewrite set-rate unlimited")]
     SetRate(SetRateArgs),
-    /// Cancel the rewrite; encrypted values stay encrypted, and a new rewrite starts from the beginning
+    /// Cancel the rewrite. Encrypted values stay encrypted. The next rewrite starts from the beginning
     #[command(after_help = "Examples:\n  elastickv-admin encryption rewrite cancel")]
     Cancel(JobArgs),
 }
 
 impl RewriteArgs {
-    /// The safety options, if the command changes something.
     pub fn safety(&self) -> Option<SafetyOptions<'_>> {
         let Some(command) = &self.command else { return Some(SafetyOptions::of_change(&self.start.change)) };
         match command {

@@ -12,14 +12,14 @@ use super::rewrite::size;
 Examples:
   elastickv-admin scan leak --data-dir /var/lib/elastickv --canary-file canaries")]
 pub enum ScanCommand {
-    /// Search the files of a stopped node for canaries; exits with 9 if one is found
+    /// Search the files of a stopped node for test values (canaries); exits with 9 if a canary is found
     #[command(after_help = "\
 A canary is a unique value that you write to the cluster. To check that a node
 stores no plaintext, stop the node and search its files for the canary. The
 command searches for the first 16 bytes of each canary, in three forms:
-unencoded, hexadecimal and Base64. It does not search inside compressed files,
-because elastickv creates none. If a running node uses the directory, the
-command fails (exit 11).
+unencoded, hexadecimal and Base64. It does not search inside compressed files
+(elastickv does not compress its files). If a running node uses the directory,
+the command fails (exit 11).
 
 The canary file has one canary per line: hex:DIGITS, base64:LETTERS or
 text:LETTERS. Lines that start with # are ignored.

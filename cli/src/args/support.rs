@@ -11,12 +11,12 @@ files with their checksums. The manifest also says what was left out and why.
 Check the content before you send the bundle.
 
 The bundle never contains your key-value pairs, wrapped DEKs, KEKs, tokens or
-private keys. Reports and logged errors can show the name or the URI of a KEK.
-If a member does not answer, the bundle lacks its diagnostics. The bundle is
-created even if no member answers; the exit status is then 7.
+private keys. However, the bundle can contain the name or the URI of a KEK. If a
+member does not answer, its diagnostics are missing from the bundle. If no
+member answers, the command still creates the bundle, and exits with 7.
 
-From each log file, the bundle includes only the lines that the server wrote at
-level error, warn or info. Any text that looks like a token or a key is removed
+With --log, the bundle includes lines from a server log. Only the levels error,
+warn and info are included. Text that looks like a token or a key is removed
 from these lines. --log also accepts the output of journalctl.
 
 Examples:

@@ -12,15 +12,15 @@ Examples:
   elastickv-admin explain NoQuorum
   elastickv-admin explain                list every code")]
 pub struct ExplainArgs {
-    /// Code, such as EK-1003, 1003 or NoQuorum; without it, all codes are listed
+    /// Error code, such as EK-1003, 1003 or NoQuorum (default: list all codes)
     pub code: Option<String>,
 }
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "\
-The kind of a document is in its field `kind`. The schemas have the format of
-JSON Schema draft 2020-12. They allow unknown fields, because later releases may
-add fields.
+Each JSON document has a field `kind`, and each kind has its own schema (JSON
+Schema draft 2020-12). The schemas allow unknown fields, because later releases
+may add fields.
 
 Examples:
   elastickv-admin schema --list
@@ -54,7 +54,7 @@ Examples:
   elastickv-admin man /usr/local/share/man/man1
   elastickv-admin man . && man ./elastickv-admin-cluster-status.1")]
 pub struct ManArgs {
-    /// Directory for the pages, one per command; it must exist
+    /// Existing directory to write the pages to
     #[arg(value_hint = ValueHint::DirPath)]
     pub directory: PathBuf,
 }

@@ -6,8 +6,8 @@ use clap::Args;
 
 #[derive(Args, Debug, Clone, Default)]
 pub struct WatchArgs {
-    /// Repeat the command until you press Ctrl-C, then exit with 0. On a terminal, each result replaces the previous
-    /// one. In a pipe or file, each result is one line
+    /// Repeat the command until you press Ctrl-C, then exit with 0. On a terminal, the screen is redrawn. In a pipe or
+    /// file, each result is printed as one line
     #[arg(long)]
     pub watch: bool,
     /// Time between two repetitions

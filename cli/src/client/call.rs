@@ -1,4 +1,4 @@
-//! Executes an RPC: follows the leader, tries other nodes and retries, until the deadline.
+//! Executes an RPC. After a failure, the call is redirected to the leader or retried until the deadline.
 
 use std::time::Duration;
 
@@ -21,11 +21,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub enum CallTarget {
     /// Any member. The endpoints are tried in turn.
     Anyone,
-    /// Only the given endpoints, because the operator wants to see the data of these nodes.
+    /// Only the configured endpoints, and no other members. This target is used for `--stale`.
     Endpoints,
-    /// The leader, last known at this address. If the leader has changed, the endpoints are tried.
+    /// The leader, with its last known address. If that address fails, the endpoints are tried.
     Leader(PeerAddress),
-    /// Only this node.
     Only(PeerAddress),
 }
 
@@ -36,7 +35,7 @@ pub enum TimeLimit {
     Probe,
     Read,
     Write,
-    /// Work on all data, limited only by the deadline of the command.
+    /// A call that processes all data. Only the deadline of the command applies.
     Work,
 }
 
@@ -70,7 +69,7 @@ pub struct NodeResponse<T> {
 }
 
 impl Session {
-    /// Repeats a call until a node answers or until another attempt cannot succeed.
+    /// Repeats a call until it succeeds, fails permanently or reaches the deadline.
     pub async fn call<M: Clone, T>(
         &self,
         plan: CallPlan,
@@ -78,7 +77,7 @@ impl Session {
         rpc: impl AsyncFn(Channel, Request<M>) -> Result<Response<T>, Status>,
     ) -> Result<NodeResponse<T>, CliError> {
         let mut route = self.route_to(&plan.target).await;
-        // The first attempt whose outcome is unknown.
+        // The failure of the first attempt that may have taken effect.
         let mut in_doubt: Option<RpcFailure> = None;
         let error = loop {
             let Some(address) = route.next() else {
@@ -91,7 +90,7 @@ impl Session {
             let failure = match self.attempt(plan.kind, &address, time_limit, message, &rpc).await {
                 Ok(response) => {
                     *self.preferred.borrow_mut() = Some(address.clone());
-                    // If the command has made a survey, the warning about this node was already given.
+                    // If `survey` has run, it has already warned about the use of a cached address.
                     let is_surveyed = self.facts.borrow().cluster_id.is_some();
                     if !is_surveyed && self.remembered_members().contains(&address) {
                         self.warn_of_remembered_member(&address);
@@ -125,7 +124,7 @@ impl Session {
                 return Err(self.error_of(&plan, first, &[]));
             }
         };
-        // Only a response settles an unknown outcome. The error of a later attempt does not.
+        // An earlier attempt may have taken effect, even though later attempts failed. Report the outcome as unknown.
         match in_doubt {
             Some(first) if error.exit() != Code::OutcomeUnknown.exit() => {
                 Err(self.error_of(&plan, &first, &[]))
@@ -134,8 +133,8 @@ impl Session {
         }
     }
 
-    /// Like [`Self::call`], for long-running commands. Retries until the deadline even if all nodes are down or the
-    /// outcome is unknown. The call must be idempotent.
+    /// Like [`Self::call`], but also retries if all nodes are down or the outcome is unknown. The call must be
+    /// idempotent.
     pub async fn call_through_outages<M: Clone, T>(
         &self,
         plan: CallPlan,
@@ -165,7 +164,7 @@ impl Session {
         CallRoute::new(preferred, candidates)
     }
 
-    /// Calls one member once, for reports with a row for each member.
+    /// Calls one member, without retries.
     pub async fn ask<M: Clone, T>(
         &self,
         address: &PeerAddress,
@@ -189,7 +188,7 @@ impl Session {
         let result = self.exchange(kind, address, time_limit, message, rpc).await;
         let is_foreign =
             result.as_ref().is_err_and(|failure| failure.reason() == Some(RejectionReason::ForeignCluster));
-        // The remembered cluster is outdated, for example because a backup was restored at the same addresses.
+        // The cached cluster id is outdated. For example, a restored cluster now runs at the same addresses.
         if is_foreign && self.known_cluster().is_none() && self.access.endpoints.contains(address) {
             self.refresh_known_cluster(address).await;
             return self.exchange(kind, address, time_limit, message, rpc).await;
@@ -210,7 +209,7 @@ impl Session {
         let left = time_limit.saturating_sub(self.clock.now().since(started));
         let mut request = Request::new(message.clone());
         request.set_timeout(left);
-        // The servers log this change with its operation id, so the id must stay the same once a request was sent.
+        // The servers log a change with its operation id. After a change was sent, the id must stay the same.
         self.op_id_is_fixed.set(self.op_id_is_fixed.get() || kind != CallKind::Read);
         if let Ok(id) = self.op_id.get().to_string().parse() {
             request.metadata_mut().insert("x-request-id", id);
@@ -243,8 +242,8 @@ impl Session {
         Err(failure)
     }
 
-    /// The cluster of this command, once known. Every call names this cluster: a broken connection is replaced
-    /// automatically, and the new connection may reach a node of another cluster.
+    /// Returns the id of the expected cluster, if it is known. An automatic reconnect may reach a node of another
+    /// cluster. Every request carries this id, so that such a node rejects the request.
     fn known_cluster(&self) -> Option<ClusterId> {
         let discovered = || self.facts.borrow().cluster_id.as_deref().and_then(|id| id.parse().ok());
         self.access.pin.as_ref().map(|pin| pin.cluster_id).or_else(discovered)
@@ -268,7 +267,7 @@ impl Session {
         self.deadlines.call.unwrap_or(default).min(self.remaining()).max(MIN_BACKOFF)
     }
 
-    /// Called after all nodes have failed. Waits before the next round, or returns an error.
+    /// Runs after the call has failed on every node. Waits before the nodes are tried again, or returns an error.
     async fn between_rounds(&self, plan: &CallPlan, route: &mut CallRoute) -> Result<(), CliError> {
         let error = match route.most_informative_failure() {
             Some(failure) => self.error_of(plan, failure, &route.unconnected()),
@@ -338,8 +337,8 @@ impl Session {
         CliError::new(Code::CannotConnect, text).blocked_by(blocking)
     }
 
-    /// Says where an endpoint was configured, because a forgotten context or variable often causes failures. Empty if
-    /// the address is not an endpoint.
+    /// Returns a note that names the source of an endpoint, such as a context or an environment variable. Returns an
+    /// empty string if the address is not an endpoint.
     pub(super) fn source_of(&self, address: &PeerAddress) -> String {
         let source = &self.access.endpoint_source;
         let has_source = self.access.endpoints.contains(address) && !source.is_empty();

@@ -1,4 +1,4 @@
-//! Connections, one for each node, created on first use.
+//! Keeps one connection for each node. A connection is created when it is first needed.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -11,7 +11,7 @@ use tonic::transport::{Channel, Endpoint, Error};
 use super::RpcFailure;
 use crate::amounts::duration_text;
 
-/// Interval and timeout of keep-alive pings. They detect a machine that vanishes without closing its connections.
+/// Interval and timeout of keep-alive pings. The pings detect a crashed or disconnected machine.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
@@ -34,8 +34,7 @@ impl NodeConnections {
         Self { dialer, connections: RefCell::default() }
     }
 
-    /// Returns a connection to a node. Connecting is separate from sending, so a failure here proves that no request
-    /// was sent.
+    /// Returns a connection to a node. This method sends no request. If it fails, the caller can safely retry.
     pub async fn to(&self, address: &PeerAddress, time_limit: Duration) -> Result<Channel, RpcFailure> {
         if let Some(connection) = self.connections.borrow().get(address) {
             return Ok(connection.channel.clone());
@@ -69,7 +68,7 @@ impl NodeConnections {
         endpoint.connect_with_connector(connector).await
     }
 
-    /// Why the node rejected the connection, if it did. A node that rejects a connection has read no request.
+    /// Returns an error if the node rejected the TLS handshake. In that case, the node has not read any request.
     pub fn refusal(&self, address: &PeerAddress) -> Option<RpcFailure> {
         untrusted(address, &self.connections.borrow().get(address)?.rejection)
     }

@@ -13,13 +13,12 @@ use crate::error::{CliError, Code};
 
 const MAX_TOKEN_BYTES: u64 = 4096;
 
-/// A certificate, a token, both or neither, and the trusted certificate authorities.
 #[derive(Clone, Debug, Default)]
 pub struct Credentials {
     /// `None` if connections are not encrypted.
     pub dialer: Option<Dialer>,
     certificate: Option<PathBuf>,
-    /// Marked as sensitive, so that nothing prints it.
+    /// The token. It is marked as sensitive, so that `Debug` does not print it.
     bearer: Option<MetadataValue<Ascii>>,
 }
 
@@ -54,7 +53,7 @@ impl Credentials {
         Ok(Self { dialer: Some(dialer), certificate: args.tls_cert.clone(), bearer })
     }
 
-    /// Returns an error if a server has rejected the client certificate as expired.
+    /// Builds the error for an expired client certificate.
     pub fn expired(&self, server: &PeerAddress) -> CliError {
         let file = self.certificate.as_deref().unwrap_or(Path::new("the certificate"));
         let text = format!("{server}: the server refused {}, because it has expired", file.display());

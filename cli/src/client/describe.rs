@@ -1,4 +1,5 @@
-//! Converts the description of a node from its wire format. The `*View` types also appear in the reports of commands.
+//! Converts the response of the `Describe` RPC to a `NodeDescription`. The `*View` types also appear in the reports of
+//! commands.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +36,7 @@ pub struct DiskView {
 /// The log level that a member reports.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, JsonSchema)]
 pub struct LogView {
-    /// Empty if the member's build does not report the level.
+    /// The current level. Empty if the member's build does not report it.
     pub level: String,
     /// The level with which the node was started.
     pub configured: String,

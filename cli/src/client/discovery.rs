@@ -1,4 +1,4 @@
-//! Finds and queries all members: first the endpoints, then every member that they name.
+//! Finds and queries all members. The endpoints are queried first, and their answers list the other members.
 //!
 //! All queries run concurrently, each with its own time limit, so a hanging endpoint does not delay the others.
 
@@ -17,7 +17,7 @@ use super::{
 };
 use crate::error::{CliError, Code};
 
-/// How long to wait for a ready node after another node has answered "not ready".
+/// If the first answer is "not ready", wait this long for an answer from a ready node.
 const READY_NODE_WAIT: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,7 +28,7 @@ enum StopCondition {
 }
 
 impl Session {
-    /// Queries all members. Fails only if none answers or if the endpoints belong to different clusters.
+    /// Queries all members. Fails if no member answers, or if the endpoints belong to different clusters.
     pub async fn survey(&self) -> Result<Survey, CliError> {
         let survey = self.discover(StopCondition::AllAnswered).await;
         self.check_answers(&survey)?;
@@ -59,9 +59,8 @@ impl Session {
         }
     }
 
-    /// Chooses the endpoint to call first: the one that answered before, or else the first one that reports "ready". If
-    /// endpoints were simply called in order, a single hanging node would delay each command by the full time limit of
-    /// a call.
+    /// Chooses the endpoint to call first. If a node has already answered, returns that node. Otherwise, queries all
+    /// endpoints concurrently and returns the first one that is ready. A hanging endpoint thus causes no delay.
     pub(super) async fn live_endpoint(&self) -> Option<PeerAddress> {
         if self.access.endpoints.len() < 2 && !self.endpoints_are_down.get() {
             return None;
@@ -120,7 +119,7 @@ impl Session {
                 break;
             }
         }
-        // Sort in the order of the endpoints, because the first endpoint that answered determines the cluster.
+        // `Survey::of` takes the cluster id from the first successful reply. So put the endpoints first, in order.
         replies.sort_by_key(|reply| {
             self.access.endpoints.iter().position(|given| *given == reply.address).unwrap_or(usize::MAX)
         });
@@ -167,8 +166,7 @@ impl Session {
             return Err(self.no_member_error(survey));
         }
         self.remember(survey);
-        // The answers of endpoints come first. So if the first answer is not from an endpoint, no endpoint has
-        // answered.
+        // Answers of endpoints come first in the list. So if the first entry is not an endpoint, all endpoints failed.
         let first_responder = survey.clusters.first().map(|(address, _)| address);
         if let Some(member) = first_responder.filter(|address| !self.access.endpoints.contains(address)) {
             let leader = survey.leader().and_then(SurveyedMember::address);
@@ -195,7 +193,7 @@ impl Session {
     }
 }
 
-/// Why nothing can be committed.
+/// Builds the error for a cluster that has no leader or no quorum.
 pub fn no_leader(survey: &Survey) -> CliError {
     let (answering, voters) = (survey.voters_answering(), survey.voters());
     let needed = voters / 2 + 1;

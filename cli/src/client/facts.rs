@@ -1,4 +1,4 @@
-//! What a command has learned about the cluster. Every machine-readable document includes these facts.
+//! Information about the cluster that a command collects while it runs. All JSON and YAML output includes it.
 
 use elastickv_types::RequestId;
 use schemars::JsonSchema;
@@ -8,7 +8,7 @@ use super::{Survey, SurveyedMember};
 use crate::amounts::Millis;
 use crate::error::Warning;
 
-/// What a command has collected, whether it succeeded or not.
+/// This information is printed even if the command fails.
 #[derive(Debug, Default, Clone)]
 pub struct CommandFacts {
     pub op_id: Option<RequestId>,
@@ -26,7 +26,7 @@ pub struct MemberRow {
     pub role: &'static str,
     /// Null if the command did not contact the member.
     pub reachable: Option<bool>,
-    /// The age of this information: the time since the member's answer, or since the leader last heard from the member.
+    /// The age of this information. For an unreachable member, this is the time since its last contact with the leader.
     pub age_ms: Option<Millis>,
     pub last_error: Option<String>,
 }

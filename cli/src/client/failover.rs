@@ -1,4 +1,4 @@
-//! Failover to remembered members: one live member of a known cluster is enough.
+//! Failover: if no endpoint answers, the client tries the member addresses that earlier commands have cached.
 
 use elastickv_types::PeerAddress;
 
@@ -6,14 +6,14 @@ use super::{NodeDescription, RpcFailure, Session, Survey, SurveyedMember};
 use crate::error::{Code, Warning};
 
 impl Session {
-    /// The members that are remembered from earlier answers, except those that are endpoints.
+    /// Returns the cached member addresses that are not also configured as endpoints.
     pub(super) fn remembered_members(&self) -> Vec<PeerAddress> {
         let known = self.known.borrow();
         let addresses = known.iter().flat_map(|known| known.addresses());
         addresses.filter(|address| !self.access.endpoints.contains(address)).collect()
     }
 
-    /// A remembered member is used only if it still belongs to the same cluster.
+    /// Fails if the node at a cached address now belongs to another cluster.
     pub(super) fn check_remembered_member(
         &self,
         address: &PeerAddress,
@@ -28,7 +28,7 @@ impl Session {
         }
     }
 
-    /// Warns that a remembered member was used instead of an endpoint. The endpoint may now belong to another cluster.
+    /// Warns that a cached address was used instead of an endpoint. The cache may have led to the wrong cluster.
     pub(super) fn warn_of_remembered_member(&self, member: &PeerAddress) {
         let cluster = self.known.borrow().as_ref().map(|known| known.cluster_id.clone()).unwrap_or_default();
         let endpoints: Vec<&str> = self.access.endpoints.iter().map(PeerAddress::as_str).collect();
@@ -41,14 +41,14 @@ impl Session {
         self.warn(Warning::new(Code::EndpointSilent, text).about(endpoints));
     }
 
-    /// Forgets the remembered cluster, and remembers the one to which this endpoint belongs now.
+    /// Asks the endpoint for its current cluster, and updates the cache.
     pub(super) async fn refresh_known_cluster(&self, endpoint: &PeerAddress) {
         *self.known.borrow_mut() = None;
         let reply = self.describe(endpoint.clone(), true).await;
         self.remember(&Survey::of(vec![reply]));
     }
 
-    /// Remembers the members for this command and for later ones.
+    /// Stores the member addresses in the session and in the cache file.
     pub(super) fn remember(&self, survey: &Survey) {
         if survey.cluster_id.is_empty() || survey.members.is_empty() {
             return;
@@ -68,7 +68,7 @@ impl Session {
             self.access.members_file.remember(&updated);
         }
         *self.known.borrow_mut() = Some(updated);
-        // With a pinned id, each answer has already been checked.
+        // If the context has a cluster id, `check_pin` has already marked the connections as verified.
         if self.access.pin.is_none() {
             answered.iter().for_each(|address| self.connections.verified(address));
         }

@@ -1,4 +1,4 @@
-//! Failures of calls, classified by what they say about the outcome of the request.
+//! Classifies failed calls. The class tells whether the request may have been executed.
 
 use std::error::Error;
 use std::io;
@@ -18,9 +18,9 @@ const ERROR_DOMAIN: &str = "elastickv";
 pub enum RpcFailure {
     /// There was no connection, so nothing was sent.
     Unconnected { address: PeerAddress, cause: String },
-    /// One side sent no certificate, or the other side rejected it. The node has read no request.
+    /// The TLS handshake failed, so the node has not read the request.
     Untrusted { address: PeerAddress, cause: String },
-    /// The node does not belong to the pinned cluster. Only the query for its cluster id was sent.
+    /// The node does not have the cluster id that is saved in the context. The request was not sent.
     Foreign { address: PeerAddress, cause: String },
     /// The request was sent, but no response came in time.
     TimedOut { address: PeerAddress, after: Duration },
@@ -52,7 +52,7 @@ impl RpcFailure {
         if causes(status).any(|cause| cause.is::<TimeoutExpired>()) {
             return RpcFailure::TimedOut { address, after };
         }
-        // A status that has a source comes from the local transport, not from the node.
+        // Only errors of the local transport have a `source()`. Errors from the node have none.
         let is_local = status.source().is_some();
         match status.code() {
             Grpc::DeadlineExceeded => RpcFailure::TimedOut { address, after },

@@ -40,27 +40,27 @@ use crate::progress::Progress;
 #[derive(Clone, Debug, Default)]
 pub struct ClusterAccess {
     pub endpoints: Vec<PeerAddress>,
-    /// The source of the endpoints, for messages. May be empty.
+    /// Where the endpoints were configured, for error messages. May be empty.
     pub endpoint_source: String,
     pub members_file: MembersFile,
-    /// The command checks the cluster's name before it changes anything.
+    /// True if `--expect-cluster` was given.
     pub expects_cluster: bool,
     pub credentials: Credentials,
-    /// The only cluster that may answer.
+    /// The cluster id from the context. Nodes of other clusters are rejected.
     pub pin: Option<ClusterPin>,
 }
 
-/// The id of a write contains a time. This is how far that time may be ahead of the servers' clocks. The servers accept
-/// up to two hours.
+/// A request id contains its creation time. This constant limits how far that time may be ahead of the servers' clocks.
+/// The servers' own limit is two hours.
 const MAX_WRITE_ID_LEAD_MS: i64 = 60 * 60 * 1000;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Deadlines {
-    /// For one call, if the operator gave a limit.
+    /// The time limit of one call, from `--timeout`.
     pub call: Option<Duration>,
-    /// For the whole command.
+    /// The time limit of the whole command.
     pub command: Duration,
-    /// For a step whose duration depends on the amount of data.
+    /// The time limit of a step that processes all data.
     pub all_data: Duration,
 }
 
@@ -68,36 +68,35 @@ pub struct Deadlines {
 #[derive(Debug)]
 pub struct Session {
     access: ClusterAccess,
-    /// The cluster that the endpoints belong to, from the cache or from the answers of its members.
+    /// The cluster of the endpoints. The value is first loaded from the cache, and is updated when members answer.
     known: RefCell<Option<KnownCluster>>,
-    /// No endpoint answered the last query, so remembered members are queried immediately.
+    /// True if no endpoint answered the last query. The next query then includes the cached addresses from the start.
     endpoints_are_down: Cell<bool>,
     deadlines: Deadlines,
     started: Cell<MonotonicTime>,
     step_deadline: Cell<MonotonicTime>,
     clock: SharedClock,
     connections: connect::NodeConnections,
-    /// The failure of an endpoint that does not belong to the pinned cluster.
+    /// Set if an endpoint has reported a cluster id that differs from the id in the context.
     pin_mismatch: RefCell<Option<RpcFailure>>,
     op_id: Cell<RequestId>,
-    /// The operator gave the operation id, or the id has been sent. The id cannot change any more.
+    /// True once `op_id` must not change, because the operator chose it or it has been sent.
     op_id_is_fixed: Cell<bool>,
     /// How far the time in new ids is ahead of this machine's clock, in milliseconds.
     clock_offset: Cell<i64>,
-    /// New ids are for writes of keys, not for operations.
+    /// True if the command writes key-value pairs.
     writes_keys: Cell<bool>,
-    /// Why the operator makes the change.
+    /// The value of `--reason`.
     reason: String,
     /// A write was sent and has not been answered.
     in_flight: Cell<bool>,
-    /// The hint to show if the outcome is unknown. The default hint is to repeat the command with the same operation
-    /// id.
+    /// A custom hint for the error `OutcomeUnknown`. The default hint suggests a retry with `--op-id`.
     unknown_outcome_hint: RefCell<Option<String>>,
     facts: RefCell<CommandFacts>,
     /// The error to report if the command is interrupted now.
     interruption_error: RefCell<Option<CliError>>,
     resume_hint: RefCell<Option<String>>,
-    /// The node that answered last, which is used first.
+    /// The node that answered most recently. The next call tries it first.
     preferred: RefCell<Option<PeerAddress>>,
     progress: Progress,
 }
@@ -141,28 +140,28 @@ impl Session {
         &self.reason
     }
 
-    /// Marks the command as one that changes something, so that its result contains the operation id.
+    /// Adds the operation id to the result. Commands that change something call this method.
     pub fn begin_change(&self) {
         self.facts.borrow_mut().op_id = Some(self.op_id.get());
     }
 
-    /// The id of this command's operation. Call this method after the leader is found. Until then, the id is based on
-    /// this machine's clock. If that clock is ahead, the servers may reject the id.
+    /// Returns the operation id, which contains its creation time. Call this method only after the leader is found.
+    /// Before that, the time comes from the local clock. If the local clock is ahead, the servers may reject the id.
     pub fn change_id(&self) -> RequestId {
         self.op_id_is_fixed.set(true);
         self.begin_change();
         self.op_id.get()
     }
 
-    /// Makes this a command that writes keys. Call it before finding the leader.
+    /// Records that the command writes key-value pairs. Call this method before the leader is found.
     pub fn begin_writes(&self) {
         self.writes_keys.set(true);
     }
 
-    /// How far the time in ids of writes is ahead of this machine's clock, in milliseconds. The servers reject a write
-    /// if its id is older than all ids that they still remember. If the leader's clock is behind, an id based on it may
-    /// be too old. So ids use the latest of three times: the leader's clock, the last commit, and this machine's clock.
-    /// The result is at most one hour after the later of the first two times.
+    /// Returns the offset from the local clock to the time in the request id of a write, in milliseconds. The servers
+    /// reject ids that are too old, and the leader's clock may be behind. So this method takes the latest of three
+    /// times: the leader's clock, the last commit and the local clock. It limits the result to one hour after the later
+    /// of the first two times.
     fn offset_of_writes(&self, survey: &Survey, leader: i64) -> i64 {
         let controls = survey.members.iter().filter_map(SurveyedMember::control);
         let last = controls.map(|control| Timestamp::from_u64(control.last_commit_ts).unix_ms()).max();
@@ -171,7 +170,7 @@ impl Session {
         servers.saturating_add(MAX_WRITE_ID_LEAD_MS).min(0).max(servers)
     }
 
-    /// Bases new ids on the leader's clock. Ids of writes may get a later time.
+    /// Makes new ids use the leader's clock. For writes, see `offset_of_writes`.
     fn adopt_clock(&self, survey: &Survey) {
         let leader = survey.leader().and_then(|member| member.reply.as_ref());
         let Some((offset, _)) = leader.and_then(NodeReply::clock_offset) else { return };
@@ -202,8 +201,8 @@ impl Session {
         self.begin_step();
     }
 
-    /// Runs optional work with the time limit of a single call. A leader that has just lost its majority may still
-    /// claim to lead, and retrying until the deadline would be useless.
+    /// Runs optional work with the short time limit of a single call. If the leader has lost its quorum, the work then
+    /// fails quickly, instead of delaying the command until its deadline.
     pub async fn with_call_time_limit<T>(&self, work: impl Future<Output = T>) -> T {
         let deadline = self.step_deadline.replace(self.clock.now().after(self.time_limit(TimeLimit::Write)));
         let result = work.await;
@@ -216,7 +215,7 @@ impl Session {
         self.step_deadline.set(self.clock.now().after(self.deadlines.command));
     }
 
-    /// Starts a step in which servers process all of the data. Such a step has its own time limit.
+    /// Starts a step in which servers process all of the data. The step gets the time limit `Deadlines::all_data`.
     pub fn begin_step_on_all_data(&self) {
         self.step_deadline.set(self.clock.now().after(self.deadlines.all_data));
     }
@@ -227,12 +226,12 @@ impl Session {
         self.begin_step();
     }
 
-    /// Drops the collected results before another query within the same time limit.
+    /// Discards the collected results. The time limit is not reset.
     pub fn forget(&self) {
         *self.facts.borrow_mut() = CommandFacts::default();
     }
 
-    /// A new id for one of many writes.
+    /// Creates a request id. Commands that send several writes need one id for each write.
     pub fn new_request_id(&self) -> RequestId {
         new_op_id(self.unix_ms().saturating_add_signed(self.clock_offset.get()))
     }
@@ -291,13 +290,13 @@ impl Session {
         }
     }
 
-    /// Sets the hint that says how to resume this command after an interruption. No progress is lost.
+    /// Sets the hint that tells the user how to resume the command after an interruption.
     pub fn set_resume_hint(&self, hint: impl Into<String>) {
         *self.resume_hint.borrow_mut() = Some(hint.into());
     }
 
-    /// From now on, the servers finish the work even if this command is interrupted. An interrupted command exits with
-    /// `code` and suggests `command`, which shows the progress.
+    /// Records that the servers will finish the work even if this process is interrupted. An interruption is then
+    /// reported with the error code `code`, and with `command` as the hint.
     pub fn continue_in_background(&self, code: Code, command: &str) {
         self.set_interruption_error(CliError::new(code, "interrupted; the servers continue").hint(command));
     }
@@ -307,7 +306,7 @@ impl Session {
         *self.interruption_error.borrow_mut() = Some(error);
     }
 
-    /// Several members will be changed concurrently. Until all have answered, the outcome is unknown.
+    /// Call this before sending a change to several members. An interruption is then reported as an unknown outcome.
     pub fn begin_concurrent_changes(&self, hint: &str) {
         self.set_unknown_outcome_hint(hint);
         self.in_flight.set(true);
@@ -325,7 +324,7 @@ impl Session {
     }
 }
 
-/// A UUIDv7, so that ids in logs and in the history sort by time.
+/// Creates a UUIDv7. These ids sort by time in logs and in the history.
 fn new_op_id(unix_ms: u64) -> RequestId {
     let mut random = [0; 10];
     SystemRandom::shared().fill(&mut random);
@@ -355,8 +354,7 @@ mod tests {
     #[test]
     fn the_time_in_a_request_id_is_not_before_the_last_commit() {
         const HOUR_MS: u64 = 3_600_000;
-        // Each row has three times, in hours behind this machine's clock: the leader's clock, the last commit, and the
-        // expected time in the id.
+        // All three numbers are hours before the local time.
         for (leader, committed, expected) in [(9, 3, 2), (3, 9, 2), (9, 1, 0), (1, 9, 0), (0, 0, 0)] {
             let session = session();
             let now = session.unix_ms();

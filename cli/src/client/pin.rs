@@ -1,8 +1,8 @@
 //! Checks that nodes have the cluster id that is saved (pinned) in a context.
 //!
-//! Another cluster can take over an address, for example after a node was rebuilt or a tunnel was changed. If a context
-//! pins an id, no request is sent to a node until the node has reported that id. Most commands query all nodes anyway,
-//! so this check rarely costs an additional call.
+//! Another cluster can take over an address, for example after a node was rebuilt or a tunnel was changed. If the
+//! context has a cluster id, the client asks each node for its cluster id before it sends a request. Most commands
+//! query all nodes anyway, so the check rarely needs an extra call.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ impl ClusterPin {
 }
 
 impl Session {
-    /// Verifies that the node belongs to the pinned cluster, or to the remembered cluster of the endpoints.
+    /// Asks the node for its cluster id, and compares the answer with the id in the context and the id in the cache.
     pub(super) async fn verify_cluster(
         &self,
         address: &PeerAddress,
@@ -56,8 +56,8 @@ impl Session {
         Ok(())
     }
 
-    /// Checks a node that has described itself. The check fails only for endpoints. If a node that is not an endpoint
-    /// belongs to another cluster, its row in the report says so.
+    /// Checks the cluster id in a node's description. If the node is an endpoint (`given`), a wrong id is an error. For
+    /// other nodes, a wrong id is only shown in the report.
     pub(super) fn check_pin(
         &self,
         address: &PeerAddress,
@@ -78,7 +78,8 @@ impl Session {
     }
 }
 
-/// The query for the cluster id has failed. The actual request was not sent, so it was certainly not executed.
+/// Converts the failure of the cluster id query to `Unconnected`. The actual request was not sent, so it is safe to
+/// retry.
 fn nothing_was_sent(failure: RpcFailure) -> RpcFailure {
     if !outcome_is_unknown(CallKind::Write, &failure) {
         return failure;

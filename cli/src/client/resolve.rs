@@ -1,4 +1,4 @@
-//! Finds the member that the operator typed.
+//! Finds a member by the name or address on the command line.
 
 use elastickv_types::PeerAddress;
 
@@ -36,7 +36,7 @@ impl Session {
         member.address().ok_or_else(|| CliError::new(Code::CannotConnect, text()))
     }
 
-    /// Fails if the operator named another cluster.
+    /// Fails if the cluster's name differs from `--expect-cluster`.
     pub fn expect_cluster(&self, survey: &Survey, expected: Option<&str>) -> Result<(), CliError> {
         let Some(expected) = expected.filter(|name| *name != survey.cluster_name) else { return Ok(()) };
         let text = format!("this is cluster {:?}, not {expected:?}", survey.cluster_name);

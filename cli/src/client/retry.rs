@@ -1,9 +1,8 @@
 //! The retry policy: what to do after a failed call.
 //!
-//! Reads can be retried at any node. A write is retried only if it was certainly not proposed: there was no connection,
-//! or the server gave a reason that rules out a proposal. An idempotent write is also retried after a lost response. If
-//! any other write may have been proposed, its outcome is unknown. Only the operator can then decide to repeat it, with
-//! the same operation id.
+//! A read can always be retried. A write can be retried if it never reached Raft: either the client could not connect,
+//! or the server rejected the write first. If a response is lost, only an idempotent write is retried. Any other write
+//! fails with an unknown outcome. The operator can then repeat the command with the same operation id.
 
 use std::time::Duration;
 
@@ -19,24 +18,24 @@ use crate::error::RejectionReason;
 pub enum CallKind {
     Read,
     Write,
-    /// The servers recognize a repetition by its request id.
+    /// A write with a request id, which lets the servers detect duplicates.
     IdempotentWrite,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RetryDecision {
-    /// Call the node that was named as the leader.
+    /// Call the leader at this address.
     Follow(PeerAddress),
-    /// Call another node. After all of them have failed, pause and start again.
+    /// Call another node. After all nodes have failed, pause and start again.
     Elsewhere,
-    /// Call again after a pause. If the server named a time, pause for at least that long.
+    /// Call again after a pause. The duration is the minimum pause that the server asked for.
     Pause(Option<Duration>),
     Stop,
 }
 
 pub fn decide_retry(kind: CallKind, failure: &RpcFailure) -> RetryDecision {
     if outcome_is_unknown(kind, failure) {
-        // Once the servers have forgotten the id of a write, they cannot recognize a repetition.
+        // If the request id has expired, the servers can no longer detect a duplicate.
         let is_recognized = failure.reason() != Some(RejectionReason::RequestExpired);
         let is_safe = kind == CallKind::IdempotentWrite && is_recognized;
         return if is_safe { RetryDecision::Elsewhere } else { RetryDecision::Stop };
@@ -46,8 +45,7 @@ pub fn decide_retry(kind: CallKind, failure: &RpcFailure) -> RetryDecision {
         | RpcFailure::Untrusted { .. }
         | RpcFailure::TimedOut { .. }
         | RpcFailure::Broken { .. } => RetryDecision::Elsewhere,
-        // An endpoint leads to another cluster. The operator must correct the endpoint, so do not try the next
-        // endpoint.
+        // The endpoint belongs to another cluster. Stop, so that the operator notices the wrong endpoint.
         RpcFailure::Foreign { .. } => RetryDecision::Stop,
         RpcFailure::Refused { reason, details, .. } => after_rejection(*reason, details),
         RpcFailure::Unnamed { status, .. } if is_rejection(*status) => RetryDecision::Stop,
@@ -59,7 +57,7 @@ fn after_rejection(reason: RejectionReason, details: &RejectionDetails) -> Retry
     use RejectionReason::*;
     match reason {
         NotLeader => details.leader_address.clone().map_or(RetryDecision::Elsewhere, RetryDecision::Follow),
-        // A leader that lacks a key transfers its leadership.
+        // `KeyNotOpen` means that the leader cannot decrypt a data key. Another node will become the leader.
         NoLeader | NoQuorum | NotReady | KeyNotOpen | OutcomeUnknown | Fault => RetryDecision::Elsewhere,
         // The lock will be released by its owner or will expire.
         Busy | KeyLocked => RetryDecision::Pause(details.retry_after),
@@ -80,8 +78,8 @@ pub fn outcome_is_unknown(kind: CallKind, failure: &RpcFailure) -> bool {
     }
 }
 
-/// Whether servers return this gRPC status on purpose. If so, the write was certainly not executed. All other statuses
-/// may come from a proxy or from the transport.
+/// True if the status proves that the server did not execute the request. Any other status may come from a proxy or
+/// from the transport.
 fn is_rejection(status: Grpc) -> bool {
     matches!(
         status,

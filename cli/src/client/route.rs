@@ -1,4 +1,5 @@
-//! The order in which nodes are called: the leader if it is known, else the endpoints, round after round.
+//! Chooses the next node to call: first the leader (if known), then the endpoints. A round is one pass over all
+//! endpoints.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use elastickv_types::PeerAddress;
 use super::RpcFailure;
 
 const MAX_ROUNDS_WITHOUT_CONNECTION: u32 = 3;
-/// How many redirects to a leader to follow before a pause. Nodes may name each other as the leader.
+/// Maximum number of redirects per round. Without a limit, two nodes could redirect to each other forever.
 const MAX_REDIRECTS: u32 = 4;
 pub(super) const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
@@ -71,7 +72,7 @@ impl CallRoute {
         self.failures.iter().filter(|failure| matches!(failure, RpcFailure::Unconnected { .. })).collect()
     }
 
-    /// The failure to report. The answer of a node is more informative than the fact that another node is down.
+    /// Returns the failure to show to the user. See `weight` for the ranking.
     pub(super) fn most_informative_failure(&self) -> Option<&RpcFailure> {
         self.best_failure.as_ref().or_else(|| self.failures.last())
     }
@@ -81,7 +82,7 @@ impl CallRoute {
     }
 }
 
-/// How informative a failure is: a rejection more than a timeout, and a timeout more than a failed connection.
+/// Ranks failures. A higher number means that the failure tells the user more.
 fn weight(failure: &RpcFailure) -> u8 {
     match failure {
         RpcFailure::Unconnected { .. } | RpcFailure::Untrusted { .. } => 0,

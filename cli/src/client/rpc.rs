@@ -1,4 +1,4 @@
-//! All RPCs of this program, as functions of a connection and a request.
+//! One function for each RPC that this program calls.
 
 use elastickv_proto::encryption_admin_client::EncryptionAdminClient;
 use elastickv_proto::raft_admin_client::RaftAdminClient;

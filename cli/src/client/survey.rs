@@ -24,11 +24,11 @@ pub struct NodeDescription {
     pub draining: bool,
     pub uptime_ms: u64,
     pub disk: Option<DiskView>,
-    /// The node's wall clock when it answered. Zero if its build does not report the time.
+    /// The node's wall-clock time when it answered. Zero if the node's build does not report the time.
     pub unix_ms: u64,
     /// When the node's certificate expires. `None` if the node has no certificate.
     pub certificate_ends_ms: Option<u64>,
-    /// Files that have changed but are invalid. The node still uses their previous version.
+    /// Configuration files that the node could not reload. The node still uses their previous content.
     pub rejected_files: Vec<&'static str>,
     pub log: LogView,
     pub groups: Vec<GroupDescription>,
@@ -56,7 +56,7 @@ pub struct GroupDescription {
     pub fault: String,
 }
 
-/// A member according to the membership that a node knows.
+/// One entry in the member list that a node reports.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MembershipEntry {
     pub name: String,
@@ -81,9 +81,9 @@ pub struct NodeReply {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SurveyedMember {
     pub entry: MembershipEntry,
-    /// `None` if it was not queried.
+    /// `None` if the member was not queried.
     pub reply: Option<NodeReply>,
-    /// Why the node that answered is not this member, for example because it has another data directory.
+    /// Set if a different node answered at this member's address. The text describes the difference.
     pub impostor: Option<String>,
 }
 
@@ -95,10 +95,9 @@ pub struct Survey {
     pub members: Vec<SurveyedMember>,
     /// Nodes that answered but are not members.
     pub strangers: Vec<NodeReply>,
-    /// Endpoints that did not answer and are not the address of a member.
+    /// Endpoints that did not answer. Addresses of members are listed in `members` instead.
     pub silent_endpoints: Vec<NodeReply>,
-    /// The ids of all clusters that answered, each with the first endpoint that belongs to that cluster. If there are
-    /// several ids, the endpoints belong to different clusters.
+    /// One entry for each cluster that answered: its first endpoint and its cluster id.
     pub clusters: Vec<(PeerAddress, String)>,
     pub membership_index: u64,
     pub membership_pending: bool,
@@ -111,7 +110,7 @@ impl NodeDescription {
 }
 
 impl NodeReply {
-    /// How far the node's clock is ahead of this machine's, and the uncertainty of this value, in milliseconds.
+    /// Returns how far the node's clock is ahead of the local clock, and the margin of error. Both are in milliseconds.
     /// `None` if the node did not report its time.
     pub fn clock_offset(&self) -> Option<(i64, u64)> {
         let node = self.answer.as_ref().ok().map(|facts| facts.unix_ms).filter(|ms| *ms > 0)?;
@@ -200,7 +199,7 @@ impl Survey {
         }
     }
 
-    /// The member that claims to lead. If there are several, the one with the highest term.
+    /// Returns the member that reports being the leader. If several members do, the highest term wins.
     pub fn leader(&self) -> Option<&SurveyedMember> {
         self.claimed_leaders().into_iter().max_by_key(|member| member.control().map(|control| control.term))
     }
@@ -268,8 +267,8 @@ fn newest_membership<'a>(
     })
 }
 
-/// The reply of a member, found by name, else by address. A successful reply is preferred, because a node may be
-/// queried at several addresses.
+/// Removes and returns the reply of a member. Looks first for a successful reply with the member's name, because the
+/// member may have answered at another address. Otherwise, takes the reply from the member's advertised address.
 fn take_reply(replies: &mut Vec<NodeReply>, entry: &MembershipEntry) -> Option<NodeReply> {
     let has_name = |reply: &NodeReply| reply.answer.as_ref().is_ok_and(|facts| facts.name == entry.name);
     let has_address = |reply: &NodeReply| reply.address.to_string() == entry.address;
@@ -356,7 +355,7 @@ pub mod tests {
         }
     }
 
-    /// The reply from an endpoint. Without an answer, the connection was refused.
+    /// Builds the reply of an endpoint. If `answer` is `None`, the reply is "connection refused".
     pub fn reply(at: &str, answer: impl Into<Option<NodeDescription>>) -> NodeReply {
         let answer = answer.into().ok_or_else(|| unconnected(at));
         NodeReply {
@@ -378,7 +377,8 @@ pub mod tests {
         facts(name, role, &[entry("n10", true), entry("n2", true), entry("n3", false)])
     }
 
-    /// The leader n2 answers at the endpoint a:1. `other` is an endpoint only if it is `given`.
+    /// Builds a survey from the reply of the leader n2 and a second reply. If `given` is true, both come from
+    /// endpoints.
     fn leader_and(other: NodeReply, given: bool) -> Survey {
         Survey::of(vec![reply("a:1", node("n2", Leader)), NodeReply { given, ..other }])
     }

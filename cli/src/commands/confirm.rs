@@ -1,17 +1,17 @@
-//! The confirmation of steps that cannot be undone.
+//! Asks the operator to confirm steps that cannot be undone.
 
 use crate::client::Session;
 use crate::error::{CliError, Code};
 use crate::ui::Ui;
 
-/// A step that cannot be undone, and how the operator confirmed it in advance.
+/// A step that cannot be undone, with the values of `--yes` and `--expect-cluster`.
 #[derive(Debug)]
 pub struct IrreversibleStep<'a> {
     pub consequences: Vec<String>,
     pub cluster_name: &'a str,
     pub yes: bool,
     pub expected: Option<&'a str>,
-    /// The command without the program name, for the hint. `None` if its arguments must not be repeated.
+    /// The command line to show in the hint, without the program name. `None` if the arguments must not be shown.
     pub command: Option<String>,
 }
 
@@ -30,8 +30,7 @@ fn consent(yes: bool, expected: bool, can_ask: bool) -> Consent {
     }
 }
 
-/// Returns once the operator has confirmed the step. The caller has already compared `expected` with the cluster's
-/// name.
+/// Waits for the operator's confirmation. The caller must first compare `step.expected` with the cluster's name.
 pub async fn confirm(session: &Session, ui: &Ui, step: &IrreversibleStep<'_>) -> Result<(), CliError> {
     match consent(step.yes, step.expected.is_some(), ui.can_ask()) {
         Consent::Given => Ok(()),
@@ -51,7 +50,7 @@ fn not_confirmed(step: &IrreversibleStep<'_>) -> CliError {
     CliError::new(Code::ConfirmationNeeded, text).hint(hint)
 }
 
-/// Returns once the operator has typed the cluster's name. `lines` are shown first.
+/// Shows `lines`, and asks the operator to type the cluster's name.
 pub async fn ask_for_name(
     session: &Session,
     ui: &Ui,

@@ -28,20 +28,20 @@ pub async fn begin_change(session: &Session, change: &ChangeArgs) -> Result<Surv
     find_leader(session, change.expect.expect_cluster.as_deref()).await
 }
 
-/// Sends a call to the leader, which executes changes and has the newest state.
+/// Selects the leader as the target of a call. If no leader is known, any member is used.
 pub fn leader_target(survey: &Survey) -> CallTarget {
     survey.leader().and_then(SurveyedMember::address).map_or(CallTarget::Anyone, CallTarget::Leader)
 }
 
-/// The cluster id for requests that only this cluster may execute. Empty if the cluster has no id yet; servers
-/// then skip the comparison.
+/// The cluster id to put in a request, so that other clusters reject the request. Empty if the cluster has no id yet.
+/// Servers do not check an empty id.
 pub fn expected_cluster_id(survey: &Survey) -> Bytes {
     let id = survey.cluster_id.parse::<ClusterId>().ok();
     id.map(|id| Bytes::copy_from_slice(id.as_bytes())).unwrap_or_default()
 }
 
-/// Calls one member for a report with a row for each member. Skips a member that did not answer the survey, because
-/// calling it may take a long time.
+/// Calls one member. If the member did not answer the initial status query (the survey), it is skipped to avoid another
+/// timeout.
 pub async fn ask_member<M: Clone, T>(
     session: &Session,
     member: &SurveyedMember,

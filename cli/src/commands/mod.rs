@@ -56,7 +56,7 @@ impl CommandRunner<'_> {
         self.ui.finish(&self.finished(self.perform(R::KIND, work).await))
     }
 
-    /// Does work that a signal can interrupt. `kind` is the kind of the command's report.
+    /// Runs `work` until it ends or a signal interrupts it. `kind` is the kind of the command's report.
     async fn perform<T>(
         self,
         kind: &str,
@@ -130,7 +130,7 @@ pub async fn run(cli: &Cli, settings: &ContextSettings, session: &Session, ui: &
     }
 }
 
-/// The next message. `None` at the end of the stream, or if nothing arrives in time.
+/// The next message. `None` at the end of the stream, after an error, or after the time limit.
 async fn next_message<M>(stream: &mut Streaming<M>, time_limit: Duration) -> Option<M> {
     tokio::time::timeout(time_limit, stream.message()).await.ok()?.ok()?
 }

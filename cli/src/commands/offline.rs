@@ -1,4 +1,4 @@
-//! What commands on local files have in common.
+//! Helpers for commands that work on local files.
 
 use std::num::NonZeroU64;
 use std::path::Path;
@@ -68,7 +68,7 @@ pub async fn with_progress<T: Send + 'static>(
     }
 }
 
-/// `searching  42 %  1.2 GiB of 2.9 GiB  310 MiB/s  5s left`
+/// Formats a line like `searching  42 %  1.2 GiB of 2.9 GiB  310 MiB/s  5s left`.
 pub fn progress_text(activity: &str, (done, all): (u64, u64), elapsed: Duration) -> String {
     let Some(percent) = (done * 100).checked_div(all) else { return activity.to_owned() };
     let rate = done as f64 / elapsed.as_secs_f64().max(1e-3);

@@ -1,4 +1,4 @@
-//! Converts errors of the libraries for local files and KEKs.
+//! Converts errors about local files and KEKs to `CliError`.
 
 use elastickv_datadir::{IdentityError, LockError};
 use elastickv_fsm::SnapshotError;

@@ -1,7 +1,7 @@
-//! Protected contexts require a reason and the cluster's name for every change.
+//! In a protected context (a saved connection profile), every change requires a reason and the cluster's name.
 //!
-//! A command that cannot be undone always asks for the name itself, so this module does not ask again. Commands check
-//! the name in `--expect-cluster` before they send a change.
+//! Irreversible commands have their own prompt for the name, so this module does not ask again. Each command checks the
+//! value of `--expect-cluster` before it sends a change.
 
 use super::confirm::ask_for_name;
 use super::leader::find_leader;

@@ -57,7 +57,7 @@ pub async fn run(session: &Session, ui: &Ui, args: &RecoverArgs) -> CommandResul
     Ok(CommandOutput::changed(RecoverReport { recovered: Some(recovered), ..plan }, true))
 }
 
-/// Reads all remaining members, most advanced first.
+/// Reads the data directories of the surviving members. The member with the newest log comes first.
 async fn read_survivors(session: &Session, args: &RecoverArgs) -> Result<Vec<Survivor>, CliError> {
     let mut survivors: Vec<Survivor> = Vec::new();
     for dir in &args.survivors {
@@ -76,7 +76,7 @@ async fn read_survivors(session: &Session, args: &RecoverArgs) -> Result<Vec<Sur
     Ok(survivors)
 }
 
-/// The new node has the name and address of the recovered member, unless the operator gave others.
+/// By default, the new node keeps the name and address of the recovered member.
 fn new_node(session: &Session, args: &RecoverArgs, survivor: &Survivor) -> Result<RestoredNode, CliError> {
     let identity = survivor.dir.identity();
     let own_address = survivor.membership.by_name(&identity.node).map(|member| member.address.clone());

@@ -13,7 +13,7 @@ use crate::model::{
 use crate::schema::{DocumentKind, KINDS};
 use crate::{completion, generated};
 
-/// The version of the envelope, and of each file format that this program reads or writes.
+/// The versions of the formats that this program uses. "admin-envelope" is the format of its JSON output.
 const FORMATS: [(&str, u32); 1] = [("admin-envelope", 1)];
 
 pub fn version() -> CommandOutput<VersionReport> {

@@ -1,10 +1,11 @@
 //! Completion for bash.
 //!
-//! Bash splits words at colons and equals signs, so `a:1` arrives as three words. This module joins them again,
-//! and prints only the part of a candidate that bash replaces.
+//! Bash splits words at colons and equals signs, so `a:1` arrives as three words. This module joins the words again.
+//! When bash completes `a:1`, it replaces only the text after the colon. So the module prints only that part of each
+//! candidate.
 //!
-//! Bash does not support descriptions. But when bash lists several candidates, it inserts only their common prefix. So
-//! this module can append a description to each listed value.
+//! Bash cannot show descriptions. So if bash is about to list several candidates, this module appends a description to
+//! each candidate. This is safe: bash inserts only the common prefix of the listed candidates.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -23,8 +24,8 @@ const SCRIPT: &str = r#"_elastickv_admin() {
 }
 complete -o nosort -F _elastickv_admin BIN 2>/dev/null || complete -F _elastickv_admin BIN"#;
 
-/// Bash lists the candidates if `COMP_TYPE` has one of these values (`?`, `!` and `@`). With any other value, bash may
-/// insert a candidate.
+/// The values of `COMP_TYPE` with which bash lists the candidates instead of inserting one. These are the ASCII codes
+/// of `?`, `!` and `@`.
 const LISTING_COMP_TYPES: [&str; 3] = ["63", "33", "64"];
 const GLOB_CHARACTERS: [char; 4] = ['*', '?', '[', '\\'];
 
@@ -77,7 +78,7 @@ impl EnvCompleter for BashCompletion {
     }
 }
 
-/// The description of a value. Commands and options are described by the help.
+/// Returns the description of a value. Commands and options get no description, because `--help` explains them.
 fn explanation(candidate: &CompletionCandidate) -> Option<String> {
     let is_value = candidate.get_id().is_none();
     let text = candidate.get_help()?.to_string();
@@ -91,12 +92,12 @@ pub struct TypedLine {
     pub words: Vec<OsString>,
     /// The index of the word at the cursor.
     cursor: usize,
-    /// How many leading bytes of this word bash keeps.
+    /// The number of bytes at the start of the current word that bash does not replace.
     kept: usize,
 }
 
 impl TypedLine {
-    /// Returns `None` if these are not the arguments that bash passes.
+    /// Returns `None` if `given` does not have the form `INDEX WORD...`.
     pub fn of(given: &[OsString]) -> Option<Self> {
         let (index, pieces) = given.split_first()?;
         let index: usize = index.to_str()?.parse().ok()?;

@@ -1,4 +1,4 @@
-//! Completion candidates for values, such as members and keys of the cluster.
+//! Completion candidates for values, such as member names and DEK ids.
 
 use std::ffi::{OsStr, OsString};
 use std::time::Duration;
@@ -16,9 +16,9 @@ use crate::invocation;
 use crate::model::encryption::KeyView;
 use crate::schema::KINDS;
 
-/// Time limit for all queries. Together with the start of the program, completion should take at most 250 ms.
+/// Time limit for all queries. The goal is to complete within 250 ms, including program startup.
 const TIME_LIMIT: Duration = Duration::from_millis(180);
-/// Shorter than the total limit, so that one hanging member does not hide the other members.
+/// Time limit for one call. If one member hangs, there is still time to return the other members.
 const CALL_TIME_LIMIT: Duration = Duration::from_millis(90);
 
 pub fn members(typed: &OsStr) -> Vec<CompletionCandidate> {
@@ -34,7 +34,7 @@ pub fn keys(typed: &OsStr) -> Vec<CompletionCandidate> {
     offered_keys(typed, |_| true)
 }
 
-/// Data keys that can be retired, which excludes the active ones.
+/// Returns the data encryption keys (DEKs) that can be retired.
 pub fn retirable_keys(typed: &OsStr) -> Vec<CompletionCandidate> {
     offered_keys(typed, |key| !matches!(key.state.as_str(), "active" | "installed" | "retired"))
 }
@@ -69,7 +69,7 @@ fn offered_keys(typed: &OsStr, wanted: impl Fn(&KeyView) -> bool) -> Vec<Complet
     beginning_with(keys.map(row), typed)
 }
 
-/// The candidates that begin with the typed text. Each is a value with its description.
+/// Returns the candidates that begin with the typed text. Each row is a value and its description.
 fn beginning_with(rows: impl Iterator<Item = (String, String)>, typed: &OsStr) -> Vec<CompletionCandidate> {
     let typed = typed.to_string_lossy();
     let matching = rows.filter(|(value, _)| value.starts_with(&*typed));
@@ -78,7 +78,7 @@ fn beginning_with(rows: impl Iterator<Item = (String, String)>, typed: &OsStr) -
 
 /// Queries the cluster, using the connection options typed so far. If this fails, there are no candidates.
 fn query_cluster<T>(query: impl AsyncFnOnce(&Session) -> Result<T, CliError>) -> Option<T> {
-    // The command line to complete follows the first `--`.
+    // The shell passes the user's command line after the first `--`.
     let words: Vec<_> = std::env::args_os().skip_while(|word| word != "--").skip(1).collect();
     let global = global_args(TypedLine::of(&words).map_or(words, |line| line.words))?;
     let settings = ContextSettings::resolve(&global, &Environment::of_process(), None).ok()?;

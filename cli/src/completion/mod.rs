@@ -1,9 +1,9 @@
 //! Shell completion.
 //!
-//! The committed scripts run this program whenever the user asks for completion. They pass the words typed so far, and
-//! the shell's name in [`VARIABLE`]. The program prints the candidates. Commands and options come from clap. Values
-//! such as member names come from the cluster, which is queried with a short time limit. If the query fails, the
-//! program prints nothing, because the shell would show an error in the middle of the command line.
+//! When the user presses Tab, a script from `completions/` runs this program. The script passes the typed words as
+//! arguments, and the shell's name in [`VARIABLE`]. The program prints the candidates. Commands and options come from
+//! clap. Values such as member names come from a short query to the cluster. If the query fails, the program prints
+//! nothing, because an error message would corrupt the command line.
 
 mod bash;
 mod candidates;
@@ -18,12 +18,12 @@ use clap_complete::env::{CompleteEnv, Elvish, Fish, Powershell, Shells, Zsh};
 use crate::args::{Cli, PROGRAM, documented};
 use crate::error::{Code, ExitStatus};
 
-/// Set by the scripts to the name of the shell.
+/// The scripts set this environment variable to the name of the shell.
 pub const VARIABLE: &str = "ELASTICKV_ADMIN_COMPLETE";
 
 const SHELLS: Shells<'static> = Shells(&[&bash::BashCompletion, &Elvish, &Fish, &Powershell, &Zsh]);
 
-/// Zsh loads a script from `$fpath` at the first Tab, and then expects candidates.
+/// Zsh loads the script at the first Tab press. This code also runs the completion, so that this press is not lost.
 const ZSH_FIRST_TAB: &str = r#"
 if [[ ${funcstack[1]} == _elastickv-admin ]]; then
     _clap_dynamic_completer_elastickv_admin "$@"

@@ -1,7 +1,7 @@
 //! The YAML format of the context file.
 //!
-//! Unknown keys are errors, because a misspelt `protected` would protect nothing. The error names the line and suggests
-//! a key. Paths are relative to the directory of the file.
+//! Unknown keys are errors, so that a misspelled `protected` key cannot go unnoticed. The error shows the line and
+//! suggests a similar key. Paths are relative to the directory of the file.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,7 +1,7 @@
 //! A cache of cluster members, so that commands work while the given endpoint is down.
 //!
-//! The file is stored beside the context file. It may be missing or outdated, and is not trusted: a node at a
-//! cached address must report the same cluster id, and TLS applies as for any other address.
+//! The file is stored beside the context file. The cache may be missing or outdated, so it is not trusted. A node at a
+//! cached address must report the cached cluster id, and must pass the usual TLS checks.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -15,17 +15,17 @@ use serde::{Deserialize, Serialize};
 use crate::local_files;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
-/// Beyond this number, the least recently updated clusters are dropped.
+/// If the cache has more clusters, the least recently updated clusters are dropped.
 const MAX_CLUSTERS: usize = 50;
-/// If another command holds the lock for longer, this command does not update the cache.
+/// How long to wait for the lock of the file. After this time, the update of the cache is skipped.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(200);
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct KnownCluster {
     pub cluster_id: String,
-    /// The endpoints, as given by users, at which this cluster has answered.
+    /// The endpoints through which earlier commands have reached this cluster.
     pub endpoints: BTreeSet<String>,
-    /// The addresses that its members advertise.
+    /// The addresses that the members advertise.
     pub members: BTreeSet<String>,
 }
 
@@ -48,10 +48,11 @@ impl MembersFile {
         Self(Some(contexts.with_file_name("members.json")))
     }
 
-    /// Finds the pinned cluster, or else the cluster that answered at one of these endpoints.
+    /// Finds the cluster with the id `pinned`. Without an id, finds the cluster that answered at one of the endpoints.
     ///
-    /// A loopback endpoint may be a tunnel that now leads to another cluster. Such an endpoint is accepted only if a
-    /// member advertises this address, or if the command checks the cluster's name (`is_named`).
+    /// A loopback endpoint may be a tunnel that now points to another cluster. Loopback endpoints are therefore
+    /// ignored, with two exceptions: a member advertises the address, or the user passed `--expect-cluster`
+    /// (`is_named`).
     pub fn find(
         &self,
         endpoints: &[PeerAddress],
@@ -69,10 +70,10 @@ impl MembersFile {
         })
     }
 
-    /// Updates the entry of a cluster. An address belongs to the cluster that answered there last.
+    /// Updates the entry of a cluster. Its addresses are removed from the entries of all other clusters.
     pub fn remember(&self, found: &KnownCluster) {
         let Some(path) = &self.0 else { return };
-        // Errors are ignored: without the cache, commands need an endpoint that answers.
+        // Errors are ignored, because the cache is optional.
         if let Ok(Some(_lock)) = local_files::lock(path, LOCK_TIMEOUT)
             && let Ok(text) = serde_json::to_vec_pretty(&upsert(self.load(), found))
         {

@@ -1,8 +1,8 @@
 //! Contexts: saved connection settings of clusters.
 //!
-//! A context contains endpoints, paths of credentials, the expected cluster id, and whether changes must be
-//! confirmed. [`document`] defines the file format, [`store`] reads and writes the file, and [`settings`] combines
-//! it with the command line and the environment.
+//! A context stores endpoints, paths of credentials and the expected cluster id. It can also require a confirmation for
+//! every change. [`document`] defines the file format, and [`store`] reads and writes the file. [`settings`] merges a
+//! context with the command line and the environment.
 
 mod document;
 mod members;

@@ -1,7 +1,7 @@
 //! The effective settings, and the source of each.
 //!
-//! The order of precedence is: command line, environment, context, defaults. The pinned id and the protection of a
-//! context apply even if other endpoints are given.
+//! The order of precedence is: command line, environment, context, defaults. The settings `cluster-id` and `protected`
+//! of a context always apply, even with `--endpoint`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,7 +17,7 @@ use crate::args::{
 };
 use crate::error::{CliError, Code};
 
-/// The relevant environment variables. Empty ones count as unset.
+/// The relevant environment variables. An empty variable is treated as unset.
 #[derive(Clone, Debug, Default)]
 pub struct Environment {
     pub endpoint: Option<String>,
@@ -143,8 +143,8 @@ impl ContextSettings {
     ) -> Result<Self, CliError> {
         let origin = context.value.clone().map_or(SettingSource::Usual, SettingSource::Context);
         let credential_args = &global.credential_args;
-        // Servers ignore the certificate if they also receive a token. So if a certificate is given, do not send
-        // the token of the context.
+        // A server ignores the certificate if it also receives a token. So do not send the context's token if the user
+        // passes `--tls-cert`.
         let token_file = entry.token_file.clone().filter(|_| credential_args.tls_cert.is_none());
         Ok(Self {
             endpoints: endpoints(&global.endpoint, environment.endpoint.as_deref(), entry, &origin)?,

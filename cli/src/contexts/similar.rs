@@ -1,6 +1,6 @@
 //! Suggestions for mistyped names.
 
-/// "; did you mean NAME?" for the known name closest to what was typed, or nothing if none is close.
+/// Returns "; did you mean NAME?" with the most similar known name. Returns an empty string if no name is similar.
 pub fn did_you_mean<'a>(typed: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     let typed = typed.to_lowercase();
     let distance = |name: &str| strsim::damerau_levenshtein(&typed, &name.to_lowercase());

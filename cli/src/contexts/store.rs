@@ -1,7 +1,7 @@
 //! Reads and replaces the context file.
 //!
-//! The file determines which servers receive a token, so the file is rejected if other users can write it. A change
-//! takes a lock and replaces the file atomically.
+//! The file must not be writable by other users. An attacker could otherwise change an endpoint and receive the token.
+//! To change the file, a command takes a lock and replaces the file atomically.
 
 use std::fmt::Display;
 use std::io;

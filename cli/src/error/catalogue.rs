@@ -1,12 +1,10 @@
 //! The error catalogue: the codes of all errors and warnings, with their texts.
 //!
-//! Codes are permanent, because scripts and runbooks use them. The first two digits give the subject:
-//! 00 command line, 10 connections, 11 permissions, 12 rejections by the cluster, 13 data keys, 14 sidecars,
-//! 15 wrapping keys, 16 waiting and jobs, 17 data directories and backups, 19 keys and values, 20 findings.
+//! Codes are permanent, because scripts and runbooks use them. The first two digits of a code give its subject. Each
+//! subject has its own module.
 //!
-//! This file lists the codes, and each subject has its own file with the entries. A code without an entry, or an
-//! entry without a code, does not compile. Errors on the terminal, the JSON envelope, `explain` and the table in
-//! docs/cli.md all use this catalogue.
+//! The compiler checks that every code has exactly one entry in its module. The entries provide the texts for error
+//! messages, JSON output, `explain` and the table in docs/cli.md.
 
 mod command_line;
 mod connecting;
@@ -66,7 +64,7 @@ macro_rules! codes {
     };
 }
 
-// Sorted by number.
+// The codes must be sorted by number.
 codes! {
     command_line {
         Usage UnknownMember AmbiguousMember BadInput UnknownCode ConfirmationNeeded Declined Interrupted

@@ -1,4 +1,4 @@
-//! The entry type of the error [`catalogue`](super::catalogue). Also formats and looks up error codes.
+//! Defines an entry of the error [`catalogue`](super::catalogue), and how error codes are printed and parsed.
 
 use std::fmt;
 
@@ -11,11 +11,11 @@ pub struct CatalogueEntry {
     pub number: u16,
     pub name: &'static str,
     pub exit: ExitStatus,
-    /// The error in a few words.
+    /// A short summary of the error.
     pub title: &'static str,
     /// What the error means for the data, such as `nothing was changed`.
     pub state: &'static str,
-    /// What to try. `{cli}` stands for the program with its connection options.
+    /// The suggested next step. `{cli}` is replaced with the program name and its connection options.
     pub hint: &'static str,
     /// The full explanation, for `explain`.
     pub story: &'static str,

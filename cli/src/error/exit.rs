@@ -1,31 +1,31 @@
-//! Exit statuses. The numbers are a stable interface, so new meanings get new numbers.
+//! Exit statuses. Scripts depend on the numbers, so the meaning of a number must never change.
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ExitStatus {
-    /// Success, or the requested state already existed.
+    /// The command succeeded, or there was nothing to change.
     Done,
     Unexpected,
-    /// The command line is invalid, or names something that does not exist or is ambiguous.
+    /// The command line is invalid, or contains an unknown or ambiguous name.
     Usage,
     /// The request was rejected, and nothing has changed.
     Refused,
-    /// Success with warnings, and `--fail-on warn` was given.
+    /// The command succeeded with warnings, and `--fail-on warn` was given.
     Warnings,
-    /// No connection, no leader or no quorum. Nothing was executed.
+    /// There is no connection, no leader or no quorum. Nothing was executed.
     NotConnected,
-    /// Not authenticated, or not authorized.
+    /// The user is not authenticated or not authorized.
     NotPermitted,
-    /// Some members answered or acted, others did not.
+    /// The command succeeded only in part, for example only on some members.
     Partial,
     /// The command stopped waiting. The work continues, or the condition may still become true.
     StillGoing,
     /// A check found a fault in the data.
     FaultFound,
-    /// With `--detailed-exit-code`: nothing had to be changed.
+    /// There was nothing to change, and `--detailed-exit-code` was given.
     NothingToDo,
     /// Another operation is running, or the state has changed.
     Conflict,
-    /// A wrapping key is unavailable or invalid.
+    /// A key encryption key (KEK) is unavailable or invalid.
     Kms,
     /// The request was sent but not answered, so it may have taken effect.
     OutcomeUnknown,
@@ -33,9 +33,9 @@ pub enum ExitStatus {
     Declined,
     /// The key has no value.
     KeyNotFound,
-    /// Interrupted (SIGINT) before anything was sent.
+    /// SIGINT arrived before a change was sent.
     Interrupted,
-    /// Terminated (SIGTERM) before anything was sent.
+    /// SIGTERM arrived before a change was sent.
     Terminated,
     /// The exit status of the child process of `kv lock`.
     Command(u8),

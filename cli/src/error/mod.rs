@@ -1,7 +1,7 @@
 //! Errors and warnings.
 //!
-//! A command fails with a [`CliError`]: a code of the catalogue, and a message with the details. If the catalogue's
-//! texts are too general, the error has its own state and hint. The `output` module formats the error.
+//! A command fails with a [`CliError`], which has an error code and a detailed message. For each code, the catalogue
+//! has two default texts: the state of the data, and a hint. An error can override both texts.
 
 mod catalogue;
 mod catalogue_entry;
@@ -13,7 +13,7 @@ pub use catalogue_entry::CatalogueEntry;
 pub use exit::ExitStatus;
 pub use reason::RejectionReason;
 
-/// A member, or another cause, that prevents the operation.
+/// Something that prevents the operation, usually a member.
 #[derive(Clone, PartialEq, Eq, Debug, serde::Serialize, schemars::JsonSchema)]
 pub struct Blocker {
     pub member: String,
@@ -37,7 +37,6 @@ pub struct CliError {
 }
 
 impl CliError {
-    /// `message` describes this specific failure, while the catalogue's title describes the kind of error.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), state: None, hint: None, blocking: Vec::new(), cause: None }
     }
@@ -48,13 +47,13 @@ impl CliError {
         self
     }
 
-    /// Replaces the catalogue's hint. `{cli}` stands for the program.
+    /// Replaces the catalogue's hint. `{cli}` is a placeholder for the program name and its connection options.
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
-    /// Sets the code of the underlying cause. The error then suggests `explain` with this code instead of its own.
+    /// Sets the code of the underlying cause. The printed error then tells the user to run `explain` for the cause.
     pub fn caused_by(mut self, cause: Code) -> Self {
         self.cause = Some(cause);
         self

@@ -36,8 +36,8 @@ macro_rules! reasons {
     };
 }
 
-// Each line has a code, followed by the server reasons that map to it. A reason maps to `Unexpected` if no request
-// of this program should cause it. The error then contains the server's message.
+// Each line has an error code, followed by the server's reasons for this code. `Unexpected` collects the reasons that
+// this program should never receive. For these reasons, the user sees the server's own message.
 reasons! {
     LeaderMoved: NotLeader;
     NoLeader: NoLeader;

@@ -28,7 +28,7 @@ pub struct BackupReport {
     pub rows: Decimal,
     pub clear_rows: Decimal,
     pub sealed_rows: Decimal,
-    /// What could be decrypted with the KEK; null if no KEK was given.
+    /// The result of a test decryption with the KEK; null if no KEK was given.
     pub proof: Option<BackupProof>,
 }
 
@@ -151,7 +151,7 @@ pub struct RestoreReport {
     pub bytes: Decimal,
     /// The index of the last log entry in the backup. The log of the new cluster continues after it.
     pub applied_index: Decimal,
-    /// The new cluster has data keys, so its nodes need the KEK.
+    /// True if the new cluster has DEKs. Its nodes then need the KEK.
     pub sealed: bool,
     /// The location of the KEK, as the operator gave it.
     #[serde(skip)]

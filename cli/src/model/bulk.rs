@@ -9,7 +9,7 @@ use crate::output::Table;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct ExportReport {
-    /// Null for standard output.
+    /// The output file; null for standard output.
     pub file: Option<String>,
     /// The timestamp at which all pairs were read.
     pub read_ts: Decimal,
@@ -33,7 +33,7 @@ impl Report for ExportReport {
         format!("{}\n", self.pairs)
     }
 
-    /// If the pairs went to standard output, nothing else is printed there.
+    /// Prints no report if the export itself went to standard output.
     fn verbatim(&self, _format: OutputFormat) -> Option<Vec<u8>> {
         self.file.is_none().then(Vec::new)
     }
@@ -41,7 +41,7 @@ impl Report for ExportReport {
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct ImportReport {
-    /// Null for standard input.
+    /// The input file; null for standard input.
     pub file: Option<String>,
     /// The number of pairs in the part of the file that was read.
     pub pairs: Decimal,
@@ -49,7 +49,7 @@ pub struct ImportReport {
     pub over: Decimal,
     /// The number of pairs that an earlier import of the file had processed.
     pub resumed_behind: Decimal,
-    /// Null if nothing was written.
+    /// The commit timestamp of the last write; null if nothing was written.
     pub last_commit_ts: Option<Decimal>,
 }
 
@@ -77,11 +77,10 @@ fn resumed(behind: Decimal) -> String {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct DeleteRangeReport {
     pub start: DisplayBytes,
-    /// Exclusive; empty means no end.
+    /// The end of the range (exclusive); empty if the range has no end.
     pub end: DisplayBytes,
     pub deleted: Decimal,
-    /// More keys may have been deleted than reported: the responses of some pages were lost, so their keys are not
-    /// counted.
+    /// True if `deleted` may be too low, because some responses were lost.
     pub at_least: bool,
     /// The timestamp of the last deletion; null if nothing was deleted.
     pub commit_ts: Option<Decimal>,

@@ -69,7 +69,7 @@ fn yes_or_no(value: bool) -> &'static str {
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct ContextReport {
-    /// Null if no context is used.
+    /// The name of the context; null if no context is used.
     pub name: Option<String>,
     pub file: Option<String>,
     pub resolved: bool,
@@ -140,7 +140,7 @@ pub struct ContextChangeReport {
     pub step: ContextStep,
     pub name: String,
     pub file: String,
-    /// The pinned cluster id of a context that was added or replaced.
+    /// The cluster id that the context expects. Set only if the context was added or replaced.
     pub cluster_id: Option<String>,
 }
 
@@ -172,7 +172,7 @@ pub struct ContextTestReport {
     pub context: Option<String>,
     pub cluster_name: String,
     pub cluster_id: String,
-    /// The context pins this cluster id. False if the context pins no id.
+    /// True if the context accepts only this cluster id. False if the context accepts any cluster.
     pub pinned: bool,
     pub encrypted: bool,
     pub leader: Option<String>,

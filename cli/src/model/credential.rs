@@ -22,9 +22,9 @@ pub struct CredentialReport {
     pub files: Vec<String>,
     /// When a certificate expires.
     pub valid_until: Option<String>,
-    /// The list in the access file to which the entry belongs.
+    /// The section of the access file where `access_entry` must be added.
     pub access_list: Option<&'static str>,
-    /// The entry for this list, in YAML. The operator must choose the roles.
+    /// The entry for the access file, in YAML. The operator must choose the roles.
     pub access_entry: Option<String>,
 }
 

@@ -21,11 +21,11 @@ pub struct StageView {
     pub stage: &'static str,
     pub ok: bool,
     pub took_ms: Millis,
-    /// The result, as the nodes and their files show it.
+    /// A description of what the stage observed.
     pub evidence: String,
 }
 
-/// What the client wrote during the demonstration.
+/// Statistics about the client's writes during the demonstration.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct WritesView {
     pub acknowledged: Decimal,

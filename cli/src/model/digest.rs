@@ -17,7 +17,7 @@ pub struct DigestReport {
     pub index: Decimal,
     /// The timestamp at which the data was read.
     pub ts: Decimal,
-    /// Whether all answers are equal; null if fewer than two members answered.
+    /// Whether all digests are equal; null if fewer than two members answered.
     pub equal: Option<bool>,
     pub members: Vec<DigestRow>,
 }
@@ -29,7 +29,7 @@ pub struct DigestRow {
     pub digest: Option<String>,
     pub rows: Option<Decimal>,
     pub keys: Option<Decimal>,
-    /// The digest differs from that of the leader.
+    /// True if this member's digest differs from the leader's digest.
     pub differs: bool,
     pub error: Option<String>,
 }
@@ -80,7 +80,7 @@ impl Report for DigestReport {
     }
 }
 
-/// Shows enough characters to compare by eye. The other formats contain the whole digest.
+/// Shows only the beginning of the digest. JSON and YAML output contain the whole digest.
 fn digest_cell(row: &DigestRow) -> Cell {
     match (&row.digest, &row.error, row.differs) {
         (Some(digest), _, false) => format!("{digest:.16}").into(),

@@ -1,7 +1,7 @@
 //! The envelope: the common structure of all results and errors in machine-readable formats.
 //!
 //! Within `elastickv.admin/v1`, fields may be added but are never removed or renamed. Numbers that can exceed 2^53
-//! (indexes, terms, sizes, timestamps) are strings, durations are milliseconds, and times are in RFC 3339 and UTC.
+//! (indexes, terms, sizes, timestamps) are strings. Durations are in milliseconds. Times use RFC 3339 and UTC.
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -19,7 +19,7 @@ pub struct Envelope<'a, R> {
     command: &'a str,
     ok: bool,
     exit_code: u8,
-    /// Null if this is unknown.
+    /// Whether the command changed anything; null if this is unknown.
     changed: Option<bool>,
     op_id: Option<String>,
     cluster_id: Option<&'a str>,
@@ -54,7 +54,7 @@ pub struct Item<'a, T> {
     item: &'a T,
 }
 
-/// A report that cannot be serialized, which is a bug.
+/// A report could not be serialized. This error indicates a bug.
 #[derive(Debug, thiserror::Error)]
 pub enum EnvelopeError {
     #[error("cannot write a report as JSON: {0}")]

@@ -12,9 +12,9 @@ pub struct VersionRow {
     pub commit_ts: Decimal,
     pub committed: String,
     pub deleted: bool,
-    /// When the value expires; null if never.
+    /// When the value expires; null if it never expires.
     pub expires: Option<String>,
-    /// Null if the key was deleted.
+    /// The value; null if this version is a deletion.
     pub value: Option<DisplayBytes>,
 }
 
@@ -22,7 +22,7 @@ pub struct VersionRow {
 #[schemars(rename = "HistoryReport")]
 pub struct KeyHistoryReport {
     pub key: DisplayBytes,
-    /// Newest first.
+    /// The versions, newest first.
     pub versions: Vec<VersionRow>,
     /// There are older versions beyond the limit.
     pub more: bool,

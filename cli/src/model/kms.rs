@@ -37,7 +37,7 @@ pub struct KekMadeReport {
     pub file: String,
     /// The value for the server's `--kek`.
     pub uri: String,
-    /// Distinguishes this key from other keys at the same location. Reveals nothing about the key.
+    /// Distinguishes this key from other keys at the same location. The version reveals nothing about the key.
     pub version: String,
 }
 
@@ -62,18 +62,18 @@ pub struct KekCheckReport {
     pub uri: String,
     #[schemars(schema_with = "kek_label")]
     pub kek: KekLabel,
-    /// The identity that the KMS sees, or `unknown (REASON)`. Null if the KEK is not in a KMS.
+    /// The identity under which the KMS knows the caller, or `unknown (REASON)`. Null if the KEK is not in a KMS.
     pub identity: Option<String>,
-    /// The state of the key in the words of the KMS, or `unknown (REASON)`. Null if the KEK is not in a KMS.
+    /// The key state that the KMS reports, or `unknown (REASON)`. Null if the KEK is not in a KMS.
     pub key_state: Option<String>,
     pub open_ms: f64,
     pub wrap_ms: f64,
     pub unwrap_ms: f64,
-    /// The KEK correctly refused to unwrap the test key for another cluster, another key id and another purpose.
+    /// True if the KEK refused to unwrap the test key with a wrong cluster id, key id or purpose.
     pub context_bound: bool,
 }
 
-/// Milliseconds with three decimals, because a key in a file takes only microseconds.
+/// Milliseconds with three decimals. Operations with a KEK from a file take only microseconds.
 pub fn precise_ms(time: Duration) -> f64 {
     (time.as_secs_f64() * 1e6).round() / 1e3
 }
@@ -111,7 +111,7 @@ impl Report for KekCheckReport {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct KekPolicyReport {
     pub uri: String,
-    /// The minimal permissions of a node, in the form that the tools of the KMS accept.
+    /// The minimal permissions of a node, in the policy format of the KMS.
     pub policy: String,
 }
 

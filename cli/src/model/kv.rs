@@ -75,7 +75,7 @@ pub struct GetReport {
     pub commit_ts: Option<Decimal>,
     /// The timestamp at which the value was read.
     pub read_ts: Option<Decimal>,
-    /// When the value expires; null if never.
+    /// When the value expires; null if it never expires.
     pub expires: Option<String>,
     /// The value may be outdated.
     pub stale: bool,
@@ -139,7 +139,7 @@ impl Report for PutReport {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct DeleteReport {
     pub key: DisplayBytes,
-    /// The key had a value. If not, nothing was written, and `commit_index` is 0.
+    /// True if the key had a value. If false, nothing was written and `commit_index` is 0.
     pub existed: bool,
     pub commit_index: Decimal,
     pub commit_ts: Option<Decimal>,
@@ -175,18 +175,18 @@ pub(super) fn before(already_applied: bool) -> &'static str {
 #[schemars(rename = "Pair")]
 pub struct KeyValuePair {
     pub key: DisplayBytes,
-    /// Null with `--keys-only`.
+    /// The value; null with `--keys-only`.
     pub value: Option<DisplayBytes>,
 }
 
 impl KeyValuePair {
-    /// The kind of a line with a single pair.
+    /// The `kind` of an NDJSON line that contains one pair.
     pub const KIND: &'static str = "KvPair";
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct ScanReport {
-    /// Empty if the pairs were written as they arrived (`-o ndjson`).
+    /// The pairs. Empty with `-o ndjson`, which prints each pair as it arrives.
     pub pairs: Vec<KeyValuePair>,
     pub count: Decimal,
     /// There are more pairs beyond the limit.

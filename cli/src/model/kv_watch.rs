@@ -1,4 +1,4 @@
-//! The reports of `kv watch` and `kv lock`. Their text output is printed while they run.
+//! The reports of `kv watch` and `kv lock`.
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -16,10 +16,10 @@ pub struct WatchedChange {
 }
 
 impl WatchedChange {
-    /// The kind of a line with a single change.
+    /// The `kind` of an NDJSON line that contains one change.
     pub const KIND: &'static str = "KvChange";
 
-    /// Timestamp, `put` or `delete`, key and value, separated by tabs. Displayed texts never contain a tab.
+    /// Formats the change as tab-separated fields. The displayed key and value never contain a tab.
     pub fn line(&self) -> String {
         let (commit_ts, key) = (self.version.commit_ts, self.key.shown());
         match &self.version.value {
@@ -31,7 +31,7 @@ impl WatchedChange {
 
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct KeyWatchReport {
-    /// Empty if the changes were written as they arrived (`-o ndjson`).
+    /// The changes. Empty with `-o ndjson`, which prints each change as it arrives.
     pub changes: Vec<WatchedChange>,
     pub count: Decimal,
     /// All changes up to this timestamp were reported. Pass the timestamp to `--after` to resume the watch.

@@ -15,11 +15,11 @@ pub struct LeakReport {
     pub directory: String,
     pub files: Decimal,
     pub bytes: Decimal,
-    /// The number of canaries that were searched for.
+    /// The number of canaries (known test strings) that the scan searched for.
     pub canaries: Decimal,
     /// How many canaries were found at least once.
     pub canaries_found: Decimal,
-    /// The number of all occurrences. Only the first ones are listed.
+    /// The total number of matches. `findings` lists only the first matches.
     pub findings_total: Decimal,
     pub findings: Vec<LeakFinding>,
 }

@@ -18,12 +18,12 @@ pub struct LogLevelReport {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, JsonSchema)]
 pub struct LogLevelRow {
     pub name: String,
-    /// Null without an answer.
+    /// The current log level; null if the member did not answer.
     pub log: Option<LogView>,
     /// The level before this command; null if no change was requested.
     pub before: Option<String>,
     pub error: Option<String>,
-    /// The command has changed the level or the time at which the level expires.
+    /// True if the command changed the level or its expiry time.
     #[serde(skip)]
     pub differs: bool,
 }

@@ -2,12 +2,12 @@
 
 use crate::error::{Blocker, CliError, Code};
 
-/// A blocker for each member that has an error.
+/// Converts the error of each failed member to a `Blocker`.
 pub fn blockers<'a>(members: impl Iterator<Item = (&'a String, &'a Option<String>)>) -> Vec<Blocker> {
     members.filter_map(|(name, error)| Some(Blocker::new(name, error.as_ref()?))).collect()
 }
 
-/// The error if some of the members did not answer. Each blocker names one of them and the cause.
+/// The error if some members did not answer. `members` is the total number of members.
 pub fn missing_answers_error(members: usize, silent: Vec<Blocker>) -> Option<CliError> {
     let names: Vec<&str> = silent.iter().map(|blocker| blocker.member.as_str()).collect();
     let first = names.first()?;
@@ -18,7 +18,7 @@ pub fn missing_answers_error(members: usize, silent: Vec<Blocker>) -> Option<Cli
     Some(CliError::new(Code::Partial, text).hint(hint).blocked_by(silent))
 }
 
-/// The error if some of the members failed. `text` receives their number, and their names with the causes.
+/// The error if some members failed. `text` builds the message from the number and the list of failed members.
 pub fn partial_error(failed: Vec<Blocker>, text: impl FnOnce(usize, &str) -> String) -> Option<CliError> {
     let names: Vec<String> =
         failed.iter().map(|Blocker { member, reason }| format!("{member} ({reason})")).collect();

@@ -73,7 +73,7 @@ use crate::output::{Table, human};
 
 /// The result of a command. It can be serialized for programs, and shown as a table to people.
 pub trait Report: Serialize + JsonSchema {
-    /// The kind of the document in the envelope.
+    /// The value of the field `kind` in machine-readable output.
     const KIND: &'static str;
 
     fn table(&self) -> Table;
@@ -94,13 +94,13 @@ pub trait Report: Serialize + JsonSchema {
     }
 }
 
-/// A command that has ended with a report.
+/// The report of a command, and whether the command succeeded.
 #[derive(Debug)]
 pub struct CommandOutput<R> {
     pub report: R,
     /// Whether anything in the cluster has changed. `None` if unknown.
     pub changed: Option<bool>,
-    /// A command can have a report and still fail, for example because some members failed. This is its error.
+    /// The error of the command. A command can have a report and still fail, for example if one member failed.
     pub problem: Option<CliError>,
 }
 
@@ -161,7 +161,7 @@ impl<R> FinishedCommand<R> {
         }
     }
 
-    /// `None` if unknown.
+    /// Whether anything in the cluster has changed. `None` if this is unknown.
     pub fn changed(&self) -> Option<bool> {
         match &self.result {
             Ok(output) => output.changed,

@@ -19,7 +19,7 @@ pub struct NodeIdsReport {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct NodeIdRow {
     pub name: String,
-    /// Whether it is already a member.
+    /// Whether a member with this name already exists.
     pub member: bool,
     pub full_id_hex: String,
     pub short_id: u16,
@@ -29,7 +29,7 @@ pub struct NodeIdRow {
 }
 
 impl NodeIdsReport {
-    /// One row for each name, sorted by name. A given name may also be the name of a member.
+    /// Builds one row for each name, sorted by name. A name that is in both lists gets only one row.
     pub fn of(members: &[NodeName], given: &[NodeName]) -> Self {
         let mut names: BTreeMap<&NodeName, bool> = given.iter().map(|name| (name, false)).collect();
         names.extend(members.iter().map(|name| (name, true)));

@@ -1,4 +1,4 @@
-//! The remaining members of a cluster that has lost its majority, and the node that was recovered.
+//! The report of `recover`, which creates a new cluster after a majority of the voters was lost.
 
 use elastickv_offline::Survivor;
 use schemars::JsonSchema;
@@ -13,12 +13,12 @@ pub struct RecoverReport {
     /// The id of the lost cluster.
     pub cluster_id: String,
     pub cluster_name: String,
-    /// The remaining members, most advanced first. The first one is recovered.
+    /// The surviving members. The first member has the newest log, and its data is recovered.
     pub survivors: Vec<SurvivorRow>,
     /// Members whose directory was not given.
     pub missing: Vec<String>,
     pub voters: usize,
-    /// How many of the voters are among the survivors. If they are a majority, the cluster is not lost.
+    /// The number of voters in `survivors`. If these voters form a majority, the cluster is not lost.
     pub surviving_voters: usize,
     /// The first node of the new cluster; null if nothing was recovered.
     pub recovered: Option<RestoreReport>,
@@ -37,7 +37,7 @@ pub struct SurvivorRow {
 }
 
 impl RecoverReport {
-    /// `survivors`: at least one, the most advanced one first.
+    /// `survivors` must not be empty. Its first entry must be the member with the newest log.
     pub fn of(survivors: &[Survivor]) -> Self {
         let first = survivors.first();
         let survived = |name: &_| survivors.iter().any(|survivor| survivor.dir.identity().node == *name);
@@ -68,7 +68,7 @@ impl RecoverReport {
         }
     }
 
-    /// What the operator reads before confirming.
+    /// The text of the confirmation prompt.
     pub fn consequences(&self) -> Vec<String> {
         let Some(best) = self.survivors.first() else { return Vec::new() };
         let mut lines = vec![format!("a new cluster continues with the data of {}", best.node)];

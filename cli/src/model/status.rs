@@ -22,10 +22,10 @@ pub const MAX_LAG: u64 = 10_000;
 pub struct StatusReport {
     pub cluster_name: String,
     pub taken_at: String,
-    /// Null if no answering member is the leader.
+    /// The name of the leader; null if no leader answered.
     pub leader: Option<String>,
     pub term: Option<Decimal>,
-    /// A leader answers and hears from a majority.
+    /// True if the leader answered and is in contact with a majority of the voters.
     pub has_quorum: bool,
     pub voters: usize,
     pub voters_answering: usize,
@@ -41,7 +41,7 @@ pub struct MemberView {
     pub store_id: String,
     /// "voter" or "learner".
     pub part: &'static str,
-    /// "leader", "follower", "candidate", "learner", "stopped"; null without an answer.
+    /// "leader", "follower", "candidate", "learner" or "stopped"; null if the member did not answer.
     pub role: Option<&'static str>,
     pub answered: bool,
     pub answered_after_ms: Option<Millis>,
@@ -53,9 +53,9 @@ pub struct MemberView {
     pub build: Option<BuildView>,
     pub uptime_ms: Option<Millis>,
     pub disk: Option<DiskView>,
-    /// How far the member's log is known to match that of the leader.
+    /// The highest log index that the leader has replicated to this member.
     pub matched_index: Option<Decimal>,
-    /// The time since the member last answered the leader, or since the leader was elected.
+    /// The time since the member last answered the leader. Without any answer, the time since the election.
     pub last_contact_ms: Option<Millis>,
     pub groups: Vec<GroupView>,
 }
@@ -129,7 +129,7 @@ fn member_view(survey: &Survey, member: &SurveyedMember) -> MemberView {
     }
 }
 
-/// The committed index of the group's leader, else the highest known one.
+/// The commit index of the group's leader. If there is no leader, the highest commit index of any member.
 fn committed(survey: &Survey, group: u64) -> Option<u64> {
     let groups = survey.members.iter().filter_map(SurveyedMember::facts).flat_map(|node| &node.groups);
     let replicas = groups.filter(|replica| replica.group == group);
@@ -235,7 +235,7 @@ pub(super) fn heading(name: &str, leader: Option<&str>, quorum: bool, details: &
     Cell::new(if quorum { Tone::Plain } else { Tone::Bad }, text)
 }
 
-/// A member and its replica of a group, if it has answered.
+/// A member and its status in one group. The status is `None` if the member did not answer.
 type Replica<'a> = (&'a MemberView, Option<&'a GroupView>);
 
 /// The rows of a member. If there is only one group, each member has one row.
@@ -289,7 +289,7 @@ pub(super) fn build_text(build: &BuildView) -> String {
     if sha.is_empty() { build.version.clone() } else { sha }
 }
 
-/// Why a member did not answer, or how long it took.
+/// Shows the error of a member, or else its response time.
 pub(super) fn seen_cell(error: &Option<String>, answered_after: Option<Millis>) -> Cell {
     error.as_ref().map_or_else(|| Cell::maybe(answered_after), |error| Cell::new(Tone::Bad, error))
 }

@@ -137,7 +137,7 @@ impl Report for PagesReport {
     }
 }
 
-/// The schema of one kind of document. Printed without an envelope, so that it can be saved to a file.
+/// The schema of one kind of document. The schema is printed on its own, so that it can be saved to a file.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct SchemaReport {
     /// The kind that the schema describes.
@@ -166,7 +166,7 @@ pub struct SchemasReport {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct SchemaRow {
     pub kind: &'static str,
-    /// Where documents of this kind appear: as a result, or as one of many lines.
+    /// Whether documents of this kind are the result of a command or items in a stream.
     pub form: &'static str,
 }
 

@@ -25,7 +25,7 @@ pub struct TxnRow {
     pub key: DisplayBytes,
     /// The value that a `get` has found; null if there was none.
     pub value: Option<DisplayBytes>,
-    /// When the value was committed; null if the transaction itself has written it.
+    /// The commit timestamp of the value; null if this transaction wrote the value.
     pub commit_ts: Option<Decimal>,
 }
 
@@ -34,7 +34,7 @@ pub struct TxnReport {
     pub rows: Vec<TxnRow>,
     /// The timestamp at which the transaction read.
     pub start_ts: Decimal,
-    /// Null if the transaction only read.
+    /// The commit timestamp; null for a read-only transaction.
     pub commit_ts: Option<Decimal>,
     pub commit_index: Option<Decimal>,
     /// An earlier request with the same operation id has already committed the transaction, so this command wrote
@@ -83,7 +83,7 @@ impl Report for TxnReport {
         Table::new().grid(grid).line(self.ending())
     }
 
-    /// The results of all `get` lines. Key and value are separated by a tab, which displayed texts never contain.
+    /// Prints the key and the value of each `get` line, separated by a tab. Displayed texts never contain a tab.
     fn short(&self) -> String {
         let gets = self.rows.iter().filter(|row| row.verb == TxnVerb::Get);
         let lines = gets.map(|row| match &row.value {

@@ -1,4 +1,4 @@
-//! `cluster wait`: the conditions, and whether they hold.
+//! The report of `cluster wait`.
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -11,7 +11,7 @@ pub struct WaitReport {
     pub conditions: Vec<String>,
     pub waited_ms: Millis,
     pub met: bool,
-    /// What is still missing; empty if all conditions hold.
+    /// The reasons why conditions are not met; empty if all conditions are met.
     pub missing: Vec<String>,
 }
 

@@ -57,7 +57,7 @@ fn member_warnings(survey: &Survey, member: &SurveyedMember) -> Vec<Warning> {
     found.into_iter().map(|(code, text)| Warning::new(code, text).about(name)).collect()
 }
 
-/// How long the leader has not heard from a silent member, if known.
+/// A text that says when the leader last heard from the member. Empty if the time is unknown.
 pub fn last_contact_text(member: &SurveyedMember) -> String {
     let time = member.entry.last_contact_ms.map(Millis);
     time.map(|time| format!("; the leader has not heard from it for {time}")).unwrap_or_default()
@@ -85,7 +85,7 @@ fn why_not_ready(facts: &NodeDescription) -> String {
     if texts.is_empty() { "no reason given".to_owned() } else { texts.join(", ") }
 }
 
-/// A warning that lists the values, if there are several.
+/// Returns a warning if the values are not all equal.
 pub fn different_values(code: Code, text: &str, values: impl Iterator<Item = String>) -> Option<Warning> {
     let values: BTreeSet<String> = values.collect();
     let list: Vec<&str> = values.iter().map(String::as_str).collect();

@@ -3,7 +3,7 @@
 use super::{Theme, Tone};
 use crate::error::{CliError, Warning};
 
-/// Four lines: what failed, the state of the data, what to try, and where to read more.
+/// Formats an error as four lines: what failed, the state of the data, what to try, and where to read more.
 pub fn four_lines(error: &CliError, cli: &str, program: &str, theme: &Theme) -> String {
     let code = error.code();
     let heading = theme.paint(Tone::Bad, &format!("error {code}:"));

@@ -1,10 +1,10 @@
-//! The content of a report for people, independent of the terminal's width.
+//! The content of a human-readable report, before it is fitted to the width of the terminal.
 
 use std::fmt::Display;
 
 use comfy_table::CellAlignment;
 
-/// Lines and grids, in order.
+/// A report: a sequence of text lines and grids.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Table {
     pub blocks: Vec<Block>,
@@ -13,7 +13,7 @@ pub struct Table {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Block {
     Line(Cell),
-    /// Columns of equal length.
+    /// All columns have the same number of cells.
     Grid(Vec<Column>),
 }
 
@@ -29,7 +29,7 @@ pub struct Column {
     pub title: String,
     pub align: CellAlignment,
     pub visibility: ColumnVisibility,
-    /// If space is short, the column is cut down to this width before any column is dropped.
+    /// On a narrow terminal, the column may be truncated to this width. Truncation is tried before dropping columns.
     pub min_width: Option<usize>,
     pub cells: Vec<Cell>,
 }
@@ -37,15 +37,14 @@ pub struct Column {
 /// When a column is shown. More important columns sort first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ColumnVisibility {
-    /// Always, also with `-o short`.
+    /// The column is always shown, even with `-o short`.
     Always,
-    /// Unless the terminal is too narrow. Higher numbers are dropped first.
+    /// The column is dropped if the terminal is too narrow. Columns with higher numbers are dropped first.
     IfRoom(u8),
-    /// Only with `-o wide`.
+    /// The column is shown only with `-o wide`.
     Wide,
 }
 
-/// A text and its meaning, which determines its color.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Cell {
     pub text: String,
@@ -108,7 +107,7 @@ impl<T: Copy> Grid<T> {
         self.left(title, visibility, cell).with_last_column(|column| column.align = CellAlignment::Right)
     }
 
-    /// Allows the last column to be cut to this width.
+    /// Allows the most recently added column to be truncated to this width.
     pub fn may_be_cut(self, width: usize) -> Self {
         self.with_last_column(|column| column.min_width = Some(width))
     }

@@ -45,8 +45,8 @@ fn line(cell: &Cell, theme: &Theme) -> String {
     painted.join("\n") + "\n"
 }
 
-/// Breaks a line between phrases, or between words if a phrase is too long. A command gets its own line and is
-/// never broken, so that it can be copied.
+/// Wraps a line. Breaks are made at `PHRASE_SEPARATOR` if possible, and otherwise between words. A shell command is
+/// never broken, so that the user can copy it.
 fn fill(text: &str, columns: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for phrase in text.split(PHRASE_SEPARATOR) {

@@ -1,8 +1,8 @@
 //! Fits a grid into the width of the terminal.
 //!
-//! First, long texts are cut. Then columns are dropped, the least important ones first. A narrow column may stay even
-//! if a wider, more important column was dropped. If even the required columns are too wide, each row is printed as a
-//! block of `TITLE value` lines.
+//! First, long texts are truncated. Then columns are dropped, starting with the least important column. Any remaining
+//! room is filled with narrower columns, even if they are less important. If even the required columns do not fit, each
+//! row is printed as a block of `TITLE value` lines.
 
 use comfy_table::{ColumnConstraint, Row, Table, presets};
 use unicode_width::UnicodeWidthStr;
@@ -11,7 +11,7 @@ use super::{Cell, Column, ColumnVisibility, Theme, Tone};
 
 const GAP: usize = 2;
 
-/// A text, and the columns that were dropped.
+/// The rendered text, and the titles of the dropped columns.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rendered {
     pub text: String,
@@ -59,7 +59,7 @@ pub fn rows<'a>(columns: &[&'a Column]) -> impl Iterator<Item = Vec<&'a Cell>> {
     (0..count).map(move |at| columns.iter().filter_map(|column| column.cells.get(at)).collect())
 }
 
-/// Separates the columns that fit from the others. Both keep their order.
+/// Returns the columns that fit and the columns that are dropped, each in their original order.
 fn fitting<'a>(columns: &[&'a Column], limit: usize) -> (Vec<&'a Column>, Vec<&'a Column>) {
     let mut by_importance = columns.to_vec();
     by_importance.sort_by_key(|column| column.visibility);
@@ -78,7 +78,7 @@ fn min_total_width(columns: &[&Column]) -> usize {
     columns.iter().copied().map(cut_width).sum::<usize>() + gaps
 }
 
-/// The widths of the columns. Spare space goes to the columns that were cut, the leftmost one first.
+/// Returns the width of each column. Spare space is given to truncated columns, from left to right.
 fn widths(columns: &[&Column], limit: usize) -> Vec<usize> {
     let mut room = limit.saturating_sub(min_total_width(columns));
     let width = |column: &&Column| {
@@ -90,7 +90,7 @@ fn widths(columns: &[&Column], limit: usize) -> Vec<usize> {
     columns.iter().map(width).collect()
 }
 
-/// The width of a column that is cut as far as possible.
+/// The smallest width to which the column may be truncated.
 fn cut_width(column: &Column) -> usize {
     let cut = column.min_width.map_or(usize::MAX, |cut| cut.max(column.title.width()));
     natural_width(column).min(cut)

@@ -3,9 +3,10 @@
 //! A path starts at the top of the document: `/data/leader`. `*` selects all elements of a list. Braces at the end
 //! select several values, which are printed in one line, separated by blanks: `/data/members/*/{name,part}`.
 //!
-//! Null is printed as `-`. A missing value prints nothing, or `-` between braces. Texts with control characters are
-//! printed as JSON. Between braces, a text is also printed as JSON if it is empty, equals `-` or contains blanks. Its
-//! blanks are then written as `\u0020`. As a result, each line has the same number of words.
+//! Null is printed as `-`. A string with control characters is printed as JSON. A missing value prints nothing. A query
+//! with braces prints each value as exactly one word, so that scripts can split the line. In such a query, a missing
+//! value is printed as `-`. Empty strings, the string `-` and strings with blanks are printed as JSON, with `\u0020`
+//! for each blank.
 
 use std::str::FromStr;
 
@@ -14,7 +15,7 @@ use serde_json::Value;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Query {
     steps: Vec<String>,
-    /// Paths below the last step. If there are none, the value itself is printed.
+    /// The paths between the braces. Empty if the query has no braces.
     fields: Vec<String>,
 }
 

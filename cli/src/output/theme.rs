@@ -8,12 +8,12 @@ use super::Tone;
 pub struct Theme {
     pub colour: bool,
     pub ascii: bool,
-    /// The columns of the terminal. `None` for a file or a pipe.
+    /// The width of the terminal in characters. `None` for a file or a pipe.
     pub width: Option<usize>,
 }
 
 impl Theme {
-    /// For files, pipes and tests.
+    /// The theme for files, pipes and tests.
     pub const PLAIN: Theme = Theme { colour: false, ascii: false, width: None };
 
     pub fn paint(&self, tone: Tone, text: &str) -> String {

@@ -1,12 +1,10 @@
 //! The area of the terminal in which progress is drawn.
 //!
-//! After each drawing, the cursor returns to the start of the area. The next drawing overwrites what is there and
-//! clears the rest, so it needs no knowledge of the previous drawing. Clearing also removes an echoed Ctrl-C, and rows
-//! that the terminal has wrapped again after a resize.
+//! After each drawing, the cursor returns to the start of the area. The next drawing overwrites the area and clears
+//! everything below. This also removes an echoed `^C`, and any leftovers from a resize of the terminal.
 //!
-//! While drawing, the terminal cuts long rows instead of wrapping them. This is needed because the terminal may have
-//! become narrower since its width was read. If a row were wrapped, the cursor would not return to the start of the
-//! area.
+//! Line wrapping is disabled while drawing, because the terminal may have become narrower since its width was read. A
+//! wrapped row would take an extra line, so the cursor would not move back far enough.
 
 use std::io::{self, Write};
 use std::sync::{Mutex, PoisonError};
@@ -29,12 +27,12 @@ pub struct Pane {
     drawing: Mutex<String>,
 }
 
-/// Columns and rows.
+/// Returns the number of columns and rows.
 pub fn size() -> (u16, u16) {
     terminal_size_of(io::stderr()).map_or(DEFAULT_SIZE, |(Width(columns), Height(rows))| (columns, rows))
 }
 
-/// The control sequences that display a drawing. Each row of the drawing is padded to the full width.
+/// Returns the terminal output for a drawing. In `drawing`, each row must be padded to `width`.
 fn control_sequences(drawing: &str, width: usize) -> String {
     let rows = rows(drawing, width);
     let text: Vec<String> = rows.iter().map(|row| row.trim_end().to_owned() + CLEAR_ROW).collect();
@@ -69,7 +67,7 @@ impl TermLike for Pane {
         size().1.max(1)
     }
 
-    // Each drawing moves the cursor and clears the area by itself.
+    // These methods do nothing, because `flush` moves the cursor and clears the area.
 
     fn move_cursor_up(&self, _: usize) -> io::Result<()> {
         Ok(())
@@ -104,7 +102,7 @@ impl TermLike for Pane {
     fn flush(&self) -> io::Result<()> {
         let drawing = std::mem::take(&mut *self.drawing.lock().unwrap_or_else(PoisonError::into_inner));
         let mut terminal = io::stderr().lock();
-        // A single write, so that no other output gets in between.
+        // Use a single write, so that other output cannot interleave with the drawing.
         terminal.write_all(control_sequences(&drawing, usize::from(self.width())).as_bytes())?;
         terminal.flush()
     }

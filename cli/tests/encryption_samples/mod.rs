@@ -1,4 +1,4 @@
-//! Encryption status messages of nodes, in their wire format.
+//! Sample protobuf messages about the encryption status of nodes.
 
 use std::collections::BTreeMap;
 
@@ -117,8 +117,8 @@ pub fn sealed() -> MemberReply {
     members.map(|(name, epoch)| (name.to_owned(), Ok(status_response(member_facts(name, epoch))))).into()
 }
 
-/// Five members, and a rotation that is waiting. n3 is silent, so it has no reply here. n4 runs a build without
-/// encryption, and n5 was started without encryption. n1 has every problem that causes a warning.
+/// Five members during an unfinished rotation. n1 has every problem that causes a warning. n3 does not answer. n4 runs
+/// a build without encryption. n5 was started without encryption.
 pub fn troubled() -> MemberReply {
     let mut faulty = member_facts("n1", 0xFF01);
     faulty.sidecar_index = 184_000;
@@ -223,7 +223,7 @@ pub fn rotation(state: v1::OperationState) -> v1::Operation {
     }
 }
 
-/// The storage cutover, which n3 has not applied yet.
+/// An operation that enables storage encryption. n3 has not applied the operation yet.
 pub fn partial_cutover() -> v1::Operation {
     v1::Operation {
         kind: v1::OperationKind::EnableStorage.into(),
@@ -234,8 +234,8 @@ pub fn partial_cutover() -> v1::Operation {
     }
 }
 
-/// Preflight checks that pass everywhere. The first check is about the cluster, the others about each member. n2 is the
-/// leader, and n4 is a learner.
+/// Preflight checks that all pass. The first check applies to the cluster, and the other checks apply to each member.
+/// n2 is the leader, and n4 is a learner.
 fn passed(gate: v1::OperationKind, members: &[&str], checks: &[(&str, &str)]) -> v1::Judgement {
     let member = |name: &str| v1::JudgedMember {
         name: name.to_owned(),
@@ -279,7 +279,7 @@ fn set(gate: &mut v1::Judgement, member: &str, check: &str, verdict: Verdict, re
     found.message = text.to_owned();
 }
 
-/// The preflight checks of the storage cutover with four members. n4 may run an older build.
+/// The preflight checks for enabling storage encryption on four members. If `n4_passes` is false, n4 fails them.
 pub fn judgement(n4_passes: bool) -> v1::Judgement {
     let checks = [
         ("settled", "no membership change in progress"),
@@ -302,7 +302,7 @@ pub fn judgement(n4_passes: bool) -> v1::Judgement {
     gate
 }
 
-/// A closed storage key that cannot be retired yet.
+/// The preflight checks for a storage key that cannot be retired yet.
 pub fn blocked_retirement() -> v1::Judgement {
     let checks = [
         ("key-closed", "key is closed"),

@@ -26,15 +26,15 @@ type Reply<T> = Result<Response<T>, Status>;
 pub enum FakeBehaviour {
     #[default]
     Answers,
-    /// It starts the operation, but the first response is lost.
+    /// The node starts the operation, but the first response is lost.
     LosesFirstResponse,
-    /// Streams repeat the last state forever, each time slightly changed.
+    /// Streams never end. They repeat the last state with a small change each time.
     StreamsForever,
-    /// It rejects requests for this reason.
+    /// The node rejects requests with this reason.
     Refuses(&'static str),
 }
 
-/// What the node returns, and what it was asked.
+/// The responses of the node, and the requests that it has received.
 #[derive(Default)]
 pub struct FakeState {
     pub behaviour: FakeBehaviour,
@@ -61,7 +61,7 @@ pub fn operation(kind: Kind, state: State, settled: bool) -> v1::Operation {
     }
 }
 
-/// A node whose checks pass. Its operation is running at the first query and has ended at the second.
+/// A node whose preflight checks pass. Its operation is first running and then done.
 pub fn node_state(kind: Kind) -> FakeState {
     let running = operation(kind, State::Running, false);
     let operation_states = vec![running.clone(), running, operation(kind, State::Done, true)];
@@ -94,7 +94,7 @@ impl FakeNode {
         Self { address, service, config_home: tempfile::tempdir().unwrap(), _runtime: runtime }
     }
 
-    /// The program with this node as its endpoint.
+    /// Builds an `elastickv-admin` command with this node as its endpoint.
     pub fn admin(&self, line: &str) -> assert_cmd::Command {
         let mut command = crate::program::admin(line);
         command.env("XDG_CONFIG_HOME", self.config_home.path()).args(["--endpoint", &self.address]);
@@ -105,7 +105,7 @@ impl FakeNode {
         inspect(&self.service.state.lock().unwrap())
     }
 
-    /// Returns once a client follows an operation.
+    /// Waits until a client has called `WatchOperation`.
     pub fn wait_for_watch_request(&self) {
         let FakeService { state, watched, .. } = &self.service;
         let limit = Duration::from_secs(30);
@@ -276,7 +276,7 @@ impl Encryption for FakeService {
         let mut state = self.state.lock().unwrap();
         state.watches += 1;
         self.watched.notify_all();
-        // One state per stream, so that the client needs several streams, as after a change of the leader.
+        // Each stream returns only one state. So the client must reconnect, as it does after a leader change.
         let at = state.watches.min(state.operation_states.len().saturating_sub(1));
         let operation_state = state.operation_states.get(at).cloned().unwrap_or_default();
         let operation = Some(v1::Operation { operation_id: id, ..operation_state });

@@ -28,7 +28,7 @@ pub fn compare(name: &str, text: &str) {
     assert!(wanted == text, "{name} differs\n--- wanted\n{wanted}\n--- found\n{text}");
 }
 
-/// A command that has changed nothing. Its report may come with an error and warnings.
+/// Builds the result of a read-only command.
 pub fn finished<R>(problem: Option<CliError>, warnings: Vec<Warning>, report: R) -> FinishedCommand<R> {
     let facts = CommandFacts { warnings, ..CommandFacts::default() };
     let output = CommandOutput::read(report).with_problem(problem);
@@ -40,8 +40,8 @@ pub fn check_report(name: &str, report: impl Report) {
     check(name, 0, &finished(None, Vec::new(), report));
 }
 
-/// Compares all text forms of a report, its warnings and its error with a golden file. Forms that are equal appear in
-/// the file only once. The JSON document must match its schema.
+/// Compares all text forms of a report, its warnings and its error with a golden file. Identical forms appear in the
+/// file only once. Also checks the JSON document against its schema.
 pub fn check<R: Report>(name: &str, exit_status: u8, finished: &FinishedCommand<R>) {
     assert_eq!(finished.exit.code(), exit_status, "{name}");
     let report = &finished.result.as_ref().unwrap().report;
@@ -69,17 +69,17 @@ pub fn check<R: Report>(name: &str, exit_status: u8, finished: &FinishedCommand<
     check_document(finished);
 }
 
-/// The ASCII theme replaces symbols of this program by ASCII, and user data by question marks.
+/// Checks that the ASCII theme prints only ASCII characters.
 pub fn assert_ascii(report: &impl Report) {
     let ascii = Theme { ascii: true, ..Theme::PLAIN };
     assert!(human::render(&report.table(), &ascii, ColumnSelection::Everything).text.is_ascii());
 }
 
-/// The table at this width, and the columns that did not fit.
+/// Renders the table at this width, and lists the columns that did not fit.
 fn fitted(report: &impl Report, columns: usize) -> String {
     let theme = Theme { width: Some(columns), ..Theme::PLAIN };
     let human::Rendered { text, hidden } = human::render(&report.table(), &theme, ColumnSelection::Fitting);
-    // Commands are never broken, so that they can be copied.
+    // Lines with commands may be too long: they are never wrapped, so that users can copy them.
     let others = text.lines().filter(|line| !line.starts_with("elastickv"));
     let longest = others.map(|line| line.chars().count()).max().unwrap_or(0);
     assert!(longest <= columns, "{longest} columns are used instead of {columns}:\n{text}");
@@ -95,7 +95,7 @@ fn stderr_text<R: Report>(finished: &FinishedCommand<R>) -> String {
     warnings.chain(error).collect()
 }
 
-/// The document has exactly the fields that its schema describes.
+/// Checks that the document has exactly the fields that its schema describes.
 fn check_document<R: Report>(finished: &FinishedCommand<R>) {
     let document: Value = serde_json::from_str(&envelope::json(finished, CLI).unwrap()).unwrap();
     let schema = DocumentKind::find(R::KIND).unwrap().schema();

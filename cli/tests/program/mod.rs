@@ -6,7 +6,7 @@ use serde_json::Value;
 
 pub const PROGRAM: &str = env!("CARGO_BIN_EXE_elastickv-admin");
 
-/// The program with the words of `line` as arguments. It has no contexts and remembers no cluster.
+/// Builds a command with the words of `line` as arguments. The command ignores the user's configuration.
 pub fn admin(line: &str) -> Command {
     let mut command = Command::new(PROGRAM);
     for variable in ["ELASTICKV_ENDPOINT", "ELASTICKV_CONTEXT", "COLUMNS", "NO_COLOR", "CLICOLOR_FORCE"] {
@@ -21,7 +21,7 @@ pub trait RunWithJson {
     /// Runs the command with `-o json`, checks its exit status and returns its document.
     fn ends_with(&mut self, status: i32) -> Value;
 
-    /// Also checks the code of the error.
+    /// Like `ends_with`, but also checks the error code.
     #[track_caller]
     fn fails_with(&mut self, status: i32, code: &str) -> Value {
         let document = self.ends_with(status);
@@ -46,7 +46,7 @@ pub fn assert_contains(text: &Value, part: &str) {
     assert!(text.as_str().is_some_and(|text| text.contains(part)), "{text} does not contain {part:?}");
 }
 
-/// A free address, so that nothing listens there.
+/// An address on which no server listens.
 pub fn unused_address() -> String {
     std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
 }

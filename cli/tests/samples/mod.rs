@@ -1,4 +1,4 @@
-//! Sample surveys, which are the answers of all nodes: of a healthy cluster, and of clusters with problems.
+//! Sample surveys of healthy and unhealthy clusters. A survey contains the status answers of all nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

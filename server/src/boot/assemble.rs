@@ -43,7 +43,7 @@ pub struct LockedDataDir {
     files: SharedFiles,
 }
 
-/// Held until the process ends. Threads may write until then, so the next process must not use the directory earlier.
+/// The lock is held until the process ends, because background threads may write to the directory until then.
 static DIRECTORY_LOCK: OnceLock<FileLock> = OnceLock::new();
 
 pub fn lock_data_dir(config: &Config) -> Result<LockedDataDir, StopReason> {
@@ -72,8 +72,8 @@ impl BootContext<'_> {
         }
     }
 
-    /// Opens the store and the log, prepares the keys, and opens the group. The keys are prepared only once, even if
-    /// this function is called again. If a part fails to open, the other parts are closed again.
+    /// Opens the store and the log, prepares the keys, and opens the group. A retry reuses the prepared keys. If one
+    /// step fails, everything that was opened is closed again.
     async fn try_open_group(&self, keys: &OnceCell<Option<StartedKeys>>) -> Result<OpenedGroup, StopReason> {
         let dir = elastickv_datadir::group_dir(&self.config.data_dir, GroupId::CONTROL);
         let config = self.group_config();
@@ -119,7 +119,8 @@ impl BootContext<'_> {
     }
 }
 
-/// Starts the group. It first applies entries that its store lacks, and waits if the disk is full.
+/// Starts the group. The group first applies the log entries that are missing in its store. If the disk is full, the
+/// group waits.
 async fn start(prepared: PreparedGroup, startup: &Startup) -> Result<GroupHandle, StopReason> {
     let progress = prepared.progress();
     let mut started = std::pin::pin!(prepared.start());

@@ -1,14 +1,14 @@
 //! Creates a cluster, or joins one.
 //!
-//! If several nodes create a cluster together, the node with the lowest name coordinates. The coordinator waits until
-//! all other nodes have answered. It generates and stores the cluster id, and invites the other nodes. Then it creates
-//! the group with all nodes as members. The other nodes accept the first invitation from a listed node. After a crash,
-//! the next start continues the bootstrap.
+//! If several nodes create a cluster together, the node whose name sorts first is the coordinator. The coordinator
+//! waits until all other nodes have answered. It generates and stores the cluster id, and invites the other nodes. Then
+//! it creates the Raft group with all nodes as members. The other nodes accept the first invitation from a node in
+//! `--bootstrap-members`. After a crash, the node continues the bootstrap when it restarts.
 //!
-//! The flags that create a cluster often stay in a unit file. If the disk of a member is lost, these flags must not
-//! create a second cluster. A node with an empty directory therefore refuses to create a cluster if a listed node
-//! already belongs to a cluster. The node also refuses if members of its former cluster call it. Before a node creates
-//! a cluster of one member, it waits to see whether such calls arrive.
+//! Operators often leave the bootstrap flags in a systemd unit file. If a member then loses its disk, it restarts with
+//! these flags and an empty directory. This node must not create a second cluster. So it refuses to bootstrap if a
+//! listed node already belongs to a cluster. It also refuses if a member of its former cluster calls it. With
+//! `--bootstrap` there is no list of nodes, so the node first waits a short time for such calls.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ use crate::node::Node;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const LOG_EVERY_N_ATTEMPTS: u32 = 50;
 
-/// Returns once the node belongs to a cluster. Creates the cluster if this is the task of this node.
+/// Returns when the node belongs to a cluster. Depending on its settings, the node creates the cluster or waits.
 pub async fn create_or_join_cluster(node: &Node) -> Result<(), StopReason> {
     let initialized = node.group().is_initialized().await;
     let has_cluster = node.identity.cluster().is_some();
@@ -52,7 +52,7 @@ pub async fn create_or_join_cluster(node: &Node) -> Result<(), StopReason> {
             initialize(node, members).await
         }
         ClusterSetup::BootstrapMembers(_) | ClusterSetup::Join => wait_for_invitation(node).await,
-        // The node was invited in an earlier run. The leader sends it the data of the group.
+        // The node accepted an invitation before it restarted. The leader will send the data of the group.
         ClusterSetup::None if has_cluster => Ok(()),
         ClusterSetup::None => Err(StopReason::refused(
             "NoCluster",
@@ -91,8 +91,8 @@ async fn initialize(node: &Node, members: Vec<Member>) -> Result<(), StopReason>
     })
 }
 
-/// Waits for calls from a cluster that this node may have belonged to. The leader of such a cluster would send
-/// heartbeats, and other voters would request votes.
+/// Waits briefly to detect whether this node was a member of a cluster before. If so, the members of that cluster will
+/// send heartbeats or vote requests.
 async fn wait_for_former_cluster(node: &Node) -> Result<(), StopReason> {
     let timeout = node.group().config().longest_election_timeout();
     tracing::info!(?timeout, "waiting for requests from a former cluster before creating a new one");
@@ -114,8 +114,8 @@ fn check_not_replaced(node: &Node) -> Result<(), StopReason> {
     )))
 }
 
-/// Waits until all listed nodes have answered and accepted the invitation. The cluster id is generated only
-/// if no node belongs to another cluster.
+/// Waits until all listed nodes have answered and accepted the invitation. If a listed node belongs to another cluster,
+/// fails before a cluster id is generated.
 async fn invite_members(node: &Node, listed: &[(NodeName, PeerAddress)]) -> Result<Vec<Member>, StopReason> {
     let mut attempts = 0;
     loop {

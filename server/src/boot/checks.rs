@@ -31,7 +31,7 @@ pub fn lock(files: &SharedFiles, dir: &Path) -> Result<FileLock, StopReason> {
     })
 }
 
-/// Makes the directory private. An older version, or the user who created it, may have given other users access.
+/// Makes the directory private. An older release or the operator may have created it with wider permissions.
 fn restrict_access(dir: &Path) -> Result<(), StopReason> {
     let previous_mode = private_files::restrict_directory(dir);
     let dir = dir.display();
@@ -49,7 +49,7 @@ fn restrict_access(dir: &Path) -> Result<(), StopReason> {
     Ok(())
 }
 
-/// If the file system cannot sync directories, files with acknowledged data could be lost.
+/// Checks that the file system can sync directories. Without this ability, a crash could lose acknowledged data.
 pub fn probe_file_system(files: &SharedFiles, dir: &Path) -> Result<(), StopReason> {
     let path = dir.join(PROBE);
     atomic_file::replace(&**files, &path, b"probe").and_then(|()| files.remove(&path)).map_err(|error| {
@@ -63,9 +63,9 @@ pub fn probe_file_system(files: &SharedFiles, dir: &Path) -> Result<(), StopReas
     })
 }
 
-/// If the log and the store of a member are gone, the member has lost its votes, its acknowledged entries and the
-/// record of which epochs it has used. This check must run first, because opening a missing log or store creates an
-/// empty one.
+/// Fails if a member has neither a log nor a store. The member has then lost its votes, its acknowledged entries and
+/// the record of its used nonce epochs. This check must run before the log and the store are opened, because a missing
+/// log or store is then created empty.
 pub fn check_has_data(files: &SharedFiles, dir: &Path, identity: &LocalIdentity) -> Result<(), StopReason> {
     let group = elastickv_datadir::group_dir(dir, GroupId::CONTROL);
     let exists = |path: &Path| files.exists(path).map_err(|error| refusal::data_dir(path, &error));

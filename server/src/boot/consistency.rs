@@ -8,7 +8,7 @@ use elastickv_types::{FullNodeId, LocalEpoch, Purpose};
 use super::refusal::SIDECAR_LOST;
 use crate::exit::{REJOIN, StopReason};
 
-/// Two members with the same short id would use the same nonces.
+/// Checks that the short ids (the low 16 bits of the node ids) are unique. Equal short ids would cause equal nonces.
 pub fn check_short_ids(me: FullNodeId, membership: &Membership) -> Result<(), StopReason> {
     let mut seen: Vec<FullNodeId> = vec![me];
     for id in membership.members.keys().copied().filter(|id| *id != me) {
@@ -26,8 +26,8 @@ pub fn check_short_ids(me: FullNodeId, membership: &Membership) -> Result<(), St
     Ok(())
 }
 
-/// The sidecar is always written before the store. So if the sidecar is older than the store, it was restored from an
-/// old copy.
+/// Fails if the sidecar (the file with the wrapped keys) is older than the store. The node always writes the sidecar
+/// first, so an older sidecar must come from an old copy.
 pub fn check_behind(found: Option<&DurableSidecar>, state: &GroupState) -> Result<(), StopReason> {
     let store = state.control.as_deref().and_then(|control| control.control_index);
     let sidecar = found.map(|found| found.sidecar().applied);
@@ -44,7 +44,8 @@ pub fn check_behind(found: Option<&DurableSidecar>, state: &GroupState) -> Resul
     }
 }
 
-/// If the store has not applied a rotation yet, it still encrypts rows with the old key.
+/// Fails if the store still needs an old key that has no epochs left. The store encrypts rows with the old key until it
+/// has applied the rotation.
 pub fn check_exhausted(found: Option<&DurableSidecar>, stored: &StoredGroup) -> Result<(), StopReason> {
     let (Some(found), Some(control)) = (found, &stored.applied.state.control) else { return Ok(()) };
     let (sidecar, purpose) = (found.sidecar(), Purpose::Storage);

@@ -1,5 +1,8 @@
 //! Checks whether a node may start with the keys in its data directory, and prepares them for use.
 //!
+//! The wrapped keys are in a file, the *sidecar*. For each key, the sidecar has an *epoch*: a restart counter that is
+//! part of every nonce. An epoch must never be used twice. A *load mark* is a record that identifies the last startup.
+//!
 //! The checks run in a fixed order. Nothing is written and no epoch is used until all checks have passed. Then the new
 //! epochs are synced to disk, before anything is encrypted.
 
@@ -38,9 +41,9 @@ use crate::ffi;
 use crate::keys::{KeyPeers, kek_name, registration_rejected};
 use crate::rpc::registration::later_load;
 
-/// A shorter wait is not reported.
+/// A wait is reported only if it takes longer than this.
 const REPORT_AFTER: Duration = Duration::from_millis(500);
-/// How long to wait for objections from other members before the node continues to start.
+/// How long the startup waits for objections from other members.
 const OBJECTION_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub fn load_keks(
@@ -70,7 +73,7 @@ pub struct StartedKeys {
     pub members: Membership,
     /// The state of the control group, as stored in the data directory.
     pub control: Option<Arc<ControlState>>,
-    /// The node had keys before, but its store is lost and is rebuilt from the last snapshot and the log.
+    /// True if the node had keys and has lost its store. The store is then rebuilt from the snapshot and the log.
     pub rebuilds: bool,
 }
 
@@ -123,8 +126,8 @@ impl KeyStartup<'_> {
         Ok(replayed.map_err(OpenGroupError::from)?)
     }
 
-    /// The sidecar and the load mark may both be older than the log, for example after a partial restore.
-    /// This start would then use epochs that were used before.
+    /// Fails if the log records a later startup of this node than the sidecar does. This can happen after a partial
+    /// restore. The node would then use the same epochs again.
     fn check_later_load(
         &self,
         rows: &[WriterRegistration],
@@ -163,9 +166,8 @@ impl KeyStartup<'_> {
         }
     }
 
-    /// Looks for evidence outside of the sidecar that the cluster has keys. If the store is lost, the whole log is
-    /// read. If the store is being rebuilt and does not contain the keys yet, the load mark beside the log shows that
-    /// keys exist.
+    /// Checks whether the store, the snapshot or the log shows that the cluster has keys. If the store is lost, the
+    /// whole log is read. A partly rebuilt store may not contain the keys yet, so the load mark is checked too.
     fn evidence_of_keys(&self, stored: &StoredGroup) -> Result<Option<String>, StopReason> {
         if let Some(stage) = stage_with_keys(&stored.applied.state) {
             return Ok(Some(format!("the store shows that the cluster is {stage}")));
@@ -197,10 +199,10 @@ impl KeyStartup<'_> {
         Ok(found)
     }
 
-    /// Asks the other members whether they object to this start, before anything is written. Members that do not answer
-    /// are ignored, because the node must still register with the leader later.
+    /// Asks the other members whether they object to the startup of this node. This runs before anything is written. It
+    /// is safe to ignore members that do not answer, because the leader checks the node again when it registers.
     ///
-    /// Nodes without keys also ask the other members: the log may be an old copy that lacks acknowledged entries.
+    /// A node without keys also asks, because its log may be an old copy that lacks acknowledged entries.
     async fn ask_peers(&self, rows: &[WriterRegistration], members: Membership) -> Result<(), StopReason> {
         let key_peers = KeyPeers::new(self.context.peers.clone(), members);
         let objection = key_peers.find_objection(rows, self.log.last_id());
@@ -210,8 +212,8 @@ impl KeyStartup<'_> {
         }
     }
 
-    /// Returns each key that is active in the sidecar, has only reserved epochs left, and was replaced by the cluster
-    /// while this node was down.
+    /// Returns the keys that may use their reserved (highest) epochs. Such a key is active in the sidecar and has no
+    /// normal epochs left. In addition, the cluster must have replaced the key while this node was down.
     async fn replaced_keys(&self, found: Option<&DurableSidecar>, members: &Membership) -> BTreeSet<KeyId> {
         let Some(sidecar) = found.map(DurableSidecar::sidecar) else { return BTreeSet::new() };
         let active = Purpose::ALL.map(|purpose| sidecar.active.get(purpose));
@@ -287,7 +289,7 @@ impl KeyStartup<'_> {
         Ok(checked)
     }
 
-    /// Fails if the directory's store id differs from the store id of the member with this name.
+    /// Fails if the membership lists this node with a different store id.
     fn check_store_id(&self, membership: &Membership) -> Result<(), StopReason> {
         let own = self.context.identity.store_id();
         match membership.by_name(&self.context.config.node_name) {

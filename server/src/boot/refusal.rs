@@ -1,7 +1,7 @@
 //! Errors at startup, with instructions for the operator.
 //!
-//! A repair can delete the data of a member. So a repair is suggested only for real damage, not for a full disk, a
-//! resource limit or an I/O error.
+//! A repair can delete the data of a member. So these errors suggest a repair only if data is really damaged. They
+//! never suggest a repair for a full disk, a resource limit or an I/O error.
 
 use std::io;
 use std::path::Path;
@@ -24,7 +24,7 @@ enum Cause {
     DiskFull,
     /// The operating system reported an error.
     System,
-    /// Data in an unknown format: from a newer version, or from another program.
+    /// The data has an unknown format. A newer release or another program wrote it.
     UnknownFormat,
     /// Only the store is damaged. It can be rebuilt from the log and the last snapshot.
     StoreDamaged,
@@ -84,7 +84,7 @@ pub fn store(dir: &Path, error: &EngineError) -> StopReason {
 }
 
 pub fn cannot_set_aside(dir: &Path, error: &io::Error) -> StopReason {
-    let what = format!("cannot open the store in {}, nor set it aside: {error}", dir.display());
+    let what = format!("cannot open or rename the store in {}: {error}", dir.display());
     stop(cause_of_io(error.kind()), "StoreUnusable", what)
 }
 
@@ -147,7 +147,7 @@ pub const OTHER_KEK: &str =
 
 impl From<MissingRequiredSetting> for StopReason {
     fn from(error: MissingRequiredSetting) -> Self {
-        let what = format!("{error}: it is not clear whether this node is to hold keys");
+        let what = format!("{error}: it is unclear whether this node should use encryption");
         StopReason::refused("EncryptionFlags", what, "set both, or neither")
     }
 }
@@ -180,8 +180,8 @@ pub fn sidecar_missing(path: &Path, evidence: &str) -> StopReason {
     StopReason::refused("SidecarMissing", text, SIDECAR_LOST)
 }
 
-/// The node has a cluster but no log. This is an error, because a node creates its log before it joins a
-/// cluster.
+/// The error for a node that belongs to a cluster but has no log. A node creates its log before it joins a cluster, so
+/// the log must have been lost.
 pub fn log_lost() -> StopReason {
     rolled_back(
         "this node belongs to a cluster, but its log is missing: the entries that it acknowledged are lost",

@@ -1,5 +1,5 @@
-//! The encryption settings of a node. Whether data is encrypted is decided by the cluster, not by these
-//! settings.
+//! The encryption settings of a node. They only make encryption possible. The replicated state of the cluster
+//! determines which data is encrypted.
 
 use elastickv_kek::KekUri;
 
@@ -14,7 +14,7 @@ pub struct EncryptionConfig {
     pub accept_exhausted_epoch: bool,
 }
 
-/// A setting that requires another setting.
+/// The error for a setting that was given without another setting that it requires.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{given} requires {required}")]
 pub struct MissingRequiredSetting {

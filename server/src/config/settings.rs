@@ -98,12 +98,13 @@ impl ServerSettings {
                 _ => continue,
             };
             let value = given.get_raw(&id).and_then(|mut values| values.next()).unwrap_or_default();
-            // A switch that is off in the environment does not override the file.
+            // A boolean variable with the value `false` does not override the configuration file.
             if name.default() != Some("false") || value != "false" {
                 settings.values.insert(name, (value.to_string_lossy().into_owned(), source));
             }
         }
-        // A relative path stays invalid: it may be the key itself, and errors show valid paths.
+        // Do not make a relative path absolute. The value may be the secret key, passed by mistake. As a relative path
+        // it is rejected without being shown, but an absolute path would appear in error messages.
         if let Some(path) = given.get_one::<String>("kek_file") {
             settings.values.insert(SettingName::Kek, (format!("file:{path}"), "flag"));
         }

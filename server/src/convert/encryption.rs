@@ -116,7 +116,7 @@ fn key_index_from_wire(message: &v1::KeyIndex) -> Option<(KeyId, LogIndex)> {
     Some((KeyId::from_u32(message.key_id)?, LogIndex::new(message.index)))
 }
 
-/// The reason of a failed probe if a retry cannot help.
+/// The reason that a member reports if its KEK test failed permanently.
 pub const KEK_REFUSED: &str = "KekRefused";
 
 fn probe_from_wire(probe: &v1::KekProbeResult) -> KekProbeResult {
@@ -251,7 +251,7 @@ pub fn judgement(judgement: &Judgement) -> v1::Judgement {
     }
 }
 
-/// The checks that all gates have, and the single-key checks that were run.
+/// The preflight checks to list: all common checks, and the key-specific checks that were run.
 fn checks_of(judgement: &Judgement) -> Vec<GateCheck> {
     let was_run = |check: &GateCheck| judgement.findings.iter().any(|finding| finding.check == *check);
     let key_checks = GateCheck::KEY_CHECKS.into_iter().filter(was_run);
@@ -308,7 +308,7 @@ pub fn running_operation(
     }
 }
 
-/// Converts an operation that has ended. Only the leader that executed the operation knows the findings of its gate.
+/// Converts an operation that has ended. `preflight` is known only on the leader that executed the operation.
 pub fn ended_operation(
     at: LogIndex,
     record: &OperationRecord,
@@ -346,7 +346,7 @@ pub fn ended_operation(
     }
 }
 
-/// The cutover of each group. Only the operation that enables raft encryption has cutovers.
+/// For each group, the log index after which entries are encrypted. Empty for all operations except `EnableRaft`.
 fn cutovers(kind: OperationKind, state: &GroupState) -> Vec<v1::Cutover> {
     let cutover =
         v1::Cutover { group_id: GroupId::CONTROL.get(), index: state.raft.cutover.map(LogIndex::get) };

@@ -1,7 +1,7 @@
 //! Unwraps data keys in the background, and retries until it succeeds.
 //!
-//! Applying entries never calls a KEK. If an entry needs a key that is not unwrapped yet, the entry waits for this
-//! task. The task may in turn have to wait for a KEK provider.
+//! The code that applies log entries never uses a KEK itself. If an entry needs a key that is still wrapped, the entry
+//! waits for this task. The task may have to wait for a KEK provider, such as a KMS.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use super::kek_name;
 use super::peers::KeyPeers;
 
-/// The longest delay between attempts doubles from `MIN_RETRY_DELAY` up to `MAX_RETRY_DELAY`.
+/// The backoff between attempts doubles from `MIN_RETRY_DELAY` up to `MAX_RETRY_DELAY`.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
@@ -27,7 +27,7 @@ pub struct KeyOpener {
     store: Arc<Keystore>,
     keks: Keks,
     key_peers: Arc<KeyPeers>,
-    /// The last error for each key that is not unwrapped.
+    /// The last error for each key that is still wrapped.
     failures: Mutex<BTreeMap<KeyId, String>>,
 }
 
@@ -44,7 +44,7 @@ impl KeyOpener {
         opener
     }
 
-    /// The keys that are not unwrapped, and the last error for each.
+    /// The keys that are still wrapped, and the last error for each key.
     pub fn unopened_keys(&self) -> Vec<(UnopenedKey, String)> {
         let failures = self.failures.lock();
         let unopened = self.store.unopened_keys().into_iter();
@@ -103,7 +103,7 @@ impl KeyOpener {
         }
     }
 
-    /// Logs each reason once.
+    /// Records a failure. The failure is logged only if its reason has changed.
     fn record_failure(&self, key: &UnopenedKey, reason: String) {
         let previous = self.failures.lock().insert(key.key, reason.clone());
         if previous.as_ref() != Some(&reason) {

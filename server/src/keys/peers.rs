@@ -1,5 +1,5 @@
-//! Requests to other members about keys: registration of this node as a writer, and the current wrapped form
-//! of a key.
+//! Sends key-related requests to other members. The requests register this node as a writer (a node that may encrypt
+//! with a key), and fetch wrapped keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -46,9 +46,9 @@ impl KeyPeers {
         members.filter(|member| member.name != self.peers.me).cloned().collect()
     }
 
-    /// Asks the leader to register this node. The request omits the id of the last log entry, because the log keeps
-    /// growing during the request. The leader would compare the outdated id with newer acknowledgements and conclude
-    /// that entries were lost.
+    /// Asks the leader to register this running node. The request does not include the id of the last log entry. The
+    /// log keeps growing, so the id would be outdated when the leader checks it. The leader would then wrongly conclude
+    /// that this node has lost acknowledged entries.
     pub async fn register(&self, rows: &[WriterRegistration]) -> Option<RegistrationResult> {
         let group = self.group.get()?;
         let leader = group.leader().and_then(|leader| group.member(leader))?;
@@ -87,7 +87,7 @@ impl KeyPeers {
         self.send_registration(self.other_members(), request, &mut BTreeSet::new()).await
     }
 
-    /// Returns `None` if no member leads.
+    /// Returns `None` if no member answered as the leader.
     async fn send_registration(
         &self,
         members: Vec<Member>,
@@ -104,7 +104,7 @@ impl KeyPeers {
                 responders.insert(member);
             }
             match response {
-                // A member learns in other ways that it was removed.
+                // Do not stop here. A removed member detects its removal in other ways.
                 Ok(Some(Err(rejected))) if rejected.reason == "UnknownMember" => {
                     tracing::warn!(message = rejected.message, "this node is not registered as a writer");
                 }
@@ -116,8 +116,8 @@ impl KeyPeers {
         None
     }
 
-    /// The purposes for which another member has a newer key: one that this node does not know, or has installed but
-    /// not activated.
+    /// Returns the purposes (storage, raft) for which another member has a newer key. A key is newer if this node does
+    /// not know it or has not activated it yet.
     pub async fn purposes_of_newer_keys(&self, known: &BTreeMap<KeyId, SidecarKey>) -> Vec<Purpose> {
         let members = self.other_members();
         let responses =
@@ -130,9 +130,10 @@ impl KeyPeers {
         newer.filter_map(|wrap| encryption::purpose_from_wire(wrap.purpose)).collect()
     }
 
-    /// Unwraps a key. If the wrapped form in this node's state does not match the KEKs, asks other members for their
-    /// wrapped form. The key may have been rewrapped by an entry that this node has not applied yet. The node cannot
-    /// wait for that entry, because an earlier entry may need the same key.
+    /// Unwraps a key. If the KEKs cannot unwrap the local copy, fetches the wrapped key from other members.
+    ///
+    /// A later log entry may have wrapped the key with a new KEK. The node cannot wait for that entry, because an
+    /// earlier entry may need the key.
     pub async fn unwrap(
         &self,
         keks: &Keks,
@@ -147,8 +148,8 @@ impl KeyPeers {
         }
     }
 
-    /// Fetches the wrapped form of a key from another member, and unwraps it. The commitment proves that the result is
-    /// the right key, so any member can be asked.
+    /// Fetches a wrapped key from another member, and unwraps it. The result is checked against the commitment (a hash
+    /// of the key), so any member can be asked.
     async fn unwrap_current_form(
         &self,
         context: WrapContext,
@@ -166,7 +167,8 @@ impl KeyPeers {
                 match keks.unwrap(context, &wrapped, commitment, KEK_TIMEOUT).await {
                     Ok((material, _)) => return Ok(material),
                     Err(KekError::Mismatch { .. }) => {}
-                    // The KEK may be the right one, so the node must retry instead of refusing to start.
+                    // This error does not prove that the KEK is wrong. So the node must retry instead of refusing to
+                    // start.
                     Err(error) => failure = error,
                 }
             }

@@ -1,4 +1,4 @@
-//! Registers this node as a writer of all keys that it may encrypt with.
+//! Registers this node as a writer. The cluster keeps a registry of writers: the nodes that may encrypt with each key.
 //!
 //! ```text
 //! start ── a leader answers ──▶ accepted ──▶ the group runs
@@ -6,9 +6,10 @@
 //!     └─ no leader ───────────▶ the group runs ── a leader is elected ──▶ accepted, or the node stops
 //! ```
 //!
-//! If a node starts from an old copy of its data directory, it uses epochs that were used before. The registry detects
-//! this. So if there is a leader, the node registers before its group runs. If the whole cluster is starting, there is
-//! no leader, and the nodes must not wait for each other.
+//! Each nonce contains an epoch (a restart counter). A node that starts from an old copy of its data directory would
+//! reuse epochs, and therefore nonces. The registry detects this reuse. So if there is a leader, the node registers
+//! before its Raft group runs. If the whole cluster is starting, there is no leader yet. The node then registers later,
+//! so that the nodes do not wait for each other.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -48,9 +49,9 @@ impl WriterRegistrar {
 
     /// Registers this node before its group runs, if there is a leader.
     ///
-    /// If the store is lost, the rebuild encrypts all rows again, and the old store can no longer show which epochs
-    /// were used. In this case, the node waits until a leader accepts the registration, or until a quorum has responded
-    /// without an objection.
+    /// If the store was lost, the node must rebuild it and encrypt all rows again. Without the old store, the node
+    /// cannot check which epochs it has used. So it waits until a leader accepts the registration, or until a quorum
+    /// has responded without an objection.
     pub async fn register_before_start(
         &self,
         last_log: Option<LogId>,
@@ -90,7 +91,7 @@ impl WriterRegistrar {
         elastickv_sys::task::spawn(self.clone().run());
     }
 
-    /// Contains the reason when the cluster rejects the registration. The node must then stop.
+    /// Receives the reason if the cluster rejects the registration. The node must then stop.
     pub fn refused(&self) -> watch::Receiver<Option<StopReason>> {
         self.refused.subscribe()
     }
@@ -118,7 +119,7 @@ impl WriterRegistrar {
         }
     }
 
-    /// The registrations that are neither in the registry nor accepted by a leader.
+    /// The registrations that this node still has to request.
     fn pending(&self) -> Vec<WriterRegistration> {
         let unregistered = self.store.unregistered();
         let accepted = self.accepted.lock();

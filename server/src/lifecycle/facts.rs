@@ -19,7 +19,7 @@ use crate::convert::{self, encryption, index, millis};
 use crate::keys::KeyManager;
 use crate::node::Node;
 
-/// How long the KEK provider may take to unwrap the leader's probe.
+/// How long the KEK provider may take to unwrap the leader's test key (the probe).
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn capability(node: &Node, probe: Option<v1::KekProbe>) -> v1::CapabilityResponse {
@@ -51,7 +51,8 @@ async fn run_probe(node: &Node, probe: &v1::KekProbe) -> (Outcome, Option<v1::Re
         Err(error) if error.is_transient() => {
             (Outcome::Unavailable, reason("KekUnavailable", error.to_string()))
         }
-        // Older leaders would treat a new outcome as a mismatch and drop the message, so only the name differs.
+        // This error is permanent, but it also uses `Unavailable`, with a different reason. An older leader would treat
+        // a new `Outcome` variant as a mismatch and drop the error message.
         Err(error) => (Outcome::Unavailable, reason(encryption::KEK_REFUSED, error.to_string())),
     }
 }
@@ -64,11 +65,12 @@ fn decode_probe(node: &Node, probe: &v1::KekProbe) -> Option<(WrapContext, Wrapp
 }
 
 pub fn member_facts(node: &Node) -> v1::MemberFacts {
-    // Read this value before the status. If the snapshot finishes between the two reads, it is reported either as being
-    // built or as the current snapshot. It is never missed.
+    // Read this value before the status. A snapshot may finish between the two reads. With this order, the snapshot
+    // appears in at least one of the two values.
     let building = node.group().building_snapshot();
     let (status, applied) = (node.group().status(), node.group().applied());
-    // Read this value after the status. A transfer that starts later sends the snapshot in the status or a newer one.
+    // Read this value after the status. A transfer that starts later cannot send an older snapshot than the status
+    // shows.
     let sent = node.group().oldest_sent_snapshot();
     let control = applied.state.control.clone().unwrap_or_default();
     let (cluster_id, cluster_name) = convert::cluster(node.identity.cluster());
@@ -113,7 +115,7 @@ pub fn member_facts(node: &Node) -> v1::MemberFacts {
         }],
         unix_ms: node.clock.unix_ms(),
         disk: Some(node.disk()),
-        // The node has checked this at startup.
+        // The node checked at startup that its file system can sync directories.
         syncs_directories: true,
         rewrite: node.rewriter.part().as_ref().map(encryption::part),
     }
@@ -141,7 +143,7 @@ fn keys(node: &Node, own: &KeyManager, control: &ControlState) -> Vec<v1::Member
     store.status().into_iter().map(member_key).collect()
 }
 
-/// The wrapped form of the cluster's keys, as applied by this node. Returns all keys if `key_ids` is empty.
+/// The requested keys in wrapped form, from this node's applied state. Returns all keys if `key_ids` is empty.
 pub fn key_wraps(node: &Node, key_ids: &[u32]) -> v1::KeyWrapsResponse {
     let applied = node.group().applied();
     let control = applied.state.control.clone().unwrap_or_default();

@@ -12,12 +12,12 @@ use crate::node::Node;
 async fn leader_view(node: &Node) -> Result<ClusterView, ProposeError> {
     let group = node.group();
     let term = group.wait_until_ready_to_lead().await?;
-    // An isolated leader may not know yet that it was replaced, and that the keys have changed.
+    // Confirm the leadership first. An isolated leader may have been replaced, and its keys may be outdated.
     if !group.has_quorum() || group.confirm_leadership().await?.term != term {
         return Err(GroupError::NoQuorum.into());
     }
     let (status, applied) = (group.status(), group.applied());
-    // The node leads a group, so it belongs to a cluster.
+    // The node is the leader, so it always has a cluster id.
     let cluster = node.identity.cluster_id().ok_or(GroupError::NoQuorum)?;
     let raft = applied.state.raft.clone();
     Ok(ClusterView {

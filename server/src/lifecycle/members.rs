@@ -1,4 +1,4 @@
-//! Sends the capability requests of preflight checks to the members of the cluster.
+//! Asks the members of the cluster for their capabilities, which the preflight checks need.
 
 use std::time::Duration;
 

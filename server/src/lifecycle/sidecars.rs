@@ -1,4 +1,4 @@
-//! The data from which a stopped node can recreate its sidecar.
+//! Provides the data from which a stopped node can recreate its sidecar (its file of wrapped keys).
 
 use bytes::Bytes;
 use elastickv_fsm::{ControlState, GroupState, KeyRow};

@@ -1,7 +1,7 @@
 //! A listener that accepts connections and completes their TLS handshakes.
 //!
-//! Handshakes run in parallel. Their number and duration are limited, so that a client cannot block others by
-//! connecting and sending nothing.
+//! Handshakes run in parallel. Their number and duration are limited. Otherwise, a client could block other clients by
+//! opening connections and sending nothing.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,8 +20,8 @@ use super::budget::MemoryBudgets;
 use super::connection::{ConnectionInfo, InboundConnection};
 use super::connection_limit::ConnectionLimit;
 
-/// Shorter than the connect timeout of members, so that unauthenticated clients cannot block the connections of
-/// members.
+/// This timeout is shorter than the connect timeout of members. So a stalled handshake ends before a waiting member
+/// gives up.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long a rejected client may take to read the error.
 const READ_ERROR_TIMEOUT: Duration = Duration::from_secs(1);
@@ -54,15 +54,15 @@ impl Listener {
         loop {
             match self.socket.accept().await {
                 Ok(accepted) => return accepted,
-                // For example, too many open files. Retry slowly, and do not fill the disk with log lines.
+                // A typical cause is too many open files. Retry slowly, and limit the number of log lines.
                 Err(error) => self.limit.log_rejected(&error.to_string()),
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    /// The current TLS configuration, and the generation of its files. The returned generation may be older than the
-    /// configuration, but never newer.
+    /// The current TLS configuration, and the generation (version number) of the certificate files. The generation is
+    /// read first, so it is never newer than the configuration.
     fn config(&self) -> Option<(Arc<ServerConfig>, u64)> {
         let certificates = self.certificates.as_ref()?;
         let generation = certificates.generation();

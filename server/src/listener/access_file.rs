@@ -8,9 +8,9 @@
 //! refused_nodes: [n7]
 //! ```
 //!
-//! A certificate is identified by the common name of its subject. For tokens, the file contains only SHA-256
-//! hashes. A token consists of 32 random bytes and cannot be guessed, so no slow hash is needed. Roles do not
-//! include each other: managing keys does not require the permission to read data.
+//! A certificate is identified by the common name of its subject. For tokens, the file contains only SHA-256 hashes. A
+//! token consists of 32 random bytes and cannot be guessed, so no slow hash is needed. No role includes another role.
+//! For example, `admin` can manage keys but cannot read data.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -42,8 +42,7 @@ struct AccessFileContent {
     certificates: Vec<CertificateEntry>,
     #[serde(default)]
     tokens: Vec<TokenEntry>,
-    /// Nodes that are rejected even with a valid certificate, for example after a disk was lost or a node was
-    /// compromised.
+    /// Nodes that are rejected even with a valid certificate, for example because they were compromised.
     #[serde(default)]
     refused_nodes: BTreeSet<String>,
 }
@@ -136,8 +135,8 @@ impl AccessFile {
     }
 }
 
-/// Describes an error in the file. The message of the YAML library is not used, because it could quote a token that was
-/// put in the wrong place.
+/// Describes an error in the file without using the message of the YAML library. That message could quote a secret
+/// token that the operator pasted into the file.
 fn describe_yaml_error(error: &serde_yaml::Error) -> String {
     let at = error
         .location()

@@ -54,8 +54,8 @@ impl CallerIdentity {
         }
     }
 
-    /// Whether the caller may make this call. Nodes may call each other and forward client requests that they have
-    /// authorized. Nodes cannot read or write data on their own behalf.
+    /// Whether the caller may make this call. Nodes may call each other. A node may also forward a client's request
+    /// after it has authorized the client. A node cannot read or write data on its own behalf.
     fn is_allowed(&self, call: &AuthorizationRequest<'_>) -> bool {
         match (self, call.class) {
             (_, AccessClass::Open) => true,
@@ -65,7 +65,7 @@ impl CallerIdentity {
             (CallerIdentity::Node(_), AccessClass::Read | AccessClass::Write) => {
                 call.headers.contains_key(FORWARDED_HEADER)
             }
-            // The leader may need a snapshot of a member before it retires a key.
+            // Before the leader retires a key, it may have to ask a member to take a snapshot.
             (CallerIdentity::Node(_), AccessClass::Operate) => call.path == SNAPSHOT_RPC,
             (CallerIdentity::Node(_), AccessClass::Admin) => false,
             (CallerIdentity::Certificate(_, roles) | CallerIdentity::Token(_, roles), class) => match class {
@@ -217,7 +217,7 @@ fn unauthenticated(why: &str, text: impl ToString) -> ErrorResponse {
     ErrorResponse::new(Code::Unauthenticated, "Unauthenticated", text).with("why", why)
 }
 
-/// Only members may forward requests and request snapshots.
+/// The error for a node that is not a member. Only members may forward requests and request snapshots.
 pub fn not_a_member(actor: &CallerIdentity) -> ErrorResponse {
     not_permitted(actor, format!("{actor} is not a member of this cluster"))
         .with("needs", "cluster membership")

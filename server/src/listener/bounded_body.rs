@@ -4,10 +4,10 @@
 //! message   compressed u8 ‖ length u32 ‖ length bytes      repeated, in frames of any size
 //! ```
 //!
-//! The gRPC library allocates memory for a whole message as soon as it has read the length field. A client could thus
-//! make the node allocate gigabytes by sending a few bytes. The body type in this module therefore holds back a message
-//! until it is complete, and charges the received bytes to a [`MemoryBudget`]. Most messages arrive in a single frame
-//! and are passed on directly.
+//! The gRPC library allocates memory for a whole message as soon as it has read the length field. So a client could
+//! make the node allocate gigabytes by sending a few bytes. To prevent this, `BoundedBody` buffers each message until
+//! it is complete. The buffered bytes are charged to a [`MemoryBudget`]. Most messages arrive in a single frame and
+//! need no buffering.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -35,7 +35,7 @@ const PREFIX_BYTES: usize = 5;
 const MAX_OPEN_MESSAGE_BYTES: usize = 16 << 10;
 /// The memory that a call needs while it waits for its client.
 const CALL_BYTES: usize = 16 << 10;
-/// The memory that a piece needs in addition to its bytes.
+/// The memory overhead of each buffered piece of a message.
 const PIECE_BYTES: usize = 64;
 /// Maximum time for receiving a message.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -50,7 +50,7 @@ pub fn bounded(request: Request<Body>, class: AccessClass) -> Request<Body> {
     request.map(|body| Body::new(BoundedBody::new(body, budget, max_bytes)))
 }
 
-/// Charges a health watch to a budget, because such a call can last forever.
+/// Charges a `Health/Watch` call to a memory budget, because this call can last forever.
 pub fn charge_watcher(request: &Request<Body>) -> Result<Option<MemoryCharge>, ErrorResponse> {
     let info = request.extensions().get::<ConnectionInfo>().filter(|_| request.uri().path() == WATCH_RPC);
     let Some(budget) = info.and_then(ConnectionInfo::watcher_budget) else { return Ok(None) };
@@ -79,7 +79,7 @@ struct BoundedBody {
     /// Becomes ready when this call must end, because too many unauthenticated calls are waiting.
     evicted: Option<oneshot::Receiver<()>>,
     timeout: Option<Pin<Box<Sleep>>>,
-    /// The first message has arrived. There is no timeout between messages.
+    /// True after the first message has arrived. From then on, there is no timeout between messages.
     has_first_message: bool,
 }
 
@@ -122,7 +122,7 @@ impl BoundedBody {
                 }
                 message.charged += bytes;
                 message.missing -= part.len();
-                // Copy the data, because a frame keeps its whole socket read buffer alive.
+                // Copy the data. A reference to the frame would keep the socket's whole read buffer in memory.
                 message.pieces.push_back(Bytes::copy_from_slice(&part));
             }
             if message.prefix.len() == PREFIX_BYTES && message.missing == 0 {
@@ -227,7 +227,7 @@ mod tests {
         [&[0][..], &length.to_be_bytes(), sent].concat()
     }
 
-    /// A body with these frames and no end.
+    /// A body that returns these frames and then waits forever.
     fn body(frames: &[&[u8]], budgets: &MemoryBudgets) -> BoundedBody {
         let frames: Vec<_> =
             frames.iter().map(|data| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(data)))).collect();

@@ -1,7 +1,7 @@
 //! Memory budgets for incomplete requests.
 //!
-//! Each kind of call has its own budget, so that unauthenticated callers cannot block clients, and clients
-//! cannot block members. Each connection has a limit, and the node has a limit for all connections together.
+//! Each kind of call has its own budget. So unauthenticated callers cannot block clients, and clients cannot block
+//! members. Each connection has a limit, and the node has a limit for all connections together.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::access::AccessClass;
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
-/// The budgets for health checks and reflection, which need no authentication: per connection, and for the whole node.
+/// The budgets for unauthenticated calls (health checks and reflection), per connection and per node.
 const OPEN_CONNECTION_BYTES: usize = 256 * KIB;
 const OPEN_NODE_BYTES: usize = 8 * MIB;
 /// The number of unauthenticated calls that may wait for the rest of their requests. Each call may also need 8 KiB for
@@ -26,8 +26,8 @@ const MAX_CONCURRENT_LARGE_REQUESTS: usize = 4;
 
 /// Unauthenticated calls that wait for the rest of their requests.
 ///
-/// If too many calls wait, the oldest call is ended. Health checks wait only briefly, so a client cannot block them by
-/// keeping calls open.
+/// If too many calls wait, the oldest call is ended. A real health check waits only briefly and is rarely the
+/// oldest. So an attacker cannot block health checks by keeping calls open.
 #[derive(Debug, Default)]
 pub struct WaitingCalls(Mutex<VecDeque<oneshot::Sender<()>>>);
 
@@ -54,7 +54,7 @@ pub struct MemoryBudget {
     limit: usize,
     /// The budget of the node, if this budget belongs to a connection.
     node: Option<Arc<MemoryBudget>>,
-    /// Set for unauthenticated calls.
+    /// Only the budget for unauthenticated calls has this list.
     waiting: Option<Arc<WaitingCalls>>,
 }
 
@@ -106,8 +106,8 @@ impl MemoryCharge {
         fits
     }
 
-    /// The list of waiting calls, if this call is unauthenticated. While it waits, such a call joins the list instead
-    /// of being charged.
+    /// The list of waiting calls, if this call is unauthenticated. A waiting unauthenticated call is added to this list
+    /// and is not charged for the wait.
     pub fn waiting_calls(&self) -> Option<&WaitingCalls> {
         self.budget.waiting.as_deref()
     }
@@ -132,8 +132,7 @@ impl Drop for MemoryCharge {
 #[derive(Clone, Debug)]
 pub struct MemoryBudgets {
     open: Arc<MemoryBudget>,
-    /// For calls that watch the node's health. There is no limit across connections, so one connection cannot block
-    /// other connections.
+    /// The budget for `Health/Watch` calls. It has no node-wide limit, so one connection cannot block the others.
     pub(super) watchers: Arc<MemoryBudget>,
     clients: Arc<MemoryBudget>,
     members: Arc<MemoryBudget>,
@@ -152,8 +151,8 @@ impl MemoryBudgets {
     }
 
     pub fn of_connection(&self) -> Self {
-        // One connection of a member can forward writes of many clients. That connection must leave space for one large
-        // write.
+        // A member can forward the writes of many clients over one connection, so the limit is high. But one connection
+        // must always leave enough of the node's budget for another large write.
         let clients = self.clients.limit - MAX_REQUEST_BYTES;
         Self {
             open: self.open.share(OPEN_CONNECTION_BYTES),

@@ -12,10 +12,10 @@ use super::connection::ConnectionInfo;
 use crate::access::FORWARDED_HEADER;
 
 const REASON_HEADER: &str = "x-reason-bin";
-/// The history has the same limit.
+/// The history of encryption operations has the same limit for reasons.
 const MAX_REASON_BYTES: usize = 512;
 
-/// An authorized call, without its message.
+/// The caller and the metadata of an authorized call.
 #[derive(Default, Debug)]
 pub struct Caller {
     pub actor: CallerIdentity,
@@ -45,7 +45,7 @@ impl Caller {
         (caller, request.into_inner())
     }
 
-    /// The caller's name in the history. Anonymous callers are recorded with their IP address.
+    /// The caller's name for the history of operations. Anonymous callers are recorded with their IP address.
     pub fn for_history(&self) -> ActorName {
         ActorName::truncated(&match (&self.actor, self.address) {
             (CallerIdentity::Anonymous, Some(address)) => format!("anonymous@{}", address.ip()),

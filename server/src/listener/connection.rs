@@ -22,7 +22,7 @@ use crate::access::AccessClass;
 /// How long a connection may stay open without authentication.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The origin of a connection. Handlers find it in the extensions of a request.
+/// Information about the client of a connection. Handlers find this value in the extensions of a request.
 #[derive(Clone, Debug)]
 pub struct ConnectionInfo {
     pub address: SocketAddr,
@@ -30,7 +30,7 @@ pub struct ConnectionInfo {
     pub certificate: Option<Arc<PresentedCertificate>>,
     /// The memory limits of this connection. `None` if a test disables them.
     budgets: Option<Arc<MemoryBudgets>>,
-    /// A call on this connection was authenticated.
+    /// True after a call on this connection was authenticated.
     authenticated: Arc<AtomicBool>,
     pub calls: Arc<CallCounter>,
 }
@@ -48,8 +48,8 @@ impl ConnectionInfo {
         self.authenticated.store(true, Ordering::Relaxed);
     }
 
-    /// The memory budget for a call of this class. Unauthenticated callers have their own budget, so that they cannot
-    /// block health checks of other clients.
+    /// The memory budget for a call of this class. Health checks on an authenticated connection use the clients'
+    /// budget. So unauthenticated callers cannot block these health checks.
     pub(super) fn budget(&self, class: AccessClass) -> Option<Arc<MemoryBudget>> {
         let class =
             if class == AccessClass::Open && self.is_authenticated() { AccessClass::Known } else { class };

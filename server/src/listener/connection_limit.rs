@@ -1,9 +1,9 @@
 //! Limits the number of connections.
 //!
-//! Each connection needs a file descriptor, and the node also needs descriptors for its store and for calls to other
-//! members. Clients without a certificate can only use half of the connections, so that members and clients with
-//! certificates can always connect. Handshakes are limited separately, because a connection counts only after its
-//! handshake.
+//! Each connection needs a file descriptor. The node also needs descriptors for its store and for calls to other
+//! members. Clients without a certificate can use only half of the connections. The other half stays available for
+//! callers that have a certificate. A connection is counted only after its TLS handshake, so handshakes have a separate
+//! limit.
 
 use std::sync::Arc;
 
@@ -24,12 +24,12 @@ pub struct ConnectionLimit {
     clock: SharedClock,
     /// Limits log lines about failed connections.
     log: LogLimit,
-    /// Limits log lines about rejected connections, separately from failed ones.
+    /// Limits log lines about rejected connections.
     rejected_log: LogLimit,
     budgets: Option<MemoryBudgets>,
 }
 
-/// Counts as one connection until it is dropped.
+/// Occupies one slot of the connection limit until it is dropped.
 #[derive(Debug)]
 pub struct ConnectionPermit {
     _total: OwnedSemaphorePermit,
@@ -87,7 +87,7 @@ impl ConnectionLimit {
         }
     }
 
-    /// Whether to log a failed connection. Returns the number of lines dropped since the last logged line.
+    /// Returns `None` if a failed connection must not be logged. Otherwise, returns the number of suppressed lines.
     pub fn may_log(&self) -> Option<u64> {
         self.log.admit(self.clock.now())
     }

@@ -1,8 +1,9 @@
 //! Reloads certificates and the access file when they change.
 //!
-//! If a new file is invalid, the previous file stays in use. The error is logged repeatedly, because revoked callers
-//! still have access and a restart of the node would fail. A partially written file can look valid, so a change is
-//! applied only after two reads have returned the same content.
+//! If a new file is invalid, the previous file stays in use. Callers that the new file revokes then still have access,
+//! and a restart of the node would fail. So the error is logged repeatedly.
+//!
+//! A partially written file can look valid. So a change is applied only after two reads have returned the same content.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,7 +17,7 @@ use super::authorize::{Authentication, Authorizer};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const DAY_MS: u64 = 86_400_000;
-/// How long before a certificate expires the warnings begin, and how often they are repeated.
+/// Warnings start this long before a certificate expires.
 const EXPIRY_WARNING_MS: u64 = 14 * DAY_MS;
 const EXPIRY_WARNING_INTERVAL_MS: u64 = DAY_MS / 4;
 /// How often a warning about an invalid file is repeated.
@@ -28,7 +29,7 @@ struct ReloadState {
     access: InvalidFile,
     certificates: InvalidFile,
     expiry_logged_ms: u64,
-    /// The content of a changed access file when it was last read.
+    /// The changed content of the access file. It is applied if the next read returns the same content.
     pending_access_file: Option<Vec<u8>>,
 }
 
@@ -39,7 +40,7 @@ struct InvalidFile {
 }
 
 impl InvalidFile {
-    /// Whether to log the error now, because it is new or was logged long ago.
+    /// Whether to log the error now. The same error is logged only once per `REPEAT_INTERVAL_MS`.
     fn should_log(&mut self, error: &str, now_ms: u64) -> bool {
         let is_due = self.error != error || now_ms >= self.logged_ms.saturating_add(REPEAT_INTERVAL_MS);
         if is_due {

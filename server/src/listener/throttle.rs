@@ -1,15 +1,14 @@
 //! Limits the CPU time and the memory that a connection can use before its client is known.
 //!
-//! A few kilobytes of HTTP/2 can start a thousand calls, and all of them would be queued before the next call of
-//! another client. So the node reads from such a connection in small pieces, and lets other tasks run in between.
+//! A few kilobytes of HTTP/2 data can start a thousand calls. Other clients would have to wait behind all these calls.
+//! So the node reads from an unauthenticated connection in small pieces, and lets other tasks run in between.
 //!
-//! Calls without an identity (health checks, reflection and rejected calls) also have a rate limit. If a connection
-//! exceeds it, the node stops reading. The node then waits a second before it closes the connection, which slows down a
-//! client that reconnects. Other calls have no limit, because a client may start hundreds of writes on a new
-//! connection.
+//! Anonymous calls (health checks, reflection and rejected calls) also have a rate limit. If a connection exceeds the
+//! limit, the node stops reading, waits a second, and closes the connection. The delay slows down a client that
+//! reconnects. Other calls have no rate limit, because a client may start hundreds of writes on a new connection.
 //!
-//! The throttle is lifted when the client authenticates. Without TLS, it is lifted by the first successful call that
-//! is not a health check or reflection.
+//! The throttling ends when the client authenticates. Without TLS, the throttling ends after the first successful call.
+//! Health checks and reflection never end the throttling.
 
 use std::io;
 use std::pin::Pin;
@@ -21,15 +20,15 @@ use elastickv_sys::task::{self, JoinHandle};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-/// A piece of the smallest size can start about eight calls. Pieces grow while they start no calls without an identity.
+/// The smallest piece can start about eight calls. The piece size grows as long as no anonymous calls arrive.
 const MIN_PIECE_BYTES: usize = 128;
 const MAX_PIECE_BYTES: usize = 1024;
-/// After a burst, a connection may start one call without an identity in each interval.
+/// After a burst, a connection may start one anonymous call per interval.
 const CALL_INTERVAL: Duration = Duration::from_millis(10);
 const BURST_CALLS: u32 = 32;
 const CLOSE_DELAY: Duration = Duration::from_secs(1);
 
-/// What the calls of a connection report to its throttle.
+/// The calls of a connection update this state, and the `ReadThrottle` reads it.
 #[derive(Debug, Default)]
 pub struct CallCounter {
     started: AtomicU32,
@@ -52,10 +51,10 @@ pub(super) struct ReadThrottle {
     /// The time at which the bucket will be full again.
     full_at: Instant,
     piece_bytes: usize,
-    /// Set once the bucket has run empty.
+    /// The timer for closing the connection. It starts when the bucket is empty.
     closing: Option<Pin<Box<Sleep>>>,
-    /// Ends when other tasks have had their turn. To return `Pending` once is not enough, because the HTTP/2 library
-    /// reads again, without yielding, after each call that it starts.
+    /// A task that ends after other tasks have run. Returning `Pending` once would not be enough: after each new call,
+    /// the HTTP/2 library reads again without yielding.
     pause: Option<JoinHandle<()>>,
 }
 
@@ -108,7 +107,7 @@ mod tests {
 
     use super::*;
 
-    /// Starts calls, and then reads once from a connection that always has data.
+    /// Records `started` anonymous calls. Then reads once from a connection that always has data.
     async fn read_after(throttle: &mut ReadThrottle, calls: &CallCounter, started: u32) -> io::Result<usize> {
         (0..started).for_each(|_| calls.record_anonymous_call());
         let (mut stream, mut buffer) = (tokio::io::repeat(0), [0; 4 * MAX_PIECE_BYTES]);

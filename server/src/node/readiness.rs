@@ -1,4 +1,4 @@
-//! Decides whether this node can serve. `/readyz`, the health service and the status use the same result.
+//! Decides whether this node is ready. `/readyz`, the gRPC health service and `cluster status` all use this result.
 
 use std::sync::atomic::Ordering;
 
@@ -8,7 +8,7 @@ use elastickv_types::Purpose;
 use super::Node;
 use crate::convert::index;
 
-/// The number of committed entries that a ready node may still have to apply.
+/// A node is not ready if it has more unapplied committed entries than this.
 const MAX_LAG: u64 = 10_000;
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -69,13 +69,13 @@ impl Node {
         reasons
     }
 
-    /// Who reported that this node was removed: another member, or this node's own log.
+    /// The source that reported the removal of this node: another member, or this node's own log.
     fn removed_by(&self) -> Option<String> {
         let by_log = || self.group().was_removed(self.me()).then(|| "its own log".to_owned());
         self.peers.removed_by.lock().clone().or_else(by_log)
     }
 
-    /// Why this node has no key to encrypt with, although the cluster requires encryption.
+    /// If the cluster requires encryption and this node has no usable key, returns the reason.
     fn missing_key(&self) -> Option<String> {
         let keys = self.keys.as_ref()?;
         let keyring = keys.store.keyring();

@@ -1,7 +1,7 @@
-//! Sends appends over a stream, which costs much less than one call per append.
+//! Sends Raft append requests over a gRPC stream. A stream is much cheaper than one call per request.
 //!
-//! A stream carries one append at a time. The receiver ends each stream after a short time, so that a stream never
-//! outlives the authorization of its sender and never delays a shutdown.
+//! A stream carries one request at a time. The receiver ends each stream after a short time. So a stream cannot delay a
+//! shutdown, and a sender that loses its authorization cannot keep using the stream.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use tonic::{Status, Streaming};
 
 /// How long the receiver accepts requests on a stream.
 pub const APPEND_STREAM_LIFETIME: Duration = Duration::from_millis(100);
-/// The sender stops earlier, so that its last request arrives in time.
+/// The sender stops this much earlier than the receiver, so that its last request arrives in time.
 const SENDER_MARGIN: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
@@ -43,8 +43,8 @@ impl AppendStream {
         ))
     }
 
-    /// Returns `None` if the stream has ended. Appends are idempotent, so the caller can repeat the request on a new
-    /// stream, and then gets the reason if the request was rejected.
+    /// Returns `None` if the stream has ended. Appends are idempotent, so the caller can retry on a new stream. If the
+    /// receiver rejected the request, the retry returns the reason.
     pub async fn send(mut self, request: &v1::AppendRequest) -> Option<(Self, v1::AppendResponse)> {
         if Instant::now() >= self.usable_until {
             return None;

@@ -1,9 +1,8 @@
 //! Connections to other nodes.
 //!
-//! A connection can be dead without an error, for example if the other machine is gone or a firewall has dropped the
-//! connection. TCP and HTTP/2 need more than an election timeout to notice this. So if nothing was answered on a
-//! connection for one election timeout, the next call uses a new connection. Calls on the old connection can still
-//! finish. A new certificate also causes new connections, so that no connection outlives its certificate.
+//! A connection can be dead without an error, for example if a firewall has dropped it. TCP and HTTP/2 need more than
+//! an election timeout to notice this. So a connection is replaced if it gets no response for one election timeout.
+//! Calls on the old connection can still finish. Connections are also replaced when the certificate changes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -29,12 +28,12 @@ pub struct PeerConnections {
 
 #[derive(Debug)]
 struct PeerConnection {
-    /// The node at the other end, and the generation of the certificates.
+    /// The node at the other end, and the generation (version number) of the certificate files.
     target: (NodeName, u64),
     dialer: Option<NodeDialer>,
     channel: Channel,
     bulk: Channel,
-    /// Streams on `channel` without a request in flight. `None` if the other node is too old for streams.
+    /// Idle streams on `channel`. `None` if the other node runs an older release without streams.
     idle_streams: Option<Vec<AppendStream>>,
     /// When the first of the unanswered calls was made.
     unanswered_since: Option<Instant>,
@@ -43,7 +42,7 @@ struct PeerConnection {
 /// How to send an append.
 #[derive(Debug)]
 pub enum AppendRoute {
-    /// On this stream, or else on a new one.
+    /// Use this idle stream. If it is `None`, open a new stream.
     Stream(Option<Box<AppendStream>>),
     SingleCall,
 }
@@ -58,7 +57,7 @@ impl PeerConnections {
         self.connection(node, address, |connection| connection.channel.clone())
     }
 
-    /// A connection for a call whose response will be [reported](Self::answered).
+    /// A connection for one call. When the response arrives, the caller must call [`Self::answered`].
     pub fn for_request(&self, node: &NodeName, address: &PeerAddress) -> Result<Channel, String> {
         self.connection(node, address, |connection| {
             connection.unanswered_since.get_or_insert_with(Instant::now);
@@ -87,7 +86,7 @@ impl PeerConnections {
         }
     }
 
-    /// Sends single calls until the connection is replaced.
+    /// Makes each append use its own call, until the connection is replaced.
     pub fn disable_streams(&self, address: &PeerAddress) {
         if let Some(connection) = self.by_address.lock().get_mut(address) {
             connection.idle_streams = None;

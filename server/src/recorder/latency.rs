@@ -1,4 +1,4 @@
-//! Measures the latency of client calls, so that background work can slow down.
+//! Measures the latency of client calls. Background work is throttled when this latency rises.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::MetricsRecorder;
 
-/// The minimum number of calls for a 99th percentile.
+/// The 99th percentile is calculated only if there are at least this many calls.
 const MIN_CALLS: usize = 50;
 /// The maximum number of calls that are recorded between two readings.
 const MAX_CALLS: usize = 20_000;

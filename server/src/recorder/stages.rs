@@ -9,7 +9,7 @@ use prometheus_client::metrics::histogram::Histogram;
 
 use super::Label;
 
-/// The stages that every write passes, with their labels.
+/// The stages that every write goes through, with their metric labels.
 const STAGES: [(WriteStage, &str); 4] = [
     (WriteStage::Queue, "queue"),
     (WriteStage::Commit, "commit"),

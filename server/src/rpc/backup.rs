@@ -1,4 +1,4 @@
-//! `elastickv.v1.Backup`: creates backups. Callers can read all data as it is stored.
+//! `elastickv.v1.Backup`: creates backups. A caller of this service receives all data in its stored form.
 
 use bytes::Bytes;
 use elastickv_consensus::{SnapshotBytes, SnapshotId};

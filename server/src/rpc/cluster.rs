@@ -69,7 +69,7 @@ async fn drain(node: Arc<Node>) -> Result<v1::DrainResponse, ErrorResponse> {
     group.set_draining(true);
     let is_leader = group.is_leader();
     if is_leader && let Err(error) = group.transfer_leadership().await {
-        // The transfer failed and the node still leads, so undo the drain.
+        // The transfer failed and this node is still the leader, so undo the drain.
         group.set_draining(false);
         node.serving_state.set_draining(false);
         return Err(ErrorResponse::transfer(group, error));
@@ -135,7 +135,7 @@ impl Cluster for ClusterService {
         wire::check_group(&self.node, request.group_id)?;
         let group = self.node.group();
         let snapshot = match request.purge {
-            // A purge frees space, so its snapshot may use the reserve.
+            // A purge frees disk space, so its snapshot may use part of the reserved disk space.
             true => group.take_snapshot_to_purge(delete_floor(self.node.space.reserve)).await,
             false => group.take_snapshot().await,
         }

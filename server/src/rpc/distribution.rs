@@ -16,7 +16,7 @@ use crate::listener::Caller;
 use crate::node::Node;
 use crate::rpc::forward::{RequestKind, on_leader};
 
-/// The catalog has never changed. It has one route for all keys.
+/// The routing table never changes. It has one route for all keys.
 const FIRST_VERSION: u64 = 1;
 const FIRST_ROUTE: u64 = 1;
 

@@ -23,11 +23,11 @@ use crate::lifecycle::{member_facts, sidecar_state};
 const MAX_RECORDS: usize = 500;
 /// How often the state of a watched operation is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The interval between checks when the operation has ended, but some members have not applied it yet. Each check then
+/// The poll interval while an ended operation waits for members to apply it. This interval is longer, because each poll
 /// queries all members.
 const SETTLING_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long members may take to prove that they do not need the previous KEK. `elastickv-admin` waits
-/// two seconds in total.
+/// How long members may take to confirm that they no longer need the previous KEK. This must be less than the two
+/// seconds that `elastickv-admin` waits for the response.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl OperationRunner {
@@ -40,8 +40,8 @@ impl OperationRunner {
         rows.map(|(id, row)| encryption::key(group.group(), state, control, id, row, name)).collect()
     }
 
-    /// Whether the previous KEK is still needed. Only the leader knows. If a member does not answer in time,
-    /// it may still need the KEK.
+    /// Whether the previous KEK is still needed. Only the leader can answer this. If a member does not answer in time,
+    /// the KEK is reported as still needed.
     async fn previous_kek(&self) -> Option<v1::PreviousKek> {
         let members = self.operations.members_needing_previous_kek();
         let waiting = match tokio::time::timeout(PROOF_TIMEOUT, members).await {
@@ -193,7 +193,7 @@ impl Encryption for OperationRunner {
     }
 }
 
-/// Checks that a stopped node is the member that it claims to be, and returns its id.
+/// Checks that the node name and store id in the request belong to a member. Returns the id of that member.
 fn member_id(
     membership: &Membership,
     request: &v1::SidecarStateRequest,

@@ -31,7 +31,7 @@ fn supplied_key(id: u32, wrapped: Bytes) -> Result<SuppliedKey, ErrorResponse> {
     Ok(SuppliedKey { id: KeyId::from_u32(id), wrapped })
 }
 
-/// The node on whose behalf an older client asks. Zero means that a value is missing.
+/// Parses the node id and the epoch that an older client supplied. Zero means that the value is missing.
 fn proposer(node: u64, epoch: u32) -> Result<Option<SuppliedProposer>, ErrorResponse> {
     let epoch = Some(local_epoch(epoch)?).filter(|epoch| *epoch != LocalEpoch::ZERO);
     match (FullNodeId::from_u64(node), epoch) {
@@ -127,7 +127,8 @@ impl EncryptionAdmin for OperationRunner {
             proposer: None,
             retires: None,
         };
-        // If keys are supplied, the state machine compares them with the existing keys.
+        // If the client supplied keys, always propose the operation. The state machine compares them with the existing
+        // keys.
         let has_keys = supplied.has_keys();
         let reached = |control: &ControlState| control.stage.bootstrap().filter(|_| !has_keys);
         let outcome = self.perform(OperationKind::Bootstrap, None, options, supplied, reached).await?;

@@ -1,8 +1,8 @@
 //! Forwards requests to the leader.
 //!
-//! The node first tries to execute a request itself. If the node is not the leader, it forwards the request once. The
-//! node retries only if it is certain that nothing was proposed. If a write was sent and got no response, its outcome
-//! is unknown, and the client gets the error "outcome unknown".
+//! The node first tries to execute a request itself. If the node is not the leader, it forwards the request. The
+//! receiver never forwards the request again. The node retries only if nothing was proposed to Raft. If a forwarded
+//! write gets no response, the client gets the error "outcome unknown".
 
 use std::time::Duration;
 
@@ -116,8 +116,8 @@ impl LeaderForwarder<'_> {
         let mut quorum = self.node.quorum.clone();
         let lost = async move {
             quorum.mark_unchanged();
-            // Only a loss of the quorum during the attempt matters. If there is no quorum at the start, the attempt
-            // itself fails.
+            // Wait only for a loss of the quorum during the attempt. If the quorum is already lost, the attempt fails
+            // by itself.
             loop {
                 if quorum.changed().await.is_err() {
                     std::future::pending::<()>().await;
@@ -166,14 +166,14 @@ impl LeaderForwarder<'_> {
         let answer = tokio::select! {
             biased;
             answer = call => answer,
-            // The old leader may be gone without closing the connection, and the write may still be
-            // committed.
+            // The old leader may have failed without closing the connection, so stop waiting. A forwarded write may
+            // still be committed.
             () = self.node.group().wait_for_leader_change(leader) => match self.kind {
                 RequestKind::Read => return None,
                 RequestKind::Write => return Some(Err(self.interrupted("the leader changed").into())),
             },
             () = tokio::time::sleep_until(self.deadline) => match self.kind {
-                // The client may be able to reach the leader in another way.
+                // A read has no effect, so the client can safely retry it on another node.
                 RequestKind::Read => return None,
                 RequestKind::Write => {
                     return Some(Err(self.interrupted("the leader did not answer in time").into()));

@@ -1,5 +1,5 @@
-//! `grpc.health.v1`: the services "" and "ready" report `SERVING` while the node is ready. The service "leader" reports
-//! `SERVING` while the node is the leader.
+//! `grpc.health.v1`: the service "ready" and the default service (empty name) report `SERVING` while the node is ready.
+//! The service "leader" reports `SERVING` while the node is the leader.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Starts and follows encryption operations. Used by both encryption services.
+//! Starts encryption operations and follows their progress, for the services `Encryption` and `EncryptionAdmin`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -167,7 +167,7 @@ impl OperationRunner {
         }
     }
 
-    /// The cluster is already in the requested state, so nothing is proposed or recorded.
+    /// Builds the result for a cluster that is already in the requested state. Nothing is proposed or recorded.
     async fn already_reached(&self, request: OperationRequest, first: LogIndex) -> OperationOutcome {
         let done = ChangeResult { changed: false, first, key: None };
         let at = UnixMillis::new(self.node.clock.unix_ms());
@@ -221,8 +221,7 @@ impl OperationRunner {
         Ok(OperationOutcome { operation, done: record.outcome.ok(), judgement })
     }
 
-    /// Waits until all members have applied the operation. After the timeout, returns the members that have not applied
-    /// it.
+    /// Waits until all members have applied the operation. If the timeout expires, returns the remaining members.
     async fn wait_for_members(&self, first: LogIndex, timeout: Duration) -> Vec<WaitReason> {
         let deadline = Instant::now() + timeout;
         loop {
@@ -267,8 +266,8 @@ impl OperationRunner {
         Ok(encryption::ended_operation(at, record, judgement.as_deref(), &state))
     }
 
-    /// Like [`Self::find`], and adds the members that have not applied the operation yet. Only the leader knows these
-    /// members.
+    /// Like [`Self::find`], but also lists the members that have not applied the operation yet. Only the leader can
+    /// provide this list.
     pub async fn find_with_waiting(&self, operation: OperationId) -> Result<v1::Operation, ErrorResponse> {
         let mut found = self.find(operation)?;
         let Some(done) = &found.done else {
@@ -288,7 +287,7 @@ pub fn operation_id(raw: &Bytes) -> Result<OperationId, ErrorResponse> {
         .ok_or_else(|| ErrorResponse::bad_request("OperationIdUntimed", "an operation id must have 16 bytes"))
 }
 
-/// Returns all problems, as text and in detail.
+/// The error for failed preflight checks. It lists all blocking problems.
 fn gate_refused(found: Arc<Judgement>) -> ErrorResponse {
     let blocked = elastickv_lifecycle::GateBlockers(found.blockers().cloned().collect());
     let members: BTreeSet<_> =

@@ -1,5 +1,5 @@
-//! `elastickv.v1.Peer`: calls between nodes. Each request names its sender and receiver, and both are
-//! checked.
+//! `elastickv.v1.Peer`: calls between nodes. Each request names its sender and its receiver. This service checks both
+//! names.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub struct PeerService {
     pub operations: Arc<Operations>,
 }
 
-/// The identity of a node, whether it was started with encryption, and its load token.
+/// Builds the response to `Identify`. The token in `load` identifies the current process of this node.
 pub fn identify_response(
     identity: &LocalIdentity,
     encryption_enabled: bool,
@@ -76,8 +76,8 @@ impl PeerService {
         Ok(from)
     }
 
-    /// If this node has no cluster, but members call it and expect a different store id, then another node has used its
-    /// name before.
+    /// Detects that another node has used this node's name before. In that case, members call this node with the right
+    /// name but a different store id.
     fn record_predecessor(&self, envelope: &v1::Envelope) {
         let identity = &self.node.identity;
         if envelope.to_node == identity.node_name().as_str()
@@ -110,8 +110,8 @@ impl PeerService {
         Ok(convert::append_answer_to_wire(answer))
     }
 
-    /// Rejects candidates that were removed from the cluster. Leaders need no such check: their term decides whether
-    /// they are accepted, and a leader that is being removed must still send entries.
+    /// Rejects vote requests from nodes that were removed from the cluster. Appends have no such check, because a
+    /// leader must still send entries while it is being removed. The term decides whether an append is accepted.
     fn checked_vote(&self, request: Request<v1::VoteRequest>) -> Result<VoteCall, ErrorResponse> {
         let (caller, mut request) = Caller::with_message(request);
         let from = self.check(&caller, request.envelope.take())?;
@@ -199,7 +199,7 @@ impl Peer for PeerService {
     ) -> RpcResult<Self::StreamAppendsStream> {
         let expired = tokio::time::sleep(APPEND_STREAM_LIFETIME);
         let (caller, mut requests) = Caller::with_message(request);
-        // The call succeeds only if its first request does, because a successful call lifts the throttle.
+        // Check the first request before returning a success. A successful call ends the throttling of the connection.
         let first = requests.message().await?.ok_or_else(malformed)?;
         let first = self.answer_append(&caller, first).await?;
         let service = self.clone();

@@ -1,5 +1,5 @@
-//! `RaftAdmin`: status and membership changes. Only the leader changes the membership. Other nodes respond
-//! with its address.
+//! `RaftAdmin`: status and membership changes. Only the leader changes the membership. Other nodes respond with the
+//! leader's address.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,8 +51,8 @@ fn state(role: GroupRole) -> RaftAdminState {
     }
 }
 
-/// Maps an error of an invitation. A refusal is final, but if the node was unreachable or is still starting,
-/// a retry can succeed.
+/// Converts the error of an invitation. A refusal is final. If the node was unreachable or is still starting, a retry
+/// can succeed.
 fn invitation_error(member: &Member, error: &PeerError) -> ErrorResponse {
     let refused = |reason: &str| !reason.starts_with("NotReady");
     if matches!(error, PeerError::Refused { reason, .. } if refused(reason)) {
@@ -81,7 +81,7 @@ fn unchanged(status: &GroupStatus) -> Changed {
 }
 
 impl RaftAdminService {
-    /// Fails unless this node leads and has a quorum.
+    /// Checks that this node is the leader and has a quorum.
     fn require_leader(&self) -> Result<GroupStatus, ErrorResponse> {
         let status = self.node.group().status();
         let error = match (status.role, status.has_quorum) {
@@ -97,7 +97,8 @@ impl RaftAdminService {
         Ok(Response::new(RaftAdminConfigurationChangeResponse { index, unchanged: false }))
     }
 
-    /// During the raft cutover, no members may be added, because only the current members were checked.
+    /// Fails while log encryption is being enabled. The preflight checks of that operation covered only the current
+    /// members, so no member may be added.
     fn check_no_cutover(&self) -> Result<(), ErrorResponse> {
         let state = self.node.group().applied().state;
         let running = state.control.as_deref().and_then(|control| control.running.as_ref());
@@ -151,7 +152,7 @@ impl RaftAdminService {
             let text = format!("{name} was removed from the cluster, and its name cannot be used again");
             return Err(ErrorResponse::precondition("NodeNameUsed", text).with("member", name));
         }
-        // Removed members count, too: their ids remain in encrypted data and in the writer registry.
+        // Also check removed members, because their ids remain in encrypted data and in the writer registry.
         let admitted = self.node.group().admitted();
         let colliding = admitted.into_iter().find(|id| *id != name.full_id() && id.short() == short);
         if let Some(colliding) = colliding.filter(|_| !SafetyRule::UniqueShortIds.is_disabled()) {
@@ -177,7 +178,7 @@ impl RaftAdminService {
         Ok(Member { name, address, store_id })
     }
 
-    /// In a cluster with keys, checks the node and registers it as a writer.
+    /// If the cluster has DEKs, checks that the node supports encryption, and registers it as a writer of the DEKs.
     async fn admit(&self, member: &Member) -> Result<MemberAdmission, ErrorResponse> {
         let name = &member.name;
         self.operations.admit(member).await.map_err(|error| match error {
@@ -222,7 +223,7 @@ impl RaftAdminService {
                 .with("member", name)
                 .with("address", &known.address));
         }
-        // Invitations are permanent, so a node must only be invited if it can be added.
+        // An invitation binds the node to this cluster permanently. So run all checks first.
         self.check_no_cutover()?;
         self.check_membership(&status, previous_index)?;
         self.wait_until_applied(&status).await?;
@@ -237,8 +238,9 @@ impl RaftAdminService {
                 // again.
                 return Ok(unchanged(&self.require_leader()?));
             }
-            // In an encrypted cluster, the node must start with a snapshot that contains its registration. The node
-            // cannot encrypt the entries that precede its registration, and must not store them as plaintext.
+            // Invite the node again, to tell it which snapshot it must start with. In an encrypted cluster, this
+            // snapshot must contain the node's registration. The node could not encrypt earlier log entries, and it
+            // must not store them as plaintext.
             self.invite(&member).await?;
             self.check_no_cutover()?;
             match group.add_learner(member.clone(), expected(previous_index), admission).await {
@@ -261,8 +263,8 @@ impl RaftAdminService {
         if matched.is_some_and(|matched| matched >= needed) {
             return Ok(());
         }
-        // A member that has never answered counts as lagging: it may be unreachable, and could then not help to form a
-        // majority.
+        // A learner that has never answered is treated as lagging. It may be unreachable, and an unreachable voter
+        // cannot help to form a majority.
         let matched = matched.unwrap_or(0);
         let text = format!("{name} has the log up to index {matched}, but needs it up to {needed}");
         Err(ErrorResponse::precondition("LaggingLearner", text)

@@ -88,7 +88,7 @@ impl RawKv for Node {
             keys_only: message.keys_only,
             limit: wire::limit(message.limit),
             token: wire::token(&message.token)?,
-            // A client that sends a token can continue a scan.
+            // These fields show that the client can request further pages of the scan.
             resumes: message.pages || !message.token.is_empty(),
             hold: None,
         };

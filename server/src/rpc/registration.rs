@@ -1,4 +1,5 @@
-//! Registers nodes as writers, on the leader. Every node requests its registration before it takes part in the cluster.
+//! Handles writer registrations on the leader. A writer is a node that may encrypt with a key. Each registration
+//! contains the node's epoch (its restart counter for that key).
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use super::wire;
 use crate::error_response::ErrorResponse;
 use crate::node::Node;
 
-/// How long another process of the same member may take to answer.
+/// The timeout of the call that checks whether a second process of a member is running.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_millis(300);
 
 pub async fn register(
@@ -57,8 +58,8 @@ pub async fn register(
     }
 }
 
-/// Checks the epochs of a starting node against the registry that this node has applied. Any member can run this check,
-/// because epochs never decrease.
+/// Checks the epochs of a starting node against this node's copy of the writer registry. Any member can run this check.
+/// Epochs never decrease, so even an outdated copy never rejects a valid epoch.
 pub fn later_load(
     control: &ControlState,
     node: FullNodeId,
@@ -111,8 +112,8 @@ fn not_leader(node: &Node, error: ProposeError) -> Result<RegistrationAnswer, Er
     Ok(RegistrationAnswer::NotLeader(v1::OtherLeader { leader, leader_address }))
 }
 
-/// Checks whether the node has lost log entries that it acknowledged. These acknowledgements counted toward majorities,
-/// so committed entries could be lost.
+/// Checks whether the node has lost log entries that it acknowledged. The leader may have committed entries because of
+/// these acknowledgements, so committed data could be lost.
 fn find_lost_entries(node: &Node, member: FullNodeId, logs: &[v1::GroupLog]) -> Option<String> {
     logs.iter().find_map(|log| {
         let group = GroupId::from_u64(log.group_id).and_then(|id| node.group_named(id.get()))?;

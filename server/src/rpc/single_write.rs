@@ -1,4 +1,4 @@
-//! Writes of a single key.
+//! Executes put and delete requests for a single key.
 
 use elastickv_fsm::{Mutation, Mutations};
 use elastickv_proto::{DeleteResponse, PutResponse, RawDeleteResponse, RawPutResponse};
@@ -32,8 +32,7 @@ macro_rules! write_responses {
 }
 write_responses!(RawPutResponse, RawDeleteResponse, PutResponse, DeleteResponse);
 
-/// Checks the limits, then executes or forwards the write. `mutation` creates the mutation for an expiry
-/// time.
+/// Checks the limits, then executes or forwards the write. `mutation` builds the mutation from the expiry time.
 pub async fn write<'m, M, T>(
     node: &Node,
     caller: &Caller,

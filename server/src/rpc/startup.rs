@@ -1,6 +1,6 @@
-//! Answers `Identify` and `RegisterWriters` while this node is starting. Members that start at the same time
-//! look for a leader and must not wait for each other. This node responds that it does not lead, or rejects a
-//! registration that contradicts its stored registry.
+//! Answers `Identify` and `RegisterWriters` while this node is starting. Several members may start at the same time and
+//! look for a leader. They must not wait for each other, so a starting node responds that it is not the leader. If a
+//! registration conflicts with this node's stored writer registry, the node rejects the registration instead.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use super::registration::{later_load, registration_from_wire, rejected_by};
 use crate::identity::LocalIdentity;
 use crate::listener::CallerIdentity;
 
-/// The load token of this process, and what the data directory contains about other members.
+/// The token that identifies this process, and the stored information about other members.
 #[derive(Debug)]
 pub struct StartInfo {
     pub token: LoadToken,
@@ -47,8 +47,8 @@ pub async fn answer(
             let identity = identify_response(&node.identity, node.encryption, load);
             Some(unary(request, move |_: v1::IdentifyRequest| identity).await)
         }
-        // Until this node has read its state, it cannot object to a registration. An answer would wrongly count as
-        // approval.
+        // The node cannot check a registration before it has read its state. So it must not answer earlier: the caller
+        // would treat the answer as approval.
         "/elastickv.v1.Peer/RegisterWriters" if node.start_info.is_some() => {
             let respond = move |request: v1::RegisterWritersRequest| {
                 let not_leader = RegistrationAnswer::NotLeader(v1::OtherLeader::default());

@@ -39,15 +39,15 @@ pub fn request_id(given: &[u8]) -> Result<Option<RequestId>, ErrorResponse> {
             .with("limit", 16)
             .with("value", given.len())
     })?;
-    // Only a UUID of version 7 contains a time. That time shows whether the id is too old to be remembered.
+    // Only a UUID of version 7 contains a time. The server needs this time, because it remembers only recent ids.
     match request_created_at(&id) {
         Some(_) => Ok(Some(id)),
         None => Err(ErrorResponse::bad_request("BadRequestId", "a request id must be a UUID of version 7")),
     }
 }
 
-/// Waits until this node is the leader and its clock is past all timestamps of earlier leaders. Expiry times are
-/// calculated from this clock, which could otherwise be seconds behind.
+/// Waits until this node is the leader and its clock has passed all timestamps of earlier leaders. Before that, the
+/// clock can be seconds behind, and expiry times would be too early.
 pub async fn time_of_leader(node: &Node) -> Result<(), ErrorResponse> {
     node.coordinator.wait_for_leadership().await.map_err(|error| ErrorResponse::read(node.group(), error))
 }
@@ -69,7 +69,7 @@ pub fn token(given: &[u8]) -> Result<Option<ScanToken>, ErrorResponse> {
     if given.is_empty() { Ok(None) } else { Ok(Some(ScanToken::decode(given)?)) }
 }
 
-/// The hold that keeps the timestamp of a scan readable. `None` if it is not needed.
+/// Parses the id of a hold, which keeps the timestamp of a scan readable. `None` if the request has no hold.
 pub fn hold(given: &[u8]) -> Result<Option<HoldId>, ErrorResponse> {
     if given.is_empty() {
         return Ok(None);
@@ -78,7 +78,7 @@ pub fn hold(given: &[u8]) -> Result<Option<HoldId>, ErrorResponse> {
     HoldId::from_slice(given).map(Some).ok_or_else(|| bad().with("limit", 16).with("value", given.len()))
 }
 
-/// The reason that the history shows for a change.
+/// Validates the caller's reason for a change. The reason is stored in the history of operations.
 pub fn reason(text: String) -> Result<ReasonText, ErrorResponse> {
     ReasonText::new(text)
         .ok_or_else(|| ErrorResponse::malformed("the reason is too long, or has more than one line"))

@@ -1,4 +1,4 @@
-//! Create the data for a rewrite, and control and follow the job.
+//! Create the data for a rewrite job, control the job, and watch its progress.
 
 use std::time::{Duration, Instant};
 
@@ -16,13 +16,13 @@ use v1::txn_client::TxnClient;
 use crate::elastickv;
 use crate::load::VALUE_BYTES;
 
-/// Rows per transaction, and concurrent transactions.
+/// Rows per transaction.
 const BATCH: u64 = 256;
 const WRITERS: u64 = 8;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const REWRITE_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// Write this much data as fast as possible, with 1 KiB per row.
+/// Write `mib` MiB as fast as possible, with 1 KiB per row.
 pub async fn fill(client: &Client, mib: u64) -> Result<()> {
     let (rows, mut running) = ((mib << 20) / VALUE_BYTES as u64, JoinSet::new());
     for writer in 0..WRITERS {
@@ -48,7 +48,6 @@ pub async fn fill(client: &Client, mib: u64) -> Result<()> {
     running.join_all().await.into_iter().collect()
 }
 
-/// The rewrite job of a cluster.
 #[derive(Clone, Debug)]
 pub struct RewriteJobClient(JobsClient<Channel>);
 
@@ -57,7 +56,7 @@ pub struct RewriteJobClient(JobsClient<Channel>);
 pub enum RewritePhase {
     Counting,
     Rows,
-    /// Erasing the previous data after all rows are encrypted.
+    /// All rows are encrypted, and the member erases the previous data.
     Erasing,
     Done,
 }
@@ -105,8 +104,8 @@ impl RewriteJobClient {
         .await
     }
 
-    /// Poll the only member until it is done, and call `on_progress` each time. Then wait until the cluster has
-    /// recorded the end of the job.
+    /// Poll the cluster's only member until it is done, and call `on_progress` after each poll. Then wait until the
+    /// cluster has recorded the end of the job.
     pub async fn follow(
         &self,
         mut on_progress: impl FnMut(RewritePhase, &v1::JobPart) -> Result<()>,

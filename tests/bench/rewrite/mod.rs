@@ -1,9 +1,8 @@
 //! The cost of rewrites and backups.
 //!
-//! One run measures how fast a node encrypts plaintext rows and re-encrypts rows that use a replaced key, in
-//! memory and on disk, compared with writing a plain file ([`single_node`]). It also measures the total time and
-//! the additional disk space for several data sizes, the speed of counting rows, of backup and of restore,
-//! and the effect of a rate-limited rewrite on the clients of three nodes ([`under_load`]).
+//! [`single_node`] measures how fast a node encrypts plaintext rows, and how fast it re-encrypts rows after a key
+//! rotation. It also measures the total time, the additional disk space, and the speed of row counts, backups and
+//! restores. [`under_load`] measures how a rate-limited rewrite affects the clients of three nodes.
 
 mod job;
 mod single_node;

@@ -1,4 +1,5 @@
-//! The speed of a rewrite on one idle node: first of plaintext rows, then of rows encrypted with a replaced key.
+//! The speed of a rewrite on one idle node. The first rewrite encrypts plaintext rows. The second rewrite re-encrypts
+//! the rows after a key rotation.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -34,9 +35,9 @@ pub struct SingleNodeRewrite {
 struct RewriteSpeed {
     rows_were: &'static str,
     mib_per_second: f64,
-    /// Per CPU second of the server.
+    /// MiB per CPU second of the server.
     mib_per_core_second: f64,
-    /// The whole rewrite, including erasing the previous data.
+    /// Duration of the whole rewrite, including the time to erase the previous data.
     total_seconds: f64,
     peak_extra_mib: f64,
     after_mib: f64,
@@ -54,7 +55,6 @@ pub async fn measure(medium: Medium, size: u64) -> Result<SingleNodeRewrite> {
     let jobs = [first_job, rewrite(node, "sealed").await?];
     let begun = Instant::now();
     let counted_per_second = RewriteJobClient::of(&client).verify().await? as f64 / seconds(begun.elapsed());
-    // The store still accepts writes.
     client.put("answers".into(), "yes".into(), Bytes::new()).await?;
     let (backup_mib_per_second, restore_mib_per_second) = backup_and_restore_speed(&cluster, node)?;
     cluster.finish().await?;
@@ -104,7 +104,7 @@ async fn rewrite(node: &Node, rows_were: &'static str) -> Result<RewriteSpeed> {
         Ok(())
     })
     .await?;
-    // A short phase may be missed between two polls. In that case, use the beginning of the next phase.
+    // If a phase began and ended between two polls, use the counters from the beginning of the next phase.
     let start_of =
         |phase| phases.range(phase..).next().map(|(_, reading)| reading).context("a phase did not end");
     let (rows, erasing, done) =

@@ -1,7 +1,7 @@
 //! The effect of a rate-limited rewrite on clients, and how accurate the rate is.
 //!
-//! An encrypted cluster has rows that are encrypted with a replaced key. The clients write other rows. The rewrite is
-//! paused and resumed between the measurements, in this order: paused, running, running, paused.
+//! The rewrite re-encrypts rows after a key rotation, while clients write other rows. The rewrite is paused and resumed
+//! between the measurements, in this order: paused, running, running, paused.
 
 use std::time::{Duration, Instant};
 
@@ -30,18 +30,17 @@ struct LoadMeasurement {
     rate_error: f64,
 }
 
-/// Prints a summary and returns all results.
 pub async fn measure(options: &RewriteOptions) -> Result<Value> {
     let cluster = elastickv::cluster_config(Medium::Disk)?.encrypted().start().await?;
     elastickv::enable_encryption(&cluster).await?;
     let client = elastickv::leader(&cluster).await?.client();
-    // Enough rows that the rewrite continues until the last measurement.
+    // Write enough rows to keep the rewrite running until the last measurement.
     let rewrite_seconds = 2 * options.rounds * (options.warm_up + options.seconds + 2);
     job::fill(&client, rewrite_seconds * RATE_MIB * 12 / 10).await?;
     client.rotate(DekPurpose::Storage).await?;
     let job = RewriteJobClient::of(&client);
     job.start(RATE_MIB << 20).await?;
-    // Wait until the rows are counted, because the rate limit does not apply to counting.
+    // Wait until the members have counted their rows. The rate limit does not apply to this first phase.
     while job.parts().await?.iter().any(|part| part.total_rows == 0) {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

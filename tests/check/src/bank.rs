@@ -1,8 +1,8 @@
 //! The bank test: transfers between accounts must not change the total balance.
 //!
-//! Each transfer is one transaction that changes two accounts. If a snapshot of all accounts has another total, the
-//! snapshot contains half of a transfer, or a transfer was lost or applied twice. This also holds for transfers
-//! with an unknown outcome, since they do not change the total either.
+//! Each transfer is one transaction that changes two accounts. So every snapshot of all accounts must have the same
+//! total. A different total means that the snapshot contains only half of a transfer, or that an update was lost.
+//! Transfers with an unknown outcome need no special handling, because they do not change the total either.
 
 use std::collections::BTreeSet;
 

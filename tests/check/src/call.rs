@@ -1,4 +1,4 @@
-//! Calls as the client has seen them.
+//! Calls to the database, as the client observed them.
 
 use std::fmt;
 
@@ -15,9 +15,9 @@ impl fmt::Display for ElapsedNanos {
 /// What the client knows about the effect of its call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CommitOutcome {
-    /// It took effect between `begun` and `ended`.
+    /// The call took effect between `begun` and `ended`.
     Committed,
-    /// It had no effect and will not have one later.
+    /// The call had no effect, and will have no effect later.
     Aborted,
     /// The call may have taken effect, may take effect later, or may never take effect.
     Unknown,
@@ -52,7 +52,7 @@ impl ClientCall {
         }
     }
 
-    /// The time by which the call had taken effect, or `None` if the outcome is not a commit.
+    /// For a committed call, the time by which it has certainly taken effect. `None` for other calls.
     pub fn effective_by(&self) -> Option<ElapsedNanos> {
         (self.outcome == CommitOutcome::Committed).then_some(self.ended)
     }

@@ -6,7 +6,7 @@ use std::fmt;
 /// Number of detailed descriptions for each kind. Further anomalies are only counted.
 const MAX_EXAMPLES: usize = 3;
 
-/// The kinds of anomalies. G0, G1 and G2 are the names in Adya's thesis, which Elle uses too.
+/// The kinds of anomalies. The names G0, G1 and G2 come from Adya's thesis on isolation levels.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Anomaly {
     /// The history is not valid input: two transactions appended the same element.
@@ -17,7 +17,7 @@ pub enum Anomaly {
     AbortedRead,
     /// G1b: a read returned only some of a transaction's writes.
     IntermediateRead,
-    /// A transaction's snapshot contains its own later append.
+    /// A transaction read an element before it appended that element itself.
     OwnEffectRead,
     /// An element is in a list twice.
     DuplicateAppend,
@@ -35,7 +35,7 @@ pub enum Anomaly {
     WriteSkew,
     /// A cycle that includes the real-time order of calls.
     RealTimeCycle,
-    /// There is no valid order of the calls of a key.
+    /// No order of the calls on a key explains their results.
     NotLinearizable,
     /// The search for a valid order exceeded its budget.
     Undecided,
@@ -75,7 +75,7 @@ impl Anomaly {
     }
 }
 
-/// The number of anomalies of each kind, with descriptions of the first ones.
+/// The number of anomalies of each kind, and descriptions of the first few.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Findings {
     counts: BTreeMap<Anomaly, usize>,
@@ -104,7 +104,7 @@ impl Findings {
         self
     }
 
-    /// Counts an anomaly. The description is only built for the first ones of a kind.
+    /// Counts an anomaly. `description` is called only for the first `MAX_EXAMPLES` anomalies of a kind.
     pub(crate) fn note(&mut self, kind: Anomaly, description: impl FnOnce() -> String) {
         let count = self.counts.entry(kind).or_insert(0);
         *count += 1;

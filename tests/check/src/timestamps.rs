@@ -1,12 +1,11 @@
 //! Checks that timestamps are unique and increase in real time.
 //!
-//! A timestamp has to be higher than all timestamps that were returned before its call began, whichever node
-//! answered and whatever the nodes' clocks did. The timestamps of concurrent calls can have any order.
+//! A timestamp must be higher than all timestamps that were returned before its call began. This must hold even if
+//! different nodes answer or their clocks jump. The timestamps of concurrent calls can have any order.
 
 use crate::{Anomaly, ClientCall, ElapsedNanos, Findings};
 
-/// The timestamps of one call: `count` of them, starting at `first`. `count` is zero for calls without an
-/// answer.
+/// The `count` timestamps that one call returned, starting at `first`. `count` is zero if the call got no answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TimestampBatch {
     pub call: ClientCall,
@@ -43,7 +42,7 @@ fn note_repeated(batches: &[TimestampBatch], findings: &mut Findings) {
     }
 }
 
-/// Processes the starts and ends of calls in the order of time and keeps the highest returned timestamp.
+/// Goes through the calls in time order. Compares each call with the highest timestamp returned before it began.
 fn note_backwards(batches: &[TimestampBatch], findings: &mut Findings) {
     let given = || batches.iter().filter(|batch| batch.count > 0);
     let mut ends: Vec<_> = given().filter_map(|batch| Some((batch.call.effective_by()?, batch))).collect();

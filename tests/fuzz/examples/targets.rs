@@ -1,5 +1,4 @@
-//! List the decoders. With the arguments NAME and DIRECTORY, write the valid inputs of this decoder to the
-//! directory.
+//! Lists the decoders. With the arguments NAME and DIRECTORY, writes the valid inputs of decoder NAME to DIRECTORY.
 
 #![allow(clippy::print_stdout, clippy::disallowed_methods, reason = "a small program of its own")]
 

@@ -1,4 +1,4 @@
-//! Run a decoder with generated inputs, and check for panics and memory limits.
+//! Runs a decoder with generated inputs, and checks that it does not panic or exceed its memory limits.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -8,22 +8,22 @@ use rand::rngs::StdRng;
 use crate::meter::{Allocator, MemoryUse, measure};
 use crate::{ALLOCATION_SLACK, FuzzTarget, mutate};
 
-/// Bytes of an input that an error message shows. Few inputs are longer.
+/// The maximum number of input bytes that an error message shows.
 const MAX_SHOWN_BYTES: usize = 64 << 10;
 
-/// One in this many inputs is derived from a costly input. Costly inputs are long, so they are used rarely.
+/// One of this many inputs is derived from a memory-intensive input. These inputs are long, so they are used rarely.
 const COSTLY_ONE_IN: u64 = 1000;
 
 /// The highest memory use of a target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PeakUsage {
-    /// By how much the largest single allocation exceeds its base limit (twice the input, or the stated output size).
+    /// How far the largest allocation exceeds twice the input size. If the output is larger, its size is used instead.
     pub excess_bytes: usize,
-    /// Memory in use at the same time, in percent of the limit.
+    /// The peak of the total memory in use, in percent of the limit.
     pub percent_of_limit: usize,
 }
 
-/// Run a target with this many inputs. The same seed creates the same inputs.
+/// Runs a target with this many inputs. The same seed creates the same inputs.
 ///
 /// # Errors
 ///
@@ -51,7 +51,7 @@ pub fn drive(target: &FuzzTarget, inputs: u64, seed: u64, memory: &Allocator) ->
     Ok(peak)
 }
 
-/// Run a target with one input and return its memory use.
+/// Runs a target with one input and returns its memory use.
 ///
 /// # Errors
 ///

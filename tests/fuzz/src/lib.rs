@@ -4,18 +4,16 @@
 //! [`drive`] changes the valid inputs at random. The decoder must return a value or an error for any input.
 //! It must not panic, and it must follow two memory rules.
 //!
-//! 1. No single allocation or reallocation is larger than twice the input plus [`ALLOCATION_SLACK`]. This limit is
-//!    the same for all decoders. The only exception is decompression: its output may have the size that the
-//!    compressed data states. Before it allocates, the decoder must check that the format allows this ratio and
-//!    that the value is not too long. [`FuzzTarget::output`] computes the same limit.
-//! 2. The total memory in use is at most a multiple of the input, defined per decoder. The multiple is more than
-//!    two because many small allocations add up: trees have nodes, and a struct can be larger than its encoding.
-//!    The total includes the checks of the test itself, such as encoding the value again, a second read, or a file
-//!    in memory.
+//! 1. A single allocation is at most twice the input size plus [`ALLOCATION_SLACK`]. The only exception is
+//!    decompression. Compressed data declares its original size, and the decoder may allocate that size. It must first
+//!    check that the declared size is possible and not too large. [`FuzzTarget::output`] computes the allowed size.
+//! 2. The total memory in use is at most a multiple of the input size. Each decoder has its own multiple. It can be
+//!    more than two, because decoded structs and tree nodes are larger than their encoding. The total also includes
+//!    memory of the test itself, for example to encode the value again or to keep a file in memory.
 //!
-//! The first rule finds lengths that are used before they are checked. It also finds lists that grow by
-//! doubling, and lists of unlimited length whose elements are larger in memory than in the input. A decoder
-//! must count the elements of such a list before it allocates, or read them one at a time.
+//! The first rule detects a decoder that trusts a length in the input. It also detects a list that grows by doubling,
+//! or whose elements are much larger in memory than in the input. A decoder can avoid this in two ways: count the
+//! elements before allocating, or read them one at a time.
 //!
 //! The fuzz tests need only stable Rust and run with the other tests:
 //!
@@ -42,8 +40,8 @@ pub struct FuzzTarget {
     pub seeds: fn() -> Vec<Vec<u8>>,
     /// Inputs that cause the highest memory use. An attacker who knows the format would choose them.
     pub costly: fn() -> Vec<Vec<u8>>,
-    /// The size of the decompressed output as stated in the input and limited by the format. [`no_output`]
-    /// for decoders that do not decompress.
+    /// Returns the decompressed size that the input declares, or 0 if that size is impossible. Decoders that do not
+    /// decompress use [`no_output`].
     pub output: fn(&[u8]) -> usize,
     pub memory: MemoryLimit,
 }
@@ -62,10 +60,8 @@ impl FuzzTarget {
     }
 }
 
-/// By how much a single allocation may exceed twice the input. The largest known excess is 1.9 KiB, for the longest
-/// allowed list of 1024 writers. Each writer takes 24 bytes in memory and at least 11 in the input. A tree node needs
-/// up to 1.2 KiB; an expanded encryption key or the text of an error needs less than 1 KiB. The tests print the actual
-/// values.
+/// How far a single allocation may exceed twice the input size. The largest known excess is 1.9 KiB, for a list of 1024
+/// writers. A writer takes 24 bytes in memory but only 11 in the input. The tests print the actual values.
 pub const ALLOCATION_SLACK: usize = 4 << 10;
 
 /// The output size of a decoder that does not decompress.

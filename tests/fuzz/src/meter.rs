@@ -1,7 +1,7 @@
-//! Measure the memory use of a decoder in the allocator.
+//! Measures the memory use of a decoder in the allocator.
 //!
-//! There are two numbers because they detect different errors. The largest single allocation reveals lengths
-//! that are used before they are checked. The maximum memory in use reveals many small allocations.
+//! It measures two numbers. The largest single allocation reveals a decoder that trusts a length in the input. The peak
+//! memory use reveals a decoder that makes many small allocations.
 
 use accounting_allocator::AccountingAlloc;
 use peak_alloc::PeakAlloc;
@@ -18,11 +18,11 @@ pub const fn allocator() -> Allocator {
 pub struct MemoryUse {
     /// The largest single allocation or reallocation.
     pub largest: usize,
-    /// The maximum memory in use, without what was in use before.
+    /// The peak memory use, minus the memory that was in use before the call.
     pub peak: usize,
 }
 
-/// Run `work` and return its memory use. Allocations of other threads are included.
+/// Runs `work` and returns its memory use. Allocations of other threads are included.
 pub fn measure<T>(memory: &Allocator, work: impl FnOnce() -> T) -> (T, MemoryUse) {
     memory.count();
     PeakAlloc.reset_peak_usage();

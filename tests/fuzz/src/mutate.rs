@@ -1,4 +1,4 @@
-//! Random changes of inputs, as hardware faults or an attacker who knows the format could make them.
+//! Changes inputs at random, to imitate hardware faults or an attacker who knows the format.
 
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt};
@@ -6,7 +6,7 @@ use rand::{Rng, RngExt};
 /// Numbers that often cause errors as a length or a count.
 const RISKY_NUMBERS: [u64; 8] = [0, 1, 0x7f, 0xff, 0xffff, 0x7fff_ffff, 0xffff_ffff, u64::MAX];
 
-/// Create one input: usually a valid one with a few changes, sometimes random bytes.
+/// Creates one input. It is usually a valid input with a few changes, and sometimes random bytes.
 pub fn input(seeds: &[Vec<u8>], random: &mut StdRng) -> Vec<u8> {
     let seed = if seeds.is_empty() { None } else { seeds.get(random.random_range(0..seeds.len())) };
     match seed {
@@ -54,7 +54,7 @@ fn flip(bytes: &mut [u8], at: usize, random: &mut StdRng) {
     bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= bit);
 }
 
-/// Write one of the [`RISKY_NUMBERS`], or a number next to it, with 1 to 8 bytes, big- or little-endian.
+/// Writes one of the [`RISKY_NUMBERS`], plus or minus at most 1. The width and the byte order are random.
 fn number(bytes: &mut [u8], at: usize, random: &mut StdRng) {
     let risky = RISKY_NUMBERS.get(random.random_range(0..RISKY_NUMBERS.len())).copied().unwrap_or_default();
     let near = risky.wrapping_add(random.random_range(0..3)).wrapping_sub(1);
@@ -64,7 +64,7 @@ fn number(bytes: &mut [u8], at: usize, random: &mut StdRng) {
     set(bytes, at, if random.random() { &big } else { &little });
 }
 
-/// Replace the rest by a part of another valid input.
+/// Replaces the bytes from `at` on with the end of another valid input.
 fn splice(bytes: &mut Vec<u8>, at: usize, seeds: &[Vec<u8>], random: &mut StdRng) {
     if let Some(other) = seeds.get(random.random_range(0..seeds.len())) {
         bytes.truncate(at);

@@ -1,4 +1,4 @@
-//! Control tests for the memory rules: the rules must detect a decoder that lacks a necessary check.
+//! Tests that the memory limits of the fuzzer detect deliberately faulty decoders.
 
 use elastickv_fuzz::drive::drive;
 use elastickv_fuzz::meter::{self, Allocator};
@@ -7,7 +7,7 @@ use elastickv_fuzz::{FuzzTarget, MemoryLimit, no_output};
 #[global_allocator]
 static MEMORY: Allocator = meter::allocator();
 
-/// Decode bytes with a two-byte length.
+/// Decodes bytes that follow a two-byte length.
 fn decode_bytes<const CHECKED: bool>(data: &[u8]) {
     let Some((len, bytes)) = data.split_first_chunk() else { return };
     let len = usize::from(u16::from_be_bytes(*len));
@@ -19,8 +19,8 @@ fn decode_bytes<const CHECKED: bool>(data: &[u8]) {
     assert!(copy.len() <= len);
 }
 
-/// Decode a list with one number per byte. Collecting the numbers takes eight times the input size. Reading them
-/// one at a time takes no memory.
+/// Decodes a list with one number per byte. Collecting the numbers takes eight times the input size. Reading them one
+/// at a time takes no memory.
 fn decode_list<const COLLECT: bool>(data: &[u8]) {
     let numbers = data.iter().map(|byte| u64::from(*byte));
     let sum = if COLLECT { numbers.collect::<Vec<_>>().iter().sum() } else { numbers.sum::<u64>() };
@@ -30,12 +30,12 @@ fn decode_list<const COLLECT: bool>(data: &[u8]) {
 fn target(decode: fn(&[u8])) -> FuzzTarget {
     let seeds = || vec![vec![0, 3, b'a', b'b', b'c']];
     let costly = || vec![vec![1; 4096]];
-    // No limit for the memory in use, so that only the rule for single allocations can detect the faulty decoders.
+    // The total limit is very high, so that only the rule for single allocations can detect the faulty decoders.
     let memory = MemoryLimit { factor: 64, fixed: 1 << 20 };
     FuzzTarget { name: "control", decode, seeds, costly, output: no_output, memory }
 }
 
-/// All cases run in one test, because allocations of parallel tests would be counted too.
+/// All cases are in one test. Separate tests would run in parallel and disturb each other's memory measurements.
 #[test]
 fn decoders_that_allocate_too_much_memory_are_detected() {
     let found = |decode| drive(&target(decode), 10_000, 1, &MEMORY).err();

@@ -1,4 +1,4 @@
-//! Run each decoder with 100,000 inputs.
+//! Runs each decoder with 100,000 inputs.
 
 use elastickv_fuzz::drive::{PeakUsage, drive};
 use elastickv_fuzz::meter::{self, Allocator};
@@ -13,7 +13,7 @@ fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// All cases run in one test, because allocations of parallel tests would be counted too.
+/// All cases are in one test. Separate tests would run in parallel and disturb each other's memory measurements.
 #[test]
 fn decoders_never_panic_or_exceed_their_memory_limits() {
     let inputs = setting("ELASTICKV_INPUTS").unwrap_or(INPUTS);

@@ -10,7 +10,7 @@ use tonic_types::StatusExt;
 
 const DOMAIN: &str = "elastickv";
 
-/// The reasons which prove that a write was not proposed.
+/// Each of these error reasons proves that a write was not proposed.
 const REJECTIONS: [&str; 11] = [
     "NotLeader",
     "NoLeader",
@@ -28,9 +28,9 @@ const REJECTIONS: [&str; 11] = [
 /// The outcome of a write that was not acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum ErrorOutcome {
-    /// It was not proposed and cannot take effect anymore.
+    /// The write was not proposed and can never take effect.
     NotProposed,
-    /// It may have taken effect, or may still do so.
+    /// The write may have taken effect, or may take effect later.
     Unknown,
 }
 
@@ -50,8 +50,8 @@ impl CallError {
         Status::deadline_exceeded(format!("no answer within {timeout:?}")).into()
     }
 
-    /// What a client can conclude about a write. An error without a reason proves nothing, unless the client
-    /// could not connect.
+    /// Returns what a client can conclude about a write. If the client could not connect, the write was not proposed.
+    /// After any other error without a reason, the outcome is unknown.
     pub fn outcome(&self) -> ErrorOutcome {
         let is_rejection = REJECTIONS.contains(&self.reason.as_str());
         if is_rejection || self.never_connected { ErrorOutcome::NotProposed } else { ErrorOutcome::Unknown }
@@ -61,7 +61,7 @@ impl CallError {
         self.reason == reason
     }
 
-    /// The reason, or the status code if there is none. Used to group errors.
+    /// Returns the reason, or the status code if the error has no reason. Tests group errors by this text.
     pub fn kind(&self) -> String {
         match (self.reason.as_str(), self.never_connected) {
             ("", true) => "cannot connect".to_owned(),

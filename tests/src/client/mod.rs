@@ -1,7 +1,7 @@
 //! A gRPC client of one node.
 //!
-//! It does not follow the leader or retry. Errors keep their type, so that a test can distinguish a rejected
-//! write from one with an unknown outcome.
+//! The client does not follow the leader and does not retry. Errors keep their type, so that a test can distinguish a
+//! rejected write from a write with an unknown outcome.
 
 mod call_error;
 mod encryption;
@@ -30,7 +30,7 @@ use v1::cluster_client::ClusterClient;
 pub use call_error::{CallError, ErrorOutcome};
 pub use pb::ReadConsistency as Consistency;
 
-/// Longer than any request timeout of a server under test, so that the server's response arrives first.
+/// This deadline is longer than the request timeout of any test server, so the server always responds first.
 const DEADLINE: Duration = Duration::from_secs(20);
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
@@ -60,12 +60,12 @@ impl Client {
         Ok(Self { channel: endpoint(address)?.connect_lazy(), deadline: DEADLINE })
     }
 
-    /// Like [`Self::new`], over TLS and with the dialer's certificate.
+    /// Like [`Self::new`], but uses TLS and the dialer's certificate.
     pub fn with_tls(address: &str, dialer: &Dialer) -> Result<Self> {
         Self::with_tls_counting_connections(address, dialer, Arc::default())
     }
 
-    /// Like [`Self::with_tls`], and increment `connections` for each new connection.
+    /// Like [`Self::with_tls`], but also increments `connections` for each new connection.
     pub fn with_tls_counting_connections(
         address: &str,
         dialer: &Dialer,
@@ -79,7 +79,7 @@ impl Client {
         Ok(Self { channel: endpoint(address)?.connect_with_connector_lazy(connector), deadline: DEADLINE })
     }
 
-    /// The same connection with another timeout per call.
+    /// Returns a client that shares this connection but has a different timeout per call.
     pub fn with_deadline(&self, deadline: Duration) -> Self {
         Self { channel: self.channel.clone(), deadline }
     }
@@ -122,7 +122,7 @@ impl Client {
         Ok(response.exists.then_some(response.value))
     }
 
-    /// Send a scan request as it is.
+    /// Send a scan request unchanged.
     pub async fn raw_scan(&self, request: pb::RawScanAtRequest) -> CallResult<pb::RawScanAtResponse> {
         self.call(self.raw_kv().raw_scan_at(self.request(request)).boxed()).await
     }
@@ -155,7 +155,7 @@ impl Client {
         self.call(self.cluster().describe(self.request(v1::DescribeRequest {})).boxed()).await
     }
 
-    /// The digest of the control group. With zero, the node chooses the index or timestamp.
+    /// Returns the digest of the control group. For each argument that is zero, the node chooses a value.
     pub async fn digest(&self, at_index: u64, at_ts: u64, at_oldest: u64) -> CallResult<v1::DigestResponse> {
         let request = v1::DigestRequest { group_id: CONTROL_GROUP, at_index, at_ts, at_oldest };
         self.call(self.cluster().digest(self.request(request)).boxed()).await
@@ -183,7 +183,7 @@ impl Client {
         request
     }
 
-    /// The deadline in the request limits the server; the timeout here limits the wait for its response.
+    /// Wait for a response, with a timeout on the client side. The deadline in the request limits only the server.
     async fn call<T>(&self, rpc: BoxFuture<'_, Result<Response<T>, Status>>) -> CallResult<T> {
         let response = tokio::time::timeout(self.deadline, rpc).await;
         Ok(response.map_err(|_| CallError::timed_out(self.deadline))??.into_inner())

@@ -21,7 +21,7 @@ impl Client {
         Ok(self.call(self.txn().begin(self.request(v1::BeginRequest { at: 0 })).boxed()).await?.ts)
     }
 
-    /// Read keys at `ts`, or at the current timestamp if it is zero.
+    /// Read keys at `ts`. If `ts` is zero, read at the current timestamp.
     pub async fn read(&self, ts: u64, keys: Vec<Bytes>) -> CallResult<v1::ReadResponse> {
         self.call(self.txn().read(self.request(v1::ReadRequest { ts, keys })).boxed()).await
     }
@@ -50,7 +50,7 @@ impl Client {
         self.call(self.txn().watch(self.request(request)).boxed()).await
     }
 
-    /// Allocate consecutive timestamps. Returns the first one and their number.
+    /// Allocate consecutive timestamps. Returns the first timestamp and the count.
     pub async fn timestamps(&self, count: u32) -> CallResult<(u64, u32)> {
         let mut service = DistributionClient::new(self.channel());
         let request = pb::GetTimestampRequest { count };

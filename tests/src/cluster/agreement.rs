@@ -11,13 +11,14 @@ use crate::process::describe_exit;
 use crate::wait;
 
 impl Cluster {
-    /// Wait until a node answers, ready or not. Fails immediately if its process has ended.
+    /// Wait until a node answers, even if it is not ready. Fails immediately if its process has ended.
     pub async fn wait_for_answer(&self, index: NodeIndex, limit: Duration) -> Result<DescribeResponse> {
         let node = self.node(index);
         wait::until(&format!("{} to answer", node.name), limit, || async { describe(node).await }).await
     }
 
-    /// Wait until one of `indexes` is the leader with a quorum and all other running ones follow it.
+    /// Wait until one node of `indexes` is the leader and has a quorum. All other running nodes of `indexes` must
+    /// follow that leader.
     pub async fn leader_among(&self, indexes: &[NodeIndex], limit: Duration) -> Result<NodeIndex> {
         wait::until("a leader that the nodes agree on", limit, || self.agreed_leader(indexes)).await
     }
@@ -47,7 +48,7 @@ impl Cluster {
         Ok(index)
     }
 
-    /// Transfer leadership to a node, and retry until it leads.
+    /// Transfer leadership to a node, and retry until that node is the leader.
     pub async fn transfer_leadership(&self, to: NodeIndex, limit: Duration) -> Result<()> {
         self.transfer_leadership_among(&self.node_indexes(), to, limit).await
     }
@@ -95,8 +96,8 @@ impl Cluster {
         self.check_digests_at(0).await
     }
 
-    /// Check that all running nodes return the same data to reads at timestamp `ts`. Versions that were
-    /// removed by garbage collection are not compared. With zero, the leader chooses the timestamp.
+    /// Check that all running nodes return the same data when they are read at timestamp `ts`. Garbage-collected
+    /// versions are not compared. If `ts` is zero, the leader chooses the timestamp.
     pub async fn check_digests_at(&self, ts: u64) -> Result<DigestResponse> {
         let leader = self.node(self.settle(wait::TIMEOUT).await?);
         let first = leader.client().digest(0, ts, ts).await.context("cannot get the digest of the leader")?;

@@ -10,12 +10,12 @@ use super::Cluster;
 use crate::wait::TIMEOUT;
 use crate::workspace;
 
-/// What happens to written data when a server is killed. Without a file layer, it survives.
+/// Controls what happens to written data when a server is killed. Without a file layer, all written data survives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FileLayer {
     /// Data that was not synced is lost, as after a power failure.
     Losing,
-    /// Like `Losing`, but syncing has no effect. For control runs that must lose data.
+    /// Like `Losing`, but syncing has no effect. This layer proves that a test can detect lost data.
     LosingIgnoringSync,
 }
 
@@ -26,7 +26,7 @@ pub struct ClusterConfig {
     pub(super) nodes: usize,
     pub(super) links: bool,
     pub(super) adjustable_clocks: bool,
-    /// A server that runs with its default settings. `None` is the server with the feature `testing`.
+    /// A server binary that runs with its default settings. `None` selects the server with the feature `testing`.
     pub(super) binary: Option<PathBuf>,
     pub(super) election_timeout: Duration,
     pub(super) data_parent: PathBuf,
@@ -38,7 +38,7 @@ pub struct ClusterConfig {
 }
 
 impl ClusterConfig {
-    /// Three nodes. The label is part of directory names.
+    /// Configure three nodes. The label becomes part of directory names.
     pub fn new(label: &str) -> Self {
         Self {
             label: label.to_owned(),
@@ -56,7 +56,7 @@ impl ClusterConfig {
         }
     }
 
-    /// Three nodes that run `binary` with the server's default timing and storage reserve.
+    /// Configure three nodes that run `binary` with the server's default timing and storage reserve.
     pub fn with_server_defaults(label: &str, binary: PathBuf) -> Self {
         Self { binary: Some(binary), ..Self::new(label) }
     }
@@ -131,7 +131,6 @@ impl ClusterConfig {
         Cluster::prepare(self, server).await
     }
 
-    /// The flags of every node.
     pub(super) fn common_arguments(&self) -> Vec<OsString> {
         let mut arguments = vec![argument("cluster-name", "test")];
         if self.binary.is_none() {

@@ -31,8 +31,8 @@ use config::argument;
 /// Time limit for a graceful shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The nodes of a cluster, the links between them, and their scratch directory. Unless [`Cluster::finish`] was
-/// called, dropping the cluster prints the end of every node's log.
+/// The nodes of a cluster, the links between them, and their scratch directory. If a test drops the cluster without
+/// calling [`Cluster::finish`], the end of every node's log is printed.
 #[derive(Debug)]
 pub struct Cluster {
     nodes: Vec<Node>,
@@ -73,7 +73,7 @@ impl Cluster {
         argument("bootstrap-members", members.join(","))
     }
 
-    /// Prepare a node that starts with `--join` and waits for an invitation. It is not started yet.
+    /// Prepare a node with the flag `--join`, but do not start it. Once started, the node waits for an invitation.
     pub async fn add_joining_node(&mut self) -> Result<NodeIndex> {
         self.add_joining_node_named(self.next_name()).await
     }
@@ -169,8 +169,8 @@ impl Cluster {
         self.scratch.path().join(format!("{name}.{extension}"))
     }
 
-    /// Make a node's KEK unavailable, or available again with `None`. `fault` has the format of the server's
-    /// `--testing-kek-fault-file`.
+    /// Make a node's KEK unavailable. `fault` has the format of the server's `--testing-kek-fault-file`. `None` makes
+    /// the KEK available again.
     pub fn set_kek_fault(&self, index: NodeIndex, fault: Option<&str>) -> Result<()> {
         let file = self.node_file(&self.node(index).name, "kek-faults");
         replace_file(&file, fault.unwrap_or_default().as_bytes())
@@ -183,7 +183,7 @@ impl Cluster {
         text.lines().map(str::to_owned).collect()
     }
 
-    /// Change a node's wall clock by an offset, now and after later restarts.
+    /// Shift a node's wall clock by an offset. The offset also applies after restarts.
     pub fn set_clock_offset(&self, index: NodeIndex, offset_ms: i64) -> Result<()> {
         ensure!(self.config.adjustable_clocks, "this cluster has no adjustable clocks");
         replace_file(&self.node_file(&self.node(index).name, "clock"), offset_ms.to_string().as_bytes())
@@ -265,8 +265,8 @@ impl Cluster {
         }
     }
 
-    /// Terminate all running nodes. Fails if a node exits with an error or ever panicked, or if a nonce was
-    /// used twice.
+    /// Terminate all running nodes. Fails if a node exits with an error, if a node has panicked, or if a nonce was used
+    /// twice.
     pub async fn finish(mut self) -> Result<()> {
         let running: Vec<_> = self.nodes.iter().filter(|node| node.is_running()).collect();
         let statuses = join_all(running.iter().map(|node| self.terminate(node.index))).await;
@@ -286,7 +286,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// End without the checks of [`Self::finish`]. For control runs with servers that are known to be broken.
+    /// End without the checks of [`Self::finish`]. Use this method if the test has broken the servers on purpose.
     pub fn abandon(mut self) {
         self.finished = true;
     }

@@ -15,15 +15,15 @@ use crate::process::Process;
 pub struct Node {
     pub index: NodeIndex,
     pub name: String,
-    /// The address on which it listens for clients and peers.
+    /// The address on which the node listens for clients and peers.
     pub address: SocketAddr,
-    /// The address that its peers connect to: either the field `address`, or the address of a relay in front of the
-    /// node.
+    /// The address to which peers connect. If the node has a relay, this is the relay's address. Otherwise it equals
+    /// `address`.
     pub advertised: SocketAddr,
     pub http_address: SocketAddr,
     pub data_dir: PathBuf,
     pub process: Process,
-    /// Fault injection. It works only in a cluster with the option
+    /// Fault injection points. They require
     /// [`ClusterConfig::with_fault_points`](super::ClusterConfig::with_fault_points).
     pub fault_points: FaultPoints,
     pub(super) client: Client,

@@ -1,4 +1,4 @@
-//! Transfers between accounts. Their total never changes.
+//! Transfers between accounts. The sum of all balances never changes.
 
 use std::time::Instant;
 
@@ -16,7 +16,7 @@ pub(super) const ACCOUNTS: u64 = 24;
 const INITIAL_BALANCE: i64 = 100;
 pub(super) const TOTAL: i64 = ACCOUNTS as i64 * INITIAL_BALANCE;
 
-/// Accounts per page, so that one snapshot needs several pages.
+/// Accounts per page. The number is small, so that a read of all accounts needs several pages.
 const PAGE_SIZE: u32 = 7;
 
 #[derive(Clone, Copy)]
@@ -49,7 +49,6 @@ fn balance(value: &[u8]) -> Option<i64> {
 }
 
 impl HistoryClient {
-    /// Create all accounts with the same balance.
     pub(super) async fn open_accounts(&mut self) -> Result<()> {
         let mutations =
             (0..ACCOUNTS).map(|account| put(key_of(account), value_of(INITIAL_BALANCE))).collect();
@@ -94,7 +93,7 @@ impl HistoryClient {
         self.commit(&request).await
     }
 
-    /// Read both accounts at `ts`, and return their keys and new values.
+    /// Read both accounts at `ts`. Returns their keys, and their values after the transfer.
     pub(super) async fn values_after(
         &mut self,
         transfer: Transfer,
@@ -109,7 +108,6 @@ impl HistoryClient {
         Ok([(key_of(transfer.from), from), (key_of(transfer.to), to)])
     }
 
-    /// Read all accounts at one timestamp.
     pub(super) async fn read_snapshot(&mut self) {
         let range = Some(v1::KeyRange { start: "bank/".into(), end: "bank0".into() });
         let (begun, reverse) = (Instant::now(), self.caller.random.random());

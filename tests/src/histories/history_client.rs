@@ -23,14 +23,15 @@ pub(super) struct SharedHistoryState {
     pub progress: WorkloadProgress,
     pub record: Mutex<HistoryRecord>,
     last_number: AtomicU64,
-    /// The current generation of each list. A list that is too long is replaced by the next generation.
+    /// The current generation of each list. When a list gets too long, clients start a new list with the next
+    /// generation.
     pub generations: [AtomicU64; SLOTS],
 }
 
 #[derive(Debug)]
 pub(super) struct HistoryClient {
     id: u32,
-    /// The same for all clients.
+    /// The reference point for recorded times. All clients use the same value.
     origin: Instant,
     pub caller: RetryingClient,
     pub shared: Arc<SharedHistoryState>,
@@ -60,7 +61,7 @@ impl HistoryClient {
         }
     }
 
-    /// Read all data once more. Runs after all other clients.
+    /// Read all data once more, after all other clients have finished.
     pub async fn read_all(mut self) {
         let lists = self.read_lists().await;
         let registers = self.read_registers().await;
@@ -85,7 +86,7 @@ impl HistoryClient {
         self.caller.read(|node| async move { node.read(ts, keys.to_vec()).await }).await
     }
 
-    /// Read all pages. If the request has no timestamp, use that of the first page.
+    /// Read all pages. If the request has no timestamp, use the timestamp of the first page.
     pub async fn scan(&mut self, mut request: v1::ScanRequest) -> Result<Vec<v1::Pair>, CallFailure> {
         let mut pairs = Vec::new();
         loop {

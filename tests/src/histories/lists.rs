@@ -2,10 +2,10 @@
 //!
 //! A list is stored in one of two ways:
 //!
-//! - in one row whose value contains all elements. An append must read the row first, so two concurrent
-//!   appends conflict.
-//! - in a range of rows, one per element, ordered by commit timestamp. An append writes a new row, so only
-//!   the validation of the scanned range can find a conflict. An append without a read is also possible.
+//! - In one row, whose value contains all elements. An append must read the row first, so two concurrent appends
+//!   conflict.
+//! - In a range of rows, with one row per element. The commit timestamps define the order. An append writes a new row,
+//!   so only the validation of the scanned range can find a conflict. An append without a read is also possible.
 //!
 //! A list that is too long is replaced by a new one, so that reads stay cheap.
 
@@ -24,10 +24,10 @@ use crate::client::request_id;
 /// Lists that are in use at the same time.
 pub(super) const SLOTS: usize = 32;
 
-/// Elements after which a list is replaced.
+/// A list is replaced when it has this many elements.
 const MAX_LIST_LEN: usize = 48;
 
-/// Rows per page, so that long lists need several pages.
+/// Rows per page. The number is small, so that long lists need several pages.
 const PAGE_SIZE: u32 = 20;
 
 /// Lists per transaction in the final read.

@@ -1,8 +1,8 @@
-//! Transfers by two-phase transactions, concurrent with optimistic ones.
+//! Transfers that use two-phase transactions and run concurrently with optimistic transactions.
 //!
-//! Some transactions are rolled back. Others are abandoned, and their locks stay until they expire. A client that
-//! finds a lock retries with a new timestamp. If a request gets no response, the client sends it again and receives
-//! the result of the first attempt.
+//! Some transactions are rolled back. Other transactions are abandoned, and their locks stay until they expire. If a
+//! client finds a locked key, it retries with a new timestamp. If a request gets no response, the client sends the
+//! request again and receives the result of the first attempt.
 
 use std::time::Instant;
 
@@ -13,7 +13,7 @@ use super::history_client::HistoryClient;
 use super::retry::CallFailure;
 use crate::client::Client;
 
-/// Short enough that locks expire during a leader change, while their transaction is still running.
+/// The TTL is short, so that the locks of a running transaction expire during a leader change.
 const LOCK_TTL_MS: u64 = 1_500;
 
 #[derive(Clone, Copy, Default, Debug)]
@@ -22,17 +22,15 @@ pub struct TwoPhaseOutcomes {
     /// Attempts that found a key locked by another transaction.
     pub locked: usize,
     pub conflicts: usize,
-    /// Transactions that others rolled back, because the locks had expired.
+    /// Transactions that were rolled back because their locks had expired.
     pub expired: usize,
     pub rolled_back: usize,
-    /// Abandoned with their keys still locked.
+    /// Transactions that were abandoned while their keys were locked.
     pub given_up: usize,
-    /// Commits that were rejected for other reasons, although all keys had been locked. A correct store never
-    /// does that.
+    /// Commits that were wrongly rejected: the transaction had locked all keys, and its locks had not expired.
     pub out_of_turn: usize,
 }
 
-/// How a transaction ends after it has locked its keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum TransactionEnd {
     Commit,
@@ -101,7 +99,7 @@ impl HistoryClient {
             "TransactionRolledBack" => self.record().two_phase.expired += 1,
             other => return Err(CallFailure::Refused(other.to_owned())),
         }
-        // An earlier PreWrite may still arrive. Roll back, so that its locks do not block others.
+        // An earlier PreWrite may still arrive. Roll back, so that its locks do not block other transactions.
         drop(self.caller.current_node().roll_back(start_ts).await);
         Err(CallFailure::Conflict(error.reason.clone()))
     }

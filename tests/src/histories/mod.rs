@@ -1,17 +1,15 @@
 //! Clients that run transactions during faults and record the history for the consistency checkers.
 //!
-//! Each client runs one random operation at a time, derived from a seed. An operation can be a transaction that
-//! reads and appends to lists ([`lists`]). It can be a transfer between accounts or a read of all balances
-//! ([`bank`]). It can also be a put, delete or get of a single key ([`registers`]). All clients use the same few
-//! keys, so there are many conflicts.
+//! Each client runs one operation at a time, and a seed determines its random choices. There are operations on lists
+//! ([`lists`]), on bank accounts ([`bank`]) and on single keys ([`registers`]). All clients use the same few keys, so
+//! there are many conflicts.
 //!
 //! With [`HistoryConfig::two_phase`], all clients transfer money, most of them with two-phase transactions
 //! ([`locking`]).
 //!
-//! A call without a response is retried on another node with the same request id ([`retry`]). Some calls are
-//! retried early, so that retries also happen without faults. If the outcome of an operation remains unknown, the
-//! record says so. `elastickv-check` then decides whether a correct store could have produced the record
-//! ([`HistoryRecord::check`]).
+//! A call without a response is retried on another node with the same request id ([`retry`]). Some calls are retried
+//! without waiting for a response, so that retries also happen without faults. Unknown outcomes are recorded too.
+//! `elastickv-check` then decides whether a correct store could have produced the record ([`HistoryRecord::check`]).
 
 mod bank;
 mod history_client;
@@ -56,7 +54,7 @@ pub struct HistoryClients {
 }
 
 impl HistoryClients {
-    /// Create the accounts and start the clients. Each client uses one node and changes to the next after an
+    /// Create the accounts and start the clients. Each client uses one node and switches to the next node after an
     /// error.
     pub async fn start(nodes: Vec<Client>, config: HistoryConfig) -> Result<Self> {
         let shared = Arc::new(SharedHistoryState::default());

@@ -14,10 +14,9 @@ pub struct HistoryRecord {
     pub lists: Vec<lists::Transaction>,
     pub snapshots: Vec<Snapshot>,
     pub registers: Vec<registers::RegisterOperation>,
-    /// Commit timestamps.
     pub timestamps: Vec<timestamps::TimestampBatch>,
     pub two_phase: TwoPhaseOutcomes,
-    /// The error if the final read of all data failed.
+    /// If the final read of all data failed, this field contains the error.
     pub unread: Option<String>,
     /// Retried calls whose earlier attempt had already taken effect.
     pub already_applied_retries: usize,

@@ -10,7 +10,7 @@ use super::history_client::HistoryClient;
 use super::retry::CallFailure;
 use crate::client::{Client, Consistency, request_id};
 
-/// Few keys, so that calls for the same key overlap.
+/// There are only a few keys, so that calls for the same key overlap.
 const KEYS: u64 = 8;
 
 fn key_of(register: u64) -> Bytes {
@@ -18,7 +18,7 @@ fn key_of(register: u64) -> Bytes {
 }
 
 fn decode(value: Option<Bytes>) -> Option<Value> {
-    // An invalid value becomes 0, which is never written.
+    // An invalid value becomes 0. No client writes 0, so the checker reports the read.
     value.map(|value| Value(value.as_ref().try_into().map_or(0, u64::from_be_bytes)))
 }
 
@@ -28,7 +28,7 @@ impl HistoryClient {
         match self.caller.random.random_range(0..20) {
             0 => self.change(register, RegisterAction::Delete).await,
             1..9 => self.change(register, RegisterAction::Put(Value(self.unique_number()))).await,
-            // A read without a response says nothing about consistency.
+            // Ignore a failed read, because it says nothing about consistency.
             _ => drop(self.get(register).await),
         }
     }

@@ -1,9 +1,10 @@
 //! Calls with retries on other nodes.
 //!
-//! If a call fails, it is retried on the next node. A retried write keeps its request id, so it takes effect only
-//! once, and the server reports if an earlier attempt was already applied. If an error proves that the write cannot
-//! take effect, the call ends. All attempts have the same id, so the proof also covers earlier attempts whose
-//! response was lost.
+//! If a call fails, it is retried on the next node. A retried write keeps its request id, so it takes effect only once.
+//! The server reports whether an earlier attempt was already applied.
+//!
+//! Some errors prove that the write can never take effect. These errors end the call. Earlier attempts cannot take
+//! effect either, because all attempts have the same id.
 
 use std::time::{Duration, Instant};
 
@@ -15,30 +16,30 @@ use crate::client::{CallError, CallResult, Client, ErrorOutcome};
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout of a call, including retries.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Attempts of a transaction that fails with a conflict.
+/// Maximum number of attempts for a transaction that fails with a conflict.
 const MAX_ATTEMPTS: u64 = 12;
 
 /// Delay before a retry. Errors can be immediate, so without a delay the clients would use all CPU time.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// One in this many writes is also sent to the next node, before the response of the first node can arrive.
+/// One in this many writes is retried early: the client calls the next node before the first node can respond.
 const EARLY_RETRY_ONE_IN: u32 = 16;
 const MAX_EARLY_RETRY_DELAY_US: u64 = 8_000;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum CallFailure {
-    /// The data that was read has changed or is no longer readable. There was no effect; the transaction can
+    /// The data that the transaction read has changed or is no longer readable. The transaction had no effect and can
     /// be retried with a new read timestamp.
     Conflict(String),
-    /// There was no effect.
+    /// The call had no effect.
     Refused(String),
-    /// The write may have taken effect, or may still do so.
+    /// The write may have taken effect, or may take effect later.
     Unknown(String),
 }
 
 #[derive(Debug)]
 pub(super) struct RetryingClient {
-    /// The first node gets the next attempt.
+    /// The next attempt goes to the first node in this list.
     nodes: Vec<Client>,
     pub random: StdRng,
 }
@@ -128,14 +129,15 @@ impl RetryingClient {
     }
 }
 
-/// Errors that end a call without a retry.
+/// Returns the failure if this error ends the call. Returns `None` if the call should be retried.
 fn final_failure(error: &CallError, response_lost: bool) -> Option<CallFailure> {
     let kind = error.kind();
     match error.reason.as_str() {
-        // The server checks the request id before it checks for conflicts. So no attempt has taken effect, and no
-        // attempt can take effect later, because the conflicting version stays.
+        // The server checks the request id before it checks for conflicts. So a conflict proves that no earlier attempt
+        // has taken effect. No attempt can take effect later, because the conflicting version remains.
         "Conflict" => Some(CallFailure::Conflict(kind)),
-        // If a response was lost, that attempt may still take effect once the lock is gone.
+        // If the response to an earlier attempt was lost, that attempt may still take effect after the lock is
+        // released.
         "KeyLocked" if !response_lost => Some(CallFailure::Conflict(kind)),
         "ReadTimestampCompacted" | "ReadInFuture" if !response_lost => Some(CallFailure::Conflict(kind)),
         "ReadTimestampCompacted" | "ReadInFuture" | "RequestExpired" => Some(CallFailure::Unknown(kind)),

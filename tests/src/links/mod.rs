@@ -1,17 +1,17 @@
 //! Simulated network partitions between nodes.
 //!
-//! A node listens on one address for clients and peers. In a cluster with links, it advertises the address of
-//! a relay instead. Peers connect through the relay, while the clients of a test use the real address and are
-//! not affected by partitions.
+//! A node listens on one address for clients and peers. In a cluster with simulated links, the node advertises the
+//! address of a relay instead. Peers connect through the relay. The clients of a test use the real address, so
+//! partitions do not affect them.
 //!
-//! All connections come from the loopback interface, so their address does not show which node opened them.
-//! The relay therefore looks up the process that owns the other end ([`owner`]).
+//! All connections come from the loopback interface, so their address does not show which node opened them. The relay
+//! therefore looks up the process that owns the other end of a connection ([`owner`]).
 //!
 //! ```text
 //!            advertised            real
 //!   n2 ────▶ relay of n1 ────────▶ n1 ◀──────── a test's client
-//!      bytes n2→n1 pass while the link n2→n1 is open,
-//!      bytes n1→n2, the answers, while the link n1→n2 is
+//!      requests from n2 to n1 pass while the link n2→n1 is open
+//!      responses from n1 to n2 pass while the link n1→n2 is open
 //! ```
 //!
 //! A link is one direction between two nodes, so partitions can be one-way. A *silent* link holds data back
@@ -48,16 +48,15 @@ pub enum LinkState {
 /// How many times the links had an effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LinkStats {
-    /// Times that data was held back.
+    /// How many times data was held back.
     pub held: u64,
     /// Connections that were closed or rejected.
     pub reset: u64,
 }
 
-/// The state that the relays share.
 #[derive(Debug, Default)]
 struct LinkMatrix {
-    /// The links that were set, by sender and receiver. All others are open.
+    /// The links that a test has set, by sender and receiver. All other links are open.
     links: watch::Sender<BTreeMap<(NodeIndex, NodeIndex), LinkState>>,
     /// The running nodes by process id.
     processes: Mutex<BTreeMap<u32, NodeIndex>>,

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use super::NodeIndex;
 
-/// An accepted connection may be visible here slightly before the socket appears in the process that opened
-/// it.
+/// Time limit for the lookup. The relay may accept a connection slightly before the socket appears in `/proc/PID/fd` of
+/// the connecting process.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(300);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

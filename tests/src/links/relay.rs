@@ -71,8 +71,8 @@ async fn forward(matrix: Arc<LinkMatrix>, index: NodeIndex, client: TcpStream, u
         return;
     }
     let ((from_client, to_client), (from_server, to_server)) = (client.into_split(), server.into_split());
-    // A reset or an error in either direction closes the connection. A normal end of one direction leaves the
-    // other one open.
+    // A reset or an error in either direction closes the connection. If one direction ends normally, the other
+    // direction stays open.
     let pump_both =
         async { tokio::join!(inbound.pump(from_client, to_server), outbound.pump(from_server, to_client)) };
     tokio::select! {
@@ -83,7 +83,7 @@ async fn forward(matrix: Arc<LinkMatrix>, index: NodeIndex, client: TcpStream, u
 }
 
 impl RelayDirection {
-    /// Connections from other processes are always open.
+    /// Returns the state of the link. For a process that is not a node, the link is always open.
     fn link(&self) -> LinkState {
         let Some(pair) = self.from.zip(self.to) else { return LinkState::Open };
         self.matrix.links.borrow().get(&pair).copied().unwrap_or_default()
@@ -117,7 +117,8 @@ impl RelayDirection {
             if !self.wait_until_open().await {
                 return;
             }
-            // The end of the stream also needs a packet, so it waits for the link too.
+            // On a real network, closing a stream needs a packet. So the relay forwards the close only over an open
+            // link.
             if read == 0 {
                 let _ = to.shutdown().await;
                 return;
@@ -143,7 +144,7 @@ mod tests {
     use super::*;
     use crate::{ports, wait};
 
-    /// Start a relay in front of an echo server. This process counts as node 1.
+    /// Start a relay in front of an echo server. The relay treats this process as node 1.
     async fn echo() -> (Links, SocketAddr) {
         let (advertised, upstream) = (ports::free().expect("a port"), ports::free().expect("a port"));
         let listener = TcpListener::bind(upstream).await.expect("a listener");
@@ -171,7 +172,6 @@ mod tests {
     #[tokio::test]
     async fn a_silent_link_holds_data_back_until_it_is_healed() {
         let (links, address) = echo().await;
-        // A partition between other nodes has no effect.
         links.set_between(&[NodeIndex(0)], &[NodeIndex(2)], LinkState::Silent);
         let mut stream = TcpStream::connect(address).await.expect("connected");
         let response = tokio::time::timeout(wait::TIMEOUT, round_trip(&mut stream, b"open")).await;

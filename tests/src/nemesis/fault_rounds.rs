@@ -1,7 +1,7 @@
 //! Rounds of different faults: kills, suspended processes, network partitions and clock jumps.
 //!
-//! A round counts only if the fault had an effect: the killed process was running, the suspended or
-//! partitioned leader was replaced, the clock jump was detected by the server.
+//! A round is counted only if its fault had an effect. For example, a kill must hit a running process, and a
+//! partitioned leader must be replaced. After a clock jump, the server must detect the jump.
 
 use std::time::{Duration, Instant};
 
@@ -28,9 +28,9 @@ const CLOCK_JUMP_MESSAGE: &str = "the wall clock has moved";
 pub enum FaultKind {
     /// Kill the leader and restart it.
     KillLeader,
-    /// Suspend the leader until another node leads, then resume it.
+    /// Suspend the leader until another node is elected, then resume the old leader.
     SuspendLeader,
-    /// Disconnect the leader from the others until one of them leads.
+    /// Disconnect the leader from the other nodes until they elect a new leader.
     DisconnectLeader,
     /// The leader can send but not receive.
     BlockMessagesToLeader,
@@ -52,12 +52,12 @@ impl FaultKind {
     ];
 }
 
-/// Rounds of faults under load.
 #[derive(Clone, Debug)]
 pub struct FaultRounds {
     pub rounds: usize,
     pub seed: u64,
-    /// Operations that must be acknowledged before each round, so that every fault happens under load.
+    /// Number of operations that must be acknowledged before each round. This ensures that every fault happens under
+    /// load.
     pub acknowledged_between: u64,
     pub faults: Vec<FaultKind>,
 }
@@ -128,7 +128,7 @@ async fn suspend(cluster: &Cluster, leader: NodeIndex) -> Result<usize> {
     Ok(1)
 }
 
-/// Change the leader's links until another node leads, then open them again.
+/// Change the leader's links until another node is elected, then open the links again.
 async fn partition(
     cluster: &Cluster,
     leader: NodeIndex,
@@ -159,7 +159,7 @@ async fn move_clock(cluster: &Cluster, progress: &WorkloadProgress, random: &mut
     progress.wait_for_acknowledged(1, TIMEOUT).await?;
     move_clock_and_wait(cluster, victim, 0).await?;
     progress.wait_for_acknowledged(1, TIMEOUT).await?;
-    // Restart with the correct clock: a server detects a jump only relative to the time at its start.
+    // Restart the node with the correct clock. A server measures clock jumps relative to its start time.
     kill(cluster, victim, random).await?;
     Ok(2)
 }

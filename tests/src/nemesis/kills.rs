@@ -13,24 +13,23 @@ use crate::summary::InjectedFault;
 use crate::wait::TIMEOUT;
 use crate::workload::WorkloadProgress;
 
-/// At least one in this many rounds kills all nodes.
+/// At least one round in this many rounds kills all nodes.
 const KILL_ALL_INTERVAL: usize = 4;
 
-/// Which nodes a round kills.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Victims {
-    /// A random subset, and regularly all nodes.
+    /// Most rounds kill a random subset. At regular intervals, a round kills all nodes.
     Some,
     All,
 }
 
-/// Each round kills some nodes, waits while the others continue, and restarts the killed ones.
+/// Each round kills some nodes, waits while the other nodes continue, and restarts the killed nodes.
 #[derive(Clone, Debug)]
 pub struct KillRounds {
     pub rounds: usize,
     pub victims: Victims,
     pub seed: u64,
-    /// Writes that must be acknowledged before each kill, so that every kill happens under load.
+    /// Number of writes that must be acknowledged before each kill. This ensures that every kill happens under load.
     pub acknowledged_between: u64,
     /// Delete the stores of killed nodes, so that they must recover from their logs and snapshots.
     pub without_stores: bool,

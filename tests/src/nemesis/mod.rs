@@ -16,7 +16,7 @@ const SEED_VARIABLE: &str = "ELASTICKV_SEED";
 /// Random delay before and during a fault, so that faults hit different phases of a batch or an election.
 const MAX_DELAY_MS: u64 = 400;
 
-/// The seed from the environment, or a new one. It is printed, so that a failed run can be repeated.
+/// Returns the seed from the environment, or a new seed. Prints the seed, so that a failed run can be repeated.
 pub fn seed() -> u64 {
     let given = std::env::var(SEED_VARIABLE).ok().and_then(|text| text.parse().ok());
     let seed = given.unwrap_or_else(rand::random);

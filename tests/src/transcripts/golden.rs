@@ -14,14 +14,14 @@ use crate::workspace;
 const COMMANDS: &str = "commands.txt";
 const ERRORS: &str = "errors.txt";
 pub const SCREENS: &str = "screens.txt";
-/// Exit statuses of successful commands: done, and nothing to do.
+/// Exit statuses of successful commands: 0 means "done", and 10 means "nothing to do".
 const SUCCESSFUL: [i32; 2] = [0, 10];
 
 /// The text of each section, by its name.
 pub type Sections = BTreeMap<String, String>;
 
-/// Compare the text output of the recorded commands with the stored transcripts. A run that was meant to produce an
-/// error is left out here, unless the command has no successful run.
+/// Compare the text output of the recorded commands with the stored transcripts. Only the successful runs of each
+/// command are compared. If a command has no successful run, its first run is used instead.
 pub fn compare_commands(recorded: &[RecordedCommand]) -> Result<()> {
     let commands = documented("commands")?;
     let mut runs: BTreeMap<&str, Vec<&RecordedCommand>> = BTreeMap::new();
@@ -45,7 +45,7 @@ pub fn compare_commands(recorded: &[RecordedCommand]) -> Result<()> {
     compare(COMMANDS, &sections)
 }
 
-/// Compare the text output of the first command that produced each error with the stored transcripts.
+/// For each error, take the first command that produced it, and compare its text output with the stored transcript.
 pub fn compare_errors(recorded: &[RecordedCommand]) -> Result<()> {
     let mut sections = Sections::new();
     for run in recorded.iter().filter(|run| run.document.is_none()) {
@@ -56,8 +56,8 @@ pub fn compare_errors(recorded: &[RecordedCommand]) -> Result<()> {
     compare(ERRORS, &sections)
 }
 
-/// Check that the stored transcripts contain exactly the documented commands and error codes, and that each command
-/// and code appears in a test.
+/// Check that the stored transcripts contain exactly the documented commands and error codes. Also check that each
+/// command and each code appears in a test.
 pub fn check_completeness() -> Result<()> {
     let sources = sources(&workspace::root().join("tests/tests"))?;
     for (file, table, quote) in [(COMMANDS, "commands", ""), (ERRORS, "codes", "\"")] {
@@ -102,7 +102,7 @@ fn read(file: &str) -> Result<Sections> {
     Ok(sections.map(|(name, text)| (name.to_owned(), text.to_owned())).collect())
 }
 
-/// Compare these sections of a file, or update them if `UPDATE_GOLDEN` is set.
+/// Compare the given sections with the stored file. If `UPDATE_GOLDEN` is set, update the file instead.
 pub fn compare(file: &str, actual_sections: &Sections) -> Result<()> {
     // Several tests of a process update the same file.
     static FILES: Mutex<()> = Mutex::new(());
@@ -156,8 +156,8 @@ fn sources(directory: &Path) -> Result<String> {
     Ok(text)
 }
 
-/// Find the longest command whose words appear one after the other in the command line. Preceding options are
-/// ignored.
+/// Find the documented command that the command line runs. If several commands match, choose the longest one. Options
+/// before the command are ignored.
 fn command_of<'a>(commands: &'a [String], line: &str) -> Option<&'a str> {
     let line = format!(" {line} ");
     let matching = commands.iter().filter(|command| line.contains(&format!(" {command} ")));

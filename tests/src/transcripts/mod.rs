@@ -1,11 +1,11 @@
 //! Golden tests for the output of `elastickv-admin`, stored in docs/transcripts.
 //!
-//! An [`Operator`] runs each command with text output, at 80 columns, and with JSON output. The text is compared with
-//! the stored transcript ([`golden`]), ignoring what changes between runs ([`placeholders`], [`normalize`]).
-//! `UPDATE_GOLDEN=1` updates the stored files. The JSON is not stored, but validated with Python's `jsonschema`
-//! ([`schemas`]).
+//! An [`Operator`] runs each command twice: with text output at 80 columns, and with JSON output. The text is compared
+//! with the stored transcript ([`golden`]). The comparison ignores values that change between runs ([`placeholders`],
+//! [`normalize`]). `UPDATE_GOLDEN=1` updates the stored files. The JSON is not stored, but validated with Python's
+//! `jsonschema` ([`schemas`]).
 //!
-//! Errors are recorded by the tests that cause them anyway. [`Operator::expect_error`] names the error code, and
+//! A test that causes an error can also record its output. [`Operator::expect_error`] names the error code, and
 //! [`Operator::compare_with_golden`] compares the output at the end.
 
 #![allow(clippy::indexing_slicing, reason = "a panic fails the test")]

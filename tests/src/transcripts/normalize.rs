@@ -1,13 +1,13 @@
 //! Normalize transcripts, so that two runs of the same command compare equal.
 //!
-//! Values that change are replaced. The lines of an error keep their order. Table rows are compared as a set, because
-//! they are sorted by random ids. Other text is compared word by word, because the length of its values changes the
-//! line breaks.
+//! Values that change between runs are replaced with placeholders. The lines of an error keep their order. Table rows
+//! are compared in any order, because they are sorted by random ids. Other text is compared word by word, because line
+//! breaks depend on the length of the values.
 
 use super::placeholders;
 
-/// Pairs of table cells that count as equal. The second cell is the canonical one. The cells can differ because a
-/// member reacts to a pause or a cancellation with a short delay, and because any voter may be the leader.
+/// Pairs of table cells that are treated as equal, because they vary between runs. A paused or cancelled job may
+/// briefly still show the phase `rows`. Any voter may be the leader. The first cell is replaced with the second.
 const EQUIVALENT: [(&str, &str); 3] = [("paused", "rows"), ("cancelled", "rows"), ("leader", "voter")];
 
 const COLUMN_SEPARATOR: &str = "  ";

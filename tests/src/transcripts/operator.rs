@@ -1,4 +1,4 @@
-//! Run `elastickv-admin` commands with their own configuration, and record the output.
+//! Run `elastickv-admin` commands with a separate configuration directory, and record the output.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -13,8 +13,7 @@ use crate::certificates::{CertificateFiles, TestCa};
 use crate::cluster::Cluster;
 use crate::workspace;
 
-/// Placeholders for paths and build ids. Addresses have placeholders of the same length, so that tables stay
-/// aligned.
+/// Placeholders for paths and build ids.
 const HOME: &str = "/home/operator";
 const CLUSTER: &str = "/var/lib/elastickv";
 const BUILD: &str = "9f2c1e04b7aa";
@@ -34,7 +33,7 @@ pub struct Operator {
     recorded: Vec<RecordedCommand>,
     /// Terminal screens.
     captures: Sections,
-    /// Failed expectations, reported together at the end.
+    /// Failed expectations. They are reported together at the end of the test.
     failures: Vec<String>,
 }
 
@@ -56,7 +55,7 @@ impl Operator {
         Ok(operator)
     }
 
-    /// Create an operator with a context for this cluster and the identity of its owner.
+    /// Create an operator with a context for this cluster. The operator uses the identity of the cluster's owner.
     pub fn of(cluster: &Cluster) -> Result<Self> {
         let mut operator = Self::at(&cluster.scratch().join("operator"))?;
         operator.add_placeholder(cluster.scratch().display(), CLUSTER);
@@ -87,7 +86,7 @@ impl Operator {
         self.placeholders.push((text.to_string(), name.to_owned()));
     }
 
-    /// Replace a node's addresses with placeholders of the same length.
+    /// Replace a node's addresses with placeholders of the same length, so that tables stay aligned.
     pub fn add_node_placeholders(&mut self, at: usize, address: impl ToString, http: impl ToString) {
         self.add_placeholder(address, &format!("10.0.0.1{}:50051", at + 1));
         self.add_placeholder(http, &format!("10.0.0.1{}:50080", at + 1));
@@ -135,8 +134,8 @@ impl Operator {
         Ok(document)
     }
 
-    /// Like [`Self::expect_error`], for errors whose cause is gone after the first command. `text_line` runs
-    /// with text output, `json_line` with JSON output.
+    /// Like [`Self::expect_error`], but with two command lines: `text_line` for text output and `json_line` for JSON
+    /// output. Use this method if repeating a command would cause a different error.
     pub fn expect_error_of_each(
         &mut self,
         code: &str,
@@ -151,8 +150,8 @@ impl Operator {
         Ok(document)
     }
 
-    /// Like [`Self::expect_error`], but runs the text and the JSON command at the same time, because each of them
-    /// waits.
+    /// Like [`Self::expect_error`], but runs the text command and the JSON command at the same time. Use it for
+    /// commands that wait before they fail.
     pub fn expect_error_concurrently(&mut self, code: &str, line: &str, status: i32) -> Result<Value> {
         let begin = self.recorded.len();
         let text_child = self.command(line, &[]).spawn()?;
@@ -327,7 +326,7 @@ impl Operator {
     /// Prepare a command with the environment that all commands have.
     pub fn command(&self, line: &str, extra_args: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
-        // Progress messages appear only after a delay, which depends on the machine.
+        // Turn progress messages off, because whether they appear depends on the speed of the machine.
         let (own, rest) = line.split_at(line.find(" -- ").unwrap_or(line.len()));
         command.args(own.split_whitespace()).args(["--progress", "off"]).args(extra_args);
         command.args(rest.split_whitespace());

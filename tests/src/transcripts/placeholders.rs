@@ -1,12 +1,12 @@
 //! Replace values that change between runs: numbers, times, ids, and the spaces that align them.
 
-/// The common prefix of the members' addresses in transcripts. Which member answers can differ.
+/// The common prefix of the members' addresses in transcripts. A different member may answer in each run.
 const MEMBER_ADDRESS_PREFIX: &str = "10.0.0.1";
 
-/// Phrases that follow a member's name where the name differs between runs, for example that of a new leader.
+/// The member name before these phrases is removed, because it differs between runs.
 const AFTER_NAMES: [&str; 2] = [" leads", " ended with"];
 
-/// Normalize all lines. Several spaces become two, because the width of columns changes.
+/// Normalize all lines. Three or more spaces become two spaces, because column widths differ between runs.
 pub fn text(output: &str) -> String {
     output.lines().map(|output_line| line(output_line) + "\n").collect()
 }
@@ -14,19 +14,20 @@ pub fn text(output: &str) -> String {
 fn line(output: &str) -> String {
     let words: Vec<String> = output.split(' ').map(word).collect();
     let mut line = words.join(" ");
-    // A duration such as `1m 4s` may have only one part next time, and the number of listed ids can differ.
+    // A duration such as `1m 4s` may have only one part in another run. The number of listed ids can also differ.
     for (long, short) in [("   ", "  "), ("# #", "#"), ("#, #", "#")] {
         while line.contains(long) {
             line = line.replace(long, short);
         }
     }
-    // Progress spinners.
+    // Replace the characters of progress spinners.
     let line = line.replace(|character: char| ('\u{2800}'..='\u{28ff}').contains(&character), "*");
     let line = line.split("  ").map(normalize_cell).collect::<Vec<_>>().join("  ");
     without_names(&line).trim().split('[').map(normalize_bar).collect::<Vec<_>>().join("[")
 }
 
-/// Remove names that differ between runs: if several members or keys are equally valid, the output names any of them.
+/// Remove names that differ between runs. If several members or keys are equally valid, the output may name any of
+/// them.
 fn without_names(line: &str) -> String {
     let text = line.replace("raft key #", "storage key #").replace("raft DEK #", "storage DEK #");
     let names =
@@ -34,12 +35,12 @@ fn without_names(line: &str) -> String {
     names.fold(text, |text, (from, to)| text.replace(&from, to))
 }
 
-/// A truncated cell: its length depends on the other cells.
+/// Remove the text of a truncated cell, because its length depends on the other cells.
 fn normalize_cell(text: &str) -> &str {
     if text.ends_with('…') { "…" } else { text }
 }
 
-/// A progress bar.
+/// Replace a progress bar with a placeholder.
 fn normalize_bar(text: &str) -> String {
     let is_bar =
         |inside: &str| inside.len() > 3 && inside.chars().all(|character| "#>-█▉░".contains(character));
@@ -49,7 +50,7 @@ fn normalize_bar(text: &str) -> String {
     }
 }
 
-/// A word with punctuation.
+/// Normalize one word, which may include punctuation.
 fn word(word: &str) -> String {
     let bare = word.trim_matches(['"', '\'', '(', ')', ',', ';', '.']);
     if is_time(bare) {
@@ -88,7 +89,7 @@ fn is_uuid(token: &str) -> bool {
     token.len() == 36 && uuid::Uuid::try_parse(token).is_ok()
 }
 
-/// A number, optionally with a fraction and a unit of time.
+/// Whether a token is a number. The number may have a fraction and a unit of time.
 fn is_amount(token: &str) -> bool {
     let bare = token.trim_end_matches(|character: char| character.is_ascii_lowercase());
     let unit = &token[bare.len()..];
@@ -98,7 +99,7 @@ fn is_amount(token: &str) -> bool {
         && bare.split('.').all(digits)
 }
 
-/// Ids, digests and build ids. No English word consists of eight or more hexadecimal letters.
+/// Whether a token is an id, a digest or a build id. Ordinary words are too short or contain letters after `f`.
 fn is_hex(token: &str) -> bool {
     let digits = token.strip_prefix("0x").unwrap_or(token);
     let long = token.len() > digits.len() || digits.len() >= 8;

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-/// If an output is longer, only its first and last lines are stored.
+/// If an output has more lines than this limit, only its first and last lines are stored.
 const MAX_LINES: usize = 80;
 const LINES_AT_EACH_END: usize = 10;
 

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::Operator;
 use crate::{python, workspace};
 
-/// The check is skipped if Python is missing.
+/// Validate the recorded JSON documents. The check is skipped if Python is missing.
 pub fn validate(operator: &Operator) -> Result<()> {
     let Some(interpreter) = python::environment()? else { return Ok(()) };
     let mut schemas: BTreeMap<String, Value> = BTreeMap::new();

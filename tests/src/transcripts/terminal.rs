@@ -16,7 +16,6 @@ use crate::process::locked;
 use crate::wait::{self, TIMEOUT};
 
 const COLUMNS: u16 = 80;
-/// The bytes for Ctrl-C and Ctrl-D.
 pub const INTERRUPT: &str = "\x03";
 pub const END_OF_INPUT: &str = "\x04";
 
@@ -32,7 +31,7 @@ pub struct TerminalResult {
     pub used_escapes: bool,
 }
 
-/// A program on its own pseudo-terminal, so that Ctrl-C can be sent as a byte.
+/// A program that runs on its own pseudo-terminal, so that a test can send Ctrl-C as a byte.
 #[derive(Debug)]
 pub struct Terminal {
     keyboard: OwnedFd,
@@ -56,7 +55,7 @@ impl Terminal {
         command.stdin(device.try_clone()?).stdout(device.try_clone()?).stderr(device);
         let child = command.spawn().context("cannot run the command on a terminal")?;
         let screen = Arc::new(Mutex::new(Screen::new()));
-        // The reader ends only after all copies of the terminal's other end are closed.
+        // Close our copies of the program's side of the terminal. Otherwise, the reader would never see the end.
         drop(command);
         read(File::from(keyboard.try_clone()?), Arc::clone(&screen));
         Ok(Self { keyboard, screen, child })
@@ -87,8 +86,8 @@ impl Terminal {
         Ok(tcsetwinsize(&self.keyboard, size(columns))?)
     }
 
-    /// Wait until the program has ended with this status. Check that it leaves the terminal in its normal
-    /// state: the cursor is visible and at the beginning of a line, and long lines are wrapped.
+    /// Wait until the program has exited with this status. Check that the program leaves the terminal in its normal
+    /// state. In that state, the cursor is visible and at the beginning of a line, and long lines are wrapped.
     pub async fn wait_for_exit(mut self, status: i32) -> Result<TerminalResult> {
         let ended = wait::until("the program to end", TIMEOUT, || {
             let ended = self.child.try_wait();
@@ -106,7 +105,7 @@ impl Terminal {
     }
 }
 
-/// Read until the other end is closed, which a terminal reports as an error.
+/// Read until the program's side of the terminal is closed. The read then fails with an error.
 fn read(mut from: File, screen: Arc<Mutex<Screen>>) {
     std::thread::spawn(move || {
         let mut buffer = [0; 4096];
@@ -152,7 +151,7 @@ impl Screen {
         Self { columns: COLUMNS.into(), ..Self::default() }
     }
 
-    /// Wrap rows that are too long now. The cursor stays at its character.
+    /// Change the width, and wrap the rows that no longer fit. The cursor stays on the same character.
     fn resize(&mut self, columns: usize) {
         self.columns = columns;
         let (row, rows) = (self.row, std::mem::take(&mut self.rows));
@@ -263,7 +262,7 @@ impl Screen {
                 self.line().end_at(column);
                 self.rows.truncate(self.row + 1);
             }
-            // Colours.
+            // Ignore colours.
             _ => {}
         }
     }

@@ -12,11 +12,10 @@ pub enum RequestOutcome {
     Acknowledged,
     /// The write had no effect. Contains the reason.
     Refused(String),
-    /// The write may have taken effect, or may still do so. Contains the reason.
+    /// The write may have taken effect, or may take effect later. Contains the reason.
     Unknown(String),
 }
 
-/// The time and outcome of a client call.
 #[derive(Clone, Debug)]
 pub struct TimedCall {
     pub begun: Instant,

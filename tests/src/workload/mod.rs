@@ -1,12 +1,12 @@
 //! Concurrent writers that record every answer.
 //!
-//! Each writer has its own keys and runs one write at a time, so the request order of the writes to a key is
+//! Each writer has its own keys and runs one write at a time. So for each key, the order of the requests is
 //! always known. Half of the writes create new keys. The others overwrite or delete a few hot keys. Every
 //! value is unique: it contains the writer's id and a number, followed by bytes derived from both.
 //!
-//! A write has one of three outcomes. *Acknowledged*: it must be visible until it is overwritten. *Refused*:
-//! the error proves that it was not proposed, so it must never be visible. *Unknown*: it may be visible, and
-//! it may take effect even after later writes.
+//! A write has one of three outcomes. An *acknowledged* write must be visible until it is overwritten. A *refused*
+//! write was not proposed, so it must never be visible. A write with an *unknown* outcome may be visible, and it may
+//! take effect even after later writes.
 
 mod history;
 mod value;
@@ -28,12 +28,12 @@ pub use value::{WriteKind, WriterId, fresh_key, is_workload_key};
 pub struct WriterConfig {
     pub writers: usize,
     pub value_bytes: usize,
-    /// Hot keys per writer.
+    /// Number of keys that each writer overwrites repeatedly.
     pub hot_keys: u64,
     /// Timeout of a write.
     pub deadline: Duration,
-    /// The number of each writer's first write. If it is higher than all numbers of an earlier run, the histories of
-    /// both runs can be joined: the hot keys are the same, and all values stay unique.
+    /// The number of each writer's first write. To join the histories of two runs, set this field above all write
+    /// numbers of the earlier run. All values then stay unique.
     pub first: u64,
 }
 
@@ -96,7 +96,7 @@ pub struct WorkloadWriters {
 }
 
 impl WorkloadWriters {
-    /// Start the writers. Each uses one node and changes to the next after an error.
+    /// Start the writers. Each writer uses one node and switches to the next node after an error.
     pub fn start(clients: &[Client], config: WriterConfig) -> Self {
         let progress = Arc::new(WorkloadProgress::default());
         let mut running = JoinSet::new();

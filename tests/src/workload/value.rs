@@ -17,7 +17,6 @@ pub enum WriteKind {
 }
 
 impl WriteKind {
-    /// The value of the key after this change.
     pub fn value_after(self, writer: WriterId, value_bytes: usize) -> Option<Bytes> {
         match self {
             WriteKind::Put(number) => Some(value(writer, number, value_bytes)),

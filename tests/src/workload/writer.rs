@@ -7,12 +7,12 @@ use super::value::{fresh_key, hot_key};
 use super::{RequestOutcome, TimedCall, WorkloadProgress, WriteKind, WriteOperation, WriterConfig, WriterId};
 use crate::client::{Client, ErrorOutcome, request_id};
 
-/// The delay before a retry. It doubles with each consecutive error, as in real clients. With a constant delay, a slow
-/// machine would count more rejected writes, because it needs longer to restart nodes.
+/// The delay before the first retry. The delay doubles with each consecutive error, as in real clients. This backoff
+/// limits the number of rejected writes while a slow machine restarts nodes.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_millis(160);
 
-/// One in this many writes to a hot key is a delete.
+/// On average, one in this many writes to a hot key is a delete.
 const DELETE_ONE_IN: u64 = 8;
 
 /// Write until the workload is stopped. After an error, continue with the next client.

@@ -25,7 +25,7 @@ impl ManualClock {
         self.unix_ms.fetch_add(ms, Ordering::SeqCst);
     }
 
-    /// Changes the wall clock but not the monotonic clock, like an administrator or a time server.
+    /// Changes the wall clock but not the monotonic clock, as an administrator or a time server would do.
     pub fn jump_to_unix_ms(&self, unix_ms: u64) {
         self.unix_ms.store(unix_ms, Ordering::SeqCst);
     }
@@ -43,8 +43,8 @@ impl Clock for ManualClock {
 
 /// A wall clock that tests can shift in a running process.
 ///
-/// Adds an offset in milliseconds to the wall clock. It reads the offset from a text file at each call. If
-/// the file is missing or invalid, it uses the last valid offset.
+/// The clock adds an offset in milliseconds to the wall clock. Each call reads the offset from a text file. If the file
+/// is missing or invalid, the clock uses the last valid offset.
 #[derive(Debug)]
 pub struct ShiftedClock {
     inner: SharedClock,

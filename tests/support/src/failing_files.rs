@@ -1,8 +1,8 @@
-//! Files whose calls fail on request of a test.
+//! A file system in which a test can make calls fail.
 //!
-//! The test adds rules to the [`FailureRules`] while the files are in use. A rule selects calls by type and path,
-//! and sets how many of these calls succeed first. It also sets how many calls then fail, and with which error. A
-//! failed call has no effect. A rule without restrictions simulates a crash: from then on, no call has any effect.
+//! The test adds rules to the [`FailureRules`] while the files are in use. A rule selects calls by type and path. It
+//! lets a given number of these calls succeed, and makes the following calls fail. A failed call has no effect. To
+//! simulate a crash, use a rule that makes all later calls fail.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,6 @@ use parking_lot::Mutex;
 pub const EIO: i32 = 5;
 pub const ENOSPC: i32 = 28;
 
-/// The types of calls that can fail.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum FileCall {
     Open,
@@ -31,13 +30,13 @@ pub enum FileCall {
 
 #[derive(Clone, Debug)]
 pub struct FailureRule {
-    /// `None` for all calls.
+    /// The type of call that fails. `None` matches all types.
     pub call: Option<FileCall>,
-    /// Only paths that contain this text.
+    /// The rule applies only to paths that contain this text.
     pub path_contains: String,
     /// How many matching calls succeed first.
     pub pass: u64,
-    /// How many calls then fail; `None` for all.
+    /// How many matching calls fail after the successful calls. With `None`, all later calls fail.
     pub times: Option<u64>,
     /// The error number of the operating system.
     pub error: i32,
@@ -52,7 +51,7 @@ impl FailureRule {
         Self { times: Some(1), ..Self::every(call, error) }
     }
 
-    /// Makes all calls fail after `calls` calls.
+    /// Lets the given number of calls succeed, and makes all later calls fail.
     pub fn crash_after(calls: u64) -> Self {
         Self { call: None, path_contains: String::new(), pass: calls, times: None, error: EIO }
     }
@@ -101,7 +100,7 @@ impl FailureRules {
         self.0.lock().rules.clear();
     }
 
-    /// The number of calls that rules made fail.
+    /// The number of calls that failed because of a rule.
     pub fn failed_calls(&self) -> u64 {
         self.0.lock().failed_calls
     }
@@ -180,7 +179,7 @@ impl Files for FailingFiles {
     }
 }
 
-/// Rules apply to the path with which the file was opened, even if it was renamed.
+/// An open file. Rules match the path with which the file was opened, even if the file was renamed later.
 #[derive(Debug)]
 struct FailingFile {
     inner: Arc<dyn File>,

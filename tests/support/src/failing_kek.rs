@@ -23,14 +23,14 @@ use tokio::time::Instant;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_SETTING_BYTES: u64 = 64;
-/// Longer than the deadlines of all callers.
+/// A hanging call waits this long, which is longer than the deadline of any caller.
 const LONG_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 struct FailingKek {
     kek: Kek,
     files: SharedFiles,
     control_file: PathBuf,
-    /// The file's last content, and the number of calls since the content changed.
+    /// The last content of the control file, and the number of KEK calls since that content changed.
     last_setting: Mutex<(String, u64)>,
 }
 

@@ -82,8 +82,8 @@ impl FileActions {
         Ok(Self { dir: dir.to_owned(), reached: Mutex::new(reached) })
     }
 
-    /// Records that a failpoint was reached, and returns the action. A `kill` is removed first, so that it
-    /// does not hit the restarted process again.
+    /// Records that a failpoint was reached, and returns the action. The file of a `kill` action is deleted first, so
+    /// that the restarted process is not killed again.
     fn record_and_take_action(&self, name: &str) -> Option<FailpointAction> {
         let mut reached = self.reached.lock();
         let file = self.dir.join(name);
@@ -96,7 +96,7 @@ impl FileActions {
             }
             Some((action, remaining)) => {
                 let word = if action == FailpointAction::Kill { "kill" } else { "hold" };
-                // If this fails, the action is not executed, and the test that waits for the action fails.
+                // If this write fails, the action is not executed. The test that waits for the action then fails.
                 drop(fs::write(&file, format!("{word} {}", remaining - 1)));
                 ("passed", None)
             }

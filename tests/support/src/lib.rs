@@ -1,8 +1,8 @@
 //! Test doubles for files, clocks and keys, and fault injection for a server.
 //!
-//! - Files: [`memory_files`] keeps them in memory. [`failing_files`], [`lossy_files`] and [`recording_files`]
-//!   wrap other files: calls fail on request, unsynced data is lost, or all calls are recorded. A
-//!   [`simulated_disk`] computes every state that a power failure may leave.
+//! - Files: [`memory_files`] keeps them in memory. [`failing_files`] makes calls fail, [`lossy_files`] loses unsynced
+//!   data, and [`recording_files`] records all calls. These three wrap another file system. [`simulated_disk`] computes
+//!   every state that a power failure may leave.
 //! - [`clock`] and [`random`] replace the system's clock and random numbers. [`test_keys`] replaces a node's keys.
 //! - [`failpoints`], [`failing_kek`] and [`nonce_recorder`] control and observe a process through files. The
 //!   server with the feature `testing` uses them.

@@ -1,10 +1,10 @@
 //! Files that lose unsynced data when the process is killed, like a disk in a power failure.
 //!
-//! Written data stays in the memory of the process until the file is synced. Reads in the same process see this
-//! data. Changes of lengths and names take effect immediately, because this only simulates the loss of content.
+//! Written data stays in the memory of the process until the file is synced. Reads in the same process see this data.
+//! This module simulates only the loss of content. Changes to the length or the name of a file take effect immediately.
 //!
-//! With [`SyncBehavior::Ignored`], a sync does nothing but reports success; data is written after a delay. A crash
-//! test must fail with this setting, otherwise it tests nothing.
+//! With [`SyncBehavior::Ignored`], a sync reports success without doing anything, and data is written after a delay. A
+//! crash test must fail with this setting. This failure proves that the test can detect lost data.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -16,11 +16,10 @@ use elastickv_sys::files::{DiskSpace, File, FileLock, Files, OpenMode, SharedFil
 use elastickv_sys::task;
 use parking_lot::Mutex;
 
-/// How long data stays in memory if syncs are ignored, and how often this is checked.
+/// How long data stays in memory if syncs are ignored.
 const WRITE_DELAY: Duration = Duration::from_millis(300);
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The effect of a sync.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SyncBehavior {
     /// Writes the pending data and syncs the underlying file.
@@ -75,7 +74,7 @@ fn write_delayed(pending: &Weak<PendingByPath>) {
         let files: Vec<_> = pending.lock().values().cloned().collect();
         drop(pending);
         for file in files {
-            // Errors are ignored, because a control run is meant to lose data.
+            // Errors are ignored, because a test that ignores syncs expects to lose data.
             let _ = file.lock().flush(WRITE_DELAY);
         }
         std::thread::sleep(CHECK_INTERVAL);
@@ -198,7 +197,7 @@ impl File for LossyFile {
     }
 }
 
-/// The pending data of one file: ranges that do not overlap, by offset.
+/// The unsynced data of one file, as ranges that are sorted by offset and do not overlap.
 #[derive(Debug, Default)]
 struct PendingWrites {
     extents: BTreeMap<u64, Extent>,
@@ -231,7 +230,7 @@ impl PendingWrites {
         self.extents.insert(offset, Extent { bytes: bytes.to_vec(), since: Instant::now() });
     }
 
-    /// Removes the data between two offsets. Ranges that extend beyond them are shortened.
+    /// Removes the data between two offsets. A range that lies partly between the offsets is shortened.
     fn discard(&mut self, from: u64, to: u64) {
         for start in self.overlapping(from, to) {
             let Some(mut extent) = self.extents.remove(&start) else { continue };

@@ -1,7 +1,7 @@
 //! Files in memory, for tests that open many files.
 //!
-//! Directories exist only as prefixes of paths. All writes are durable at once; other simulated file systems
-//! can add failures and lost writes on top of this one.
+//! Directories exist only as prefixes of paths. All writes are durable immediately. Other simulated file systems can
+//! wrap these files to add failures and lost writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -1,8 +1,8 @@
 //! Records the nonces of a process, to check that none repeats.
 //!
-//! Each nonce is written to a file before it is used, with one system call, so that a killed process leaves
-//! no unrecorded nonce. A record has 16 bytes: the key id and the nonce. An all-zero record is a slot that a
-//! killed process had reserved but not written.
+//! Before a nonce is used, one system call writes it to a file. So even a killed process has recorded every nonce that
+//! it used. A record has 16 bytes: the key id and the nonce. An all-zero record is a slot that a killed process had
+//! reserved but not written.
 
 use std::io;
 use std::path::Path;

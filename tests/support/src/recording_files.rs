@@ -1,12 +1,10 @@
 //! Files that record every modifying call, for crash tests.
 //!
-//! Successful calls are recorded in a [`CallLog`]. From any prefix of this log, a test can create a
-//! [`SimulatedDisk`] that knows what was durable at that moment. That disk lists every state in which a power
-//! failure could have left the files.
+//! Successful calls are recorded in a [`CallLog`]. A test can replay the log up to any call, to get a [`SimulatedDisk`]
+//! for that moment. That disk lists every state in which a power failure could have left the files.
 //!
-//! The recording covers a whole directory tree, with the files of all crates that write into it. As on a real
-//! file system, a directory must be created before its files, even if the underlying files do not require
-//! this.
+//! The recording covers a whole directory tree, regardless of which crate writes the files. As on a real file system, a
+//! directory must be created before its files. This rule applies even if the wrapped file system does not require it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -32,7 +30,6 @@ struct CallLogState {
 }
 
 impl CallLog {
-    /// The number of recorded calls.
     pub fn len(&self) -> usize {
         self.state.lock().ops.len()
     }
@@ -50,7 +47,8 @@ impl CallLog {
         self.disk_after_without(calls, |_| false)
     }
 
-    /// Like [`Self::disk_after`], but without some of the calls. This is for control runs, which must fail.
+    /// Like [`Self::disk_after`], but omits some of the calls. A test uses this to prove that it detects a missing
+    /// call.
     pub fn disk_after_without(
         &self,
         calls: usize,
@@ -86,7 +84,7 @@ pub struct RecordingFiles {
 }
 
 impl RecordingFiles {
-    /// Wraps files whose only content is `base`.
+    /// Wraps `inner`, which must contain exactly the files of `base`.
     pub fn over(inner: SharedFiles, base: DiskImage) -> io::Result<(Arc<Self>, Arc<CallLog>)> {
         let state = Mutex::new(CallLogState { ops: Vec::new(), disk: SimulatedDisk::of(&base)? });
         let call_log = Arc::new(CallLog { base, state });

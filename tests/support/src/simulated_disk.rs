@@ -3,10 +3,10 @@
 //! A [`SimulatedDisk`] knows for each directory and file which changes are durable. It assumes only what every file
 //! system guarantees:
 //!
-//! - A sync of a file makes its content durable, and a sync of a directory makes the names in it durable. Neither
-//!   kind of sync includes the other.
-//! - Unsynced changes of names reach the disk in any combination, but each one completely or not at all. A rename
-//!   within a directory is one change; a rename between two directories is a separate change in each directory.
+//! - A sync of a file makes only its content durable. A sync of a directory makes only the names in that directory
+//!   durable.
+//! - Unsynced changes of names can reach the disk in any combination. Each change is atomic. A rename within a
+//!   directory is one change. A rename between two directories is a separate change in each directory.
 //! - Unsynced writes reach the disk completely, in part, as zeroes, or not at all.
 //!
 //! [`SimulatedDisk::states`] enumerates all possible states, or a random selection if there are too many.
@@ -156,7 +156,7 @@ impl SimulatedDisk {
         self.parent_and_name(path).map(drop)
     }
 
-    /// A directory and everything in it. Contents come before their directory.
+    /// Lists a directory and everything in it. Each directory is listed after its contents.
     pub fn inside(&self, path: &Path) -> Vec<PathBuf> {
         let Some(DirEntry::Dir(number)) = self.node_at(path) else {
             return self.node_at(path).map(|_| path.to_owned()).into_iter().collect();
@@ -175,9 +175,8 @@ impl SimulatedDisk {
         variants.fold(names, u64::saturating_mul)
     }
 
-    /// All states that a power failure may leave. If there are more than `max_states`, returns a random selection of
-    /// this size. The selection always includes both extremes: the state with none of the unsynced changes, and the
-    /// state with all of them.
+    /// Returns all states that a power failure may leave. If there are more than `max_states`, returns a random sample
+    /// of that size. Two states are always included: all unsynced changes are lost, and all unsynced changes survive.
     pub fn states(&self, max_states: u64, seed: u64) -> impl Iterator<Item = DiskImage> + '_ {
         let variants: Vec<_> = self.files.iter().map(FileContent::variants).collect();
         let (all, mut seeds) = (self.count(), StdRng::seed_from_u64(seed));
@@ -281,8 +280,8 @@ fn fill(
                 let content = contents.get(*number).copied().unwrap_or_default();
                 image.files.insert(path, content.to_vec());
             }
-            // After a rename, a directory can appear under its old name, its new name, or both. This cannot
-            // cause an endless recursion, because a directory is never moved into itself.
+            // After a rename, a directory can appear under its old name, its new name, or both names. The recursion
+            // still ends, because a directory is never moved into itself.
             DirEntry::Dir(number) => {
                 image.dirs.insert(path.clone());
                 fill(image, names, contents, *number, &path);
@@ -295,7 +294,7 @@ fn fill(
 enum StateSelector {
     Nothing,
     Everything,
-    /// The digits of a number select the state.
+    /// The number encodes one choice per change, with one digit for each choice.
     Enumerated(u64),
     Random(Box<StdRng>),
 }

@@ -27,7 +27,7 @@ pub fn material(id: KeyId, purpose: Purpose) -> KeyMaterial {
     })
 }
 
-/// A key for which the given start of a node is registered as a writer.
+/// Returns a key that has one registered writer. `load` identifies the server process of that writer.
 pub fn key_table_entry(id: KeyId, purpose: Purpose, state: KeyState, load: LoadToken) -> KeyTableEntry {
     KeyTableEntry {
         purpose,
@@ -81,7 +81,7 @@ pub fn keystore(node: &str) -> Arc<Keystore> {
     start.run(None).expect("a fresh node starts")
 }
 
-/// Records and publishes a key table, and opens its keys.
+/// Records and publishes a key table, and unwraps its keys.
 ///
 /// # Panics
 /// If the in-memory file system fails.

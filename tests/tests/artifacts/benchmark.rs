@@ -1,4 +1,4 @@
-//! The benchmark program works. Its results are meaningless here, because other tests run at the same time.
+//! Checks that the benchmark program runs. The test ignores the results, because other tests run at the same time.
 
 use std::fs;
 use std::process::Command;

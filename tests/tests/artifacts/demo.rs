@@ -1,4 +1,4 @@
-//! `elastickv-admin demo` stops all nodes and deletes all files, however it ends.
+//! `elastickv-admin demo` must stop all nodes and clean up, regardless of how it ends.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +14,7 @@ use elastickv_tests::{test_slots, workspace};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-/// The number of processes with a path in their command line.
+/// Counts the processes whose command line contains `path`.
 pub fn processes_in(path: &Path) -> Result<usize> {
     let path = path.to_string_lossy().into_owned();
     let processes = fs::read_dir("/proc")?.flatten();
@@ -32,7 +32,7 @@ fn demo(temporary: &Path, arguments: &[&str]) -> Result<Command> {
     Ok(command)
 }
 
-/// Ctrl-C removes everything. A kill leaves the directory, but no processes.
+/// After Ctrl-C, the demo removes everything. After a kill, its directory remains, but no process may remain.
 #[tokio::test]
 async fn an_interrupted_or_killed_demo_leaves_no_processes() -> Result<()> {
     let server = workspace::plain_server()?;
@@ -56,7 +56,7 @@ async fn an_interrupted_or_killed_demo_leaves_no_processes() -> Result<()> {
         ensure!(describe_exit(status) == expected_exit, "{}", describe_exit(status));
         wait::until("all nodes to end", TIMEOUT, || async {
             let nodes = processes_in(temporary)?;
-            // The guardian process is not counted, because its command line does not contain this path.
+            // The demo's cleanup process is not counted, because its command line does not contain this path.
             ensure!(nodes == 0, "{nodes} processes run");
             Ok(())
         })

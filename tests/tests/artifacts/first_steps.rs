@@ -55,7 +55,7 @@ async fn a_new_user_gets_from_the_dev_server_to_encrypted_data() -> Result<()> {
     step(&mut user, "encryption rewrite")?;
     ensure!(user.run_json("encryption report")?.to_string().contains("fully-sealed"));
 
-    // The node keeps its data and its KEK.
+    // After a restart, the node must still have its data and its KEK.
     stop(server).await?;
     let server = start_server().await?;
     step(&mut user, "kv get guest/ada")?;

@@ -23,7 +23,6 @@ fn run(command: &mut Command) -> Result<String> {
     Ok(output_text(&output))
 }
 
-/// Both programs in one directory, as after a build.
 fn binaries(scratch: &Path) -> Result<std::path::PathBuf> {
     let dir = scratch.join("built");
     fs::create_dir(&dir)?;
@@ -110,13 +109,12 @@ fn check_drop_in(prefix: &Path) -> Result<()> {
     Ok(fs::remove_dir_all(dir)?)
 }
 
-/// All values of a setting in the unit.
 fn settings<'a>(unit: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {
     unit.lines().filter_map(move |line| line.strip_prefix(name)?.strip_prefix('='))
 }
 
-/// The command of the unit, with its environment, its settings file and its credential. Only the user and the
-/// sandbox are missing, because they need a running systemd.
+/// Returns the command of the unit, with its environment, its settings file and its credential. The unit's user and
+/// sandbox settings are omitted, because they need a running systemd.
 fn node_from_unit(prefix: &Path, scratch: &Path, socket: &Path) -> Result<ProcessConfig> {
     let unit = fs::read_to_string(unit_path(prefix))?;
     let (state, credentials) = (scratch.join("state"), scratch.join("credentials"));
@@ -139,7 +137,7 @@ fn node_from_unit(prefix: &Path, scratch: &Path, socket: &Path) -> Result<Proces
         .map(|(name, value)| (name.to_owned(), expanded(value)))
         .collect();
     ensure!(environment.values().all(|value| !value.contains('%')), "{environment:?}");
-    // Settings that an operator adds before the first start, and free ports for this test.
+    // Add the settings that an operator adds before the first start. Use free ports for this test.
     for (name, value) in [("LISTEN", ports::free()?), ("HTTP_LISTEN", ports::free()?)] {
         let before = environment.insert(format!("ELASTICKV_{name}"), value.to_string());
         ensure!(before.is_some(), "ELASTICKV_{name} is missing in the settings file");
@@ -200,7 +198,7 @@ fn man_pages_are_shown_without_warnings() -> Result<()> {
     Ok(())
 }
 
-/// Receive notifications until this one arrives.
+/// Receive notifications until `last` arrives.
 fn receive_until(supervisor: &UnixDatagram, last: &str) -> Result<Vec<String>> {
     let (mut all, mut datagram) = (Vec::new(), [0; 1024]);
     loop {

@@ -1,4 +1,4 @@
-//! Alerts and dashboard use only metrics that exist.
+//! The alerts and the dashboard must use only metrics that exist.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,7 +10,6 @@ const PREFIXES: [&str; 2] = ["elastickv_encryption_", "elastickv_"];
 /// Suffixes that the text format adds to the names of counters and histograms.
 const SUFFIXES: [&str; 4] = ["_total", "_bucket", "_count", "_sum"];
 
-/// All metric names in a text.
 fn metric_names(text: &str) -> BTreeSet<String> {
     let is_name =
         |character: char| character.is_ascii_lowercase() || character.is_ascii_digit() || character == '_';

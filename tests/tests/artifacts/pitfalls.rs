@@ -1,4 +1,4 @@
-//! The tests that docs/pitfalls.md names exist.
+//! Every test that is named in docs/pitfalls.md must exist.
 
 use std::fs;
 
@@ -15,7 +15,7 @@ fn every_pitfall_names_an_existing_test() -> Result<()> {
     named.into_iter().try_for_each(check_test)
 }
 
-/// The last cell of a row contains a test in backticks and its file, or only a file.
+/// Parses the last cell of a row. The cell contains a file name, and may also contain a test name in backticks.
 fn parse_row(line: &str) -> Option<(Option<&str>, &str)> {
     let cell = line.strip_suffix(" |")?.rsplit_once(" | ")?.1;
     match cell.strip_prefix('`').and_then(|cell| cell.split_once("`, ")) {

@@ -18,7 +18,7 @@ const FIRST_SCREEN: usize = 40;
 /// Lines of a terminal.
 const SCREEN: usize = 24;
 
-/// The command runs the demo with assertions, so it fails if any stage fails.
+/// The demo checks its own results, so the command fails if any stage fails.
 #[tokio::test]
 async fn the_demo_command_in_the_readme_works_and_cleans_up() -> Result<()> {
     let _slot = test_slots::acquire().await?;
@@ -53,7 +53,8 @@ async fn the_demo_command_in_the_readme_works_and_cleans_up() -> Result<()> {
     .await
 }
 
-/// Run the command from the README with more arguments. Cargo's own messages are removed unless it failed.
+/// Run the command from the README with additional arguments. If it succeeds, remove Cargo's own messages from the
+/// output.
 fn run_demo(temporary: &Path, extra_args: &str) -> Result<Output> {
     let command = format!("{} -- walk --assert{extra_args}", command_under("Run it")?);
     let output = Command::new("bash")

@@ -1,4 +1,4 @@
-//! Interrupted backups and restores, and the restart of the node that sends a backup.
+//! Interrupts backups and restores, and restarts a node while it sends a backup.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -14,7 +14,7 @@ use elastickv_tests::wait::{self, TIMEOUT};
 use crate::operator::{admin, admin_on_cluster, command, endpoint_flag};
 use crate::restored::{RestoredCluster, restore_line};
 
-/// Wait until more than `before` bytes are written. Returns their number.
+/// Wait until more than `before` bytes are written. Returns the number of written bytes.
 async fn wait_for_growth(bytes_written: &impl Fn() -> Result<u64>, before: u64) -> Result<u64> {
     let grown = async || Some(bytes_written()?).filter(|bytes| *bytes > before).context("no new bytes yet");
     wait::until("the command to write something", TIMEOUT, grown).await
@@ -29,7 +29,7 @@ async fn kill_after_first_write(line: &str, bytes_written: impl Fn() -> Result<u
     Ok(found)
 }
 
-/// Resume a backup. Meanwhile, the node that sends it is killed, and restarted after a leader election.
+/// Resume a backup, and kill the sending node during the transfer. Restart that node after a leader election.
 async fn resume_during_restart(
     cluster: &Cluster,
     dir: &Path,
@@ -50,7 +50,8 @@ async fn resume_during_restart(
     cluster.settle(TIMEOUT).await.map(drop)
 }
 
-/// Interrupt a restore. The server rejects the incomplete directory, and a repeated restore replaces it.
+/// Interrupt a restore. The server must reject the incomplete directory, and a second restore must replace the
+/// directory.
 async fn check_interrupted_restore(cluster: &Cluster, backup: &Path) -> Result<()> {
     let half = RestoredCluster::prepare(cluster, "r1", "half")?;
     let RestoredCluster { data_dir, address, process, .. } = &half;

@@ -1,9 +1,11 @@
 //! `resync-sidecar` is interrupted at every file operation.
 //!
-//! The test makes the command fail after its first operation on the sidecar's directory, then after the second, and so
-//! on. Whatever state a failure leaves on disk, repeating the command must succeed. For some of these states, the node
-//! is also started. It must read all data and repeat no nonce. All salts are identical, so that only epochs distinguish
-//! the nonces.
+//! The test makes the command fail after the first operation on the sidecar's directory, then after the second
+//! operation, and so on. After each failure, a second run of the command must succeed. After some of the failures, the
+//! test also starts the node. The node must read all data and must not repeat a nonce.
+//!
+//! A nonce contains a random salt and an epoch, which counts the node's starts. The test makes all salts identical, so
+//! that a reused epoch causes repeated nonces.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -51,7 +53,7 @@ fn dir(node: &Node) -> std::path::PathBuf {
     node.data_dir.join("encryption")
 }
 
-/// Where `resync-sidecar` gets the replicated keys from.
+/// The source from which `resync-sidecar` gets the replicated keys.
 #[derive(Clone, Debug)]
 enum KeySource {
     OwnStore,
@@ -70,7 +72,8 @@ impl KeySource {
         Ok(resynced.sidecar.sidecar().keys.values().map(|key| key.epoch.get()).collect())
     }
 
-    /// Fail after each file operation in turn. Returns all different states of the directory.
+    /// Run the command once for each file operation, and make it fail after that operation. Returns all distinct states
+    /// of the directory.
     fn interrupt_at_each_operation(
         &self,
         node: &Node,
@@ -101,8 +104,8 @@ fn read_local_state(node: &Node) -> Result<LocalKeyState> {
     Ok(lock_data_dir(&SystemFiles::shared(), &node.data_dir)?.local_key_state()?)
 }
 
-/// Lock a data directory, and retry while it is locked. Another test may be starting a process: between fork
-/// and exec, the child has copies of all open files of this process, including locks.
+/// Lock a data directory, and retry while it is locked. Another test may be starting a child process. Between fork and
+/// exec, that child shares all open files of this process, and so it holds their locks.
 fn lock_data_dir(files: &SharedFiles, dir: &Path) -> Result<DataDir> {
     let started_at = Instant::now();
     loop {
@@ -131,7 +134,7 @@ async fn an_interrupted_resync_succeeds_when_it_is_repeated() -> Result<()> {
             ensure!(node.remove_state()? == 1);
             local_state = read_local_state(node)?;
         }
-        // The sidecar is damaged instead of removed, so that the command also has to keep a copy of it.
+        // Damage the sidecar instead of removing it. The command then also has to save a copy of the damaged file.
         let intact = fs::read(sidecar(node))?;
         let used = sidecar_epochs(&intact)?;
         let damaged = SidecarDirFiles::from([("keys.json".to_owned(), intact[..intact.len() / 2].to_vec())]);
@@ -156,8 +159,8 @@ async fn an_interrupted_resync_succeeds_when_it_is_repeated() -> Result<()> {
     cluster.finish().await
 }
 
-/// Repeat the command and start the node. The node first runs alone, because the other members could reject its
-/// epochs.
+/// Repeat the command and start the node. At first, the other members stay stopped. They could reject a reused epoch,
+/// and then the test would not see the repeated nonces.
 async fn check_start_after_repeat(
     cluster: &Cluster,
     index: NodeIndex,

@@ -1,4 +1,4 @@
-//! Incomplete or modified backups, and directories into which nothing can be restored.
+//! Tests incomplete or modified backups, and invalid target directories for a restore.
 //!
 //! Every case is rejected with its own error name and exit code, in text and in JSON. The backup is not
 //! changed, and nothing except a lock file is created in the target directory.
@@ -24,13 +24,13 @@ fn flip_bit(file: &Path, at: usize) -> Result<()> {
     Ok(fs::write(file, bytes)?)
 }
 
-/// Remove the last two bytes. The last byte of a JSON file is only a newline.
+/// Remove the last two bytes. Removing one byte would only remove the final newline of a JSON file.
 fn truncate(file: &Path) -> Result<()> {
     let len = fs::metadata(file)?.len();
     Ok(fs::File::options().write(true).open(file)?.set_len(len - 2)?)
 }
 
-/// Replace a file of a backup with that of another backup, and update the checksums.
+/// Replace a file of a backup with the same file of another backup, and update the checksums.
 fn replace(file: &str, from: &Path, into: &Path) -> Result<()> {
     fs::copy(from.join(file), into.join(file))?;
     let mut ours = manifest(into)?;
@@ -38,7 +38,6 @@ fn replace(file: &str, from: &Path, into: &Path) -> Result<()> {
     Ok(fs::write(into.join("MANIFEST.json"), ours.text()?)?)
 }
 
-/// The content of all files in a directory.
 fn files(dir: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
     let mut found = BTreeMap::new();
     if dir.exists() {
@@ -62,7 +61,7 @@ async fn check_text_error(line: &str, status: i32, code: &str) -> Result<()> {
     Ok(())
 }
 
-/// Check that all commands that read a backup reject it.
+/// Check that every command that reads backups rejects this backup.
 async fn check_rejected(dir: &Path, kek: &Path, (name, code): (&str, &str)) -> Result<()> {
     let (before, target) = (files(dir)?, dir.with_extension("target"));
     let verify = format!("backup verify {}", dir.display());
@@ -86,7 +85,7 @@ struct Backups {
     foreign: PathBuf,
 }
 
-/// Create backups from before and after a rotation, and a backup of another cluster.
+/// Create one backup before a rotation, one after the rotation, and one of another cluster.
 async fn create_backups() -> Result<(Backups, Cluster)> {
     let cluster = ClusterConfig::new("spoiled").nodes(1).encrypted().start().await?;
     let client = cluster.nodes()[0].client();

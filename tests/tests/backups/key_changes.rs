@@ -1,8 +1,9 @@
 //! Key changes during a backup.
 //!
-//! A snapshot contains the DEKs that existed when it began. While the snapshot is written, plaintext rows and rows that
-//! use a closed DEK are encrypted with the DEK that was active when the snapshot began. If a newer DEK were used, these
-//! rows could not be decrypted after a restore.
+//! A snapshot contains the DEKs that existed when it began. While a node writes the snapshot, it encrypts plaintext
+//! rows and re-encrypts rows whose DEK is closed (no longer allowed for encryption). The node must use the DEK that was
+//! active when the snapshot began. A newer DEK is not in the snapshot, so a restored cluster could not decrypt the
+//! rows.
 
 use anyhow::{Context, Result, ensure};
 use elastickv_proto::DekPurpose;
@@ -13,7 +14,7 @@ use elastickv_tests::wait::TIMEOUT;
 use crate::lifecycle::{SourceCluster, create, write};
 use crate::restored::RestoredCluster;
 
-/// The failpoint at which the state of a snapshot is fixed, and no row is written yet.
+/// At this failpoint, the content of a snapshot is fixed, but no row is written yet.
 const SNAPSHOT_BEGUN: &str = "snapshot-begun";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -24,7 +25,7 @@ async fn a_backup_contains_the_keys_of_all_its_rows() -> Result<()> {
     // The first DEKs are created, and the encryption of rows is enabled.
     let cutover = async { Ok(source.client.enable_storage().await.map(drop)?) };
     check_backup_during(&source, "cutover", cutover).await.context("during the cutover")?;
-    // The DEK of all rows is replaced and closed.
+    // Replace and close the DEK that encrypts all rows.
     let closing = async {
         source.client.rotate(DekPurpose::Storage).await?;
         source.retire("", 3).await

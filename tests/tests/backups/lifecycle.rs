@@ -1,10 +1,10 @@
 //! Backups at every stage of a cluster's life, restored next to the original cluster.
 //!
-//! One cluster goes from plaintext to retired keys. At each stage a backup is created, also in the middle of changes
-//! that need several log entries. Each backup is verified with the KEK and restored. The restored cluster must return
-//! the same data, encrypt with its own DEKs, and accept writes. The nonces of all clusters are checked together at the
-//! end. If the log was encrypted at the time of the backup, the restored cluster must not store any new data as
-//! plaintext.
+//! One cluster goes through all stages, from plaintext to retired keys. The test creates a backup at each stage. It
+//! also creates backups in the middle of changes that need several log entries. Each backup is verified with the KEK
+//! and restored. The restored cluster must return the same data, encrypt with its own DEKs, and accept writes. The
+//! nonces of all clusters are checked together at the end. If the original cluster had an encrypted log, the restored
+//! cluster must not store any new data as plaintext.
 //!
 //! `ELASTICKV_SCALE=full` restores all backups. By default, only the backups that differ most from each other are
 //! restored.
@@ -30,7 +30,6 @@ use crate::restored::RestoredCluster;
 
 const KEYS: usize = 40;
 
-/// The stages at which a backup is created.
 #[derive(Clone, Copy, PartialEq, PartialOrd, Debug)]
 enum Stage {
     Clear,
@@ -62,14 +61,12 @@ struct StageBackup {
     content: Vec<(Bytes, Bytes)>,
 }
 
-/// The cluster that is backed up.
 pub struct SourceCluster {
     pub cluster: Cluster,
     pub client: Client,
 }
 
 impl SourceCluster {
-    /// Take the cluster through all stages.
     async fn create_all_backups(&self) -> Result<Vec<StageBackup>> {
         let client = &self.client;
         let mut backups = vec![self.create_backup(Clear).await?];
@@ -94,7 +91,7 @@ impl SourceCluster {
         self.encryption("rewrite resume", 0).await?;
         self.encryption("rewrite status --watch --deadline 120s", 0).await?;
         backups.push(self.create_backup(Rewritten).await?);
-        // The key is closed but not retired, because some rows are still encrypted with it.
+        // Rotate, and try to retire the old key. Some rows still need the key, so it is closed but not retired.
         client.rotate(DekPurpose::Storage).await?;
         self.retire("", 3).await?;
         backups.push(self.create_backup(Closed).await?);
@@ -139,7 +136,7 @@ impl SourceCluster {
         admin_on_cluster(&self.cluster, &format!("encryption {line}")).await?.expect_status(status).map(drop)
     }
 
-    /// Retire the storage key that was replaced last.
+    /// Retire the most recently replaced storage key.
     pub async fn retire(&self, flags: &str, status: i32) -> Result<()> {
         let replaced = |state: v1::KeyState| matches!(state, v1::KeyState::Retiring | v1::KeyState::Closed);
         let keys = self.client.encryption_status().await?.keys;
@@ -205,8 +202,8 @@ async fn a_backup_of_any_stage_is_restored_into_a_cluster_with_its_own_keys() ->
     source.cluster.finish().await
 }
 
-/// Check that the restored cluster has the same data, that both clusters accept writes, and that they have no
-/// DEK in common.
+/// Check that the restored cluster has the same data as the source cluster. Both clusters must accept writes, and they
+/// must not share a DEK.
 async fn check_restored(source: &SourceCluster, backup: &StageBackup) -> Result<()> {
     let StageBackup { stage, dir, content } = backup;
     let restored = RestoredCluster::of(&source.cluster, dir, &format!("restored-{stage:?}")).await?;

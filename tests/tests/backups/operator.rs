@@ -30,7 +30,7 @@ impl AdminCommandResult {
     }
 }
 
-/// Prepare a command without the address of a cluster.
+/// Prepare a command that has no cluster address.
 pub fn command(line: &str) -> Result<Command> {
     let mut command = Command::new(workspace::admin()?);
     command.env_remove("ELASTICKV_ENDPOINT").args(line.split_whitespace()).stdin(Stdio::null());

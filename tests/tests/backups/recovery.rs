@@ -1,8 +1,9 @@
-//! A cluster loses two of its three disks, and a new cluster is created from the third.
+//! A cluster loses two of its three disks, and a new cluster is created from the third disk.
 //!
-//! The survivor has acknowledged some writes but has not applied them. All of these writes must be recovered. Several
-//! new clusters are created from the survivor and from a lagging member. These clusters must reject each other's
-//! members. The nonces are checked with identical salts, so that only epochs distinguish them.
+//! The surviving member has acknowledged some writes but has not applied them. All of these writes must be recovered.
+//! The test creates several new clusters, some from the survivor and some from a lagging member. These clusters must
+//! reject each other's members. The test makes the random salt of all nonces identical, so that a reused epoch causes
+//! repeated nonces.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -32,12 +33,13 @@ struct SurvivingMembers {
     survivor: NodeIndex,
     lagging: NodeIndex,
     content: Vec<(Bytes, Bytes)>,
-    /// The survivor's data directory before its last start. Only exists in a cluster with keys.
+    /// A copy of the survivor's data directory from before its last start. The copy exists only if the cluster has
+    /// keys.
     earlier_copy: PathBuf,
 }
 
-/// Write data that only the leader and one follower receive, and kill these two nodes. In a cluster with keys, the
-/// follower cannot unwrap the keys, so it acknowledges entries but does not apply them.
+/// Write data that only the leader and one follower receive, and kill these two nodes. If `with_keys` is set, the
+/// follower is unable to unwrap its keys. So the follower acknowledges entries but does not apply them.
 async fn lose_a_majority(cluster: &Cluster, prefix: &str, with_keys: bool) -> Result<SurvivingMembers> {
     let leader = cluster.settle(TIMEOUT).await?;
     let [survivor, lagging] = cluster.others(leader)[..] else { anyhow::bail!("expected three nodes") };
@@ -93,7 +95,7 @@ async fn a_lost_majority_is_recovered_from_one_member() -> Result<()> {
     recovered.check_content(&members.content).await.context("plaintext data")?;
     recovered.stop().await?;
 
-    // The old members are unchanged and can continue as the old cluster.
+    // The recovery has not changed the old members, so they can continue as the old cluster.
     cluster.start_all()?;
     let leader = cluster.node(cluster.settle(TIMEOUT).await?).client();
     ensure!(leader.scan_all(Linearizable).await? == members.content);
@@ -101,7 +103,7 @@ async fn a_lost_majority_is_recovered_from_one_member() -> Result<()> {
     leader.enable_raft().await?;
     let old_keys = key_ids(&leader, |_| true).await?;
     let members = lose_a_majority(&cluster, "sealed", true).await?;
-    // The command itself must choose the more advanced member.
+    // The command must choose the member with the most recent data by itself.
     let (recovered, report) =
         recover(&cluster, &[members.lagging, members.survivor], "r1", "of-sealed").await?;
     let best = &report["data"]["survivors"][0];
@@ -119,8 +121,8 @@ async fn a_lost_majority_is_recovered_from_one_member() -> Result<()> {
     cluster.finish().await
 }
 
-/// Check that two recovered clusters with the same name reject each other's nodes and the nodes of the lost
-/// cluster.
+/// Check that two recovered clusters with the same name reject each other's nodes. They must also reject the nodes of
+/// the lost cluster.
 async fn check_foreign_nodes(
     cluster: &Cluster,
     members: &SurvivingMembers,
@@ -163,8 +165,8 @@ async fn check_repeated_recoveries(cluster: &Cluster, survivor: NodeIndex) -> Re
     Ok(())
 }
 
-/// Check that recovery rejects a member whose log is current, but whose other files are older than its last start. A
-/// recovery from this member would reuse the epochs of that start.
+/// Check that recovery rejects a member with inconsistent files. The member's log is current, but its other files are
+/// old copies. These copies do not record the epochs of the member's last run, so a recovery would reuse those epochs.
 async fn check_reused_epochs(cluster: &Cluster, members: &SurvivingMembers) -> Result<()> {
     let log = Path::new("groups/1/log");
     fs::remove_dir_all(members.earlier_copy.join(log))?;

@@ -23,7 +23,6 @@ pub struct RestoredCluster {
     pub client: Client,
 }
 
-/// The command line of `backup restore`.
 pub fn restore_line(backup: &Path, data_dir: &Path, address: SocketAddr, kek: Option<&Path>) -> String {
     let kek = kek.map(|kek| format!(" --kek {}", kek::uri(kek))).unwrap_or_default();
     let node = format!("--node-name r1 --cluster-name restored --address {address}");
@@ -31,8 +30,8 @@ pub fn restore_line(backup: &Path, data_dir: &Path, address: SocketAddr, kek: Op
 }
 
 impl RestoredCluster {
-    /// Restore a backup, start the node, and wait until it serves. Its nonces are checked together with those
-    /// of the original cluster.
+    /// Restore a backup, start the node, and wait until it serves requests. The node's nonces are checked together with
+    /// the nonces of the original cluster.
     pub async fn of(cluster: &Cluster, backup: &Path, label: &str) -> Result<Self> {
         let restored = Self::prepare(cluster, "r1", label)?;
         let line = restore_line(backup, &restored.data_dir, restored.address, Some(&cluster.kek_file()));
@@ -62,7 +61,6 @@ impl RestoredCluster {
         Ok(Self { data_dir, address, process, client: Client::new(&address.to_string())? })
     }
 
-    /// Start the node, and wait until it serves.
     pub async fn start(&self) -> Result<()> {
         self.process.start()?;
         wait::until("the restored node to serve", TIMEOUT, || async {

@@ -1,9 +1,11 @@
 //! Recreate a lost or damaged sidecar, from the node's own store or from the leader.
 //!
-//! All salts in these clusters are identical, so that only epochs distinguish nonces. All nonces are checked at the
-//! end. In some cases, before the sidecar is lost, the node starts several times without the other members, and without
-//! its store. Each time, it encrypts all rows of its log again, in an epoch that no other member knows of. After the
-//! repair, the node encrypts these rows once more, before another member could reject its epochs.
+//! A nonce contains a random salt and an epoch, which counts the node's starts. These tests make all salts identical,
+//! so that a reused epoch causes repeated nonces. Each test checks all nonces at its end.
+//!
+//! Some cases make the node use epochs that no other member knows. These cases delete the node's store and start the
+//! node alone, several times. Each time, the node encrypts all rows of its log again, in a new epoch. Then the sidecar
+//! is lost and repaired. The node encrypts the rows once more, before another member can reject its epochs.
 
 use std::fs;
 use std::path::PathBuf;
@@ -26,14 +28,15 @@ use crate::operator::{AdminCommandResult, admin, admin_on_cluster};
 
 const KEYS: usize = 20;
 const ISOLATED_STARTS: usize = 3;
-/// A node replays only entries that it knows to be committed. The last entries may be missing.
+/// The minimum number of replayed entries. A node may skip the last entries, because it does not know yet that they are
+/// committed.
 const MIN_REPLAYED: usize = KEYS / 2;
 
 pub fn sidecar(node: &Node) -> PathBuf {
     node.data_dir.join("encryption/keys.json")
 }
 
-/// An encrypted cluster with identical salts, and the follower whose sidecar will be lost.
+/// Returns an encrypted cluster with identical salts, and the follower that will lose its sidecar.
 pub async fn encrypted_cluster(label: &str) -> Result<(Cluster, NodeIndex)> {
     let config = ClusterConfig::new(label).encrypted().setting("testing-without", "fresh-salts-and-members");
     let cluster = config.start().await?;
@@ -72,14 +75,13 @@ pub async fn wait_until_complete(node: &Node, rounds: usize) -> Result<()> {
     Ok(())
 }
 
-/// The number of nonces that a node has used.
 fn count_nonces(cluster: &Cluster, node: &Node) -> usize {
     let file = cluster.scratch().join(&node.name).with_extension(nonces::SUFFIX);
     fs::metadata(file).map_or(0, |metadata| metadata.len() as usize / 16)
 }
 
-/// Start a node without its store while all other members are stopped. It encrypts the rows of its log again,
-/// in an epoch that no other member knows of.
+/// Start a node without its store while all other members are stopped. The node encrypts the rows of its log again, in
+/// an epoch that no other member knows.
 async fn replay_alone(cluster: &Cluster, index: NodeIndex) -> Result<()> {
     let node = cluster.node(index);
     node.remove_state()?;
@@ -97,7 +99,7 @@ async fn replay_alone(cluster: &Cluster, index: NodeIndex) -> Result<()> {
     .await
 }
 
-/// Stop all other members, let the node replay its log, and then restart these members.
+/// Stop all other members, let the node replay its log, and then restart the other members.
 pub async fn start_alone_first(cluster: &Cluster, index: NodeIndex) -> Result<()> {
     let others = cluster.others(index);
     ensure!(cluster.kill(&others)? == others.len());
@@ -142,9 +144,9 @@ fn epochs(report: &Value) -> Vec<u64> {
 enum SidecarLoss {
     Deleted,
     Damaged,
-    /// Replaced by an old copy.
+    /// The sidecar is replaced by an old copy.
     Outdated,
-    /// Store and snapshots are lost as well.
+    /// The sidecar, the store and the snapshots are deleted.
     DeletedWithStore,
 }
 
@@ -224,9 +226,9 @@ async fn a_lost_or_damaged_sidecar_can_be_recreated() -> Result<()> {
     cluster.finish().await
 }
 
-/// Sidecar and store are lost, and the remaining snapshot is older than the current keys. The node gets the keys back
-/// when it replays the log. But only the registry of writers and the other members know which epochs the node has used
-/// with these keys.
+/// The sidecar and the store are lost, and the remaining snapshot is older than the current keys. The node gets the
+/// keys back when it replays the log. It must also find out which epochs it has used with these keys. The node must get
+/// these epochs from the registry of writers or from the other members.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recreated_sidecar_supports_keys_newer_than_the_last_snapshot() -> Result<()> {
     let (cluster, index) = encrypted_cluster("resync-older-table").await?;
@@ -259,8 +261,8 @@ async fn a_recreated_sidecar_supports_keys_newer_than_the_last_snapshot() -> Res
     cluster.finish().await
 }
 
-/// Control: the sidecar is lost, and the new one gets the epochs of the leader. The leader has started fewer times than
-/// this node, so nonces must repeat.
+/// Control run: the node loses its sidecar, and the new sidecar gets the epochs of the leader. The leader's epochs are
+/// lower, so the node has already used them. The test must therefore find repeated nonces.
 #[tokio::test(flavor = "multi_thread")]
 async fn control_copying_the_epochs_of_the_leader_repeats_nonces() -> Result<()> {
     let (cluster, index) = encrypted_cluster("copied-epochs").await?;

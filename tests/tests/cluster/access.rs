@@ -1,4 +1,4 @@
-//! Access control: certificates, tokens and roles, also when they are replaced while the server runs.
+//! Tests access control with certificates, tokens and roles, including changes while the server runs.
 
 mod certificate_rotation;
 mod credentials;

@@ -39,12 +39,12 @@ pub async fn expect(cluster: &Cluster, line: &str, exit: i32, error: &str) -> Re
     Ok(document)
 }
 
-/// The elements of a JSON array. Any other value has none.
+/// Returns the elements of a JSON array. For any other JSON value, returns an empty slice.
 pub fn list(value: &Value) -> &[Value] {
     value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
-/// The content of a JSON string. Any other value is empty.
+/// Returns the content of a JSON string. For any other JSON value, returns an empty string.
 pub fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }

@@ -56,7 +56,7 @@ pub fn pid(id: Option<u32>) -> Result<Pid> {
     id.and_then(|id| Pid::from_raw(id.try_into().ok()?)).context("the process is not running")
 }
 
-/// From the next start on, a shell runs this command and then becomes the server.
+/// Make a shell run `command` before each future start of the server. The shell then executes the server.
 pub fn run_before_server(process: &Process, command: &str) {
     process.change(|config| {
         let script = format!(r#"{command}; exec "$0" "$@""#);

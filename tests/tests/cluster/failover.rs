@@ -1,7 +1,7 @@
 //! If the leader fails in any way, writes succeed again within two election timeouts.
 //!
-//! The most difficult case is a leader that can send but not receive. This leader cannot commit anything. But the
-//! other nodes start no election as long as they get its messages.
+//! The most difficult case is a leader that can send but not receive. This leader cannot commit anything. But the other
+//! nodes still receive its messages, so they do not start an election.
 
 use std::time::{Duration, Instant};
 
@@ -86,7 +86,7 @@ async fn measure_failover(cluster: &Cluster, failure: LeaderFailure) -> Result<D
     let clients: Vec<_> = cluster.nodes().iter().map(|node| node.client()).collect();
     join_all(clients.iter().map(write_until_acknowledged)).await;
 
-    // The old leader cannot commit these writes, and keeps sending them.
+    // The old leader cannot commit these writes, and keeps sending them to the followers.
     let leader_client = cluster.node(leader).client();
     let pending = tokio::spawn(async move {
         loop {
@@ -107,7 +107,6 @@ async fn measure_failover(cluster: &Cluster, failure: LeaderFailure) -> Result<D
     Ok(took)
 }
 
-/// Retry a write until it is acknowledged.
 async fn write_until_acknowledged(client: &Client) {
     while !put(client).await {
         tokio::time::sleep(Duration::from_millis(5)).await;

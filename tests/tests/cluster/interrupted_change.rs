@@ -1,5 +1,5 @@
-//! A change of the voters consists of two log entries. The change must be completed even if the client or the
-//! leader is gone after the first entry.
+//! Changing the set of voters takes two log entries. The cluster must complete the change even if the client or the
+//! leader fails after the first entry.
 
 use std::time::Duration;
 
@@ -33,8 +33,8 @@ async fn a_membership_change_is_completed_by_the_next_leader() -> Result<()> {
 }
 
 /// Request the removal of one follower while the other follower is disconnected. Normally, the leader rejects such a
-/// removal, but this test disables that check. The first of the two entries is appended but cannot be committed. Then
-/// the client gives up.
+/// removal, but this test disables that check. The first of the two log entries is appended but cannot be committed.
+/// Then the client gives up.
 async fn start_removal(name: &str) -> Result<(Cluster, NodeIndex, NodeIndex, NodeIndex)> {
     let config = ClusterConfig::new(name).with_links();
     let cluster = config.setting("testing-without", "reconfiguration-check").start().await?;
@@ -52,8 +52,8 @@ async fn start_removal(name: &str) -> Result<(Cluster, NodeIndex, NodeIndex, Nod
     Ok((cluster, leader, removed, remaining))
 }
 
-/// Check that two other changes are rejected while the first one is pending. Otherwise, two disjoint
-/// majorities could exist.
+/// Check that two other changes are rejected while the first change is pending. Concurrent changes could create two
+/// majorities that have no member in common.
 async fn check_changes_rejected(cluster: &Cluster, leader: NodeIndex, remaining: NodeIndex) -> Result<()> {
     let client = cluster.node(leader).client();
     let before = client.configuration().await?;
@@ -83,7 +83,6 @@ async fn check_finished(cluster: &Cluster, members: &[NodeIndex], removed: NodeI
         Ok(())
     })
     .await?;
-    // Now, another change must be possible.
     cluster.transfer_leadership_among(members, members[1], TIMEOUT).await?;
     cluster.remove(members, members[0]).await
 }

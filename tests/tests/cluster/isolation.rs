@@ -15,7 +15,7 @@ use elastickv_tests::wait::{self, TIMEOUT};
 
 use crate::common::{get, put, rejected};
 
-/// Long enough to avoid elections that are caused by a busy machine.
+/// This timeout is long enough to avoid unwanted elections on a busy machine.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Extra time for scheduling on a busy machine.
@@ -54,8 +54,8 @@ async fn a_leader_that_receives_no_messages_rejects_requests() -> Result<()> {
     cluster.finish().await
 }
 
-/// Request the data for a new sidecar with both RPCs that return it. An outdated response could contain
-/// epochs that have been used since.
+/// Request the data for a new sidecar, with both RPCs that return this data. An old leader must not answer. Its data
+/// may be outdated, and the caller could then reuse an epoch and repeat nonces.
 async fn sidecar_state_errors(client: &Client) -> Result<[Option<CallError>; 2]> {
     let facts =
         client.encryption_status().await?.facts.context("the status contains no facts about the node")?;
@@ -91,8 +91,8 @@ async fn partition_and_heal(label: &str, state: LinkState) -> Result<()> {
     cluster.finish().await
 }
 
-/// Send writes and reads until both are rejected. This must happen soon and with a typed error, and `status`
-/// and `/readyz` must also report the problem.
+/// Send writes and reads until the leader rejects both. The leader must reject them soon and with a specific error.
+/// `status` and `/readyz` must also report the problem.
 async fn check_rejects_within_two_timeouts(cluster: &Cluster, leader: NodeIndex) -> Result<()> {
     let partitioned_at = Instant::now();
     let node = cluster.node(leader);
@@ -117,7 +117,7 @@ async fn check_rejects_within_two_timeouts(cluster: &Cluster, leader: NodeIndex)
     Ok(())
 }
 
-/// Check for several election timeouts that leader and term do not change.
+/// Check that the leader and the term stay the same for several election timeouts.
 async fn check_leader_unchanged(cluster: &Cluster, leader: NodeIndex, term: u64) -> Result<()> {
     let name = &cluster.node(leader).name;
     let started_at = Instant::now();
@@ -136,7 +136,7 @@ async fn check_leader_unchanged(cluster: &Cluster, leader: NodeIndex, term: u64)
     Ok(())
 }
 
-/// A disconnected leader must not report keys that the new leader may have replaced.
+/// A disconnected leader must not report its keys, because the new leader may have replaced them.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deposed_leader_reports_no_keys() -> Result<()> {
     let config = ClusterConfig::new("old-keys").encrypted().with_links();

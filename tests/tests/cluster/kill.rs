@@ -1,10 +1,10 @@
-//! Acknowledged writes survive SIGKILL of any nodes, even of all.
+//! Acknowledged writes must survive when some or all nodes are killed with SIGKILL.
 //!
-//! The operating system keeps everything that a killed process has written, so a kill does not show whether a
-//! server syncs its files. In two further runs, the servers therefore use a file layer that drops all
-//! unsynced data when they are killed. The store does not use this layer, so the stores of killed nodes are
-//! deleted. All data must be recovered from logs and snapshots. In the control run, syncing has no effect,
-//! and data must be lost.
+//! The operating system keeps everything that a killed process has written. So a kill alone does not show whether a
+//! server syncs its files. Two more runs therefore use a file layer that drops all unsynced data when a server is
+//! killed. This layer does not cover the store, so the test simulates the loss by deleting the stores of killed nodes.
+//! The nodes must recover all data from their logs and snapshots. One of the two runs is a control run: syncing has no
+//! effect, and the test must detect lost data.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -19,7 +19,7 @@ use elastickv_tests::{scale, test_slots};
 
 const WRITERS: usize = 32;
 
-/// Acknowledged writes between two kills: 20,000 in fifty rounds.
+/// Acknowledged writes between two kills. Fifty rounds have 20,000 writes in total.
 const WRITES_BETWEEN_KILLS: u64 = 400;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -35,8 +35,8 @@ async fn acknowledged_writes_survive_the_loss_of_unsynced_data() -> Result<()> {
     check_no_loss(config, kills(scale::pick(12, 50), Victims::Some, true)).await
 }
 
-/// Shows that the previous test can detect a loss: without syncs, data must be lost. All nodes are killed,
-/// because the other nodes would reject a single node that lost its identity.
+/// Shows that the previous test can detect lost data. Without syncs, data must be lost. The test kills all nodes,
+/// because a single killed node could lose its identity file. The other nodes would then reject that node.
 #[tokio::test(flavor = "multi_thread")]
 async fn control_without_syncs_acknowledged_writes_are_lost() -> Result<()> {
     let _slot = test_slots::acquire().await?;
@@ -102,7 +102,7 @@ fn start_writers(cluster: &Cluster) -> Result<WorkloadWriters> {
 
 /// Check that all replicas are identical, and compare the data with the responses that the writers got.
 async fn compare(cluster: &Cluster, history: &WriteHistory) -> Result<WriteFindings> {
-    // One more write, so that all entries from before the kills are either committed or discarded.
+    // After one more write, all entries from before the kills are either committed or discarded.
     let leader = cluster.settle(TIMEOUT).await?;
     let last = cluster.node(leader).client().put("end".into(), Bytes::new(), Bytes::new()).await;
     last.context("the cluster accepts no writes after the kills")?;

@@ -20,13 +20,11 @@ use crate::common::{follower, put, rejected};
 /// The number of pairs that `kv export` reads with one call.
 const EXPORT_PAGE: usize = 1000;
 
-/// `elastickv-admin` with the address of one node.
 struct Admin {
     endpoint: String,
 }
 
 impl Admin {
-    /// Use a follower.
     async fn of(cluster: &Cluster) -> Result<Self> {
         Ok(Self { endpoint: follower(cluster).await?.address.to_string() })
     }
@@ -101,7 +99,6 @@ async fn check_single_keys(admin: &Admin) -> Result<()> {
     let told = admin.json(0, &["kv", "history", "k", "--limit", "2", "--from", &second], "").await?;
     ensure!(list(&told["data"]["versions"]).len() == 2, "{told}");
 
-    // Repeat a write with the same operation id.
     let id = Uuid::now_v7().to_string();
     let line = ["kv", "put", "once", "1", "--op-id", &id];
     let one = admin.json(0, &line, "").await?;
@@ -167,7 +164,7 @@ async fn interrupted_exports_and_imports_can_be_resumed() -> Result<()> {
     ensure!(told["data"]["pairs"] == "1801", "expired values must not be exported: {told}");
     let whole = std::fs::read(&file)?;
 
-    // A truncated export continues at its original timestamp and ignores newer writes.
+    // An export with a truncated file resumes at its original timestamp, so the result omits newer writes.
     admin.put("user/9999", "later").await?;
     std::fs::write(&file, &whole[..whole.len() / 3])?;
     let told = admin.json(3, &export, "").await?;
@@ -186,7 +183,6 @@ async fn interrupted_exports_and_imports_can_be_resumed() -> Result<()> {
     ensure!(told["data"]["deleted"] == "1803", "expired values must be deleted as well: {told}");
     ensure!(admin.get("other").await?.as_deref() == Some("stays"));
 
-    // Import an incomplete file first.
     std::fs::write(&file, &whole[..whole.len() / 2])?;
     let import = ["kv", "import", "--file", &path];
     let told = admin.json(7, &import, "").await?;
@@ -247,7 +243,7 @@ async fn the_timestamp_of_a_slow_export_remains_readable() -> Result<()> {
     let mut export = admin.spawn(&["kv", "export", "--prefix", "big/"])?;
     let mut output = BufReader::new(export.stdout.take().context("no pipe")?).lines();
     let mut lines = Vec::new();
-    // Reading everything takes twice as long as the retention.
+    // Reading the whole export takes twice as long as the retention period of old versions.
     let read_slowly = async {
         while let Some(line) = output.next_line().await? {
             lines.push(line);

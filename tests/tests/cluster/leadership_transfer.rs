@@ -16,12 +16,12 @@ async fn each_leadership_transfer_needs_one_election() -> Result<()> {
     for round in 1..=TRANSFERS {
         let others = cluster.others(leader);
         let successor = others[round as usize % others.len()];
-        // The successor needs the complete log, and this write is still being replicated.
+        // Write just before the transfer, so that the successor may not have the complete log yet.
         put(&cluster.node(leader).client(), &format!("k{round}"), "v").await?;
         let name = cluster.node(successor).name.clone();
         let response = cluster.node(leader).client().transfer_leadership(&name).await?;
         ensure!(response.leader_id == name, "{} leads instead of {name}", response.leader_id);
-        // The successor may report its leadership a moment later than the old leader.
+        // The old leader may report the transfer slightly before the successor reports that it is the leader.
         let check_leadership = async || {
             let status = cluster.node(successor).client().status().await?;
             ensure!(status.leader_id == name, "{name} follows {:?}", status.leader_id);

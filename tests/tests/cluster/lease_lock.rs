@@ -12,10 +12,11 @@ use tokio::process::Command;
 
 use crate::admin::endpoints;
 
-/// Increments a counter with separate calls for the read and the write, so that only the lock protects it.
+/// This script increments a counter. The read and the write are separate calls, so only the lock protects the counter.
 ///
-/// With an argument, it first sends this signal to its `kv lock`, which then cannot renew the lease. After the
-/// read, it lets another client take the lock and increment the counter. Then it tries its own, stale write.
+/// The optional argument is a signal. The script first sends this signal to its parent, `kv lock`, which then cannot
+/// renew the lease. After the script has read the counter, it lets another client take the lock and increment the
+/// counter. Then the script tries to write its own outdated value.
 const INCREMENT: &str = r#"
 trap '' TERM
 [ -z "$1" ] || kill "-$1" $PPID
@@ -50,7 +51,8 @@ async fn fifty_clients_lose_no_update_although_holders_are_paused_and_killed() -
     let (counter, ()) = tokio::try_join!(compete(&cluster, &signals, "on"), kill_leader)?;
     let results = results(&cluster);
     let count = |wanted: &str| results.iter().filter(|result| *result == wanted).count();
-    // Exit status 3 is a failed check. If the first attempt was lost with the leader, it is reported as 13.
+    // Exit status 3 means that the fencing token was outdated. The status can also be 13, if the leader was killed
+    // during the first attempt of the write.
     let counts = [count("healthy 0"), count("STOP 3") + count("STOP 13"), count("KILL 3") + count("KILL 13")];
     ensure!(counts == [CLIENTS, 3, 3] && counter == CLIENTS, "counter {counter}, {results:?}");
     cluster.finish().await
@@ -65,7 +67,7 @@ async fn control_without_the_fencing_token_a_paused_holder_overwrites_an_update(
     cluster.finish().await
 }
 
-/// Starts a client for each entry, and waits for all of them. Returns the final value of the counter.
+/// Starts one client for each entry of `signals`, and waits for all clients. Returns the final value of the counter.
 async fn compete(cluster: &Cluster, signals: &[Option<&str>], fencing: &str) -> Result<usize> {
     let leader = async || Ok::<_, anyhow::Error>(cluster.node(cluster.leader(TIMEOUT).await?).client());
     leader().await?.put("counter".into(), "0".into(), Default::default()).await?;
@@ -91,7 +93,7 @@ async fn compete(cluster: &Cluster, signals: &[Option<&str>], fencing: &str) -> 
     Ok(std::str::from_utf8(&counter.context("no counter")?)?.parse()?)
 }
 
-/// The kind of each client, and the exit status of its write.
+/// Returns one line per client, with the client's signal (or `healthy`) and the exit status of its write.
 fn results(cluster: &Cluster) -> Vec<String> {
     let text = fs::read_to_string(cluster.scratch().join("results")).unwrap_or_default();
     text.lines().map(str::to_owned).collect()

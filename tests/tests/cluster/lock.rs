@@ -15,9 +15,9 @@ use crate::common::{put, run_before_server};
 const WRITES: usize = 200;
 const POLL_INTERVAL: Duration = Duration::from_micros(100);
 
-/// The node starts with umask 000 on a data directory that all users can write to. The node must remove the access of
-/// other users. It must also hold the lock until its process has ended. If it released the lock earlier, the next
-/// process could start while threads of the old process still write.
+/// The node starts with umask 000, and all users can write to its data directory. The node must remove the permissions
+/// of other users. The node must also hold the directory lock until its process has ended. Otherwise, the next process
+/// could start while threads of the old process are still writing.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_data_directory_is_private_and_locked_until_the_process_has_ended() -> Result<()> {
     let config = ClusterConfig::new("lock").nodes(1).encrypted().setting("snapshot-entries", WRITES / 2);

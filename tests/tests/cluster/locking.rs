@@ -1,5 +1,4 @@
-//! Two-phase transactions through followers, during restarts and with snapshots. Also tests scans by clients that
-//! do not use paging.
+//! Tests two-phase transactions through followers, during restarts and with snapshots. Also tests scans without paging.
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
@@ -14,7 +13,7 @@ use tonic_prost::ProstCodec;
 
 use crate::common::{follower, get, put, rejected, rejected_as};
 
-/// Longer than any test.
+/// Locks with this TTL do not expire during a test.
 const LONG_TTL_MS: u64 = 600_000;
 
 fn kv(key: &str, value: &str) -> pb::Kv {
@@ -123,7 +122,7 @@ async fn check_published_field_numbers(client: &Client) -> Result<()> {
     Ok(())
 }
 
-/// Conflicting writers and the leader remove expired locks.
+/// An expired lock is removed by the next write to its key. If there is no such write, the leader removes the lock.
 async fn check_expired_locks(cluster: &Cluster) -> Result<()> {
     let client = follower(cluster).await?.client();
     let start = begin(&client).await?;

@@ -1,4 +1,4 @@
-//! The log is also purged if it consists of few but large entries.
+//! A log with a few large entries must be purged too.
 
 use anyhow::{Result, ensure};
 use elastickv_tests::cluster::{ClusterConfig, control_group};

@@ -1,4 +1,4 @@
-//! Rejected membership changes have no effect, whichever node leads.
+//! A rejected membership change has no effect, regardless of which node is the leader.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ use tonic::Status;
 
 use crate::common::{put, rejected};
 
-/// More than the size of any disk. With this reserve, the store applies no entries.
+/// This storage reserve is larger than any disk. The disk therefore counts as full, and the node applies no entries.
 const UNLIMITED_RESERVE: &str = "--storage-reserve=1048576GiB";
-/// The exit status of a rejected start.
+/// The exit status of a server that refuses to start.
 const EXIT_START_REFUSED: i32 = 3;
-/// Longer than a leader needs to reject a change.
+/// A leader rejects a change in less than this time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Ask one node to add another. The change is valid only for the membership with this index.
+/// Ask a node to add a learner. The change is valid only if the current membership has the given log index.
 async fn try_add_learner(
     cluster: &Cluster,
     via: NodeIndex,
@@ -58,8 +58,8 @@ async fn a_rejected_membership_change_has_no_effect_on_the_new_node() -> Result<
     cluster.finish().await
 }
 
-/// Check that a founding member whose disk was lost refuses to start. Its arguments still contain the flag
-/// that created the cluster.
+/// Check that a founding member refuses to start after it has lost its disk. The member's arguments still contain the
+/// flag that created the cluster.
 async fn check_no_second_cluster(cluster: &Cluster, founder: NodeIndex) -> Result<()> {
     let node = cluster.node(founder);
     cluster.kill(&[founder])?;
@@ -81,8 +81,8 @@ async fn check_no_second_cluster(cluster: &Cluster, founder: NodeIndex) -> Resul
     Ok(())
 }
 
-/// The names of removed members are part of the applied state. A new leader may have a removal in its log, and
-/// therefore in its list of members, without having applied the removal yet.
+/// A member leaves the list of members as soon as its removal is in the log. But its name is recorded as removed only
+/// when the entry is applied. Between these two moments, a new leader could mistake the removed member for a new node.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lagging_leader_does_not_admit_a_removed_node_again() -> Result<()> {
     let mut cluster = ClusterConfig::new("lagging-leader").start().await?;
@@ -128,8 +128,8 @@ async fn a_lagging_leader_does_not_admit_a_removed_node_again() -> Result<()> {
     cluster.finish().await
 }
 
-/// If one of three voters is down, check that only this voter can be removed. The other two are both needed for a
-/// majority.
+/// One of three voters is down. Check that only the stopped voter can be removed, because a majority needs both running
+/// voters.
 async fn check_removal_keeps_majority(
     cluster: &Cluster,
     voters: &[NodeIndex],
@@ -142,7 +142,7 @@ async fn check_removal_keeps_majority(
         let id = cluster.node(needed).name.clone();
         let mut admin = cluster.node(first).client().raft_admin();
         let removing = admin.remove_server(RaftAdminRemoveServerRequest { id, previous_index: 0 });
-        // An accepted removal would get no response, because it needs the stopped voter.
+        // If the leader accepted the removal, it would never respond, because the commit would need the stopped voter.
         rejected(
             timeout(RESPONSE_TIMEOUT, removing).await.context("the removal was accepted")?,
             "QuorumLoss",

@@ -1,4 +1,4 @@
-//! A large value whose transfer over a slow link takes longer than a heartbeat interval.
+//! Replicates a large value over a slow link. The transfer takes longer than a heartbeat interval.
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use elastickv_tests::links::LinkState;
 use elastickv_tests::test_slots;
 use elastickv_tests::wait::TIMEOUT;
 
-/// Bytes per second. The largest value takes more than three heartbeat intervals.
+/// Bytes per second. At this rate, the transfer of the largest value takes more than three heartbeat intervals.
 const RATE: u32 = 30_000_000;
 const LARGEST_VALUE: usize = 16 << 20;
 

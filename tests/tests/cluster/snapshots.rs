@@ -1,5 +1,5 @@
-//! Concurrent snapshot requests leave no gap: all entries that were purged from the log are part of the
-//! snapshot that is kept.
+//! Concurrent snapshot requests must not lose entries. The remaining snapshot must include every entry that was purged
+//! from the log.
 
 use anyhow::{Result, ensure};
 use elastickv_tests::cluster::{ClusterConfig, control_group};
@@ -9,7 +9,7 @@ use elastickv_tests::{large_data::LargeData, scale, test_slots};
 use futures_util::future::try_join_all;
 
 const CONCURRENT_REQUESTS: usize = 6;
-/// Enough data that requests arrive while a snapshot is being written.
+/// This amount makes a snapshot slow enough that new requests arrive while it is being written.
 const DATA_MIB: u64 = 4;
 
 #[tokio::test(flavor = "multi_thread")]

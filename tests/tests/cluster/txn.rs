@@ -20,7 +20,7 @@ async fn write(client: &Client, mutations: Vec<v1::Mutation>) -> CallResult<v1::
     client.commit(commit_request(mutations)).await
 }
 
-/// Read keys at a timestamp, or now if it is zero. A missing key has the value `-`.
+/// Read keys at `ts`, or at the current time if `ts` is zero. A missing key is returned as `-`.
 async fn read(client: &Client, ts: u64, keys: &[&str]) -> CallResult<Vec<Bytes>> {
     let keys = keys.iter().map(|key| Bytes::copy_from_slice(key.as_bytes())).collect();
     let results = client.read(ts, keys).await?.results.into_iter();
@@ -67,8 +67,8 @@ async fn write_skew_is_a_conflict(cluster: &Cluster) -> Result<()> {
     let (first, second) = (node.client(), cluster.node(cluster.leader(TIMEOUT).await?).client());
     write(&first, vec![put("a", "1"), put("b", "1")]).await?;
 
-    // Each transaction reads both keys and writes one of them. If only writes were compared, both transactions
-    // would commit.
+    // Each transaction reads both keys and writes one key. If the server checked only the written keys for conflicts,
+    // both transactions would commit.
     let (one, two) = (first.begin().await?, second.begin().await?);
     ensure!(read(&first, one, &["a", "b"]).await? == ["1", "1"]);
     ensure!(read(&second, two, &["a", "b", "c"]).await? == ["1", "1", "-"]);
@@ -85,7 +85,6 @@ async fn write_skew_is_a_conflict(cluster: &Cluster) -> Result<()> {
     ensure!(!error.message.contains("\"a\""), "{}", error.message);
     ensure!(read(&first, 0, &["a", "b"]).await? == ["0", "1"]);
 
-    // After a new read, the transaction commits.
     let again = second.begin().await?;
     second.commit(skewed(again, "b")).await?;
     Ok(())
@@ -275,7 +274,7 @@ async fn all_pages_of_a_scan_have_the_same_timestamp(client: &Client) -> Result<
         write(client, vec![delete("page/00-between"), delete("page/99")]).await?;
     }
 
-    // If not all values fit into a response, the response contains the first values.
+    // If the values do not all fit into one response, the response contains only the first values.
     let keys: Vec<Bytes> = (0..PAIRS).map(|number| format!("page/{number:02}").into()).collect();
     let partial = client.read(0, keys).await?;
     ensure!((1..PAIRS).contains(&partial.results.len()) && partial.results.iter().all(|result| result.found));
@@ -304,7 +303,7 @@ async fn requests_with_the_same_id_are_idempotent() -> Result<()> {
     }
     ensure!(read(&client, 0, &["k"]).await? == ["later"], "the repeated write took effect again");
 
-    // A repeated conditional write is recognized too, although its own effect has made the condition false.
+    // The first attempt has made the condition false. The server must still recognize the retry as a duplicate.
     let absent = Expected::Absent(v1::Absent {});
     let reserve_seat = v1::CommitRequest {
         request_id: request_id(),
@@ -423,7 +422,6 @@ async fn requests_beyond_a_limit_are_rejected_with_limit_and_value() -> Result<(
         rejected(client.commit(invalid).await, "BadTransaction")?;
     }
     ensure!(client.scan_all(Consistency::Linearizable).await?.is_empty(), "a rejected write took effect");
-    // Requests at the limit succeed.
     let started = std::time::Instant::now();
     let at_limit: Vec<_> = (0..10_000).map(|number| put(&format!("{number}"), "v")).collect();
     write(&client, at_limit).await?;

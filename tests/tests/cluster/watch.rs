@@ -26,8 +26,8 @@ const WRITERS: usize = 4;
 const CHANGES_PER_COMMIT: usize = 10;
 const MIB: u64 = 1 << 20;
 
-/// The stream of one client is broken by every kind of fault, and the client is restarted in between. A second
-/// client reads all changes afterwards, from nodes that have lost their index of recent changes.
+/// The test interrupts the stream of one client with every kind of fault, and restarts this client between faults.
+/// Afterwards, a second client reads all changes from nodes that have lost their index of recent changes.
 #[tokio::test(flavor = "multi_thread")]
 async fn each_change_is_printed_once_and_in_order_despite_faults() -> Result<()> {
     let _slot = test_slots::acquire().await?;
@@ -45,7 +45,6 @@ async fn each_change_is_printed_once_and_in_order_despite_faults() -> Result<()>
             write(&cluster, (round * commits..(round + 1) * commits).skip(writer).step_by(WRITERS))
         });
         let fault = async {
-            // The watcher is in the middle of this round's changes.
             wait_for_lines(&live, expected.len() + 1).await?;
             inject_fault(&cluster, round).await
         };
@@ -68,7 +67,8 @@ async fn each_change_is_printed_once_and_in_order_despite_faults() -> Result<()>
     cluster.finish().await
 }
 
-/// Kills each node in turn, so that the watcher's node is among them. Other rounds replace the leader.
+/// Some rounds kill a node. Each node is killed in turn, including the node that serves the watcher. The other rounds
+/// replace the leader.
 async fn inject_fault(cluster: &Cluster, round: usize) -> Result<()> {
     let leader = cluster.leader(TIMEOUT).await?;
     match round % 5 {
@@ -89,8 +89,8 @@ async fn inject_fault(cluster: &Cluster, round: usize) -> Result<()> {
     }
 }
 
-/// Commits these transactions, each until it is acknowledged. Returns the commit timestamp, the key and the
-/// expected line of each change.
+/// Commits the transactions, and retries each one until it is acknowledged. For each change, returns the commit
+/// timestamp, the key and the expected output line.
 async fn write(
     cluster: &Cluster,
     transactions: impl Iterator<Item = usize>,
@@ -128,7 +128,8 @@ fn mutation(key: &str, value: Option<String>) -> v1::Mutation {
     v1::Mutation { key: key.to_owned().into(), change: Some(change), ..Default::default() }
 }
 
-/// Starts `kv watch`, which appends to a file. It is given only one node, and finds the others itself.
+/// Starts `kv watch` and appends its output to a file. The command gets the address of one node and discovers the other
+/// nodes.
 fn start_watcher(cluster: &Cluster, after: u64, output: &Path) -> Result<Child> {
     let mut command = Command::new(workspace::admin()?);
     command.args(["kv", "watch", PREFIX, "--after", &after.to_string()]);
@@ -138,7 +139,7 @@ fn start_watcher(cluster: &Cluster, after: u64, output: &Path) -> Result<Child> 
     Ok(command.kill_on_drop(true).spawn()?)
 }
 
-/// Sends Ctrl-C to a watcher. Returns the timestamp after which it can be resumed.
+/// Sends Ctrl-C to a watcher. Returns the timestamp from which the watch can be resumed with `--after`.
 async fn interrupt(watcher: Child) -> Result<u64> {
     kill_process(pid(watcher.id())?, Signal::INT)?;
     let ended = watcher.wait_with_output().await?;
@@ -170,14 +171,14 @@ async fn stalled_readers_need_little_memory_and_miss_nothing() -> Result<()> {
     for number in 0..VALUES {
         client.put(format!("{number}").into(), vec![b'v'; VALUE_BYTES].into(), Bytes::new()).await?;
     }
-    // This fills the caches of the store.
+    // Fill the caches of the store before measuring the memory.
     read_changes(&mut watch_all(&client, began).await?, VALUES).await?;
     let before = node.process.resident_bytes()?;
     let mut stalled = Vec::new();
     for _ in 0..READERS {
         stalled.push(watch_all(&node.new_client()?, began).await?);
     }
-    // Meanwhile, the node could have read the values for all other streams, too.
+    // Give the node enough time to read the values for all stalled streams.
     for _ in 0..3 {
         read_changes(&mut watch_all(&client, began).await?, VALUES).await?;
     }
@@ -231,7 +232,8 @@ async fn a_watch_on_a_follower_ends_during_a_partition_and_resumes_across_a_snap
     ensure!(matches!(status.code(), tonic::Code::Unavailable | tonic::Code::FailedPrecondition), "{status}");
 
     let leader = cluster.node(cluster.leader_among(&cluster.others(follower), TIMEOUT).await?);
-    // A silent link would deliver the next entry when it is healed, and the follower would need no snapshot.
+    // Reset the connections instead of delaying their data. Delayed entries would arrive later, and the follower would
+    // not need a snapshot.
     cluster.links()?.set_between(&[follower], &cluster.others(follower), LinkState::Reset);
     put(&leader.client(), "in-snapshot", "1").await?;
     for other in cluster.others(follower) {

@@ -1,5 +1,5 @@
-//! A damaged snapshot is never installed, whether it was damaged on the sender's disk or on the receiver's. An I/O
-//! error late in the installation of the intact snapshot does not cost the receiver its data.
+//! A damaged snapshot is never installed. The damage can be on the sender's disk or on the receiver's disk. The test
+//! also causes an I/O error while the receiver installs an intact snapshot. The receiver must not lose data.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -51,9 +51,9 @@ async fn damaged_snapshots_are_neither_sent_nor_installed() -> Result<()> {
     cluster.finish().await
 }
 
-/// Start the node. When its store has switched to the snapshot, forbid it to open files. The removal of the old
-/// generation then fails. The snapshot must be kept, because the next start refuses a store that is ahead of both the
-/// log and the snapshot.
+/// Start the node, and wait until its store has switched to the snapshot. Then prevent the node from opening files, so
+/// that it fails to remove its old rows. The node must keep the snapshot after this error. Without the snapshot, the
+/// store would be ahead of the log, and the node would refuse to start.
 async fn fail_late_in_the_installation(cluster: &Cluster, index: NodeIndex) -> Result<()> {
     const POINT: &str = "snapshot-durable";
     let node = cluster.node(index);

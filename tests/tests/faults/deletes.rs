@@ -1,5 +1,5 @@
-//! Deletes and log purges on an almost full disk. They may use the reserve, and they must free up space without a
-//! restart.
+//! Tests deletes and log purges on an almost full disk. They may use the reserved disk space, and they must free space
+//! without a restart.
 
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
@@ -11,16 +11,16 @@ use elastickv_tests::tmpfs::Tmpfs;
 use elastickv_tests::wait::{self, TIMEOUT};
 
 const MIB: u64 = 1 << 20;
-/// Data in the store.
 const CONTENT_MIB: u64 = 48;
-/// Amounts of free space, for a reserve of 64 MiB. The first is too little for puts, the second even for deletes.
+/// Amounts of free space, with a reserve of 64 MiB. With `WITHIN_RESERVE`, puts are rejected. With `BELOW_FLOOR`,
+/// deletes are rejected too.
 const WITHIN_RESERVE: u64 = 54 * MIB;
 const BELOW_FLOOR: u64 = 36 * MIB;
 
 pub async fn free_a_full_disk(node: &Node, disk: &Tmpfs) -> Result<()> {
     let client = node.client();
     LargeData::of_mib(CONTENT_MIB).write(&client).await?;
-    // Later, there is no space for another snapshot.
+    // Take the snapshot now, because there is no space for it later.
     client.snapshot(false).await?;
     let start_ts = client.timestamps(1).await?.0;
     let locked = Kv { key: "locked".into(), value: "value".into(), ..Kv::default() };
@@ -28,7 +28,7 @@ pub async fn free_a_full_disk(node: &Node, disk: &Tmpfs) -> Result<()> {
     disk.fill_except(WITHIN_RESERVE)?;
     wait_until_full(node, true).await?;
     expect_storage_full(client.put("more".into(), "value".into(), Bytes::new()).await)?;
-    // A commit writes the locked values again, but a rollback removes them.
+    // A commit needs space, because it writes the locked values again. A rollback only removes these values.
     expect_storage_full(client.commit_locked(start_ts, vec!["locked".into()]).await)?;
     ensure!(client.roll_back(start_ts).await?);
     let delete = || client.delete("bulk/".into(), Bytes::new());

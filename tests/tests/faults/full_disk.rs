@@ -1,9 +1,9 @@
 //! Full disks.
 //!
-//! Each node has its own small in-memory file system. The test fills it with a file in different situations: while
-//! the log grows, while the store flushes a table, while a snapshot is written or received. During this time, only
-//! writes are rejected. All nodes must keep running and serve reads, and no acknowledged write may be lost. After
-//! the file is deleted, writes must succeed again without a restart.
+//! Each node has its own small in-memory file system. The test fills this file system with a large file. The disk
+//! becomes full at different moments: during a log write, a table flush, or the creation or transfer of a snapshot.
+//! While a disk is full, only writes are rejected. All nodes must keep running and serve reads, and no acknowledged
+//! write may be lost. After the large file is deleted, writes must succeed again without a restart.
 //!
 //! `ELASTICKV_SCALE=full cargo test --release -p elastickv-tests --test faults full_disk` fills the disks
 //! eighty times instead of ten times.
@@ -38,12 +38,12 @@ const ROUNDS: (usize, usize) = (1, 8);
 const INITIAL_FREE_BYTES: u64 = 256 << 20;
 const RESERVE: &str = "8MiB";
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
-/// Time for two elections on a busy machine, because the votes can be split in the first one.
+/// This limit allows two elections on a busy machine, because the first election can end in a split vote.
 const MAX_READ_GAP: Duration = Duration::from_secs(3);
 /// Maximum time until writes succeed after space was freed.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(20);
-/// The number of writes that must be rejected while the leader's disk is full, or acknowledged while only a
-/// follower's disk is full.
+/// While the leader's disk is full, this many writes must be rejected. While only a follower's disk is full, this many
+/// writes must be acknowledged.
 const WRITES_WHILE_FULL: u64 = 60;
 /// How long to wait for the next file of the log.
 const NEXT_SEGMENT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -105,12 +105,12 @@ async fn round() -> Result<()> {
     cluster.finish().await
 }
 
-/// Check that a node with a full disk shuts down normally. After a restart, it reports that it waits for space, and
-/// it continues when space is free.
+/// Check that a node with a full disk shuts down normally. After a restart, the node must report that it is waiting for
+/// space. It must continue when space is free.
 async fn restart_while_full(cluster: &Cluster, disks: &[Tmpfs], index: NodeIndex) -> Result<()> {
     disks[index.0].fill()?;
     wait_until_reported(cluster, disks, &[index], true).await?;
-    // The second shutdown happens while the start waits for space.
+    // The second shutdown happens while the starting node is waiting for space.
     for _ in 0..2 {
         let status = cluster.terminate(index).await?;
         ensure!(status.success(), "the node exited with {status} after SIGTERM");
@@ -122,7 +122,7 @@ async fn restart_while_full(cluster: &Cluster, disks: &[Tmpfs], index: NodeIndex
     cluster.check_digests().await.map(|_| ())
 }
 
-/// Fill one, two or all disks, in every situation.
+/// Fill one, two or all disks, during each [`DiskActivity`].
 async fn fill_disks(
     cluster: &mut Cluster,
     disks: &mut Vec<Tmpfs>,
@@ -131,7 +131,7 @@ async fn fill_disks(
     let founders = cluster.node_indexes();
     let all_activities = [DiskActivity::LogGrows, DiskActivity::StoreFlushes, DiskActivity::SnapshotIsBuilt];
     let mut failures = Vec::new();
-    // The victims are selected from a list that begins with the leader.
+    // `selection` is a range in the list of nodes. The leader is first in that list.
     for (selection, activities) in [
         (1..2, &all_activities[..]),
         (0..1, &all_activities[..]),
@@ -154,7 +154,7 @@ async fn fill_disks(
     Ok(failures)
 }
 
-/// What the node writes when the disk becomes full.
+/// What the node is writing at the moment when the disk becomes full.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum DiskActivity {
     LogGrows,
@@ -181,7 +181,6 @@ async fn fill(
     }
     progress.wait_for_acknowledged(30, TIMEOUT).await?;
     let first = victims[0];
-    // This snapshot may succeed or fail.
     let client = cluster.node(first).client();
     let snapshot_task = (activity == DiskActivity::SnapshotIsBuilt)
         .then(|| tokio::spawn(async move { client.snapshot(true).await.is_ok() }));
@@ -208,8 +207,8 @@ async fn fill(
     })
 }
 
-/// Wait until the files of the node show this activity. New log segments are rare, so the wait for
-/// [`DiskActivity::LogGrows`] also ends after a timeout.
+/// Wait until the files of the node show this activity. For [`DiskActivity::LogGrows`], the wait also ends after a
+/// timeout, because new log segments are rare.
 async fn wait_for_activity(cluster: &Cluster, index: NodeIndex, activity: DiskActivity) -> Result<()> {
     let dir = cluster.node(index).data_dir.join("groups/1");
     let started_at = Instant::now();
@@ -224,7 +223,7 @@ async fn wait_for_activity(cluster: &Cluster, index: NodeIndex, activity: DiskAc
     Ok(())
 }
 
-/// The files that the activity changes, with their sizes.
+/// Returns the files that are changed by this activity, with their sizes.
 fn relevant_files(dir: &Path, activity: DiskActivity) -> BTreeMap<PathBuf, u64> {
     let is_relevant = |path: &Path| match activity {
         DiskActivity::LogGrows => path.iter().any(|part| part == "log"),
@@ -243,8 +242,8 @@ fn relevant_files(dir: &Path, activity: DiskActivity) -> BTreeMap<PathBuf, u64> 
     found
 }
 
-/// Wait until all victims report that their disk is full, or is not full anymore. Fill a disk again if its node
-/// frees space, for example by deleting an unfinished snapshot.
+/// Wait until the nodes report the expected state of their disks: full or not full. A node may free space, for example
+/// by deleting an unfinished snapshot. If its disk should be full, fill the disk again.
 async fn wait_until_reported(
     cluster: &Cluster,
     disks: &[Tmpfs],
@@ -266,8 +265,8 @@ async fn wait_until_reported(
     Ok(victims.len())
 }
 
-/// Wait until enough writes were rejected. If only one follower's disk is full, writes must succeed instead.
-/// If a node frees space, its disk is filled again.
+/// If only one follower's disk is full, wait for acknowledged writes. Otherwise, wait for rejected writes. If a node
+/// frees space, fill its disk again.
 async fn check_writes_while_full(
     cluster: &Cluster,
     disks: &[Tmpfs],

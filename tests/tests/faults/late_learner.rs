@@ -1,5 +1,5 @@
-//! A node joins after the log was purged, so it needs a snapshot. During the transfer, first the sender and
-//! then the receiver is killed, while clients write. Then the new node becomes a voter and the leader, and
+//! A node joins after the log was purged, so it needs a snapshot. While clients write, the test interrupts the transfer
+//! twice: it kills first the sender and then the receiver. Then the new node becomes a voter and the leader, and
 //! another member is permanently removed.
 //!
 //! `ELASTICKV_SCALE=full cargo test --release -p elastickv-tests --test faults late_learner` transfers 256
@@ -54,8 +54,8 @@ async fn a_snapshot_transfer_survives_kills_of_sender_and_receiver() -> Result<(
     wait_until_received(&cluster, learner, Some(&first_part), large_data.bytes() / 2).await?;
     let receiver_kill = kill(&cluster, learner)?;
     let part = snapshot_file(&cluster, learner)?.context("the killed receiver has no snapshot file")?;
-    // A newer snapshot must neither abort this transfer nor purge the log entries that follow the transferred
-    // snapshot.
+    // Take a newer snapshot. The leader must not abort the transfer of the older snapshot. The leader must also keep
+    // the log entries that follow the older snapshot.
     let taken = cluster.node(cluster.leader(TIMEOUT).await?).client().snapshot(true).await?;
     ensure!(taken.first_log_index <= taken.index, "the log was purged up to {}", taken.index);
     cluster.start(learner)?;
@@ -95,7 +95,7 @@ fn kill(cluster: &Cluster, index: NodeIndex) -> Result<InjectedFault> {
     Ok(InjectedFault { what: format!("kill {index:?}"), hits: cluster.kill(&[index])?, begun, ended: begun })
 }
 
-/// Check in log and metrics of the receiver that the transfer did not start from the beginning.
+/// Check in the receiver's log and metrics that the transfer resumed and did not start from the beginning.
 async fn check_resumed_transfer(node: &Node, bytes_before: u64) -> Result<()> {
     let log = node.process.log();
     let (_, second_start) = log.rsplit_once("---- start ----").context("the log has no start")?;
@@ -120,8 +120,8 @@ fn field(line: &str, name: &str) -> Result<u64> {
     value.with_context(|| format!("no {name} in {line:?}"))?.parse().context("not a number")
 }
 
-/// Check that the removed node reports its removal, gets no votes, and cannot join again under its name, even with
-/// a new store.
+/// Check that the removed node reports its removal and gets no votes. The node must not be able to join again under its
+/// name, even with a new store.
 async fn check_removed_node(cluster: &Cluster, members: &[NodeIndex], removed: NodeIndex) -> Result<()> {
     cluster.kill(&[removed])?;
     cluster.start(removed)?;

@@ -9,7 +9,7 @@ use elastickv_tests::cluster::{Cluster, control_group};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::wait::{self, TIMEOUT};
 
-/// The receiver syncs after this many bytes. An interrupted transfer continues there.
+/// The receiver syncs each time it has received this many bytes. An interrupted transfer resumes from the last sync.
 pub const CHUNK_BYTES: u64 = 1 << 20;
 const INCOMING_SUFFIX: &str = ".incoming";
 const COMPLETE_SUFFIX: &str = ".snap";
@@ -27,8 +27,8 @@ pub async fn purge_all_logs(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Wait until the node has received this many bytes of a snapshot other than `except`. The transfer may be short,
-/// so this function polls only the directory, at short intervals.
+/// Wait until the node has received the given number of bytes of a snapshot. The snapshot `except` is ignored. The
+/// transfer may be short, so this function polls only the directory, at short intervals.
 pub async fn wait_until_received(
     cluster: &Cluster,
     learner: NodeIndex,
@@ -52,7 +52,6 @@ pub async fn wait_until_received(
     }
 }
 
-/// A complete or incomplete snapshot file.
 #[derive(Debug)]
 pub struct SnapshotOnDisk {
     pub name: String,

@@ -1,5 +1,5 @@
-//! A node that starts on a full disk reports that it waits for space. It can be terminated, and continues by
-//! itself when there is space.
+//! A node that starts on a full disk reports that it is waiting for space. The node can be terminated while it waits.
+//! It continues automatically when space is free.
 
 use std::os::unix::fs::symlink;
 
@@ -15,7 +15,7 @@ use elastickv_tests::wait::{self, TIMEOUT};
 use super::deletes;
 
 const DISK_BYTES: u64 = 512 << 20;
-/// The store stops at this reserve. The log continues until half of the reserve is used.
+/// The store stops writing when only this much space is free. The log stops when only half as much is free.
 const RESERVE: &str = "64MiB";
 const FREE_BYTES_FOR_LOG: u64 = 16 << 20;
 const WAITING_MESSAGE: &str = "startup is waiting for free disk space";
@@ -63,7 +63,7 @@ async fn leave_an_entry_unapplied(cluster: &Cluster, disk: &Tmpfs, index: NodeIn
     cluster.kill(&[index]).map(|_| ())
 }
 
-/// Check that a starting node reports on all interfaces what it waits for.
+/// Check that a starting node reports the reason for its wait on all interfaces.
 pub async fn check_waiting_start(cluster: &Cluster, index: NodeIndex) -> Result<()> {
     let node = cluster.node(index);
     wait::until("the start to wait for space", TIMEOUT, || async {
@@ -87,8 +87,8 @@ pub async fn check_waiting_start(cluster: &Cluster, index: NodeIndex) -> Result<
             ensure!(error.is("NotReady") && error.message.contains("free disk space"), "{error}");
             ensure!(last_start.matches(WAITING_MESSAGE).count() == 1, "expected one message:\n{last_start}");
         }
-        // The commit index is written without a sync. If the node was killed before that write, it had nothing to
-        // apply at its start and is already running.
+        // The node may have finished its startup already. This happens if it was killed before it saved the commit
+        // index, because then it had no entries to apply.
         Ok(description) => ensure!(!description.ready, "the node is ready although it waits"),
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Envelopes are exchanged with a Python script that was written from the format documentation.
+//! Checks the envelope format against a Python script that was written from the format documentation.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +14,6 @@ use elastickv_tests::{process, python, workspace};
 use elastickv_types::{ClusterId, FullNodeId, GroupId, KeyId, LocalEpoch, Purpose, WrappedKey};
 use serde::{Deserialize, Serialize};
 
-/// Bytes as hexadecimal digits.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 struct Hex(#[serde(with = "hex::serde")] Vec<u8>);
@@ -79,7 +78,7 @@ fn key_bytes(number: usize) -> Hex {
     Hex((0..32).map(|at| (at * 7 + number * 31 + 1) as u8).collect())
 }
 
-/// For each length, a value that compresses and one that does not.
+/// Returns two values for each length. Only one of the two is compressible.
 fn values() -> Vec<Vec<u8>> {
     let lengths = [0, 1, 15, 16, 17, 63, 64, 65, 1000, 4096, 70_000];
     let mixed = |len: usize| (0..len).map(|at| (at * at * 31 / 7) as u8).collect::<Vec<u8>>();

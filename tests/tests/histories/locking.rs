@@ -11,7 +11,7 @@ use elastickv_tests::{scale, test_slots};
 
 use crate::run::{HistoryRun, SEED};
 
-/// Fewer than in other runs, because all clients use the same few accounts.
+/// This test uses fewer clients than other tests, because all clients use the same few accounts.
 const CLIENTS: usize = 12;
 
 #[tokio::test(flavor = "multi_thread")]

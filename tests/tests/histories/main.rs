@@ -1,10 +1,5 @@
-//! Histories of clients during faults. A checker decides whether a consistent store could have produced them.
-//!
-//! ```text
-//! cargo test -p elastickv-tests --test histories                        the default, short run
-//! ELASTICKV_SCALE=full cargo test -p elastickv-tests --test histories   50,000 operations
-//! ELASTICKV_SEED=1 …                                                    repeat the random choices of a run
-//! ```
+//! Records the operations of clients during faults. A checker decides whether a consistent store could have produced
+//! these histories.
 
 #![allow(
     clippy::disallowed_methods,

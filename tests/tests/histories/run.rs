@@ -10,7 +10,7 @@ use elastickv_tests::nemesis::{self, FaultRounds};
 use elastickv_tests::summary::{RequiredMinimums, RunSummary};
 use elastickv_tests::wait::TIMEOUT;
 
-/// The runs and their controls use the same seed.
+/// Each run and its control run use the same seed.
 pub static SEED: LazyLock<u64> = LazyLock::new(nemesis::seed);
 
 pub struct HistoryRun {
@@ -37,8 +37,9 @@ impl HistoryRun {
         Ok(Self { cluster, record, summary, faults, findings })
     }
 
-    /// The history is consistent, and every fault took effect. The shares are minimum percentages of all
-    /// operations. Longer runs have more operations between two faults, so fewer of them overlap a fault.
+    /// Check that the history is consistent and that every fault took effect. The arguments are the minimum percentages
+    /// of operations that were acknowledged and that overlapped with a fault. Longer runs have a lower overlap, because
+    /// more operations happen between two faults.
     pub fn require_consistent(&self, acknowledged_share: f64, overlapping_share: f64) -> Result<()> {
         ensure!(self.findings.is_clean(), "{}", self.findings);
         ensure!(self.record.unread.is_none(), "the final read failed: {:?}", self.record.unread);
@@ -50,7 +51,6 @@ impl HistoryRun {
         })
     }
 
-    /// End a control run.
     pub fn require_any_of(self, anomalies: &[Anomaly]) -> Result<()> {
         self.cluster.abandon();
         let found = anomalies.iter().any(|anomaly| self.findings.has(*anomaly));

@@ -1,7 +1,8 @@
-//! Transactions are strictly serializable and operations on single keys are linearizable, during all kinds of
-//! faults.
+//! During all kinds of faults, transactions must be strictly serializable, and single-key operations must be
+//! linearizable.
 //!
-//! Each control is a short run with servers that lack one safety rule. The checker must find an error.
+//! Each control run is a short run in which the servers have one safety rule disabled. The checker must then find an
+//! error.
 
 use anyhow::{Result, ensure};
 use elastickv_check::Anomaly::{

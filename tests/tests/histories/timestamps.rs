@@ -1,4 +1,4 @@
-//! Timestamps are unique and monotonic, and a leader hands out many per second.
+//! Timestamps must be unique and monotonic, and a leader must hand out many timestamps per second.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,7 +23,7 @@ const TIMESTAMPS_PER_CALL: u32 = 1_000;
 const ROUNDS: usize = 20;
 const CLOCK_JUMP_ROUND: usize = 10;
 
-/// One in this many leader changes is caused by a kill. The others are leadership transfers.
+/// One in this many leader changes kills the leader. The other changes are leadership transfers.
 const KILL_INTERVAL: usize = 4;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -74,7 +74,7 @@ async fn timestamps_are_monotonic_across_leader_changes_and_clock_jumps() -> Res
     cluster.finish().await
 }
 
-/// Control: without the ceiling, timestamps follow the wall clock.
+/// Control run: without the ceiling (the replicated upper limit of timestamps), timestamps follow the wall clock.
 #[tokio::test(flavor = "multi_thread")]
 async fn control_without_the_ceiling_timestamps_go_backwards() -> Result<()> {
     let _slot = test_slots::acquire().await?;
@@ -109,7 +109,7 @@ async fn change_leaders(config: ClusterConfig) -> Result<(Cluster, Findings)> {
     Ok((cluster, findings))
 }
 
-/// Request timestamps, and change to the next node after each call.
+/// Request timestamps, and switch to the next node after each call.
 async fn request_until_stopped(
     nodes: Vec<Client>,
     id: u32,
@@ -138,8 +138,8 @@ async fn change_leader(cluster: &Cluster, round: usize) -> Result<()> {
     let others = cluster.others(leader);
     let next = others[round % others.len()];
     if set_clock_back {
-        // The clock jumps while this node leads. Then the node leads again after a restart with the wrong
-        // clock.
+        // The clock jumps while this node is the leader. Then the node restarts with the wrong clock and becomes the
+        // leader again.
         cluster.set_clock_offset(leader, -(CLOCK_JUMP.as_millis() as i64))?;
         restart(cluster, leader).await?;
         cluster.transfer_leadership(leader, TIMEOUT).await?;

@@ -76,7 +76,7 @@ pub fn blocker(member: &str, check: &str, reason: &str) -> Blocker {
     (member.to_owned(), check.to_owned(), reason.to_owned())
 }
 
-/// The sorted blockers among the findings of a command.
+/// Returns the blockers that a command has reported, sorted.
 pub fn blockers_in(document: &Value) -> Result<Vec<Blocker>> {
     let data = &document["data"];
     let findings = data["findings"].as_array().or(data["judgement"]["findings"].as_array());

@@ -29,7 +29,7 @@ pub fn all_clients(cluster: &Cluster) -> Vec<Client> {
     cluster.nodes().iter().map(Node::client).collect()
 }
 
-/// Run the cutovers of the rows and of the log.
+/// Run the storage cutover and the raft cutover.
 pub async fn encrypt(cluster: &Cluster) -> Result<()> {
     leader_client(cluster).await?.enable_storage().await?;
     leader_client(cluster).await?.enable_raft().await?;
@@ -94,7 +94,8 @@ pub async fn rolling_restart(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// For the next start, remove all flags that begin with one of `prefixes`, and add the flags in `added`.
+/// Change the flags for the next start of the process. Remove all flags that begin with one of `prefixes`, and add the
+/// flags in `added`.
 pub fn replace_flags(process: &Process, prefixes: &[&str], added: Vec<OsString>) {
     let is_removed =
         |flag: &OsString| prefixes.iter().any(|prefix| flag.to_string_lossy().starts_with(prefix));
@@ -117,7 +118,7 @@ pub fn log_since_start(process: &Process) -> String {
     process.log().rsplit_once("---- start ----").map_or(String::new(), |(_, log)| log.to_owned())
 }
 
-/// The error with which the last run has ended. It begins with the name of the error.
+/// Returns the error that ended the last run of the process. The text begins with the name of the error.
 pub fn logged_error(process: &Process) -> Result<String> {
     let log = log_since_start(process);
     let error = log.lines().find_map(|line| line.strip_prefix("error: "));
@@ -152,7 +153,8 @@ pub fn is_in_files(dir: &Path, text: &str) -> Result<bool> {
     Ok(found)
 }
 
-/// Check that no file below `dir` contains `encrypted`. As a control, the search must find `plaintext`.
+/// Check that no file below `dir` contains the value `encrypted`. The value `plaintext` must be found, which proves
+/// that the search works.
 pub fn check_encrypted(dir: &Path, encrypted: &str, plaintext: &str) -> Result<()> {
     ensure!(!is_in_files(dir, encrypted)?, "{} contains {encrypted:?} as plaintext", dir.display());
     ensure!(is_in_files(dir, plaintext)?, "the search must find {plaintext:?} in {}", dir.display());

@@ -1,5 +1,5 @@
-//! The data directory of a stopped node: read its sidecar, or add keys to its store as if the cluster had
-//! created them.
+//! Access to the data directory of a stopped node. Tests can read the sidecar, or add keys to the store as if the
+//! cluster had created those keys.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,7 +29,6 @@ use elastickv_types::{
 pub const STORAGE: u32 = 305_419_896;
 pub const RAFT: u32 = 2_596_069_104;
 
-/// The data directory of a stopped node.
 pub struct DataDirectory {
     pub path: PathBuf,
     node: String,
@@ -52,7 +51,7 @@ impl DataDirectory {
         self.path.join("groups/1/log-load")
     }
 
-    /// The token of the last start.
+    /// Returns the token that identifies the node's last start.
     pub fn token(&self) -> Result<LoadToken> {
         let bytes = std::fs::read(self.log_mark_path()).context("the log has no load mark")?;
         let mark = LoadRecord::decode(&bytes)?.mark;
@@ -139,7 +138,7 @@ impl DataDirectory {
         Ok((new, row))
     }
 
-    /// Apply the commands of the operation to the store, with the index of the last applied entry.
+    /// Apply the commands of the operation directly to the store. The commands get the index of the last applied entry.
     fn apply_commands(&self, storage: NewKey, raft: NewKey) -> Result<LogIndex> {
         let engine = FjallEngine::open(&self.path.join("groups/1/state"), FjallOptions::default())?;
         let engine: Arc<dyn Engine> = Arc::new(engine);

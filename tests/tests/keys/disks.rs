@@ -1,5 +1,6 @@
-//! Data directories that were restored from an old copy, copied or emptied, completely or in part. The start
-//! must be rejected with a specific error before anything in the directory changes.
+//! Tests data directories that were restored from an old copy, duplicated or emptied. The change can affect the whole
+//! directory or only a part. The node must refuse to start with a specific error, before it changes anything in the
+//! directory.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -28,8 +29,7 @@ mod parts;
 
 const EXIT_NOT_ADMITTED: i32 = 5;
 
-/// A cluster with encrypted rows and log entries. All salts are identical, because different salts would hide a
-/// repeated epoch.
+/// A cluster with encrypted rows and log entries. All nonces have the same salt, so a reused epoch repeats nonces.
 async fn encrypted_cluster(label: &str) -> Result<Cluster> {
     let cluster =
         ClusterConfig::new(label).encrypted().setting("testing-without", "fresh-salts").start().await?;
@@ -56,9 +56,9 @@ fn hash_of(what: &(impl Hash + ?Sized)) -> u64 {
     hasher.finish()
 }
 
-/// Hashes of the content of a data directory: each pair of the store, the vote and the entries of the log, and all
-/// other files. Store and log are not compared as files, because their files are repaired when they are opened
-/// after a kill.
+/// Returns hashes of the content of a data directory. They cover the store's key-value pairs, the log's vote and
+/// entries, and all other files. The files of the store and the log are not hashed directly, because crash recovery can
+/// change their bytes.
 fn contents(dir: &Path) -> Result<BTreeMap<PathBuf, u64>> {
     let (state, log) = (dir.join(STORE), dir.join(LOG));
     let mut found = pairs(&state)?;
@@ -116,7 +116,7 @@ fn pairs(state: &Path) -> Result<BTreeMap<PathBuf, u64>> {
     Ok(found)
 }
 
-/// Check that a start is rejected and does not change the directory.
+/// Check that the node refuses to start and does not change the directory.
 async fn check_start_refused(
     process: &Process,
     dir: &Path,
@@ -153,7 +153,7 @@ impl DataDirCopies {
         copy(&cluster.node(self.index).data_dir, &self.earlier)
     }
 
-    /// Replace the data directory with the earlier copy, and save the current directory.
+    /// Save the current data directory, and then replace it with the earlier copy.
     fn restore_earlier(&self, cluster: &Cluster) -> Result<()> {
         let data_dir = &cluster.node(self.index).data_dir;
         copy(data_dir, &self.later)?;
@@ -221,8 +221,8 @@ async fn a_restored_directory_is_rejected_and_the_node_can_join_under_a_new_name
     cluster.finish().await
 }
 
-/// The start must also be rejected if the only other running member lags behind and does not lead. If the start were
-/// accepted, these two members would form a majority that has lost acknowledged writes.
+/// A member starts with an old copy of its directory, while only a lagging follower is running. The follower must
+/// reject this member. Otherwise, the two would form a majority that has lost acknowledged writes.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lagging_follower_rejects_a_restored_directory() -> Result<()> {
     let cluster = encrypted_cluster("put-back-lagging").await?;
@@ -248,7 +248,7 @@ async fn a_lagging_follower_rejects_a_restored_directory() -> Result<()> {
     cluster.finish().await
 }
 
-/// If a member and a copy of it run at the same time, the copy is rejected.
+/// If a member and its copy run at the same time, the copy is rejected.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copied_directory_at_another_address_is_rejected() -> Result<()> {
     let cluster = encrypted_cluster("copied").await?;
@@ -267,15 +267,14 @@ async fn a_copied_directory_at_another_address_is_rejected() -> Result<()> {
         flag("listen", address.clone()),
         flag("advertise", address),
         flag("http-listen", ports::free()?.to_string()),
-        // The copy gets its own nonce file, which is checked together with all others. In a shared file, the two
-        // processes would overwrite each other's records.
+        // The copy gets its own nonce file, which is checked together with the other nonce files. In a shared file, the
+        // two processes would overwrite each other's records.
         flag("testing-nonces-file", dir.with_extension(nonces::SUFFIX).display().to_string()),
     ];
     let replaced =
         ["--data-dir=", "--listen=", "--advertise=", "--http-listen=", "--bootstrap", "--testing-nonces"];
     replace_flags(&clone, &replaced, flags);
     check_start_refused(&clone, &dir, EXIT_NOT_ADMITTED, "DataDirRolledBack", "").await?;
-    // A copy of the current state.
     node.process.suspend()?;
     copy(&node.data_dir, &dir)?;
     node.process.resume()?;
@@ -285,7 +284,7 @@ async fn a_copied_directory_at_another_address_is_rejected() -> Result<()> {
     cluster.finish().await
 }
 
-/// Check that a rejected start has left no keys, log entries or votes in the directory.
+/// Check that the rejected node has left no keys, log entries or votes in the directory.
 fn check_unused(dir: &Path) -> Result<()> {
     ensure!(!dir.join("encryption/keys.json").exists(), "the directory contains a sidecar");
     let log = Log::open(SystemFiles::shared(), &dir.join(LOG), GroupId::CONTROL, LogOptions::default())?;
@@ -297,8 +296,8 @@ fn check_unused(dir: &Path) -> Result<()> {
 async fn an_emptied_directory_cannot_use_the_name_of_a_member() -> Result<()> {
     let cluster = encrypted_cluster("emptied").await?;
     let leader = cluster.leader(TIMEOUT).await?;
-    // The node that created the cluster can also detect on its own that its directory was emptied, by asking the other
-    // members.
+    // The node that created the cluster has an additional check. It asks the other members, and so it can detect that
+    // its directory was emptied.
     let founder = cluster.node_indexes()[0];
     let other = cluster.others(founder).into_iter().find(|index| *index != leader).context("no follower")?;
     for (index, names) in
@@ -324,8 +323,8 @@ async fn an_emptied_directory_cannot_use_the_name_of_a_member() -> Result<()> {
     cluster.finish().await
 }
 
-/// The sidecar is old, lost or from another node. If it is lost, the store or the log must reveal that there
-/// were keys.
+/// The sidecar is old, lost or from another node. If the sidecar is lost, the node must notice the loss, because its
+/// store and its log contain keys.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_lost_or_foreign_sidecar_is_rejected() -> Result<()> {
     let cluster = encrypted_cluster("sidecar").await?;
@@ -346,8 +345,7 @@ async fn an_old_lost_or_foreign_sidecar_is_rejected() -> Result<()> {
     check_refused("SidecarForeign", "").await?;
     fs::remove_file(&sidecar)?;
     check_refused("SidecarMissing", "the store shows").await?;
-    // If the store is lost too, the node checks the log and the snapshot from which it would rebuild the
-    // store.
+    // If the store is lost too, the node checks the log and the snapshot for keys.
     node.remove_state()?;
     check_refused("SidecarMissing", "the log contains entries of a cluster with keys").await?;
     fs::write(&sidecar, &newest)?;
@@ -358,7 +356,7 @@ async fn an_old_lost_or_foreign_sidecar_is_rejected() -> Result<()> {
     fs::remove_file(&sidecar)?;
     node.remove_state()?;
     check_refused("SidecarMissing", "the last snapshot shows").await?;
-    // A start without encryption must be rejected as well.
+    // The node must also refuse to start without the encryption flags.
     replace_flags(&node.process, ENCRYPTION_FLAGS, Vec::new());
     check_refused("EncryptionNotEnabled", "the last snapshot shows").await?;
     set_keks(&cluster, &cluster.kek_file(), None);

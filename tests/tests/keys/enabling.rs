@@ -91,7 +91,7 @@ async fn lock(cluster: &Cluster, ttl_ms: u64, keys: &[&'static str], value: &'st
     Ok(start)
 }
 
-/// The store and the Raft log contain the values of locked keys even before the transaction ends.
+/// The value of a locked key is written to the store and the Raft log before the transaction commits.
 #[tokio::test(flavor = "multi_thread")]
 async fn values_of_locked_keys_are_encrypted() -> Result<()> {
     const LOCK_TTL_MS: u64 = 600_000;
@@ -113,7 +113,8 @@ async fn values_of_locked_keys_are_encrypted() -> Result<()> {
         check_value(&cluster, key, value).await?;
         wait_for_value(&cluster, key, value).await?;
     }
-    // Locks of an abandoned transaction are removed by the next write to the key, or else by the leader.
+    // The locks of an abandoned transaction are removed by the next write to the key. If there is no such write, the
+    // leader removes them.
     let client = leader_client(&cluster).await?;
     for (key, is_written) in [("met", true), ("alone", false)] {
         let abandoned = lock(&cluster, 50, &[key, "beside"], ENCRYPTED_ENTRY).await?;
@@ -175,7 +176,8 @@ async fn a_kek_can_be_removed_once_no_member_needs_it() -> Result<()> {
     cluster.finish().await
 }
 
-/// The operation and its check name the member that is down. When it is back, only the leader runs operations.
+/// The operation and its preflight check must name the member that is down. After that member is back, the operation
+/// must succeed. A follower must reject operations.
 async fn bootstrap_with_a_member_down(cluster: &Cluster) -> Result<()> {
     let (client, down) = (leader_client(cluster).await?, cluster.node(any_follower(cluster).await?));
     cluster.kill(&[down.index])?;

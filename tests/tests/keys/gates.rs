@@ -1,12 +1,12 @@
 //! Preflight checks (gates) with real nodes. Every problem of every member must be found before an operation
 //! changes anything.
 //!
-//! If the checks fail, the operation reports all problems at once, and changes nothing except its record in the
-//! history. `encryption check` reports the same problems and changes nothing at all.
+//! If the checks fail, the operation reports all problems at once, and it only adds a record to the history.
+//! `encryption check` reports the same problems and changes nothing at all.
 //!
-//! Three rules protect against two members with the same short node id. First, a node with a colliding id is not
-//! admitted. Second, if a leader without the first rule has admitted the node, the preflight checks report both
-//! members. Third, no other member starts while both are in the cluster.
+//! Three rules protect against two members with the same short node id. First, the leader does not admit a node whose
+//! short id is already in use. Second, if such a node was admitted anyway, the preflight checks report both members.
+//! Third, a restarted member refuses to start as long as the duplicate id exists.
 
 use anyhow::{Context, Result, ensure};
 use elastickv_proto::v1;
@@ -22,10 +22,9 @@ use crate::admin::{Blocker, CONFIRM_FLAGS, admin, blocker, blockers_in, encrypti
 use crate::common::{ENCRYPTION_FLAGS, EXIT_START_REFUSED, refused_start, replace_flags};
 
 const SKEW_MS: i64 = 60_000;
-/// The check for equal short ids, and its result.
+/// The name of the check for duplicate short ids, and the reason that it reports.
 const SHORT_IDS: (&str, &str) = ("short-id-unique", "NodeIdCollision");
 
-/// A problem of a member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum MemberProblem {
     Unreachable,
@@ -44,7 +43,7 @@ impl MemberProblem {
         MemberProblem::ClockSkew,
     ];
 
-    /// The check that finds the problem, and its result.
+    /// Returns the name of the check that finds the problem, and the reason that the check reports.
     fn expected_finding(self) -> (&'static str, &'static str) {
         match self {
             MemberProblem::Unreachable => ("reachable", "Unreachable"),
@@ -86,7 +85,7 @@ impl MemberProblem {
     }
 }
 
-/// Restart a node with these problems. With [`MemberProblem::Unreachable`], it stays stopped.
+/// Restart a node with these problems. With [`MemberProblem::Unreachable`], the node stays stopped.
 async fn restart_with(cluster: &Cluster, index: NodeIndex, problems: &[MemberProblem]) -> Result<()> {
     cluster.kill(&[index])?;
     problems.iter().try_for_each(|problem| problem.inject(cluster, index))?;
@@ -216,7 +215,7 @@ async fn preflight_checks_find_all_problems_and_change_nothing() -> Result<()> {
     operator.capture("encryption-check-problems", check, &[&ended.screen]);
     operator.compare_with_golden()?;
 
-    // A member refuses to start and names both nodes. Running members continue.
+    // A restarted member refuses to start, and its error names both colliding nodes. Running members continue.
     let error = refused_start(&cluster.node(third).process, EXIT_START_REFUSED, SHORT_IDS.1).await?;
     ensure!(error.contains("n1") && error.contains(&cluster.node(colliding).name), "{error}");
     cluster.kill(&[colliding])?;
@@ -228,7 +227,7 @@ async fn preflight_checks_find_all_problems_and_change_nothing() -> Result<()> {
     cluster.finish().await
 }
 
-/// Check that a node whose short id equals that of a member is not admitted. Returns its name.
+/// Check that a node is not admitted if a member has the same short id. Returns the name of the rejected node.
 async fn check_colliding_name(cluster: &Cluster, leader: NodeIndex) -> Result<String> {
     let short = FullNodeId::of_name("n1").short();
     let mut names = (4_u32..).map(|number| format!("n{number}"));

@@ -1,5 +1,5 @@
-//! The leader is killed during a rotation. If the request is repeated with the same id, it returns the result of
-//! the first attempt or completes the rotation.
+//! The leader is killed during a rotation, and the request is repeated with the same id. The repeated request must
+//! either return the result of the first attempt or complete the rotation.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use crate::common::{encrypt, leader_client};
 
-/// When to kill the leader: from before the first log entry to after the last.
+/// Delays before the leader is killed. They range from before the rotation's first log entry to after its last entry.
 const DELAYS_MS: [u64; 8] = [0, 4, 8, 15, 30, 60, 120, 250];
 
 /// Send the request to the current leader until it returns a result.

@@ -13,7 +13,7 @@ use crate::common::{ENCRYPTION_FLAGS, is_in_files, put, replace_flags, stop, wai
 
 const CANARY: &str = "a-canary-that-no-new-member-may-store-as-plaintext";
 
-/// Start a node without encryption, which waits for an invitation.
+/// Start a node that has no encryption settings. The node waits for an invitation.
 async fn start_node_without_encryption(cluster: &mut Cluster) -> Result<NodeIndex> {
     let new_node = cluster.add_joining_node().await?;
     start_with_flags(cluster, new_node, Vec::new()).await?;
@@ -52,8 +52,8 @@ async fn join_after_preflight_checks(cluster: &mut Cluster, leader: NodeIndex) -
     Ok(())
 }
 
-/// A node without encryption is checked while there are no keys. Then encryption is enabled before the node
-/// becomes a member. The node must be checked again and rejected.
+/// A node without encryption passes the admission check while the cluster has no keys. Then encryption is enabled
+/// before the node becomes a member. The leader must check the node again and reject it.
 async fn encrypt_after_admission_check(cluster: &mut Cluster, leader: NodeIndex) -> Result<()> {
     let new_node = start_node_without_encryption(cluster).await?;
     let (leader, node) = (cluster.node(leader), cluster.node(new_node));
@@ -82,7 +82,8 @@ async fn a_new_node_needs_the_kek_and_encrypts_from_its_first_row_on() -> Result
     let new_node = cluster.add_joining_node().await?;
     let other_kek = cluster.scratch().join("other-kek.bin");
     kek::create(&other_kek)?;
-    // A node must be invited before its KEK can be tested, because wrapped keys are bound to the cluster id.
+    // The cluster invites a node before it tests the node's KEK. The node needs the cluster id from the invitation to
+    // unwrap keys.
     for (flags, is_invited) in [(Vec::new(), false), (kek::arguments(&other_kek), true)] {
         start_with_flags(&cluster, new_node, flags).await?;
         let leader = cluster.leader_among(&founders, TIMEOUT).await?;

@@ -1,8 +1,8 @@
-//! The KEK becomes temporarily unavailable during an operation or during the start of a node. Each call to the KEK is
-//! tested as the first call that fails.
+//! The KEK becomes temporarily unavailable during an operation or during the start of a node. In the first case, the
+//! outage begins at the first KEK call. In the next case, it begins at the second call, and so on.
 //!
-//! Unwrapped keys keep working, so writes are acknowledged during the outage. The operation must either complete when
-//! the KEK is available again, or be refused with a specific error. After a refusal, repeating the operation must
+//! Keys that are already unwrapped keep working, so writes are acknowledged during the outage. The operation must
+//! either fail with a specific error or complete after the outage. After an error, repeating the operation must
 //! succeed.
 
 use std::fs;
@@ -24,11 +24,11 @@ use futures_util::future::try_join_all;
 use crate::common::{all_clients, check_value, encrypt, leader_client, put, stop, stop_all};
 use crate::data_directory::DataDirectory;
 
-/// Both are longer than the timeout of a call to the KEK.
+/// The duration of an outage, in the short run and in the full run. Both durations exceed the timeout of a KEK call.
 const OUTAGE: (Duration, Duration) = (Duration::from_secs(6), Duration::from_secs(90));
-/// Longer than the time limit of an operation.
+/// This timeout is longer than the time limit of an operation.
 const CALL_TIMEOUT: Duration = Duration::from_secs(240);
-/// How often to check during an outage that writes continue, and the minimum number of new writes.
+/// During an outage, the test checks at this interval that writes still succeed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MIN_WRITES: u64 = 10;
 const MODES: [&str; 2] = ["fail", "hang"];
@@ -37,7 +37,6 @@ fn outage_duration() -> Duration {
     scale::pick(OUTAGE.0, OUTAGE.1)
 }
 
-/// An operation to run during the outage.
 #[derive(Clone, Copy, Debug)]
 enum EncryptionOperation {
     EncryptRows,
@@ -80,8 +79,8 @@ fn check_sidecar_files(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Run an operation during a KEK outage that begins at a certain call. Returns the number of acknowledged writes, or
-/// `None` if the operation ends before that call.
+/// Run an operation during a KEK outage that begins at a given KEK call. Returns the number of acknowledged writes.
+/// Returns `None` if the operation ends before that call.
 async fn run_during_outage(
     cluster: &Cluster,
     operation: EncryptionOperation,
@@ -138,11 +137,11 @@ const REPEATED_CHECKS: usize = 2;
 /// Each run of the preflight checks wraps and unwraps a test key.
 const CALLS_PER_CHECK: usize = 2;
 
-/// For each KEK call of an operation, test an outage on one node that begins with this call.
+/// For each KEK call of an operation, test an outage that begins at this call. The outage affects one node.
 async fn test_every_call(operation: EncryptionOperation, calls: usize) -> Result<()> {
     let mut cases = Vec::new();
     for call in 0..calls {
-        // Alternate between both modes, or test both for each call.
+        // The short run alternates between the two modes. The full run tests both modes for each call.
         let modes = scale::pick(&MODES[call % 2..=call % 2], &MODES[..]);
         cases.extend(modes.iter().map(|mode| format!("{mode} {call}")));
     }
@@ -163,16 +162,16 @@ async fn test_every_call(operation: EncryptionOperation, calls: usize) -> Result
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_are_created_despite_a_kek_outage_at_any_call() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    // The preflight checks run twice, and wrap and unwrap a test key each time. In between, two keys are
-    // wrapped and unwrapped.
+    // The preflight checks run twice, and each run wraps and unwraps a test key. Between the two runs, the operation
+    // wraps and unwraps two keys. That makes eight calls.
     test_every_call(EncryptionOperation::EncryptRows, 8).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_are_rotated_and_rewrapped_despite_a_kek_outage_at_any_call() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    // In addition to the test key, a rotation wraps and unwraps one key, and a rewrap unwraps and wraps both
-    // keys.
+    // Each operation makes two KEK calls in its preflight checks. A rotation makes two more calls for its new key. A
+    // rewrap makes four more calls: it unwraps and wraps two keys.
     tokio::try_join!(
         test_every_call(EncryptionOperation::Rotate, 4),
         test_every_call(EncryptionOperation::Rewrap, 6)
@@ -183,12 +182,12 @@ async fn keys_are_rotated_and_rewrapped_despite_a_kek_outage_at_any_call() -> Re
 #[tokio::test(flavor = "multi_thread")]
 async fn three_nodes_continue_during_a_kek_outage() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    // With the second call, a follower unwraps its first key. At the fourth call, the new key has been wrapped and
-    // installed, but no node can unwrap it.
+    // `hang 1` blocks the second KEK call, in which a follower unwraps its first key. `hang 3` blocks the fourth call:
+    // the new key is already wrapped and installed, but no node can unwrap it.
     for (operation, fault) in
         [(EncryptionOperation::EncryptRows, "hang 1"), (EncryptionOperation::Rotate, "hang 3")]
     {
-        // Each case needs a new cluster, because the check of the data would not expect the writes of the other case.
+        // Each case needs a new cluster, because the data check would report the other case's writes as errors.
         let cluster = ClusterConfig::new(&format!("away-from-all-{operation:?}")).encrypted().start().await?;
         run_during_outage(&cluster, operation, fault).await?.context("no call failed")?;
         cluster.check_digests().await?;
@@ -197,13 +196,13 @@ async fn three_nodes_continue_during_a_kek_outage() -> Result<()> {
     Ok(())
 }
 
-/// A node that cannot encrypt must not stay the leader, even if the leadership was transferred to it. Two
-/// such nodes must not transfer the leadership to each other forever.
+/// A node without the KEK cannot encrypt, so it must give up the leadership. If two nodes lack the KEK, they must not
+/// pass the leadership back and forth forever.
 #[tokio::test(flavor = "multi_thread")]
 async fn leaders_without_the_kek_hand_over_to_a_node_that_can_encrypt() -> Result<()> {
     let cluster = ClusterConfig::new("away-leader").encrypted().start().await?;
     encrypt(&cluster).await?;
-    // A leader tries this node last when it chooses a successor.
+    // Only one node keeps its KEK. Choose the node that a leader considers last as its successor.
     let with_kek =
         cluster.nodes().iter().max_by_key(|node| FullNodeId::of_name(&node.name)).context("no nodes")?.index;
     let without_kek = cluster.others(with_kek);
@@ -226,8 +225,8 @@ async fn leaders_without_the_kek_hand_over_to_a_node_that_can_encrypt() -> Resul
     cluster.finish().await
 }
 
-/// A node that needs a key to apply entries waits for it without a time limit. But a shutdown must not wait for the
-/// key.
+/// If a node needs a key to apply entries, it waits for the key without a time limit. But a shutdown must not wait for
+/// the key.
 async fn check_restart_while_waiting(cluster: &Cluster, index: NodeIndex) -> Result<()> {
     let node = cluster.node(index);
     wait::until("the node to wait for a key", TIMEOUT, || async {

@@ -1,11 +1,11 @@
-//! Leader changes during encryption operations, while transactions run. The leader changes at every failpoint of
-//! both cutovers and of a rotation. In further cases, the new leader has not applied the cutover yet, or a
-//! plaintext entry follows the cutover. No node may stop, no write may be lost or applied twice, and no new user
-//! data may be stored as plaintext.
+//! Leader changes during encryption operations, while transactions run. The leader changes at every failpoint of both
+//! cutovers and of a rotation. One further case has a new leader that has not applied the cutover yet. Another case has
+//! a plaintext entry after the cutover. No node may stop, and no write may be lost or applied twice. No new user data
+//! may be stored as plaintext.
 //!
 //! Each control run disables one safety rule, to show that the test detects the resulting problem. By default, only a
-//! few points are tested; `ELASTICKV_SCALE=full cargo test -p elastickv-tests --test keys leader_changes` tests all
-//! points.
+//! few failpoints are tested. `ELASTICKV_SCALE=full cargo test -p elastickv-tests --test keys leader_changes` tests all
+//! failpoints.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -35,16 +35,16 @@ use crate::failpoints::table::NodeRole;
 
 const COMMANDS: [KeyCommand; 4] =
     [KeyCommand::EnableStorage, KeyCommand::EnableRaft, KeyCommand::RotateStorage, KeyCommand::RotateRaft];
-/// The maximum number of attempts to race a read against a write.
+/// The maximum number of attempts to run a read just before a concurrent write.
 const ATTEMPTS: usize = 50;
-/// While a node is paused at these points, it does not answer requests about keys. It can be killed there,
-/// but not observed.
+/// While a node is paused at one of these failpoints, it does not answer requests about keys. So the test can kill the
+/// node, but cannot query its state.
 const UNDER_LOCK: [Failpoint; 4] =
     [Failpoint::FileWritten, Failpoint::FileSynced, Failpoint::FileRenamed, Failpoint::NameSynced];
 /// The failpoints that are tested by default.
 const DEFAULT_FAILURES: [(KeyCommand, Failpoint, usize, FailureKind); 4] = [
     (KeyCommand::EnableStorage, Failpoint::SidecarDurable, 1, FailureKind::ChangeLeader),
-    // The first entry starts the operation, the second one is the cutover.
+    // The first log entry starts the operation, and the second entry is the cutover.
     (KeyCommand::EnableRaft, Failpoint::EntryHanded, 2, FailureKind::ChangeLeader),
     (KeyCommand::RotateStorage, Failpoint::KeyHeld, 1, FailureKind::ChangeLeader),
     (KeyCommand::RotateRaft, Failpoint::BatchDurable, 2, FailureKind::Kill),
@@ -84,8 +84,8 @@ fn default_failures() -> Vec<NodeFailure> {
     DEFAULT_FAILURES.map(failure).into()
 }
 
-/// One leadership transfer for each failpoint that a leader passes. ([`crate::failpoints`] kills the leader at these
-/// points instead.)
+/// Returns one leadership transfer for each failpoint that a leader reaches. ([`crate::failpoints`] kills the leader at
+/// the same failpoints.)
 async fn all_failures() -> Result<Vec<NodeFailure>> {
     let running = ClusterUnderLoad::start("leaders-watched").await?;
     KeyCommand::Bootstrap.run_until_done(&running.cluster).await?;
@@ -132,8 +132,8 @@ const NO_CUTOVER_MESSAGE: &str = "the cutover did not happen";
 /// How long the control run waits for the cutover.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Pause a follower before it applies the cutover, make it the leader, and write to it. Then search all files for the
-/// written values.
+/// Pause a follower before it applies the cutover, make it the leader, and send writes to it. Then search all files for
+/// the written values.
 async fn write_to_lagging_leader(cluster: &Cluster, limit: Duration) -> Result<FoundCanaries> {
     KeyCommand::EnableStorage.run_until_done(cluster).await?;
     let leader = cluster.settle(TIMEOUT).await?;
@@ -179,7 +179,7 @@ async fn write_to_lagging_leader(cluster: &Cluster, limit: Duration) -> Result<F
     CanarySearch::of(&canaries)?.below(cluster.scratch())
 }
 
-/// Wait until the leader has applied the cutover. Fails if the operation ends without it.
+/// Wait until the leader has applied the cutover. Fails if the operation ends without a cutover.
 async fn wait_for_cutover(leader: &Node) -> Result<()> {
     let cutover = wait::until("the leader to apply the cutover", TIMEOUT, || async {
         let status = leader.client().encryption_status().await?;
@@ -254,12 +254,11 @@ async fn a_plaintext_entry_after_the_cutover_is_proposed_again_encrypted() -> Re
     running.finish().await?.require(&minimums)
 }
 
-/// The entry is proposed again with a new timestamp, because a client may have read at a timestamp after the
-/// entry's first timestamp.
+/// A client may read while the leader proposes a rejected entry again. The entry must then get a new timestamp. With
+/// its old timestamp, the write could appear before that read and change its result.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_that_is_proposed_again_gets_a_timestamp_after_concurrent_reads() -> Result<()> {
-    // The timestamps of a single node follow the clock of this machine, because no other leader has raised
-    // them.
+    // Use a single node, so that timestamps follow the clock of this machine. A leader change would move them ahead.
     let cluster = ClusterConfig::new("turned-away").nodes(1).encrypted().with_fault_points().start().await?;
     run_once_commands(&cluster).await?;
     for attempt in 1..=ATTEMPTS {
@@ -270,8 +269,8 @@ async fn a_write_that_is_proposed_again_gets_a_timestamp_after_concurrent_reads(
     bail!("the read was never first in {ATTEMPTS} attempts")
 }
 
-/// Start a write and pause it. Then start a read at the moment when the write is released. Returns whether the read was
-/// first. Whichever was first, a repeated read at the same timestamp must return the same result.
+/// Start a write and pause it. Then start a read and resume the write at the same moment. Returns whether the read came
+/// first. In both cases, a repeated read at the same timestamp must return the same result.
 async fn read_first(node: &Node, attempt: usize) -> Result<bool> {
     let (client, wrong_form, key) =
         (node.client(), Failpoint::MisfitMet.name(), Bytes::from(format!("key {attempt}")));
@@ -282,8 +281,8 @@ async fn read_first(node: &Node, attempt: usize) -> Result<bool> {
         node.fault_points.wait_for_pause(wrong_form, attempt, TIMEOUT).await?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
         let at = Timestamp::from_unix_ms(u64::try_from(now.as_millis())?);
-        // The node answers the read only when the write is decided. So the write is released after the read
-        // has started.
+        // The node answers the read only after the write has completed. So the test must resume the write while the
+        // read is waiting.
         let (found, released) = tokio::join!(read(at), async { node.fault_points.release(wrong_form) });
         ensure!(released?, "no entry was paused");
         anyhow::Ok((at, found?.results))
@@ -298,7 +297,7 @@ async fn read_first(node: &Node, attempt: usize) -> Result<bool> {
     Ok(!found)
 }
 
-/// Make the leader propose the next entry with user data as plaintext.
+/// Make the leader skip the encryption of the next entry that contains user data.
 async fn propose_plaintext(cluster: &Cluster, leader: NodeIndex) -> Result<()> {
     let (points, misbehavior) = (&cluster.node(leader).fault_points, Misbehavior::ProposeClear.name());
     let before = points.count(misbehavior, "done")?;
@@ -310,7 +309,7 @@ async fn propose_plaintext(cluster: &Cluster, leader: NodeIndex) -> Result<()> {
     .await
 }
 
-/// Wait until all nodes have applied this number of entries that were wrongly proposed as plaintext.
+/// Wait until all nodes have applied `expected` entries that the leader wrongly proposed as plaintext.
 async fn wait_for_wrong_forms(cluster: &Cluster, expected: usize) -> Result<()> {
     for node in cluster.nodes() {
         wait::until(&format!("{} to apply the entry in the wrong form", node.name), TIMEOUT, || async {

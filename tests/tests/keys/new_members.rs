@@ -1,5 +1,5 @@
-//! Nodes that join an encrypted cluster, or were down for a long time. They must never store plaintext of
-//! data that the cluster has already encrypted.
+//! Tests nodes that join an encrypted cluster or that were down for a long time. If the cluster has already encrypted
+//! some data, these nodes must never store that data as plaintext.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,6 @@ const CANARIES: usize = 200;
 const CONCURRENCY: usize = 16;
 const SNAPSHOT_LOG_MESSAGE: &str = "receiving a snapshot";
 
-/// Numbered keys with random values.
 struct WrittenValues {
     prefix: &'static str,
     values: Vec<Canary>,
@@ -63,7 +62,7 @@ impl WrittenValues {
     }
 }
 
-/// Add a new node as a learner, optionally without one of its safety rules.
+/// Add a new node as a learner. `disabled_rule` names a safety rule to disable on that node.
 async fn join(cluster: &mut Cluster, disabled_rule: Option<&str>) -> Result<NodeIndex> {
     let members = cluster.node_indexes();
     let index = cluster.add_joining_node().await?;
@@ -133,9 +132,9 @@ async fn new_members_of_an_encrypted_cluster_never_store_plaintext() -> Result<(
 /// The stage of the cluster when each of the new nodes joined.
 const STAGES: [&str; 4] = ["clear", "bootstrapped", "rows encrypted", "log encrypted"];
 
-/// Count the plaintext rows of the new nodes. Then stop the cluster, and search their files for the values of each
-/// stage. A node that joined after the cutover of the rows must have no plaintext rows, not even for older data. The
-/// other nodes show that the count and the search do find plaintext.
+/// Count the plaintext rows of the new nodes. Then stop the cluster, and search the new nodes' files for the values of
+/// each stage. If a node joined after the storage cutover, all its rows must be encrypted, including rows with older
+/// data. Nodes that joined earlier must still have plaintext, which proves that both checks can find plaintext.
 async fn check_new_members(
     cluster: &Cluster,
     joined: &[NodeIndex],
@@ -151,7 +150,7 @@ async fn check_new_members(
     let row_counts = RowCounts::all(cluster).await?;
     stop_all(cluster).await?;
     for (&index, stage) in joined.iter().zip(STAGES) {
-        // The expected plaintext of each of the two stages before the cutover of the rows.
+        // The first two stages wrote plaintext rows. `expected` is how many values of each stage are still plaintext.
         let expected = if stage.ends_with("encrypted") { 0 } else { CANARIES };
         let name = &cluster.node(index).name;
         let counts = row_counts.iter().find(|counts| counts.member() == name).context("no row counts")?;
@@ -159,14 +158,15 @@ async fn check_new_members(
         let search = |values: &&WrittenValues| Ok(values.find_in_files(cluster, index)?.canaries());
         let found = written.iter().map(search).collect::<Result<Vec<_>>>()?;
         ensure!(found[..2] == [expected; 2] && found[3..] == [0, 0], "{stage}: {found:?}");
-        // Log entries were plaintext until their cutover. Nodes that joined later never received such an entry.
+        // Log entries were plaintext until the raft cutover. Nodes that joined after that cutover never received a
+        // plaintext entry.
         ensure!(stage != "log encrypted" || found[2] == 0, "{stage}: {found:?}");
     }
     Ok(())
 }
 
 /// When a node joins, the leader may offer the whole log or an old snapshot. In both cases, the new node requests a new
-/// snapshot instead. In the control run, this rule is disabled, and the node accepts whatever it receives.
+/// snapshot instead. In the control run, this rule is disabled, and the node accepts the leader's offer.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_member_accepts_no_entries_before_its_first_snapshot() -> Result<()> {
     let mut cluster = ClusterConfig::new("first-snapshot").encrypted().start().await?;
@@ -174,8 +174,8 @@ async fn a_new_member_accepts_no_entries_before_its_first_snapshot() -> Result<(
     encrypt(&cluster).await?;
     let encrypted = WrittenValues::new(&cluster, "sealed").await?;
     let without_rule = join(&mut cluster, Some("first-snapshot")).await?;
-    // This node cannot continue. It must apply its own registration before it can encrypt entries, but the
-    // registration comes after those entries in the log.
+    // This node cannot apply the first encrypted entry. To encrypt the entry's rows, the node must be registered as a
+    // writer. But its registration comes later in the log.
     clear.wait_until_stored(&cluster, without_rule).await?;
     ensure!(cluster.kill(&[without_rule])? == 1);
     let with_rule = join(&mut cluster, None).await?;

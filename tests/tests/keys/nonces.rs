@@ -1,5 +1,5 @@
-//! Nonces of real servers. All test clusters check at their end that no nonce was used twice. This test disables a
-//! safety rule, to show that the check can fail.
+//! Tests the nonces of real servers. When a test cluster finishes, it checks that no nonce was used twice. This test
+//! disables a safety rule to show that the check can fail.
 
 use anyhow::{Result, ensure};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
@@ -10,8 +10,8 @@ use crate::common::{check_value, encrypt, put, start_and_settle, stop};
 const STARTS: usize = 3;
 const WRITES: usize = 20;
 
-/// Write the same number of values in each round, and then restart the node. The first round stops the node cleanly;
-/// the other rounds kill it.
+/// In each round, write the same number of values and then restart the node. The first round stops the node cleanly.
+/// The other rounds kill the node.
 async fn write_after_restarts(config: ClusterConfig) -> Result<(Cluster, NonceReport)> {
     let cluster = config.nodes(1).encrypted().start().await?;
     let index = cluster.node_indexes()[0];
@@ -34,7 +34,7 @@ async fn write_after_restarts(config: ClusterConfig) -> Result<(Cluster, NonceRe
 #[tokio::test(flavor = "multi_thread")]
 async fn repeated_nonces_are_detected() -> Result<()> {
     let (cluster, report) = write_after_restarts(ClusterConfig::new("nonces")).await?;
-    // A row and a log entry for each write.
+    // Each write needs two nonces: one for its row and one for its log entry.
     ensure!(report.seals >= STARTS * WRITES * 2 && report.repeats == 0, "{report}");
     cluster.finish().await?;
     let without_rule = ClusterConfig::new("nonces-again").setting("testing-without", "fresh-nonces");

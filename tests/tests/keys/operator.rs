@@ -17,10 +17,10 @@ use crate::all_steps::canaries::WrittenCanaries;
 use crate::common::{all_clients, any_follower, check_value, put, start_and_settle};
 use crate::rewrite::leaks;
 
-/// Written before anything is encrypted.
+/// The number of canaries that are written before encryption is enabled.
 const CANARIES: usize = 50;
 const MAX_HINTS: usize = 10;
-/// Commands, and their output once everything is encrypted.
+/// Commands, each with the text that it prints when everything is encrypted.
 const CLAIMS: [(&str, &str); 5] = [
     ("encryption status", "all data encrypted"),
     ("encryption status -o json", "\"stage\": \"fully-sealed\""),
@@ -47,7 +47,7 @@ async fn an_operator_encrypts_a_cluster_and_rotates_with_a_member_down() -> Resu
     let offline = any_follower(&cluster).await?;
     let (node, home) = (cluster.node(offline), cluster.scratch().join("known"));
     let history = from_one_endpoint(node, &home, "encryption history", 0).await?;
-    // Pretend that these addresses once belonged to another cluster. A read must notice the different cluster id.
+    // Change the saved cluster id of these addresses. A read-only command must notice that the real id differs.
     let id = history["cluster_id"].as_str().context("no cluster id")?;
     let members = home.join("elastickv/members.json");
     let remembered = fs::read_to_string(&members)?;
@@ -92,15 +92,16 @@ async fn an_operator_encrypts_a_cluster_and_rotates_with_a_member_down() -> Resu
     cluster.finish().await
 }
 
-/// Run a command with a single endpoint. The settings and the known members of the user are in the directory `home`.
+/// Run a command with a single endpoint. The directory `home` contains the user's settings and the list of known
+/// members.
 async fn from_one_endpoint(node: &Node, home: &Path, line: &str, status: i32) -> Result<Value> {
     let mut command = admin_command(&node.address.to_string(), line)?;
     command.env("XDG_CONFIG_HOME", home);
     expect_status(command, status).await
 }
 
-/// Start with `encryption status`, and run each command that the output suggests after `Next:`, until the output
-/// suggests none. Only then may a command claim that everything is encrypted.
+/// Run `encryption status`, and then run the command that its output suggests after `Next:`. Continue until an output
+/// suggests no further command. Before that point, no command may claim that everything is encrypted.
 async fn follow_the_hints(cluster: &Cluster, written: &WrittenCanaries) -> Result<()> {
     let mut command = "encryption status".to_owned();
     let mut followed = Vec::new();

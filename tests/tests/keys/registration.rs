@@ -1,4 +1,5 @@
-//! A node registers as a writer when it starts. If its epochs run out, a rotation gives it new ones.
+//! A starting node registers as a writer of each key, with a new epoch. A node that has used all epochs of a key can
+//! start again only after a rotation.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -19,7 +20,6 @@ use crate::failpoints::encryption_state::wait_for_same_state;
 
 const REGISTERED_MESSAGE: &str = "registered as a writer";
 
-/// Three nodes that encrypt their rows.
 async fn encrypted_cluster(label: &str) -> Result<Cluster> {
     let cluster = ClusterConfig::new(label).encrypted().with_fault_points().start().await?;
     leader_client(&cluster).await?.enable_storage().await?;
@@ -56,8 +56,8 @@ async fn a_node_registers_before_it_serves_and_a_restarted_cluster_does_not_bloc
     cluster.finish().await
 }
 
-/// The leader hangs: it accepts a registration, but never answers. A starting node must not wait for this answer,
-/// because the next leader cannot be elected without the starting node's vote.
+/// The leader hangs: it accepts a registration but never answers. The starting node must not wait for the answer,
+/// because the election of the next leader needs this node's vote.
 async fn check_registration_by_the_next_leader(cluster: &Cluster) -> Result<()> {
     let hanging = cluster.settle(TIMEOUT).await?;
     let remaining = cluster.others(hanging);
@@ -77,8 +77,8 @@ async fn check_registration_by_the_next_leader(cluster: &Cluster) -> Result<()> 
     cluster.node(hanging).process.resume()
 }
 
-/// The rebuilt store applies entries that are older than the first keys, although the sidecar already contains these
-/// keys.
+/// During the rebuild, the node applies entries from before the first keys existed. At that time, its sidecar already
+/// contains the keys.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_encrypted_store_is_rebuilt_from_the_log() -> Result<()> {
     let cluster = ClusterConfig::new("rebuilt-store").nodes(1).encrypted().start().await?;
@@ -134,9 +134,9 @@ async fn rotate_with_member_down(cluster: &Cluster, purpose: DekPurpose) -> Resu
     Ok(())
 }
 
-/// A member uses up its epochs and stays down. The leader finds the high epoch of the storage key in the registry, and
-/// rotates this key automatically. The member never registers its high epoch of the raft key, so the test rotates
-/// that key. Then the member starts again without any other repair.
+/// A member uses up the epochs of both keys and cannot start. The member has registered a high epoch for the storage
+/// key, so the leader rotates that key automatically. The leader does not know the high epoch of the raft key, so the
+/// test rotates that key manually. Then the member must start without any other repair.
 async fn check_exhausted_epochs(cluster: &Cluster, index: NodeIndex) -> Result<()> {
     let (node, begin) = (cluster.node(index), Failpoint::BeginDue.name());
     let directory = DataDirectory::of(node);
@@ -160,7 +160,7 @@ async fn check_exhausted_epochs(cluster: &Cluster, index: NodeIndex) -> Result<(
     for other in cluster.others(index) {
         cluster.node(other).fault_points.release(begin)?;
     }
-    // While the automatic rotation runs, this one is rejected.
+    // This manual rotation is rejected while the automatic rotation runs, so retry it.
     wait::until("a new raft key", TIMEOUT * 2, || rotate_with_member_down(cluster, DekPurpose::Raft)).await?;
     let reason = format!("{} is at local epoch {last_epoch} under storage key", node.name);
     wait::until("the automatic rotation", TIMEOUT, || async {
@@ -178,8 +178,8 @@ async fn check_exhausted_epochs(cluster: &Cluster, index: NodeIndex) -> Result<(
     Ok(())
 }
 
-/// Restart all nodes with `--rotate-on-startup`, the leader last. Followers serve immediately and remember the
-/// request. The first follower that becomes the leader rotates the keys.
+/// Restart all nodes with `--rotate-on-startup`, and restart the leader last. Followers serve requests immediately and
+/// remember that a rotation was requested. When one of them becomes the leader, it rotates the keys.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolling_restart_can_rotate_the_keys() -> Result<()> {
     let cluster = ClusterConfig::new("rotate-at-start").encrypted().start().await?;

@@ -20,7 +20,6 @@ use crate::data_directory::{DataDirectory, RAFT, STORAGE, key};
 
 const NODE: NodeIndex = NodeIndex(0);
 
-/// A stopped cluster of one node whose store contains keys.
 async fn cluster_with_keys(label: &str) -> Result<(Cluster, DataDirectory)> {
     let cluster = ClusterConfig::new(label).nodes(1).encrypted().with_fault_points().start().await?;
     for number in 0..5 {
@@ -32,7 +31,6 @@ async fn cluster_with_keys(label: &str) -> Result<(Cluster, DataDirectory)> {
     Ok((cluster, directory))
 }
 
-/// Replace the encryption flags of the node.
 fn set_encryption_flags(cluster: &Cluster, flags: Vec<OsString>) {
     replace_flags(&cluster.nodes()[0].process, ENCRYPTION_FLAGS, flags);
 }
@@ -49,7 +47,8 @@ async fn check_refused(cluster: &Cluster, name: &str) -> Result<String> {
     Ok(error)
 }
 
-/// Begin with all problems, and solve them one after the other. The error names the next problem in a fixed order.
+/// Start a node that has all problems, and fix them one at a time. The errors must report the problems in a fixed
+/// order.
 #[tokio::test(flavor = "multi_thread")]
 async fn start_checks_run_in_a_fixed_order() -> Result<()> {
     let (cluster, directory) = cluster_with_keys("refusal-order").await?;
@@ -163,7 +162,6 @@ async fn a_node_with_exhausted_epochs_starts_only_with_the_override_flag() -> Re
     operator.expect_error("EK-1306", "encryption status", 0)?;
     operator.compare_with_golden()?;
     points.release(begin)?;
-    // The rotation starts automatically.
     wait::until("the exhausted key to be replaced", TIMEOUT, || async {
         let active = directory.sidecar()?.active.storage;
         ensure!(active != key(STORAGE), "the exhausted key is still active");
@@ -176,7 +174,7 @@ async fn a_node_with_exhausted_epochs_starts_only_with_the_override_flag() -> Re
     cluster.finish().await
 }
 
-/// The previous KEK is used as long as a key is wrapped by it.
+/// The node uses the previous KEK as long as any key is still wrapped with that KEK.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_previous_kek_unwraps_older_keys() -> Result<()> {
     let (cluster, _directory) = cluster_with_keys("previous-kek").await?;

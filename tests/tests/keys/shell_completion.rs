@@ -1,5 +1,5 @@
-//! Completion in real shells: it offers key ids and member names of a running cluster, and shows no error if
-//! the cluster is down.
+//! Tests completion in real shells. The completion must offer the key ids and member names of a running cluster. If the
+//! cluster is down, the completion must not show an error.
 
 use std::path::Path;
 use std::process::Command;
@@ -58,8 +58,8 @@ async fn key_ids(cluster: &Cluster, state: &str) -> Result<Vec<String>> {
     Ok(keys.iter().filter(|key| key["state"] == state).map(|key| key["key_id"].to_string()).collect())
 }
 
-/// Rotate until the key ids start with different digits. A shell inserts a common prefix before it lists the
-/// ids.
+/// Rotate until the key ids start with different digits. If all ids had a common prefix, the shell would insert the
+/// prefix instead of listing the ids.
 async fn rotate_until_ids_differ(cluster: &Cluster) -> Result<Vec<String>> {
     for _ in 0..ROTATIONS {
         encryption(cluster, "rotate-dek --purpose storage", 0).await?;
@@ -72,12 +72,11 @@ async fn rotate_until_ids_differ(cluster: &Cluster) -> Result<Vec<String>> {
     anyhow::bail!("all key ids start with the same digit")
 }
 
-/// Press the tab key after this line, and return the content of the screen. Waits until the screen contains
-/// `expected`.
+/// Type `line`, press the tab key, and return the content of the screen. Waits until the screen contains `expected`.
 async fn press_tab(shell: &str, line: &str, expected: Option<&str>) -> Result<String> {
     let scripts = workspace::root().join("completions").display().to_string();
     let setup = match shell {
-        // Zsh loads the script at the first tab.
+        // Zsh loads the script when the tab key is first pressed.
         "zsh" => format!("fpath=({scripts} $fpath); compinit -u -D"),
         _ => format!("source {scripts}/elastickv-admin.{shell}"),
     };

@@ -25,7 +25,6 @@ async fn a_start_without_keys_only_writes_load_marks() -> Result<()> {
     ensure!(!directory.sidecar_path().exists(), "there must be no sidecar without keys");
     ensure!(is_in_files(&node.data_dir.join("groups/1/state"), CANARY)?, "rows are plaintext without keys");
 
-    // Without keys, a lost store is simply rebuilt.
     stop(&cluster, node.index).await?;
     ensure!(node.remove_state()? == 1);
     start_and_settle(&cluster, node.index).await?;
@@ -46,7 +45,7 @@ async fn a_kek_is_erased_from_the_environment() -> Result<()> {
     let process = node.process.id().context("the node has ended")?;
     match std::fs::read_to_string(format!("/proc/{process}/environ")) {
         Ok(environment) => ensure!(environment.contains(&control) && !environment.contains(&kek)),
-        // Only root can inspect a node.
+        // Only root can read the environment of a server process.
         Err(error) => ensure!(error.kind() == ErrorKind::PermissionDenied, "{error}"),
     }
     cluster.finish().await

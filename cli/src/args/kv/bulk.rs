@@ -9,11 +9,11 @@ use crate::args::ExpectArgs;
 use crate::notation::Notation;
 
 pub const EXPORT_HELP: &str = "\
-The file contains one JSON object per line: first a description of the export,
-then the key-value pairs, and finally the number of pairs. All pairs are read at
-the same timestamp. Use --resume to continue an interrupted export. Resuming
-works until garbage collection removes the versions at that timestamp. The pairs
-are read page by page, and --deadline applies to each page, not to the whole
+The file has one JSON object per line. The first line describes the export, and
+the last line contains the number of key-value pairs. All pairs are read at the
+same timestamp. Use --resume to continue an interrupted export. Resuming fails
+if garbage collection has already removed the versions that the export needs.
+The pairs are read in pages. --deadline applies to each page, not to the whole
 export.
 
 Examples:
@@ -26,8 +26,8 @@ pub const IMPORT_HELP: &str = "\
 The import overwrites keys that already exist. Keys that are not in the file
 stay as they are. Values that have expired are skipped. The progress is stored
 in FILE.progress. Use --resume to continue an interrupted import. The pairs are
-sent in batches. If a batch is sent again, it takes effect only once. --deadline
-applies to each batch, not to the whole import.
+sent in batches. A retried batch is never applied twice. --deadline applies to
+each batch, not to the whole import.
 
 Examples:
   elastickv-admin kv import --file all.ndjson

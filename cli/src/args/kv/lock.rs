@@ -12,18 +12,17 @@ const MIN_TTL: Duration = Duration::from_secs(1);
 const MAX_TTL: Duration = Duration::from_secs(86_400);
 
 pub const HELP: &str = "\
-Waits for the lock, runs the command, releases the lock, and exits with the
-status of the command. The lock has a lease, which is renewed while the command
-runs. If `kv lock` dies, the lease expires after --ttl. If the lease cannot be
-renewed, the command gets SIGTERM. After another --ttl, it gets SIGKILL. These
-signals do not reach the child processes of the command, so a script must stop
-its own child processes.
+`kv lock` waits for the lock, runs your command, and releases the lock. It exits
+with the status of your command. While your command runs, `kv lock` renews the
+lease of the lock. If `kv lock` dies, the lease expires after --ttl. If
+`kv lock` cannot renew the lease, it sends SIGTERM to your command. If your
+command still runs one --ttl later, it gets SIGKILL. Your command must stop its
+own child processes, because they get no signal.
 
-A process that was paused can lose the lock without noticing. To prevent writes
-after the lock is lost, check the fencing token in each transaction. This token
-identifies the current holder of the lock, and your command gets it in an
-environment variable. The check fails as soon as another client has taken the
-lock:
+A paused process can lose the lock without noticing, and then continue to write.
+To prevent such writes, check the fencing token in each transaction. Your
+command gets this token in ELASTICKV_LOCK_TOKEN. The following check fails if
+another client has taken the lock:
 
   printf 'check %s %s\\nput report done\\n' \\
     \"$ELASTICKV_LOCK_KEY\" \"$ELASTICKV_LOCK_TOKEN\" | elastickv-admin kv txn -

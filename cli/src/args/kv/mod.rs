@@ -28,8 +28,8 @@ Notations of keys and values (--keys, --values):
   base64   AP8Q
 
 Every write has a commit timestamp, which `kv put` and `kv history` print. Use
-this timestamp with --at and --if-version. Versions that are older than the
---gc-retention of the server cannot be read.
+this timestamp with --at and --if-version. The server keeps old versions only
+for the time set by its --gc-retention option.
 
 Examples:
   elastickv-admin kv put greeting hello
@@ -102,7 +102,7 @@ Examples:
     #[command(after_help = lock::HELP)]
     Lock(LockArgs),
 
-    /// Export keys and values, all at the same timestamp, for `kv import`
+    /// Export a consistent snapshot of keys and values, for `kv import`
     #[command(after_help = bulk::EXPORT_HELP)]
     Export(ExportArgs),
 
@@ -116,7 +116,6 @@ Examples:
 }
 
 impl KvCommand {
-    /// The safety options, if the command changes something.
     pub fn safety(&self) -> Option<SafetyOptions<'_>> {
         match self {
             KvCommand::Put(args) => Some(SafetyOptions::of_change(&args.change)),
@@ -130,7 +129,6 @@ impl KvCommand {
     }
 }
 
-/// The notations of keys and values.
 #[derive(Args, Debug, Clone)]
 pub struct NotationArgs {
     /// Notation of keys
@@ -144,7 +142,7 @@ pub struct NotationArgs {
 /// The consistency and the timestamp of a read.
 #[derive(Args, Debug, Clone)]
 pub struct ReadArgs {
-    /// Read from the given endpoints, even if their data is outdated
+    /// Read from the given endpoints instead of the leader; the data may be outdated
     #[arg(long)]
     pub stale: bool,
     /// Read the data as of this timestamp
@@ -152,7 +150,7 @@ pub struct ReadArgs {
     pub at: Option<u64>,
 }
 
-/// The version that a key must have for a write to take effect.
+/// The value of `--if-version`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ExpectedVersion {
     Absent,
@@ -171,7 +169,6 @@ impl FromStr for ExpectedVersion {
     }
 }
 
-/// The condition of a write.
 #[derive(Args, Debug, Clone)]
 pub struct WriteConditionArgs {
     /// Write only if the current value has this commit timestamp. With `absent`, write only if the key has no value
@@ -222,7 +219,7 @@ pub struct GetArgs {
 pub struct PutArgs {
     /// The key
     pub key: RedactedBytes,
-    /// The value, or - for standard input; without this argument, the value is read from a pipe
+    /// The value. Use - to read it from standard input (the default if standard input is a pipe)
     pub value: Option<RedactedBytes>,
     /// Use the exact bytes of this file as the value; - means standard input
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, conflicts_with = "value")]

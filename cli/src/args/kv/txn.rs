@@ -12,18 +12,19 @@ Each line of the script is one of:
   get KEY                     print the value of the key
   check KEY absent            continue only if the key has no value
   check KEY exists            continue only if the key has a value
-  check KEY TIMESTAMP         continue only if its value has this commit timestamp
+  check KEY TIMESTAMP         continue only if the value has this commit timestamp
   put KEY VALUE [ttl=TIME]    write a value
   delete KEY                  delete a key
 
 Empty lines and lines that start with # are ignored. Separate words with spaces.
 A word in double quotes can contain spaces, \\xNN, \\n, \\t, \\\\ and \\\".
-For keys and values without quotes, --keys and --values set the notation.
+Words without quotes are read in the notation of --keys or --values.
 
 All `get` lines read the same snapshot of the data. They also see the changes
 that earlier lines of the script have made. If a check is false, nothing is
-changed. If another client changes a key that a `get` or `check` line has read,
-there is a conflict. The transaction is then retried up to --retries times.
+changed. If another client changes a key that the script has read, the
+transaction has a conflict. The command then runs the script again, up to
+--retries times.
 
 Examples:
   elastickv-admin kv txn move.txt

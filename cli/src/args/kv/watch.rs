@@ -5,14 +5,14 @@ use clap::Args;
 use super::{NotationArgs, RangeArgs, RedactedBytes};
 
 pub const HELP: &str = "\
-Prints one line for each put and delete, in the order of their commits, until
-you press Ctrl-C. If a node fails, the watch continues on another node. No
-change is missed or printed twice. Nothing is printed when a value expires.
+The command prints one line for each change, in commit order, until you press
+Ctrl-C. If a node fails, the watch continues on another node. No change is
+missed or printed twice. Nothing is printed when a value expires.
 
 When the command ends, it prints a timestamp. To resume the watch, pass this
-timestamp to --after. To get all changes since a scan, pass the field read_ts
-from `kv scan -o json` instead. The timestamp must not be older than the
---gc-retention of the server.
+timestamp to --after. You can also pass the field read_ts from
+`kv scan -o json`, to see all changes since that scan. The timestamp must be
+within the server's retention period (--gc-retention).
 
 Examples:
   elastickv-admin kv watch config/
@@ -30,7 +30,7 @@ pub struct KeyWatchArgs {
     /// Start with the changes after this timestamp (default: now)
     #[arg(long, value_name = "TIMESTAMP", value_parser = clap::value_parser!(u64).range(1..))]
     pub after: Option<u64>,
-    /// Stop after this many changes, but never in the middle of a transaction
+    /// Stop after this many changes. The last transaction is always printed completely
     #[arg(long, value_name = "CHANGES", value_parser = clap::value_parser!(u64).range(1..))]
     pub limit: Option<u64>,
     #[command(flatten)]

@@ -1,8 +1,8 @@
 //! `backup create`
 //!
-//! The leader writes a snapshot of its data and sends the snapshot. A broken transfer is resumed at the same member,
-//! even if that member has restarted. If the member no longer has the snapshot, the backup starts again with a new
-//! snapshot from the current leader.
+//! The leader writes a snapshot of its data and sends the snapshot. If the transfer breaks, this command resumes it
+//! from the same member, even after that member has restarted. If the member no longer has the snapshot, the backup
+//! starts again with a new snapshot from the current leader.
 
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -26,7 +26,7 @@ use crate::model::{BackupReport, CommandOutput, utc};
 
 const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How many times to start again if the received data was damaged or the snapshot was replaced.
+/// The maximum number of attempts. Damaged data or a replaced snapshot causes a new attempt.
 const MAX_ATTEMPTS: usize = 5;
 
 pub async fn run(session: &Session, args: &CreateArgs) -> CommandResult<BackupReport> {
@@ -71,7 +71,6 @@ fn resume_command(args: &CreateArgs) -> String {
     format!("{{cli}} backup create {} --resume{}", args.dir.display(), rate.unwrap_or_default())
 }
 
-/// Makes the leader write a snapshot.
 async fn begin(session: &Session, args: &CreateArgs) -> Result<UnfinishedBackup, CliError> {
     session.begin_step();
     session.progress().say("the leader is writing a snapshot");

@@ -1,4 +1,4 @@
-//! Creates a certificate authority, and certificates that it signs.
+//! Creates a certificate authority (CA), and certificates that the CA signs.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::model::{Credential, CredentialReport, utc};
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 const DAY: Duration = Duration::from_secs(86_400);
-/// The validity of a certificate starts this long before its creation, because other clocks may be behind.
+/// Certificates are backdated by this time, because the clocks of other machines may be behind.
 const BACKDATING: Duration = Duration::from_secs(3600);
 
 pub fn authority(args: &CaArgs, now_ms: u64) -> Result<CredentialReport, CliError> {
@@ -84,7 +84,7 @@ fn issued(kind: Credential, name: &str, files: Vec<String>, days: u32, now_ms: u
     CredentialReport { valid_until, ..report(kind, name, files) }
 }
 
-/// Creates a certificate, signed by the authority in the directory.
+/// Creates a certificate and signs it with the CA in `dir`.
 fn sign(dir: &Path, name: &str, mut params: CertificateParams) -> Result<Vec<String>, CliError> {
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     let (certificate, key) = (dir.join("ca.crt"), dir.join("ca.key"));

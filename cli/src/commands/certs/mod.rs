@@ -28,8 +28,7 @@ pub async fn run(runner: CommandRunner<'_>, command: &CertsCommand) -> ExitStatu
     runner.show(async { Ok(CommandOutput::changed(create()?, true)) }).await
 }
 
-/// Creates all files, or none if one of them exists. Each entry gives a name, the content, and who else may read the
-/// file.
+/// Creates the files. If any of them already exists, no file is created.
 fn make_files(dir: &Path, files: &[(String, String, OthersAccess)]) -> Result<Vec<String>, CliError> {
     local_files::create_directory(dir).map_err(file_error(dir.display()))?;
     let paths: Vec<PathBuf> = files.iter().map(|(name, ..)| dir.join(name)).collect();
@@ -60,7 +59,7 @@ fn report(kind: Credential, name: &str, files: Vec<String>) -> CredentialReport 
     CredentialReport { kind, name, files, valid_until: None, access_list: None, access_entry: None }
 }
 
-/// Writes a token of 32 random bytes to a file. Also creates the access file entry that contains the token's hash.
+/// Writes a token of 32 random bytes to a file. The report contains the token's entry for the access file.
 fn token(args: &TokenArgs) -> Result<CredentialReport, CliError> {
     check_name(&args.name)?;
     let mut secret = [0; 32];

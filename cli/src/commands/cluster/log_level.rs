@@ -1,6 +1,6 @@
 //! `cluster log-level`
 //!
-//! All members are called concurrently, and each has a row in the report. The command fails only if all members refuse.
+//! Calls all members concurrently. The command fails only if all members refuse the request.
 
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ fn current_row(member: &SurveyedMember) -> LogLevelRow {
     LogLevelRow { name: member.entry.name.clone(), log, error: member.error(), ..LogLevelRow::default() }
 }
 
-/// The row of a member, or the error with which it refused the request.
+/// Returns the member's row in the report, or an error if the member refused the request.
 async fn set(
     session: &Session,
     member: &SurveyedMember,

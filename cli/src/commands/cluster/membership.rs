@@ -63,7 +63,7 @@ pub async fn promote(session: &Session, args: &PromoteArgs) -> CommandResult<Mem
 
 pub async fn remove(session: &Session, ui: &Ui, args: &RemoveArgs) -> CommandResult<MembershipChangeReport> {
     begin_change(session, &args.change).await?;
-    // Query all members again, so that the operator sees which ones are left.
+    // Query all members, so that the confirmation prompt can show which voters remain.
     let survey = query_members(session).await?;
     let send_removal = async |name: &str| {
         let previous_index = previous_index(&args.previous, &survey);
@@ -71,8 +71,8 @@ pub async fn remove(session: &Session, ui: &Ui, args: &RemoveArgs) -> CommandRes
         session.call(CallPlan::write(leader_target(&survey)), &request, rpc::remove_server).await
     };
     let member = match survey.resolve(&args.member) {
-        // The member may already be removed, which means that this command is a retry. Only the leader knows, so ask
-        // it. No confirmation is needed, because the current membership does not contain the member.
+        // An earlier run of this command may have removed the member. Only the leader knows, so ask the leader. No
+        // confirmation is needed, because the name is not in the current membership.
         Err(unknown) if unknown.code() == Code::UnknownMember && args.member.parse::<NodeName>().is_ok() => {
             let response = send_removal(&args.member).await;
             let response =
@@ -98,7 +98,7 @@ pub async fn remove(session: &Session, ui: &Ui, args: &RemoveArgs) -> CommandRes
     Ok(changed(MembershipStep::Remove, &survey, (&entry.name, &entry.address), &response))
 }
 
-/// What the operator reads before typing the cluster's name.
+/// The text of the confirmation prompt.
 fn consequences(survey: &Survey, member: &SurveyedMember) -> Vec<String> {
     let entry = &member.entry;
     let role = if entry.voter { "voter" } else { "learner" };
@@ -133,7 +133,7 @@ fn quorum_after_removal(survey: &Survey, leaving: &str) -> Vec<String> {
     lines
 }
 
-/// The membership on which the change is based: the one that the operator named, else the current one.
+/// The index of the membership that the change is based on. Defaults to the current membership.
 fn previous_index(given: &PreviousIndexArgs, survey: &Survey) -> u64 {
     given.previous_index.map_or(survey.membership_index, |index| index.get())
 }
@@ -155,7 +155,7 @@ fn changed(
     CommandOutput::changed(report, !response.unchanged)
 }
 
-/// The result if the requested change is already in effect. Nothing is sent to the leader.
+/// The result for a change that is already in effect.
 fn unchanged(
     step: MembershipStep,
     survey: &Survey,

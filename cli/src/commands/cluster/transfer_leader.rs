@@ -39,7 +39,7 @@ pub async fn run(session: &Session, args: &TransferLeaderArgs) -> CommandResult<
     wait_for_successor(session, &from).await
 }
 
-/// Waits for the new leader. The old one may not know yet that it was replaced.
+/// Waits for the new leader. For a short time, the old leader may still report that it is the leader.
 async fn wait_for_successor(session: &Session, from: &str) -> CommandResult<LeaderTransferReport> {
     session.progress().say(format!("waiting for the new leader after {from}"));
     loop {

@@ -56,14 +56,14 @@ fn timeout_error(session: &Session, args: &WaitArgs, missing: &[String]) -> CliE
     CliError::new(Code::WaitEnded, text).hint(hint).blocked_by(missing.iter().map(blocker).collect())
 }
 
-/// Why a condition does not hold yet. Empty if it holds.
+/// The reasons why a condition is not met. Empty if the condition is met.
 fn missing(condition: &WaitCondition, survey: &Survey, max_lag: u64) -> Vec<String> {
     let leaderless = survey.working_leader().is_none().then(|| no_leader(survey).message().to_owned());
     let members = survey.members.iter();
     match condition {
         WaitCondition::Leader => leaderless.into_iter().collect(),
         WaitCondition::Ready => leaderless.into_iter().chain(members.filter_map(unready)).collect(),
-        // The warnings include silent members, a missing leader and members that are not ready.
+        // The warnings also cover the conditions `Leader` and `Ready`.
         WaitCondition::Healthy => {
             status_warnings(survey).into_iter().map(|warning| warning.message).collect()
         }
@@ -118,8 +118,8 @@ fn not_in_state(survey: &Survey, name: &str, state: MemberState) -> Option<Strin
 fn not_caught_up(survey: &Survey, name: &str, max_lag: u64) -> Option<String> {
     let Some(member) = survey.member(name) else { return Some(format!("{name} is not a member")) };
     let Some(leader) = survey.working_leader() else { return Some(no_leader(survey).message().to_owned()) };
-    // If the log is short, a member without any data would seem to have caught up. So wait until the leader has heard
-    // from the member.
+    // If the log is short, even a member without any data has a small lag. So the lag is checked only after the member
+    // has answered the leader.
     if member.entry.matched.is_none() && leader.entry.name != name {
         return unready(member).or_else(|| Some(format!("the leader does not know yet how far {name} is")));
     }
@@ -137,7 +137,7 @@ mod tests {
     use crate::client::survey::GroupRole;
     use crate::client::survey::tests::{entry, facts, reply};
 
-    /// The leader n1 and the learner n2. `matched` is what the leader knows about the log of n2.
+    /// A cluster with the leader n1 and the learner n2. `matched` is the match index of n2 on the leader.
     fn survey(matched: Option<u64>, n2: Option<NodeDescription>) -> Survey {
         let mut leader = facts("n1", GroupRole::Leader, &[entry("n1", true), entry("n2", false)]);
         leader.groups[0].members[1].matched = matched;

@@ -55,8 +55,7 @@ async fn query_cluster_id(session: &Session) -> Result<ClusterId, CliError> {
         .map_err(|_| CliError::new(Code::NotReady, "the nodes that answer do not belong to a cluster yet"))
 }
 
-/// Combines the given settings with the saved ones. Settings that protect a cluster are removed only if the operator
-/// asks for it.
+/// Combines the given settings with the saved settings. A protection is removed only on explicit request.
 fn merge(
     given: ContextEntry,
     saved: ContextEntry,

@@ -66,7 +66,7 @@ fn remove(environment: &Environment, args: &ContextArgs) -> CommandResult<Contex
 fn show(global: &GlobalArgs, environment: &Environment, args: &ShowArgs) -> CommandResult<ContextReport> {
     let mut settings = ContextSettings::resolve(global, environment, args.shown.name.as_ref())?;
     if !args.resolved {
-        // Show only the context itself, without the command line and the environment.
+        // Show only the saved settings of the context. Ignore flags and environment variables.
         let name = settings.context.value.as_ref().ok_or_else(|| {
             CliError::new(Code::UnknownContext, "no context is selected")
                 .hint("{cli} context show --resolved   # shows the settings without a context")
@@ -95,7 +95,7 @@ async fn test(session: &Session, settings: &ContextSettings) -> CommandResult<Co
         context: settings.context.value.as_ref().map(ToString::to_string),
         cluster_name: survey.cluster_name.clone(),
         cluster_id: survey.cluster_id.clone(),
-        // A cluster with another id than the pinned one was already rejected.
+        // If the cluster's id differed from the pinned id, the command would already have failed.
         pinned: settings.cluster_id.value.is_some(),
         encrypted: settings.tls_ca.value.is_some(),
         leader: survey.working_leader().map(|leader| leader.entry.name.clone()),

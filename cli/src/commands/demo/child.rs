@@ -1,8 +1,7 @@
 //! Child processes that end with this process.
 //!
-//! A process can ask the kernel to kill it when its parent ends. The parent cannot make this request for the child. So
-//! each child first runs this program as `demo attached`, which makes that request and then executes the actual
-//! program.
+//! On Linux, a process can ask the kernel to kill it when its parent ends. Only the child can make this request. So
+//! each child starts as `elastickv-admin demo attached`, makes the request, and then executes the actual program.
 
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -15,8 +14,8 @@ use crate::args::demo::AttachedArgs;
 use crate::args::{CONTEXT_VARIABLE, NO_CONTEXT};
 use crate::error::{CliError, Code};
 
-/// A command that is killed when this process ends, for whatever reason. It runs in its own process group, so that
-/// signals of the terminal do not reach it. It does not inherit the settings in the user's environment.
+/// Builds a command whose process is killed when this process ends. The child has its own process group, so it gets no
+/// signals from the terminal. The child does not inherit the user's `ELASTICKV_*` variables.
 pub fn attached(program: &Path) -> io::Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
     let parent = std::process::id().to_string();
@@ -27,7 +26,7 @@ pub fn attached(program: &Path) -> io::Result<Command> {
     {
         command.env_remove(name);
     }
-    // The operator's default context refers to another cluster.
+    // Ignore the operator's default context, which refers to another cluster.
     command.env(CONTEXT_VARIABLE, NO_CONTEXT);
     Ok(command)
 }

@@ -12,12 +12,12 @@ use super::traffic::DemoTraffic;
 use crate::error::{CliError, ExitStatus};
 
 pub const CLUSTER: &str = "demo";
-/// Confirms steps that cannot be undone.
+/// The flags that confirm an irreversible step.
 pub const YES: [&str; 3] = ["--yes", "--expect-cluster", CLUSTER];
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The nodes, and the data that stages pass to later stages.
+/// The nodes, and the data that one stage passes to the next stages.
 #[derive(Debug)]
 pub struct DemoRun<'a> {
     pub nodes: Vec<DemoNode>,
@@ -26,7 +26,7 @@ pub struct DemoRun<'a> {
     pub replaced_key: Option<u64>,
     pub writes_before_backup: BTreeSet<u64>,
     pub damaged_node: Option<usize>,
-    // Dropped last, because it contains the directories of the nodes.
+    // This field is dropped last, because the sandbox contains the directories of the nodes.
     pub sandbox: Sandbox,
 }
 
@@ -80,7 +80,7 @@ impl DemoRun<'_> {
 
     pub async fn leader(&mut self) -> Result<String, CliError> {
         self.wait("leader").await?;
-        // Members that do not answer do not matter here.
+        // Ignore the exit status, because some members may be down.
         let output = self.admin(&["cluster", "status"]).await?;
         let leader = text(&output.document, "/data/leader");
         if leader == "-" { Err(output.unexpected()) } else { Ok(leader) }
@@ -95,7 +95,7 @@ impl DemoRun<'_> {
         node.start(&self.sandbox, CLUSTER, &[])
     }
 
-    /// The position of a voter that is not the leader.
+    /// The index in `nodes` of a node that is not the leader.
     pub async fn follower(&mut self) -> Result<usize, CliError> {
         let leader = self.leader().await?;
         let index = self.nodes.iter().position(|node| node.name != leader);

@@ -1,4 +1,4 @@
-//! The stages that create the cluster and encrypt it.
+//! The demo stages that create the cluster and encrypt it.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::error::{CliError, ExitStatus};
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 const LEARNER: &str = "n4";
 const WRITES_BEFORE_LEAK_SCAN: usize = 40;
-/// Exit statuses that are expected while the leader changes.
+/// Exit statuses that are expected during a leader election.
 const TRANSIENT: [ExitStatus; 3] =
     [ExitStatus::NotConnected, ExitStatus::Conflict, ExitStatus::OutcomeUnknown];
 
@@ -47,8 +47,7 @@ impl DemoRun<'_> {
         Ok(format!("{LEARNER} is a learner and has caught up"))
     }
 
-    /// Shows that the leak scan finds plaintext. Without this stage, a later scan that finds nothing would prove
-    /// nothing.
+    /// Shows that the leak scan can find plaintext. This is the control for the last scan, which must find nothing.
     pub async fn first_leak_scan(&mut self) -> Result<String, CliError> {
         let index = self.follower().await?;
         let node = self.node(index)?;
@@ -88,8 +87,8 @@ impl DemoRun<'_> {
         self.done(&[&["encryption", step][..], &YES].concat()).await
     }
 
-    /// Kills the leader as soon as it has accepted the request. The next leader may continue the operation. If its
-    /// preflight checks fail because of the missing member, the operation is requested again.
+    /// Kills the leader as soon as it has accepted the request. The next leader may continue the operation. But the
+    /// preflight checks may also fail, because a member is down. In that case, this stage repeats the request.
     pub async fn seal_log_with_failover(&mut self) -> Result<String, CliError> {
         let leader = self.leader().await?;
         let index = self.nodes.iter().position(|node| node.name == leader);

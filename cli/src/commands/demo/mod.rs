@@ -1,8 +1,8 @@
-//! `demo …`: demonstrates the life of a cluster with real nodes on this machine.
+//! `demo …`: demonstrates the lifecycle of a cluster with real nodes on this machine.
 //!
-//! [`stages`] defines the order of the stages. The `*_stages` modules implement them by running commands of this
-//! program as child processes ([`sandbox`]). Meanwhile, [`traffic`] writes to the cluster. The nodes never outlive
-//! the demonstration, even if it is killed ([`child`]).
+//! [`stages`] defines the order of the stages. The `*_stages` modules implement the stages: they run `elastickv-admin`
+//! as a child process ([`sandbox`]). Meanwhile, [`traffic`] writes to the cluster. All nodes end when the demo process
+//! ends, even if that process is killed ([`child`]).
 
 mod backup_stages;
 mod child;
@@ -30,7 +30,7 @@ use sandbox::{Sandbox, ensure};
 use stages::DemoStage;
 use traffic::DemoTraffic;
 
-/// What `--assert` requires of the client's writes.
+/// `--assert` checks the client's writes against these limits.
 const MIN_WRITES: u64 = 100;
 const MAX_WRITE_GAP: Duration = Duration::from_secs(30);
 

@@ -1,4 +1,4 @@
-//! A node: a server process that is started, stopped and killed.
+//! Starts, stops and kills the server process of a demo node.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_LOG_BYTES: u64 = 1 << 20;
 
-/// A node, which may be stopped. Dropping it kills the process.
+/// A running or stopped node. Dropping this value kills the process.
 #[derive(Debug)]
 pub struct DemoNode {
     pub name: String,
@@ -40,7 +40,7 @@ impl DemoNode {
         })
     }
 
-    /// Starts the node. `flags` are arguments for its first start.
+    /// Starts the node. `flags` are additional arguments for the server.
     pub fn start(&mut self, sandbox: &Sandbox, cluster: &str, flags: &[OsString]) -> Result<(), CliError> {
         let failed = file_error(&self.name);
         let mut command = attached(&sandbox.server).map_err(&failed)?;

@@ -14,10 +14,10 @@ use crate::commands::file_error;
 use crate::error::{CliError, Code};
 use crate::local_files;
 
-/// Below the ports that the kernel uses for outgoing connections.
+/// The demo's ports are below the ephemeral ports, which the kernel uses for outgoing connections.
 const FIRST_PORT: u16 = 11_000;
 const PORTS: u16 = 4_000;
-/// The time limit of a command, and the time after which a command that ignores the limit is killed.
+/// The time limit of a command. If a command ignores this limit, it is killed after `KILL_TIMEOUT`.
 const DEADLINE: &str = "90s";
 const KILL_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -119,7 +119,7 @@ impl AdminOutput {
     }
 }
 
-/// A value as text. Large numbers are strings in the document.
+/// The JSON value at `pointer`, as text.
 pub fn text(value: &Value, pointer: &str) -> String {
     match value.pointer(pointer) {
         Some(Value::String(text)) => text.clone(),

@@ -7,7 +7,6 @@ use DemoStage::{
 use super::demonstration::DemoRun;
 use crate::error::CliError;
 
-/// Each stage has a method that executes it, a title and an announcement.
 macro_rules! stages {
     ($($stage:ident $method:ident $title:literal: $announcement:literal;)+) => {
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,7 +23,7 @@ macro_rules! stages {
                 }
             }
 
-            /// Shown before the stage starts.
+            /// The text that is shown before the stage starts.
             pub fn announcement(self) -> &'static str {
                 match self {
                     $(DemoStage::$stage => $announcement,)+

@@ -1,7 +1,7 @@
 //! A client that writes all the time and remembers the acknowledged writes.
 //!
-//! Each key is written once, so reading any other value means that a write was lost. Each value contains a canary: a
-//! marker that leak scans search for.
+//! Each key is written only once. So if a read returns a different value, the write was lost. Each value contains a
+//! canary: a marker that leak scans search for.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -156,7 +156,7 @@ impl DemoTraffic {
         Err(stage_error(format!("{} was acknowledged, but cannot be read", key(number))))
     }
 
-    /// Fails if one of these writes is missing in `pairs`, or has another value.
+    /// Checks that `pairs` contains every expected write with the correct value.
     pub fn check_all_present(
         &self,
         expected: &BTreeSet<u64>,

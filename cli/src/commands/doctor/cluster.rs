@@ -27,7 +27,7 @@ pub async fn run(session: &Session, args: &DoctorArgs, cli: &str) -> CommandResu
     let mut examination = Examination::default();
     let members = "members, leader, majority, lag, disks, clocks, certificates, builds";
     examination.examined(members, doctor::of_survey(&survey, session.unix_ms()));
-    // The warnings of this status become findings, so they are not reported separately.
+    // `examine_keys` reports the warnings of this status as findings.
     let report = status::of(session, &survey).await;
     examine_keys(session, &report, &mut examination);
     if survey.working_leader().is_some() {
@@ -73,7 +73,7 @@ async fn examine_leader(
     let checks = OptionFuture::from(step.map(|step| run_preflight_checks(session, survey, step)));
     let job =
         rewrite::get(session, survey).map_ok(|job| job.map(|job| doctor::of_job(&job, session.unix_ms())));
-    // Both requests wait for silent members, so run them concurrently.
+    // Both requests may have to wait for members that do not answer, so send them concurrently.
     let (checks, job) = session.with_call_time_limit(join(checks, job)).await;
     match checks {
         Some(Ok(judgement)) => examination.examined(KEK_CHECK, doctor::of_gate(&judgement)),

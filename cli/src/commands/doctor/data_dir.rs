@@ -134,7 +134,7 @@ fn unreadable_sidecar(node: &str, error: &KeyringError, resync: &str) -> Finding
     let error = CliError::from(error);
     let finding = Finding::new(error.code(), node, format!("sidecar of {node}: {}", error.message()));
     match error.code() {
-        // `resync-sidecar` reads the old file first, so it would also fail on the unknown format.
+        // Do not suggest `resync-sidecar`: that command reads the old file, so it would fail too.
         Code::OtherBuild => finding
             .with_means(format!("{node} cannot start with this build"))
             .with_try(format!("start {node} with the release that wrote the file, or a newer one")),
@@ -142,7 +142,7 @@ fn unreadable_sidecar(node: &str, error: &KeyringError, resync: &str) -> Finding
     }
 }
 
-/// Reports a sidecar that is behind the store. The node does not start with such a sidecar.
+/// Reports a sidecar that is older than the store. An outdated sidecar prevents the node from starting.
 fn stale_sidecar(node: &str, sidecar: &Sidecar, own: &LocalKeyState) -> Option<Finding> {
     let (replicated, KeyTableSource::Store) = own.key_table()? else { return None };
     let (sidecar_index, store_index) = (sidecar.applied, replicated.table.index);

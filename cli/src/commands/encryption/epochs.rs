@@ -1,4 +1,4 @@
-//! Epochs have 16 bits, but 32 bits on the wire. Responses with larger values are rejected.
+//! Rejects responses that contain an invalid epoch. An epoch has 16 bits, but its protobuf field has 32 bits.
 
 use elastickv_proto::{self as wire, v1};
 use elastickv_types::LocalEpoch;

@@ -1,4 +1,4 @@
-//! Follows an operation or a rewrite until it ends, also when the leader changes.
+//! Follows the progress of an operation or a rewrite until it ends, even if the leader changes.
 
 use std::time::Duration;
 
@@ -12,17 +12,17 @@ use crate::commands::next_message;
 use crate::error::{Code, Warning};
 use crate::model::encryption::{JobView, OperationView};
 
-/// If a stream sends no message for this long, its node may be down. The leader needs three seconds to notice a silent
-/// member.
+/// If a stream sends no message for this long, its node may be down. The timeout must exceed three seconds, which the
+/// leader needs to notice that a member does not answer.
 const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long to wait for the remaining members if an operation does not depend on them.
+/// How long to wait for slow members after an operation has succeeded without them.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WorkState {
     Running,
-    /// The request is fulfilled, although some members may not have applied it yet.
+    /// The operation has succeeded, but some members may not have applied it yet.
     Fulfilled,
     Over,
 }
@@ -53,7 +53,7 @@ pub async fn follow_rewrite(session: &Session, initial: v1::Job) -> v1::Job {
     follow(session, initial, &request, jobs_rpc::watch, |update| update.job, show).await
 }
 
-/// Follows the work until it ends or the time is over. If this function fails, the servers still continue the work.
+/// Follows the work until it ends or the deadline passes. The servers continue the work even if this function fails.
 async fn follow<T, R: Clone, M>(
     session: &Session,
     initial: T,
@@ -83,7 +83,8 @@ async fn follow<T, R: Clone, M>(
         {
             let Some(update) = state(update) else { break };
             last = update;
-            // While a member is down, the stream never ends. A rotation does not need that member.
+            // While a member is down, the stream never ends. A rotation succeeds without that member, so limit the
+            // wait.
             let since = *fulfilled_since.get_or_insert_with(|| session.elapsed());
             match show(&last) {
                 WorkState::Running => fulfilled_since = None,

@@ -40,8 +40,8 @@ pub async fn table(
     Ok(response)
 }
 
-/// Finds a key by its id or by a unique prefix of the id. The id is decimal, or hexadecimal with `0x`. A complete id
-/// always matches its own key, even if it is also a prefix of another id.
+/// Finds a key by its id or by a unique prefix of the id. The id is decimal, or hexadecimal with `0x`. An exact match
+/// has priority over a prefix match.
 pub fn resolve<'a>(typed: &str, keys: &'a [v1::EncryptionKey]) -> Result<&'a v1::EncryptionKey, CliError> {
     let typed = typed.trim().to_ascii_lowercase();
     let format_id = |key: &v1::EncryptionKey| match typed.starts_with("0x") {
@@ -81,7 +81,6 @@ mod tests {
         for (inputs, wanted) in [
             (&["305419896", "0x12345678", "0X12345678", "3054", "0x12345"][..], Ok(305_419_896)),
             (&["2"], Ok(286_331_153)),
-            // A complete id has priority over a prefix.
             (&["305", "0x131"], Ok(305)),
             (&["", "0x", "9", "0xf", "key", "-1", "99999999999"], Err(Code::UnknownKeyId)),
             (&["0x1234", "30"], Err(Code::AmbiguousKeyId)),

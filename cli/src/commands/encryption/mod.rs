@@ -111,7 +111,7 @@ async fn step(runner: CommandRunner<'_>, step: EncryptionStep, args: &OperationA
     runner.show(operation::run(session, ui, step, args)).await
 }
 
-/// The operation that `encryption check` is about.
+/// The operation whose preflight checks `encryption check` runs.
 async fn checked_step(session: &Session, args: &PreflightCheckArgs) -> Result<EncryptionStep, CliError> {
     let purpose = (CheckedOperation::RotateDek, "--purpose", args.purpose.is_some());
     let key = (CheckedOperation::RetireDek, "--key-id", args.key_id.is_some());
@@ -133,7 +133,7 @@ async fn checked_step(session: &Session, args: &PreflightCheckArgs) -> Result<En
     })
 }
 
-/// Queries all members, and warns of those that do not answer.
+/// Queries all members, and warns about each member that does not answer.
 async fn query_members(session: &Session) -> Result<Survey, CliError> {
     let survey = leader::query_members(session).await?;
     warn_all(session, silent_members(&survey));

@@ -1,9 +1,9 @@
-//! Operations that change the keys or the encryption stage: preflight checks, confirmation, request, and waiting for
-//! the result.
+//! Runs an operation that changes the keys or the encryption stage. The steps are: run the preflight checks, ask for
+//! confirmation, send the request, and wait for the result.
 //!
-//! This program generates the operation id, so a request without a response can be repeated: the servers execute the
-//! operation only once. After the operation has started, the servers continue on their own, and this program only
-//! follows the progress.
+//! This program generates the operation id, and the servers execute each id only once. So it is safe to retry a request
+//! that got no response. After the operation has started, the servers continue on their own. This program only shows
+//! the progress.
 
 use std::time::Duration;
 
@@ -79,7 +79,7 @@ impl EncryptionStep {
                 "new log entries are encrypted; writes wait for a moment during the change",
                 "this cannot be undone",
             ],
-            // The command that retires a key asks for confirmation itself, because it knows the key.
+            // `retire-dek` has its own confirmation prompt, which names the key.
             Self::Rotate(_) | Self::Rewrap | Self::Retire(_) => &[],
         }
     }
@@ -112,7 +112,7 @@ pub async fn run_preflight_checks(
     step: EncryptionStep,
 ) -> Result<JudgementView, CliError> {
     session.progress().say("the leader is checking all members");
-    // The leader waits for silent members, and for members that are slightly behind.
+    // Use the longer time limit, because the leader waits for members that lag or do not answer.
     let plan = CallPlan { time_limit: TimeLimit::Write, ..CallPlan::read(leader_target(survey)) };
     let request = step.check_request();
     let response = session.call(plan, &request, encryption_rpc::check).await?.message;
@@ -126,7 +126,7 @@ pub struct OperationRun<'a> {
     step: EncryptionStep,
     args: &'a OperationArgs,
     operation: Bytes,
-    /// The command that continues to wait for this operation.
+    /// The command that the operator can run to wait for this operation again.
     resume_command: String,
 }
 
@@ -150,8 +150,8 @@ pub async fn run(
     {
         return Ok(run.report(&survey, refused));
     }
-    // A known operation is not executed again. The leader reports its result, or reports that the id belongs to another
-    // operation.
+    // If the leader knows the id, it does not run the operation again. The leader then returns the earlier result, or
+    // an error if the id belongs to another operation.
     let last = run.perform(&survey).await?;
     Ok(run.report(&survey, OperationView::from(&last)))
 }
@@ -186,8 +186,8 @@ impl<'a> OperationRun<'a> {
         Ok(found.is_some())
     }
 
-    /// If the operation cannot be undone and is not done yet, runs the preflight checks and asks for confirmation.
-    /// Returns the failed operation if the checks fail.
+    /// Runs the preflight checks and asks for confirmation. Skips both steps if the operation needs no confirmation or
+    /// is already done. If the checks fail, returns the refused operation.
     async fn check_and_confirm(&self, ui: &Ui, survey: &Survey) -> Result<Option<OperationView>, CliError> {
         if self.step.consequences().is_empty() || self.is_reached(survey).await? {
             return Ok(None);
@@ -244,7 +244,6 @@ impl<'a> OperationRun<'a> {
     }
 
     async fn send(&self, target: CallTarget, cluster: &Bytes) -> Result<v1::Operation, CliError> {
-        // Each operation has its own call, but most fields of the requests are the same.
         macro_rules! call {
             ($rpc:ident, $package:ident::$request:ident $(, $field:ident: $value:expr)?) => {{
                 let request = $package::$request {
@@ -287,7 +286,7 @@ impl<'a> OperationRun<'a> {
         }
         warn_all(self.session, operation.warnings());
         let problem = operation.problem(&self.resume_command).map(|problem| match problem.code() {
-            // The cluster gave up this operation at its deadline, so the same id cannot resume it.
+            // The cluster aborted this operation at its deadline. A retry needs a new operation id.
             Code::OperationGivenUp => {
                 let hint = format!("{{cli}} {}   # without --op-id, to continue", self.step.command());
                 problem.hint(hint)
@@ -303,7 +302,7 @@ impl<'a> OperationRun<'a> {
 }
 
 impl<'a> IrreversibleStep<'a> {
-    /// `command` is what the operator has typed, for the hint.
+    /// `command` is the command line to show in the hint.
     pub fn of_operation(
         survey: &'a Survey,
         args: &'a OperationArgs,

@@ -69,7 +69,7 @@ impl<'a> KeyOperations<'a> {
         let survey = find_leader(session, args.change.expect.expect_cluster.as_deref()).await?;
         let consequences = [
             "all replaced DEKs are closed, and removed from all members when nothing needs them any more",
-            "backups with data under them can only be read with their own copy of the DEKs",
+            "backups that need these DEKs can only be read with their own copy of the DEKs",
             "this cannot be undone",
         ];
         let consequences = consequences.map(str::to_owned).to_vec();
@@ -89,8 +89,7 @@ impl<'a> KeyOperations<'a> {
         self.retire(Some(rate)).await
     }
 
-    /// Retires all replaced keys. If a rate is given, a single rewrite first re-encrypts the data that still needs
-    /// these keys.
+    /// Retires all replaced keys. If `rate` is given, one rewrite re-encrypts the data that still needs these keys.
     async fn retire(&mut self, rate: Option<RateLimit>) -> Result<(), CliError> {
         let keys = keys::table(self.session, &self.survey, false).await?.keys;
         let mut needed = Vec::new();
@@ -109,8 +108,8 @@ impl<'a> KeyOperations<'a> {
         Ok(())
     }
 
-    /// Runs an operation until it ends. Returns false if the caller must run the work of `--prepare` and then try
-    /// again.
+    /// Runs an operation until it ends. Returns false if a key cannot be retired yet. The caller must then call
+    /// `retire::prepare` and retry.
     async fn perform(&mut self, step: EncryptionStep, prepares: bool) -> Result<bool, CliError> {
         let id = self.session.new_request_id();
         let run =
@@ -123,7 +122,7 @@ impl<'a> KeyOperations<'a> {
         Ok(true)
     }
 
-    /// `error` is the failure that prevented further operations, if any.
+    /// `error` is the error that stopped the sequence of operations, if any.
     fn report(self, error: Option<CliError>) -> CommandOutput<OperationsReport> {
         let has = |changed| self.done.iter().any(|output| output.changed == changed);
         let changed = if has(None) { None } else { Some(has(Some(true))) };

@@ -12,7 +12,7 @@ use crate::local_files;
 use crate::model::CommandOutput;
 use crate::model::encryption::{EvidenceReport, Gathered, LeakEvidence};
 
-/// More operations than any cluster has: a cluster runs only a few each month.
+/// No real cluster reaches this limit, because a cluster runs only a few operations each month.
 const MAX_OPERATIONS: u32 = 10_000;
 const MAX_DOCUMENT_BYTES: u64 = 64 << 20;
 

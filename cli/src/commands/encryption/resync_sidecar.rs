@@ -1,7 +1,8 @@
 //! `encryption resync-sidecar`
 //!
-//! The keys come from the node's own store, or from the leader if the store cannot be read. If the leader is reachable,
-//! the epochs in its registry of writers are used as well. The registry may be the only record of the latest epochs.
+//! Recreates the sidecar (the node's file of wrapped keys). The keys come from the node's own store. If the store
+//! cannot be read, they come from the leader. If the leader is reachable, the command also reads the node's epochs from
+//! the leader's writer registry. This registry may be the only record of the latest epochs.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +26,7 @@ use crate::model::encryption::ResyncReport;
 
 type LeaderKeyState = (ReplicatedKeyTable, BTreeMap<KeyId, LocalEpoch>);
 
-/// `named`: whether the operator gave the endpoints of the cluster.
+/// `named` is true if the operator gave the endpoints of the cluster.
 pub async fn run(session: &Session, args: &ResyncArgs, named: bool) -> CommandResult<ResyncReport> {
     let dir = lock_data_dir(session, &args.data_dir)?;
     let reading = "reading the state of the node";
@@ -112,7 +113,8 @@ impl From<ResyncError> for CliError {
             ResyncError::NoKeyTable { .. } => found(Code::OwnStateUnreadable),
             ResyncError::LocalKeyState(state) if !state.is_damage() => found(Code::LocalFile),
             ResyncError::LocalKeyState(LocalKeyStateError::Log(_)) => found(Code::LogUnfit),
-            // Unreadable data may contain epochs that no other record has, so the leader's state is not sufficient.
+            // The unreadable data may be the only record of some epochs. So the leader's state cannot replace this
+            // data.
             ResyncError::LocalKeyState(_) => {
                 found(Code::OwnStateUnreadable).hint(Code::LogUnfit.entry().hint)
             }

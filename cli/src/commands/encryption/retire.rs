@@ -1,8 +1,8 @@
 //! `encryption retire-dek`: removes a replaced key from all members.
 //!
-//! The servers close the key, so that no new data is encrypted with it. Their preflight checks name everything that
-//! still needs the key. With `--prepare`, this command then rewrites old values, removes their previous form and counts
-//! all values, so that a second attempt can succeed.
+//! First, the servers close the key: they stop encrypting new data with it. Then their preflight checks list all data
+//! that still needs the key. With `--prepare`, this command re-encrypts old values, erases their previous form, and
+//! counts all values. Then it tries again to retire the key.
 
 use std::path::PathBuf;
 
@@ -62,7 +62,7 @@ pub async fn run(
     if !first.is_known(&survey).await? {
         let consequences = vec![
             format!("DEK {key} is closed, and removed from all members when nothing needs it any more"),
-            "backups with data under it can only be read with their own copy of the DEK".to_owned(),
+            "backups that need this DEK can only be read with their own copy of the DEK".to_owned(),
             "this cannot be undone".to_owned(),
         ];
         let step = IrreversibleStep::of_operation(&survey, &args.step, consequences, command.clone());
@@ -84,8 +84,8 @@ pub fn is_resolved_by_prepare(ended: &v1::Operation) -> bool {
     judgement.is_some_and(|judgement| JudgementView::from(judgement).is_resolved_by_prepare())
 }
 
-/// Rewrites the values that are encrypted with closed keys, removes their previous form, and counts all values.
-/// `command` is the command that resumes this work after an interruption.
+/// Re-encrypts the values that use closed keys, erases their previous form, and counts all values. If this work is
+/// interrupted, the operator can resume it with `command`.
 pub async fn prepare(
     session: &Session,
     survey: &Survey,
@@ -98,8 +98,7 @@ pub async fn prepare(
     session.set_unknown_outcome_hint(&resume_command);
     session.set_interruption_error(interrupted.hint(resume_command));
     let (job, is_new) = match start_or_find_rewrite(session, survey, rate).await {
-        // Values are not encrypted yet, so only log entries can need the key. A snapshot makes it possible to purge
-        // these entries.
+        // Values are not encrypted yet, so only log entries can need the key. Take snapshots and purge these entries.
         Err(error) if error.code() == Code::RowsNotSealed => return purge_logs(session).await,
         job => job?,
     };
@@ -109,8 +108,8 @@ pub async fn prepare(
     }
     match is_new {
         true => count(session, survey).await,
-        // If the job was already running, members may have finished their part before the key was closed. Their
-        // snapshots and logs may then still need the key.
+        // The job was already running. A member may have finished its part before the key was closed. The snapshot and
+        // the log of that member may still need the key.
         false => purge_logs(session).await,
     }
 }

@@ -1,7 +1,7 @@
 //! `encryption rewrite …`: the job that re-encrypts old rows.
 //!
-//! This program generates the job id, so a request without a response can be repeated. The members do the work on their
-//! own, and this program only follows the progress.
+//! This program generates the job id, so it is safe to retry a request that got no response. The members do the work on
+//! their own. This program only shows the progress.
 
 use bytes::Bytes;
 use elastickv_proto::v1;
@@ -30,7 +30,7 @@ pub async fn start(session: &Session, args: &StartArgs, default_rate: RateLimit)
     Ok(report(session, &survey, Some(&last), changed, Some(&resume_command)))
 }
 
-/// Starts a rewrite. Also returns whether it is new. It is not new if an earlier request with this id has started it.
+/// Starts a rewrite. The returned flag is false if an earlier request with this id has already started the rewrite.
 pub async fn begin(
     session: &Session,
     survey: &Survey,
@@ -75,7 +75,7 @@ pub async fn change(session: &Session, expect: &ExpectArgs, change: Change) -> C
     Ok(report(session, &survey, response.job.as_ref(), response.changed, None))
 }
 
-/// The current job, or the last one.
+/// The current job. If no job is running, the most recent job.
 pub async fn get(session: &Session, survey: &Survey) -> Result<Option<v1::Job>, CliError> {
     let plan = CallPlan { time_limit: TimeLimit::Write, ..CallPlan::read(leader_target(survey)) };
     Ok(session.call(plan, &v1::GetJobRequest {}, jobs_rpc::get).await?.message.job)
@@ -90,7 +90,7 @@ fn report(
 ) -> CommandOutput<JobReport> {
     let job = job.map(JobView::from);
     warn_all(session, job.iter().flat_map(JobView::warnings));
-    // A command that only shows the job does not fail if the job is unfinished.
+    // An unfinished job is an error only for commands that wait for the job.
     let problem = resume_command.and_then(|resume_command| job.as_ref()?.problem(resume_command));
     let report = JobReport { cluster_name: survey.cluster_name.clone(), job };
     CommandOutput::changed(report, changed).with_problem(problem)

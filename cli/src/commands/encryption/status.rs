@@ -1,4 +1,4 @@
-//! `encryption status`, and `encryption forecast`, which is based on it.
+//! `encryption status` and `encryption forecast`
 
 use elastickv_proto::v1;
 use elastickv_types::PeerAddress;
@@ -17,7 +17,7 @@ pub async fn run(session: &Session, args: &EncryptionStatusArgs) -> CommandResul
     let survey = query_members(session).await?;
     let mut report = of(session, &survey).await;
     if args.verify {
-        // The key that was active during the last rewrite, if that rewrite has finished.
+        // The verification needs to know which key the last finished rewrite used.
         let job = rewrite::get(session, &survey).await?;
         let finished = job.filter(|job| job.state() == v1::JobState::Finished);
         let counts = verify::count(session, &survey, args.verify_rate.unwrap_or(0)).await;
@@ -63,6 +63,6 @@ pub async fn forecast(session: &Session, args: &ForecastArgs) -> CommandResult<F
     let given = GivenRates { seals_per_second: args.seals_per_second, starts_per_day: args.starts_per_day };
     let report = ForecastReport::of(&survey, &status, given);
     warn_all(session, report.warnings(args.within));
-    // A silent member may be the one whose budget is used up first.
+    // If a member did not answer, the forecast is incomplete: that member may reach a limit first.
     Ok(CommandOutput::read(report).with_problem(status.silence()))
 }

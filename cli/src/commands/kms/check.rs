@@ -1,7 +1,7 @@
 //! `kms check`
 //!
-//! Wraps a random key for a cluster that does not exist, and unwraps it again. Then it tries to unwrap the key for
-//! another cluster, key id and purpose. The KEK must reject all of these attempts.
+//! Wraps a random key for a random cluster id, and unwraps the key again. Then tries to unwrap the key with a wrong
+//! cluster id, a wrong key id and a wrong purpose. The KEK must reject all three attempts.
 
 use std::time::Duration;
 
@@ -85,7 +85,7 @@ async fn is_bound(
         match kek.unwrap(context, &wrapped.key, key.commitment(), deadline()).await {
             Ok(_) => return Ok(false),
             Err(KekError::Mismatch { .. }) => {}
-            // Other errors, such as a timeout or a denied permission, say nothing about the context.
+            // Other errors, such as a timeout, do not show whether the KEK checks the context.
             Err(error) => return Err(error.into()),
         }
     }

@@ -1,4 +1,4 @@
-//! The changes of a range, with failover: if a node fails, the stream is resumed on another node.
+//! Streams the changes in a key range. If a node fails, the stream is resumed on another node.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::client::retry::{RetryDecision, decide_retry};
 use crate::client::{CallPlan, CallTarget, RpcFailure, Session, rpc};
 use crate::error::CliError;
 
-/// A node sends a heartbeat every second, or an error if it finds no leader within five seconds.
+/// A working node sends a heartbeat every second. A node without a leader sends an error after five seconds.
 const MAX_SILENCE: Duration = Duration::from_secs(8);
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
@@ -20,10 +20,10 @@ pub struct ChangeStream<'a> {
     /// `after_ts` is the resolved timestamp of the last response.
     request: v1::WatchRequest,
     open: Option<(PeerAddress, Streaming<v1::WatchResponse>)>,
-    /// The received part of a transaction that is split over several responses.
+    /// Changes of an incomplete transaction. One transaction can be split over several responses.
     unresolved: Vec<v1::KeyChange>,
-    /// The last response has advanced the resolved timestamp. Only such a response restarts the deadline, so the
-    /// command ends if a node fails again and again.
+    /// True if the last response advanced the resolved timestamp. The deadline restarts only in this case. So if nodes
+    /// keep failing without progress, the command times out.
     has_advanced: bool,
 }
 
@@ -34,7 +34,7 @@ impl<'a> ChangeStream<'a> {
         Self { session, request, open: None, unresolved: Vec::new(), has_advanced: true }
     }
 
-    /// Waits for the next response. Returns only complete transactions, possibly none.
+    /// Waits for the next response. The result contains only complete transactions, and may be empty.
     pub async fn next(&mut self) -> Result<v1::WatchResponse, CliError> {
         if self.has_advanced {
             self.session.begin_step();

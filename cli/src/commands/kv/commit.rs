@@ -1,4 +1,4 @@
-//! Writes. Each has a request id, so that it can be retried after a lost response.
+//! Sends write requests. Each request has an id, so it can be retried safely after a lost response.
 
 use std::time::Duration;
 
@@ -39,7 +39,6 @@ pub async fn write_key(
     Ok(session.call(plan, &request, rpc::commit).await?.message)
 }
 
-/// The condition that the operator gave.
 pub fn expected(condition: &WriteConditionArgs) -> Option<Expected> {
     condition.if_version.map(|version| match version {
         ExpectedVersion::Absent => Expected::Absent(v1::Absent {}),
@@ -47,13 +46,13 @@ pub fn expected(condition: &WriteConditionArgs) -> Option<Expected> {
     })
 }
 
-/// From now on, an interrupted command reports that some of its writes have taken effect.
+/// After this call, an interruption (Ctrl-C) reports that some writes have already taken effect.
 pub fn keep_partial_write(session: &Session, done: &str, again: &str) {
     let text = format!("interrupted; so far, {done}");
     session.set_interruption_error(CliError::new(Code::WrittenInPart, text).hint(again));
 }
 
-/// The error of a command whose earlier writes have succeeded.
+/// Adds to an error that the earlier writes of the command have succeeded.
 pub fn partial_write_error(error: CliError, done: &str, again: &str) -> CliError {
     if error.exit() == ExitStatus::OutcomeUnknown {
         return error;
@@ -76,7 +75,7 @@ pub fn delete(key: Vec<u8>) -> v1::Mutation {
     v1::Mutation { key: key.into(), change, ttl_ms: 0, expire_at: 0 }
 }
 
-/// Zero means unlimited, so fractions of a millisecond are rounded up.
+/// Rounds up to whole milliseconds, because a TTL of zero would mean "never expires".
 fn ttl_ms(ttl: Option<Duration>) -> Result<u64, CliError> {
     let Some(ttl) = ttl else { return Ok(0) };
     let ms = ttl.as_nanos().div_ceil(1_000_000);

@@ -1,4 +1,4 @@
-//! `kv delete-range`: deletes page by page, with one write for each page.
+//! `kv delete-range`: deletes the keys page by page. Each page is one write request.
 
 use elastickv_proto::v1;
 
@@ -62,7 +62,7 @@ async fn agree(runner: CommandRunner<'_>, args: &DeleteRangeArgs, range: &KeyBou
     confirm(runner.session, runner.ui, &step).await
 }
 
-/// If the response of a page was lost, the retry does not report how many keys it deleted.
+/// The count can be too low: if a response is lost, the retry does not report the number of deleted keys.
 async fn delete(
     session: &Session,
     plan: CallPlan,

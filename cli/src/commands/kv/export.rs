@@ -17,8 +17,8 @@ use crate::error::{CliError, Code};
 use crate::local_files;
 use crate::model::{CommandOutput, Decimal, ExportReport};
 
-/// Each request for a page renews the hold that keeps the timestamp readable. With small pages, the hold is renewed in
-/// time even if the output is read slowly.
+/// The server keeps the export's timestamp readable for a limited time (a "hold"). Each page request renews the hold.
+/// Pages are small, so that requests are frequent even if the output is consumed slowly.
 const PAGE_PAIRS: u32 = 1000;
 
 pub async fn run(runner: CommandRunner<'_>, args: &ExportArgs) -> CommandResult<ExportReport> {

@@ -137,7 +137,7 @@ impl Import<'_> {
     }
 }
 
-/// The batch was sent so long ago that the servers cannot tell whether it took effect.
+/// Adds a hint if the request id of a batch has expired. The servers then no longer know whether the batch took effect.
 fn forgotten(error: CliError) -> CliError {
     match error.code() {
         Code::RequestExpired => error.hint(

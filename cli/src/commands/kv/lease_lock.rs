@@ -1,10 +1,10 @@
-//! A distributed lock with a lease and a fencing token, made of two keys and conditional writes.
+//! A distributed lock with a lease and a fencing token. The lock uses conditional writes on two keys:
 //!
 //! - `NAME/lease` has a time to live, which the holder renews. The lock is free while this key has no value.
 //! - `NAME/holder` is written once, together with the first lease. Its commit timestamp is the fencing token.
 //!
-//! The next holder overwrites `NAME/holder`. From then on, a transaction fails if it checks the old token. This
-//! includes renewals and the release. So safety does not depend on any clock.
+//! The next holder overwrites `NAME/holder`. From then on, every transaction that checks the old token fails. Renewing
+//! and releasing the lock also check the token. So safety does not depend on any clock.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ pub struct LeaseLock<'a> {
 #[derive(Clone, Copy)]
 pub struct Lease {
     pub token: u64,
-    /// When the request was sent. The lease began later.
+    /// The time when the client requested the lease. The lease cannot have started earlier.
     requested: Instant,
 }
 
@@ -79,7 +79,8 @@ impl LeaseLock<'_> {
         if requested.elapsed() < self.ttl * 2 / 3 {
             return Ok(Some(lease));
         }
-        // The commit was slow, for example because of a failover. The lease might expire before its first renewal.
+        // The commit was slow, for example because of a failover. The lease might expire before its first renewal, so
+        // release the lock and retry.
         drop(self.release(lease).await);
         Ok(None)
     }
@@ -132,7 +133,6 @@ impl LeaseLock<'_> {
     pub async fn release(&self, lease: Lease) -> Result<(), CliError> {
         let keys = [self.holder_key(), self.lease_key()];
         let release = self.commit_as_holder(lease, keys.map(|key| commit::delete(key.into())).into());
-        // After this time, the lease has expired anyway.
         timeout(self.ttl, release).await.unwrap_or(Ok(()))
     }
 
@@ -149,7 +149,7 @@ impl LeaseLock<'_> {
         }
     }
 
-    /// Writes if a key is in the expected state. Returns the commit timestamp.
+    /// Commits the mutations if `key` is in the expected state. Returns the commit timestamp.
     async fn commit(
         &self,
         key: String,
@@ -163,7 +163,7 @@ impl LeaseLock<'_> {
             request_id: self.session.new_request_id().as_bytes().to_vec().into(),
             ..v1::CommitRequest::default()
         };
-        // A node that hangs must not use up the lease, so each attempt is short.
+        // Use a short timeout for each attempt. Otherwise the lease could expire while the client waits for one node.
         let plan =
             CallPlan { time_limit: TimeLimit::Probe, ..CallPlan::idempotent_write(CallTarget::Anyone) };
         Ok(self.session.call_through_outages(plan, &request, rpc::commit).await?.message.commit_ts)

@@ -32,7 +32,7 @@ impl KeyBounds {
         self.start.is_empty() && self.end.is_empty()
     }
 
-    /// The rest of the range: the keys after the last fetched key or, in a reverse scan, before that key.
+    /// The part of the range that a scan has not read yet. `last` is the last key that the scan has read.
     pub fn rest(self, last: Vec<u8>, reverse: bool) -> Self {
         if reverse {
             return KeyBounds { end: last, ..self };

@@ -1,4 +1,4 @@
-//! `kv scan`: reads page by page, all at the same timestamp.
+//! `kv scan`: reads a range page by page. All pages are read at the same timestamp.
 
 use elastickv_proto::{RawKvPair, RawScanAtRequest};
 
@@ -59,7 +59,6 @@ pub async fn run(runner: CommandRunner<'_>, args: &ScanArgs) -> CommandResult<Sc
             break;
         }
     }
-    // If the operator gave a limit, a warning is not necessary.
     if report.more && args.limit.is_none() {
         let text = format!("only the first {USUAL_LIMIT} pairs are shown; use --limit 0 to get all");
         runner.session.warn(Warning::new(Code::ScanLimited, text));

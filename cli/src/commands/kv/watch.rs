@@ -45,7 +45,7 @@ async fn follow(
         return Err(error.hint("use -o ndjson, which prints one document per line"));
     }
     let range = KeyBounds::of(&args.range.or_prefix(args.key_prefix.as_ref()), args.notation.keys)?;
-    // This finds the other members, for a failover.
+    // Discover the other members now, so that the stream can fail over to them.
     find_leader(runner.session, None).await?;
     let mut stream = ChangeStream::new(runner.session, range, args.after.unwrap_or_default());
     loop {

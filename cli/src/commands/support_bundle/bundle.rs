@@ -35,8 +35,7 @@ impl Bundle {
         self.left_out.push(LeftOut { what: what.into(), because: because.into() });
     }
 
-    /// Returns the compressed tar archive, and lists of what it includes and omits. The archive starts with the
-    /// manifest.
+    /// Returns the compressed tar archive, the list of included files, and the list of omitted data.
     pub fn finish(
         self,
         cluster: &str,

@@ -1,9 +1,9 @@
 //! Selects the log lines that may be included in a support bundle.
 //!
-//! Each log line of a server names the component that wrote it (`elastickv::rpc:`, `audit:`). At the levels info to
-//! error, the server's own components log no keys and no values of users. All other lines, such as panics or output of
-//! other programs, may contain anything, so they are counted but not included. This module also removes the prefix that
-//! `journalctl` adds to each line.
+//! Each log line of a server names the component that wrote it (`elastickv::rpc:`, `audit:`). At the levels info, warn
+//! and error, the server's own components never log user keys or values. Only these lines are included. All other
+//! lines, such as panic messages, may contain secrets, so they are only counted. This module also removes the prefix
+//! that `journalctl` adds to each line.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::local_files;
 const MAX_TAIL_BYTES: usize = 8 << 20;
 const MAX_LINE_BYTES: usize = 4096;
 const LEVELS: [&str; 3] = ["ERROR", "WARN", "INFO"];
-/// Matched exactly, because other programs may use similar names.
+/// A component name must match exactly, because other programs may use similar names.
 const SERVER_COMPONENTS: [&str; 17] = [
     "audit",
     "elastickv",
@@ -34,7 +34,7 @@ const SERVER_COMPONENTS: [&str; 17] = [
     "elastickv_txn",
     "elastickv_types",
 ];
-/// The name of the unit in the journal, which is followed by the process id.
+/// In `journalctl` output, this text precedes the process id of the server.
 const JOURNAL_UNIT: &str = " elastickv[";
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -87,7 +87,7 @@ fn select(text: &str) -> SelectedLines {
     kept
 }
 
-/// The line without the journal's prefix, if a server wrote it.
+/// Returns the line without the `journalctl` prefix, or `None` if the line must not be included.
 fn server_line(line: &str) -> Option<&str> {
     let line = without_journal(line).unwrap_or(line);
     let is_from_server = if line.starts_with('{') {
@@ -102,7 +102,7 @@ fn server_line(line: &str) -> Option<&str> {
     is_from_server.then_some(line)
 }
 
-/// Removes the prefix `Nov 01 08:14:03 host elastickv[123]: `, also with other time formats.
+/// Removes a prefix like `Nov 01 08:14:03 host elastickv[123]: `. The time can have any format.
 fn without_journal(line: &str) -> Option<&str> {
     let (before, rest) = line.split_once("]: ")?;
     let (_, number) = before.split_once(JOURNAL_UNIT)?;

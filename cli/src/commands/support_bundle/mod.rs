@@ -138,7 +138,7 @@ fn settings(settings: &[v1::Setting]) -> String {
     settings.iter().map(line).collect()
 }
 
-/// Adds a log file. Its name contains a number, because the logs of all nodes may have the same name.
+/// Adds a log file under a numbered name, because the log files of different nodes may have the same name.
 fn log(session: &Session, path: &Path, number: usize, bundle: &mut Bundle) {
     let shown = path.display().to_string();
     let kept = match logs::tail(path) {

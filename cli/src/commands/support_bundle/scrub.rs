@@ -1,8 +1,7 @@
-//! Removes everything from a log line that looks like a secret.
+//! Removes possible secrets from a log line.
 //!
-//! The server never logs secrets, so this is only an additional protection. It removes tokens in the format of `certs
-//! token` and words after "Bearer". It also removes any 32 bytes in hexadecimal, which may be a key or the hash of a
-//! token.
+//! The server never logs secrets, so this module is only an additional protection. It removes access tokens and each
+//! word after "Bearer". It also removes hexadecimal strings of 32 bytes, which may be keys or hashes of tokens.
 
 const LEFT_OUT: &str = "[left out]";
 /// The length of 32 bytes in URL-safe Base64 without padding.

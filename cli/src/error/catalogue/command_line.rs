@@ -1,4 +1,4 @@
-//! Errors in the command line, and in files that it names.
+//! Errors in the command line, and errors with local files.
 
 super::entries! {
     Usage 1 Usage {
@@ -12,8 +12,8 @@ super::entries! {
         title: "unknown member",
         state: "nothing was sent",
         hint: "{cli} cluster members",
-        story: "Specify a member by its full name or its address, as `cluster members` shows them. A prefix of a name \
-                is not accepted, because n1 could then also mean n10.",
+        story: "Specify a member by its full name or its address, as `cluster members` shows them. Names cannot be \
+                abbreviated.",
     }
     AmbiguousMember 3 Usage {
         title: "several members have this address",
@@ -26,8 +26,8 @@ super::entries! {
         title: "invalid input",
         state: "nothing was sent",
         hint: "{cli} kv --help",
-        story: "A key or value is not valid in the selected notation (--keys, --values: text, escaped, hex, base64). \
-                This error also occurs if an input file cannot be read, is too long, or has the wrong content.",
+        story: "A key or value does not match the notation that you chose with --keys or --values. This error also \
+                occurs if an input file cannot be read, is too long, or has the wrong content.",
     }
     UnknownCode 5 Usage {
         title: "unknown error code",
@@ -39,31 +39,30 @@ super::entries! {
     ConfirmationNeeded 6 Usage {
         title: "an irreversible step was not confirmed",
         state: "nothing was sent",
-        hint: "run it on a terminal, or add --yes --expect-cluster NAME",
+        hint: "run the command on a terminal, or add --yes --expect-cluster NAME",
         story: "Before an irreversible step, the command asks you to type the name of the cluster. This needs a \
-                terminal. Scripts must pass both --yes and --expect-cluster NAME. --yes alone is not enough, because \
-                it does not show which cluster you mean.",
+                terminal. In a script, pass both --yes and --expect-cluster NAME. The command then fails if it has \
+                connected to a cluster with another name.",
     }
     Declined 7 Declined {
         title: "not confirmed",
         state: "nothing was sent",
-        hint: "run it again, and type the name of the cluster exactly as shown",
-        story: "The text typed at the prompt is not the name of the cluster, or the prompt was closed without an \
-                answer.",
+        hint: "run the command again, and type the name of the cluster exactly as shown",
+        story: "You did not type the correct name of the cluster, or you closed the prompt.",
     }
     Interrupted 8 Interrupted {
         title: "interrupted",
         state: "no change was sent",
-        hint: "run it again",
-        story: "SIGINT (Ctrl-C) arrived before the command had sent a change, so the exit status is 130. When the \
-                signal arrives after a change was sent, the exit status is 13 instead (EK-1007).",
+        hint: "run the command again",
+        story: "The command received SIGINT (Ctrl-C) before it sent a change. The exit status is 130. If a change was \
+                already sent, the command reports EK-1007 instead.",
     }
     Terminated 9 Terminated {
         title: "terminated by a signal",
         state: "no change was sent",
-        hint: "run it again",
-        story: "SIGTERM arrived before the command had sent a change, so the exit status is 143. When the signal \
-                arrives after a change was sent, the exit status is 13 instead (EK-1007).",
+        hint: "run the command again",
+        story: "The command received SIGTERM before it sent a change. The exit status is 143. If a change was already \
+                sent, the command reports EK-1007 instead.",
     }
     BadName 10 Usage {
         title: "invalid name or address",
@@ -74,28 +73,26 @@ super::entries! {
     }
     LocalFile 11 Unexpected {
         title: "a local file cannot be read or written",
-        state: "the cluster is not affected",
+        state: "the error is local to this machine",
         hint: "check the path, its permissions and the free disk space",
         story: "The command could not read or write a file on this machine, or could not write its result to standard \
-                output. The command may already have changed the cluster, so check the cluster before you run the \
-                command again.",
+                output. The command may have changed the cluster before this error. Check the cluster before you run \
+                the command again.",
     }
     BadContextFile 12 Usage {
         title: "invalid context file",
         state: "nothing was sent",
-        hint: "correct the line that the message names, or use no context: --context none",
+        hint: "correct the line shown in the message, or use no context: --context none",
         story: "The context file ($XDG_CONFIG_HOME/elastickv/admin.yaml) has an unknown setting or an invalid value. \
-                This error also occurs if other users can write to the file (fix this with chmod 600), or if there is \
-                no home directory. Unknown settings are errors, so that a typo in `protected` cannot silently disable \
-                the protection. Until you correct the problem, commands that connect to a cluster work only with \
-                --context none.",
+                This error also occurs if there is no home directory, or if other users can write to the file. To fix \
+                the permissions, use chmod 600. Until you fix the problem, you can connect to a cluster with --context \
+                none.",
     }
     UnknownContext 13 Usage {
         title: "unknown context",
         state: "nothing was sent",
         hint: "elastickv-admin context list",
-        story: "No context has this name. Pass the full name to --context, ELASTICKV_CONTEXT or the `context` command. \
-                `context add` creates a context.",
+        story: "No context has this name. Names of contexts cannot be abbreviated. `context add` creates a context.",
     }
     ContextExists 14 Refused {
         title: "the context already exists",
@@ -107,14 +104,14 @@ super::entries! {
     ContextFileBusy 15 Conflict {
         title: "another command is changing the context file",
         state: "nothing was changed",
-        hint: "run it again",
+        hint: "run the command again",
         story: "Another `context` command has held the lock of the context file for several seconds. The lock is \
                 released when that process ends.",
     }
     ProtectedContext 16 Usage {
         title: "a change in a protected context was not confirmed",
         state: "no change was sent",
-        hint: "add --reason TEXT and, outside of a terminal, --expect-cluster NAME",
+        hint: "add --reason TEXT; in a script, also add --expect-cluster NAME",
         story: "In a protected context, every change needs a reason and the name of the cluster. The reason is stored \
                 in the history of operations or in the servers' audit log. Type the name of the cluster when the \
                 command asks for it, or pass the name with --expect-cluster. In scripts, irreversible steps also need \
@@ -132,15 +129,15 @@ super::entries! {
         state: "the log level of the nodes was not changed",
         hint: "{cli} cluster log-level debug --for 10m",
         story: "A level is error, warn, info, debug or trace. To set the level of a single module of the server, write \
-                MODULE=LEVEL, such as elastickv_log=debug. Separate several modules with commas. Libraries never log \
-                at debug or trace, because their messages could contain user data. The time given with --for must not \
+                MODULE=LEVEL, such as elastickv_log=debug. Separate several modules with commas. Third-party libraries \
+                never log at debug or trace, because they could log user data. The time given with --for must not \
                 exceed 24 hours.",
     }
     Unexpected 99 Unexpected {
         title: "unexpected error",
         state: "if in doubt, check the data before you run the command again",
         hint: "{cli} version   # compare it with the BUILD column of: {cli} cluster status",
-        story: "A node returned an error that this program does not know, or rejected a request that should be valid. \
-                Usually, the servers are newer than this program.",
+        story: "A node returned an unknown error, or it rejected a request that should be valid. Usually, the servers \
+                are newer than this program.",
     }
 }

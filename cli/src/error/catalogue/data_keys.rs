@@ -1,4 +1,4 @@
-//! Data keys.
+//! Errors and warnings about data encryption keys (DEKs). A rewrite encrypts old values with the active DEK.
 
 super::entries! {
     UnknownKeyId 1301 Usage {
@@ -15,9 +15,9 @@ super::entries! {
         story: "A prefix is accepted only if it matches the id of exactly one DEK.",
     }
     EpochNearlyExhausted 1306 Warnings {
-        title: "a node is close to the limit of 65,535 starts with the same DEK",
+        title: "a node has been started almost 65,535 times with the same DEK",
         state: "data is safe",
-        hint: "{cli} encryption rotate-dek --purpose storage   # then repeat it with --purpose raft",
+        hint: "{cli} encryption rotate-dek --purpose storage   # then run it with --purpose raft",
         story: "A node can start at most 65,535 times while it uses the same DEK. The leader rotates the DEK \
                 automatically before a node reaches this limit. With the new DEK, the count begins at zero.",
     }
@@ -25,25 +25,23 @@ super::entries! {
         title: "a member cannot unwrap a DEK yet",
         state: "data is safe; the member delays all work that needs the DEK",
         hint: "check the KEK, and read the server log of that node",
-        story: "The KEK of the node is unreachable, or the DEK was wrapped with another KEK. The node retries \
-                automatically, and continues as soon as it can unwrap the DEK. DEKs that the node has already \
-                unwrapped stay usable.",
+        story: "The node needs its key encryption key (KEK) to unwrap (decrypt) the DEK. Either the KEK is \
+                unreachable, or it is the wrong KEK. The node retries automatically, and continues as soon as it can \
+                unwrap the DEK. DEKs that the node has already unwrapped stay usable.",
     }
     TooManyKeys 1309 Refused {
         title: "the cluster has the maximum number of DEKs",
         state: "nothing was changed",
         hint: "{cli} encryption keys list   # then retire some old DEKs",
-        story: "A cluster can have at most 256 DEKs that are not retired, because every node stores all of them in one \
-                file.",
+        story: "A cluster can have at most 256 DEKs. Retired DEKs do not count.",
     }
     NonceBudgetLow 1310 Warnings {
         title: "a node has used most of its nonces for a DEK",
         state: "data is safe; when the nonces are used up, the node gets new ones automatically",
         hint: "{cli} encryption rotate-dek --purpose storage   # or --purpose raft",
-        story: "Each encryption uses one nonce. Whenever a node starts, it begins a new epoch, which gives it 2^32 \
-                nonces for each DEK. When these nonces are used up, the node begins another epoch without a restart. A \
-                node can begin at most 65,535 epochs with the same DEK. The leader rotates the DEK automatically when \
-                nine tenths of the nonces are used.",
+        story: "Each encryption needs a nonce (a unique number). A node gets 2^32 new nonces for each DEK whenever it \
+                starts or runs out of nonces. Each such period is called an epoch. A node has at most 65,535 epochs \
+                with one DEK. The leader rotates the DEK automatically when 90% of the nonces are used.",
     }
     KeyOld 1311 Warnings {
         title: "a DEK has been active for more than 90 days",
@@ -56,33 +54,30 @@ super::entries! {
         title: "a plaintext value was found after all values had been encrypted",
         state: "elastickv did not write this value: find out who changed the files",
         hint: "{cli} encryption status --verify   # counts such values on every member",
-        story: "After a rewrite, a member remembers that it has no plaintext values. If the member finds a plaintext \
-                value later, something other than elastickv has changed the files. Reads do not return the value, and \
-                no rewrite encrypts it. Keep a copy of the member's files, then remove the member.",
+        story: "A rewrite has encrypted all values of this member. After a rewrite, elastickv never writes plaintext \
+                values. So another program or a person must have changed the files. Clients cannot read the value, and \
+                a rewrite will not encrypt it. Keep a copy of the member's files, then remove the member.",
     }
     RowsUnopened 1314 Warnings {
         title: "some values cannot be decrypted",
-        state: "the other values were encrypted again; reads of the damaged ones fail",
+        state: "the damaged values cannot be read; all other values were encrypted again",
         hint: "{cli} cluster digest   # shows whether the other members have intact copies",
-        story: "A rewrite must decrypt each old value before encrypting the value again. A value that cannot be \
-                decrypted was damaged or forged. The rewrite does not change such a value, and reading the value \
-                fails.",
+        story: "The rewrite could not decrypt some old values, so it left them unchanged. These values were damaged or \
+                forged.",
     }
     ClearRowsFound 1315 FaultFound {
         title: "some values are plaintext, invalid, or encrypted with a wrong DEK",
         state: "nothing was changed by this command",
         hint: "{cli} encryption rewrite   # moves values from old DEKs to the active DEK",
-        story: "The command has checked the values of all members. After a finished rewrite, no value may be plaintext \
-                (EK-1313) or still use a DEK that was replaced before the rewrite. In addition, every value must have \
-                a valid format, and must use a DEK that the cluster has. The message shows how many values break these \
-                rules, and on which members.",
+        story: "The command has checked the values of all members. Every value must have a valid format and use a \
+                known DEK. After a finished rewrite, plaintext values are errors (EK-1313). A value is also wrong if \
+                its DEK was replaced before that rewrite. The message shows how many wrong values each member has.",
     }
     BudgetEnds 1316 Warnings {
         title: "a DEK will soon reach one of its limits",
         state: "data is safe; the leader rotates the DEK before a node has used all its nonces or epochs",
         hint: "{cli} encryption rotate-dek --purpose storage   # or --purpose raft",
-        story: "A DEK has three limits: how many nonces a node can use without a restart, how many times a node can \
-                start, and a recommended maximum age. According to the forecast, the DEK will reach one of these \
-                limits in the time given with --within.",
+        story: "A DEK has three limits: the number of encryptions, the number of node restarts, and a recommended \
+                maximum age. The DEK will probably reach a limit during the forecast period (--within).",
     }
 }

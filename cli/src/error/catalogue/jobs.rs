@@ -1,4 +1,4 @@
-//! Waiting and jobs.
+//! Errors about waiting and about rewrites. A rewrite encrypts old values with the active data encryption key (DEK).
 
 super::entries! {
     WaitEnded 1601 StillGoing {
@@ -12,24 +12,25 @@ super::entries! {
         title: "the snapshot could not be written or read",
         state: "data and log are not affected, and the last complete snapshot remains",
         hint: "read the server log of that node, then run this command again",
-        story: "Either the node could not write a snapshot, or a newer snapshot replaced the current one during each \
-                attempt to read it. The node keeps its last snapshot and its Raft log, so no data is lost.",
+        story: "There are two possible causes. The node could not write a snapshot. Or the command tried to read a \
+                snapshot, but each time a newer snapshot replaced it. The node keeps its last snapshot and its Raft \
+                log, so no data is lost.",
     }
     OperationGoesOn 1603 StillGoing {
         title: "the operation continues, or a member has not applied it yet",
-        state: "the servers continue the operation until it is done or its deadline passes",
+        state: "the servers continue until the operation is done or its deadline passes",
         hint: "{cli} encryption status",
-        story: "The command stopped waiting because its --deadline had passed, because of --no-wait, or because it was \
-                interrupted. The servers continue the operation. To wait again, run the same command with the same \
-                --op-id. This does not start a second operation.",
+        story: "The command stopped waiting: its --deadline passed, you interrupted it, or you used --no-wait. The \
+                servers continue the operation. To wait again, run the same command with the same --op-id. This does \
+                not start a second operation.",
     }
     JobGoesOn 1604 StillGoing {
         title: "the rewrite continues",
         state: "the members continue the rewrite, and you do not need to start it again",
         hint: "{cli} encryption rewrite status --watch",
-        story: "The command stopped waiting because its --deadline had passed, because of --no-wait, or because it was \
-                interrupted. Each member continues the rewrite on its own, even after a restart. `encryption rewrite \
-                status` shows the progress of each member, and what the member waits for.",
+        story: "The command stopped waiting: its --deadline passed, you interrupted it, or you used --no-wait. Each \
+                member continues the rewrite on its own, even after a restart. `encryption rewrite status` shows the \
+                progress of each member, and what the member waits for.",
     }
     NoSuchJob 1605 Usage {
         title: "there is no such rewrite",
@@ -40,30 +41,30 @@ super::entries! {
     JobRunning 1606 Conflict {
         title: "another rewrite is running",
         state: "nothing was changed by this command",
-        hint: "{cli} encryption rewrite status --watch   # or cancel it, and run this again",
-        story: "Only one rewrite can run at a time. If a DEK is rotated during a rewrite, the rewrite also covers the \
-                data that is encrypted with the replaced DEK. You do not need a second rewrite.",
+        hint: "{cli} encryption rewrite status --watch   # or cancel that rewrite, and run this command again",
+        story: "Only one rewrite can run at a time. If you rotate a DEK during a rewrite, that rewrite switches to the \
+                new DEK. You do not need a second rewrite.",
     }
     JobOver 1607 Conflict {
         title: "the rewrite has ended",
         state: "values that the rewrite has encrypted stay encrypted",
         hint: "{cli} encryption rewrite   # starts a new rewrite",
-        story: "A finished or cancelled rewrite cannot be resumed. A new rewrite checks all values, and encrypts the \
-                values that the earlier rewrite did not reach.",
+        story: "A finished or cancelled rewrite cannot be resumed. Start a new rewrite to encrypt the remaining \
+                values.",
     }
     RowsNotSealed 1608 Refused {
         title: "encryption of new values is not enabled yet",
         state: "nothing was changed",
         hint: "{cli} encryption enable-storage-envelope   # run this first",
-        story: "A rewrite encrypts old values in the same way as new values, so encryption of new values must be \
-                enabled first. `encryption enable-storage-envelope` enables it.",
+        story: "Before you can encrypt old values, you must enable encryption of new values with `encryption \
+                enable-storage-envelope`.",
     }
     LogStillClear 1609 Warnings {
         title: "plaintext may remain on the disks of the members",
         state: "anyone who can read the Raft log of a member can read recent values",
         hint: "{cli} encryption enable-raft-envelope   # then run encryption rewrite once more",
-        story: "Each value is first written to the Raft log, and then to the store. As long as log entries are not \
-                encrypted, the log contains every new value in plaintext, even after a rewrite. After you enable \
-                encryption of the log, another rewrite removes the remaining plaintext.",
+        story: "Each value is first written to the Raft log, and then to the store. Log entries are not encrypted yet, \
+                so every new value reaches the disk as plaintext. Enable encryption of the log. Then run another \
+                rewrite to remove the remaining plaintext.",
     }
 }

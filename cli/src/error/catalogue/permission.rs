@@ -6,30 +6,29 @@ super::entries! {
         state: "nothing was changed",
         hint: "use --tls-cert and --tls-key, or --token-file; the servers' access file must list you",
         story: "A node accepts only the identities in its access file. The file lists certificates by their common \
-                name, and tokens by their hash. Your certificate or token was not sent or is not listed, or the \
+                name, and tokens by their hash. You sent no credentials, or the file does not list them, or your \
                 certificate has expired. If you send both a token and a certificate, the node identifies you by the \
                 token.",
     }
     NotPermitted 1102 NotPermitted {
         title: "not permitted",
         state: "nothing was changed",
-        hint: "ask the owner of the servers' access file to give you the role that the message names",
+        hint: "ask the administrator to add the required role to your entry in the access file",
         story: "The node knows who you are, but your roles do not allow this call. The roles `read` and `write` give \
-                access to keys and values. The role `operate` allows snapshots, rewrites, drains, leadership transfers \
-                and backups. The role `admin` allows you to manage members and encryption keys. No role includes \
-                another role. Servers reload the access file automatically, so you can use a new role without a \
-                restart of the servers. Calls between nodes need a node certificate.",
+                access to keys and values. The role `operate` allows maintenance: snapshots, backups, \
+                `encryption rewrite`, `cluster drain` and leadership transfers. The role `admin` allows you to manage \
+                members and encryption keys. Roles are independent: for example, `admin` does not include `read`. \
+                Servers reload the access file automatically. Calls between nodes need a node certificate.",
     }
     BadCredentials 1103 Usage {
         title: "a certificate, key or token cannot be used",
         state: "nothing was sent",
-        hint: "check the content, the owner and the mode of the file that the message names",
-        story: "A file given with --tls-ca, --tls-cert, --tls-key or --token-file cannot be read, has the wrong \
-                content, or is accessible to other users. A file with a private key or a token must be readable only \
-                by its owner (chmod 600). There is one exception: if root owns the file, the group may also read it \
-                (0640, 0440), because orchestrators mount secrets this way. Certificates must not be writable by \
-                others. All files except the --tls-ca file must belong to you or to root. The `certs` commands also \
-                report this code if they cannot use the files of the CA.",
+        hint: "check the content, the owner and the permissions of the file",
+        story: "A certificate, key or token file is unreadable, has the wrong content, or has unsafe permissions. \
+                Private keys and tokens must be readable only by their owner (chmod 600). If root owns the file, the \
+                modes 0640 and 0440 are also accepted. Certificates must not be writable by other users. Each file \
+                must belong to you or to root. Only the --tls-ca file may have another owner. The `certs` commands \
+                also check the files of the CA.",
     }
     CredentialExists 1104 Refused {
         title: "the file already exists",

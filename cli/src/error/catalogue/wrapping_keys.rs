@@ -1,23 +1,21 @@
-//! Wrapping keys (KEKs).
+//! Errors about the key encryption key (KEK), which wraps (encrypts) the data encryption keys (DEKs).
 
 super::entries! {
     KekUnusable 1501 Kms {
         title: "the KEK cannot be used",
         state: "nothing was read or changed in any cluster",
-        hint: "fix the problem that the message names, then: {cli} kms check URI",
-        story: "The message shows the cause, and trying again does not help. For example, the environment variable is \
-                not set, or the provider of the KEK refuses access. A KEK is also rejected if it unwraps a test key \
-                for the wrong cluster, key id or purpose. A KEK file must be a regular file of 32 bytes with mode 0600 \
-                or 0400. It must belong to the user who runs this command. `kms generate` creates such a file. \
-                For a key in a KMS, `kms policy` prints the required permissions.",
+        hint: "fix the problem shown in the message, then: {cli} kms check URI",
+        story: "The problem is permanent, and the message shows its cause. For example, the environment variable is \
+                not set, or the KMS denies access. `kms policy` prints the permissions that a KMS must grant. A KEK \
+                file must be a regular file of 32 bytes, with mode 0600 or 0400, and you must own it. `kms generate` \
+                creates a valid file. This error also occurs if the KEK fails a safety test of `kms check`.",
     }
     KekUnavailable 1502 Kms {
         title: "the KEK is temporarily unavailable",
         state: "nothing was read or changed in any cluster",
         hint: "try again later, and check the system that stores the KEK",
-        story: "The provider of the KEK did not answer in time, or the operating system reported an error that may be \
-                temporary. The KEK itself may be fine. A running node continues with the DEKs that it has already \
-                unwrapped.",
+        story: "The KMS did not answer in time, or reading the KEK caused an I/O error. The KEK itself may be fine. A \
+                running node continues with the DEKs that it has already unwrapped.",
     }
     BadKekUri 1503 Usage {
         title: "invalid KEK URI",
@@ -46,23 +44,23 @@ super::entries! {
         title: "a DEK cannot be unwrapped with this KEK",
         state: "nothing was changed",
         hint: "start every node with the same KEK: {cli} encryption status -o wide",
-        story: "Either the DEK was wrapped with a KEK that this node does not have, or the stored DEK is damaged. \
-                While you replace the KEK, also pass the old KEK as --kek-previous. If an alias in a KMS was \
-                moved to another key, pass the permanent id of the old key as --kek-previous.",
+        story: "Either this node has the wrong KEK, or the stored DEK is damaged. If you have replaced the KEK, pass \
+                the old KEK as --kek-previous. A KMS alias can also cause this error, if the alias now points to a new \
+                key. Then pass the permanent id of the old key as --kek-previous.",
     }
     KeksDiffer 1508 Warnings {
         title: "members use different KEKs",
         state: "data is safe; this is normal while the KEK is being replaced",
         hint: "{cli} encryption rewrap-deks   # run it when all nodes have both the new and the previous KEK",
-        story: "To replace the KEK, restart the nodes one by one with the new KEK as --kek and the old KEK as \
-                --kek-previous. Then rewrap the DEKs, and restart the nodes without --kek-previous.",
+        story: "To replace the KEK, restart the nodes one by one with --kek NEW --kek-previous OLD. Then rewrap the \
+                DEKs, and restart the nodes without --kek-previous.",
     }
     PreviousKekNeeded 1509 Warnings {
         title: "the previous KEK is still needed",
-        state: "every DEK is wrapped with the new KEK",
+        state: "all DEKs were rewrapped, but some nodes still have old copies",
         hint: "{cli} cluster snapshot --all --purge   # then check with: {cli} encryption status",
-        story: "Some nodes have not applied the rewrap yet, or their log or snapshot is older than the rewrap. These \
-                nodes need the previous KEK to start. `cluster snapshot --all --purge` replaces old logs and \
-                snapshots.",
+        story: "`encryption rewrap-deks` has wrapped the DEKs with the new KEK. But some nodes still have copies that \
+                were wrapped with the previous KEK, for example in a snapshot. These nodes need the previous KEK to \
+                start. `cluster snapshot --all --purge` replaces old logs and snapshots.",
     }
 }

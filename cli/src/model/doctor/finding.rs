@@ -65,12 +65,12 @@ pub struct Finding {
     #[schemars(with = "String")]
     pub code: Code,
     pub name: &'static str,
-    /// A member, a key, a job, or "cluster".
+    /// What the finding is about: a member, a key, a job, or "cluster".
     pub subject: String,
     pub message: String,
-    /// What it means for the data.
+    /// What the finding means for the data.
     pub means: String,
-    /// A command to copy and paste, or a written instruction.
+    /// What to do next: a command or an instruction.
     pub r#try: String,
 }
 
@@ -96,12 +96,12 @@ impl Finding {
         Self { severity, ..self }
     }
 
-    /// Replaces the error catalogue's text about what the finding means for the data.
+    /// Replaces the default explanation from the error catalogue.
     pub fn with_means(self, means: impl Into<String>) -> Self {
         Self { means: means.into(), ..self }
     }
 
-    /// Replaces the catalogue's command. `{cli}` stands for the program.
+    /// Replaces the default command from the error catalogue. `{cli}` is a placeholder for the program name.
     pub fn with_try(self, command: impl Into<String>) -> Self {
         Self { r#try: command.into(), ..self }
     }

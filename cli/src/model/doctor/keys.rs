@@ -10,7 +10,7 @@ const EXTRA_CHECKS: [&str; 4] = ["kek-opens-probe", "file-system", "short-id-uni
 pub fn of_encryption(report: &EncryptionStatusReport) -> Vec<Finding> {
     let mut found: Vec<Finding> = report.warnings().iter().map(Finding::of).collect();
     let sealed = report.stage.as_deref().is_some_and(|stage| stage != "cleartext");
-    // If nothing is encrypted, nodes without keys are fine.
+    // If nothing is encrypted, nodes do not need to support encryption.
     found.retain(|finding| sealed || finding.code != Code::NotCapable);
     for finding in &mut found {
         specialize_command(report, finding);
@@ -26,7 +26,7 @@ pub fn of_encryption(report: &EncryptionStatusReport) -> Vec<Finding> {
     found
 }
 
-/// Adapts the catalogue's command to the affected node or key.
+/// Inserts the affected node or key into the suggested command.
 fn specialize_command(report: &EncryptionStatusReport, finding: &mut Finding) {
     let mut keys = report.keys.iter().map(|standing| &standing.key);
     if let Some(key) = keys.find(|key| finding.subject == format!("key {}", key.key_id)) {
@@ -57,7 +57,7 @@ fn incomplete_encryption(report: &EncryptionStatusReport) -> Option<Finding> {
     Some(Finding::new(Code::NotAllSealed, "cluster", text).with_try(next))
 }
 
-/// Findings of the preflight checks of the next operation, from members that answer.
+/// Converts the results of the preflight checks in `EXTRA_CHECKS` to findings.
 pub fn of_gate(judgement: &JudgementView) -> Vec<Finding> {
     let is_extra = |finding: &&FindingView| EXTRA_CHECKS.contains(&finding.check.as_str());
     judgement.problems().filter(is_extra).map(of_check).collect()
@@ -68,7 +68,6 @@ fn of_check(finding: &FindingView) -> Finding {
     let code = reason.map_or(Code::GateWarns, RejectionReason::code);
     let subject = finding.member.clone().unwrap_or_else(|| "cluster".to_owned());
     let found = Finding::new(code, &subject, format!("{subject}: {}", finding.reason_text()));
-    // A check that only warns keeps the severity of its error code, which may be higher than a warning. For example,
-    // the checks of a rotation only warn about one missing member.
+    // A failed check is always a fault. For a check that only warns, the error code determines the severity.
     if finding.blocks() { found.with_severity(Severity::Fault) } else { found }
 }

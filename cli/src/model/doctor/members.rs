@@ -1,4 +1,4 @@
-//! Findings about members: silence, lag, disk space, clocks and certificates.
+//! Findings about members: missing answers, lag, disk space, clocks and certificates.
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ fn downgrade_if_drained(survey: &Survey, finding: &mut Finding) {
     }
 }
 
-/// If a majority of the voters is silent, suggests `recover`, which is needed if their data is lost.
+/// Mentions `recover` if a majority of the voters does not answer. That command is needed if their data is lost.
 fn suggest_recovery(survey: &Survey, finding: &mut Finding) {
     let no_leader = matches!(finding.code, Code::NoLeader | Code::NoQuorum);
     if no_leader && survey.voters_answering() <= survey.voters() / 2 {

@@ -1,8 +1,8 @@
 //! `doctor`: what is wrong, what it means, and what to do.
 //!
-//! Pure functions convert the answers of members to findings. A check that could not run is a warning, so that an
-//! incomplete examination never looks like a healthy cluster. Checks that the operator did not ask for, such as
-//! those of backups, are only listed as skipped.
+//! Pure functions convert the answers of members to findings. If a check could not run, it is reported as a warning. So
+//! an incomplete examination never looks like a healthy cluster. Optional checks, such as the backup check, run only on
+//! request. A skipped optional check causes no warning.
 
 mod finding;
 mod jobs;
@@ -33,11 +33,11 @@ pub struct DoctorReport {
     pub notes: usize,
     /// The number of checks that could not run. Each of them is also a warning.
     pub not_looked_at: usize,
-    /// Worst first.
+    /// The findings, sorted with the most severe first.
     pub findings: Vec<Finding>,
     pub examined: Vec<String>,
     pub not_examined: Vec<NotExamined>,
-    /// Empty for a data directory.
+    /// The KEK of each member; empty if a data directory was examined.
     pub keks: Vec<MemberKek>,
 }
 
@@ -66,7 +66,7 @@ impl Examination {
         }
     }
 
-    /// Records a check that could not run, as a warning.
+    /// Records a warning that a check could not run.
     pub fn not_examined(&mut self, what: &str, because: impl Into<String>) {
         let because = because.into();
         let text = format!("could not check: {what} ({because})");
@@ -74,7 +74,7 @@ impl Examination {
         self.not_named(what, because);
     }
 
-    /// Records a check that was skipped, because it does not apply or the operator did not ask for it.
+    /// Records a skipped check without a warning. The check does not apply, or the operator did not request it.
     pub fn not_named(&mut self, what: &str, because: impl Into<String>) {
         self.not_examined.push(NotExamined { what: what.to_owned(), because: because.into() });
     }

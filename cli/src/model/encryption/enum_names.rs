@@ -1,11 +1,11 @@
-//! Names for enum values of the wire format. Unknown values of newer builds are shown as numbers.
+//! Names for the values of protobuf enums. An unknown value from a newer server is shown as a number.
 
 use elastickv_proto::v1;
 use elastickv_types::OperationId;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-/// Both cutovers are done, so new values and new log entries are encrypted. No rewrite has finished since then.
+/// The stage in which new values and new log entries are encrypted, but older data may still be plaintext.
 pub const NEW_DATA_SEALED: &str = "new-data-sealed";
 pub const FULLY_SEALED: &str = "fully-sealed";
 
@@ -46,7 +46,7 @@ pub fn state_word(raw: i32) -> String {
     known.to_owned()
 }
 
-/// A cluster is fully sealed only after a rewrite has encrypted the data from before the cutovers.
+/// The name of the stage. A cluster is "fully-sealed" only after a rewrite has also encrypted the older data.
 pub fn stage_word(stage: &v1::EncryptionStage) -> String {
     use v1::encryption_stage::Name;
     let known = match Name::try_from(stage.name) {
@@ -77,7 +77,7 @@ pub fn key_hex(key: u32) -> String {
     format!("{key:#010x}")
 }
 
-/// An operation id as it is typed. An invalid id is shown in hexadecimal.
+/// Formats an operation id as a UUID. An invalid id is shown in hexadecimal.
 pub fn operation_text(bytes: &[u8]) -> String {
     OperationId::from_slice(bytes).map_or_else(|| hex::encode(bytes), |id| id.to_string())
 }

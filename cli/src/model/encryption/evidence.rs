@@ -23,23 +23,23 @@ pub struct EvidenceReport {
     pub taken_at: String,
     /// The program that created the report.
     pub made_by: String,
-    /// The member that provided keys, stage and history.
+    /// The member from which the keys, the encryption stage and the history were read.
     pub told_by: Option<String>,
     pub stage: Option<String>,
     pub bootstrap_index: Option<Decimal>,
     pub storage_index: Option<Decimal>,
     pub raft_index: Option<Decimal>,
-    /// The log index at which a rewrite ended, if it ran after storage and log encryption were both enabled. If null,
-    /// older data may still be plaintext on disk.
+    /// The log index at which a rewrite finished encrypting all older data. If null, older data may still be plaintext
+    /// on disk.
     pub rewritten_index: Option<Decimal>,
     pub members: Vec<Attestation>,
-    /// Whether members at the same index have the same state.
+    /// True if members with the same log index have the same encryption state.
     pub members_agree: bool,
-    /// Includes retired keys.
+    /// All keys, including retired keys.
     pub keys: Vec<KeyView>,
-    /// Oldest first.
+    /// The operations, oldest first.
     pub operations: Vec<OperationView>,
-    /// Older operations are missing in the list.
+    /// True if older operations were omitted from `operations`.
     pub operations_cut: bool,
     pub leak_scans: Vec<LeakEvidence>,
 }
@@ -113,7 +113,7 @@ pub struct Gathered<'a> {
     pub survey: &'a Survey,
     pub status: &'a EncryptionStatusReport,
     pub keys: &'a [v1::EncryptionKey],
-    /// Newest first.
+    /// The operations, newest first.
     pub operations: Vec<OperationView>,
     pub operations_cut: bool,
     pub leak_scans: Vec<LeakEvidence>,
@@ -186,7 +186,6 @@ impl Report for EvidenceReport {
         format!("{name} stage={stage} attested={attested}/{members} keys={}\n", self.keys.len())
     }
 
-    /// Markdown does not depend on the width of the terminal.
     fn verbatim(&self, format: OutputFormat) -> Option<Vec<u8>> {
         matches!(format, OutputFormat::Table | OutputFormat::Wide).then(|| self.markdown().into_bytes())
     }

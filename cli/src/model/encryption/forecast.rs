@@ -1,9 +1,9 @@
 //! `encryption forecast`: when the budgets of the active keys will be used up.
 //!
-//! Each key has three budgets: the nonces that a node uses between two restarts, the number of times that a node
-//! starts, and the age of the key. Usage rates are measured, or given by the operator. Without a rate there is no
-//! forecast. Nonces and starts are forecast for each member, and the report shows the member whose budget will be used
-//! up first. That is not always the member that has used the most.
+//! Each key has three budgets (limits): the nonces that a node uses between two restarts, the number of node restarts,
+//! and the key's age. A forecast needs a usage rate, which is measured or given by the operator. Nonces and restarts
+//! are forecast for each member. The report shows the member that will reach the limit first. This member does not
+//! always have the highest usage so far.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -21,9 +21,9 @@ use crate::output::ColumnVisibility::{Always, IfRoom};
 use crate::output::{Cell, Grid, Table, Tone};
 
 const MIN_MEASUREMENT: Duration = Duration::from_secs(60);
-/// Node starts are rare, so their rate is measured over at least a day.
+/// Node restarts are rare, so their rate is measured over at least a day.
 const DAY: Duration = Duration::from_secs(86_400);
-/// Later dates are reported as "never".
+/// A date beyond this period is reported as "never".
 const MAX_FORECAST: Duration = Duration::from_secs(1000 * 365 * 86_400);
 
 /// Rates that the operator gave.
@@ -55,7 +55,7 @@ pub struct KeyBudget {
     pub limit: Decimal,
     /// Usage per second for nonces, per day for epochs and age.
     pub rate: Option<f64>,
-    /// "measured", "given" or "calendar".
+    /// The source of the rate: "measured", "given" or "calendar".
     pub rate_is: Option<&'static str>,
     /// When the limit will be reached; null if this is unknown or too far in the future.
     pub full_at: Option<String>,
@@ -66,8 +66,8 @@ pub struct KeyBudget {
 }
 
 impl KeyBudget {
-    /// The sort key: known dates, then unknown dates, then budgets that never end. In a tie, the highest usage comes
-    /// first.
+    /// The sort key. Budgets with a known end date come first, and budgets that never end come last. In a tie, the
+    /// budget with the highest usage comes first.
     fn rank(&self) -> (u8, Duration, Reverse<u64>) {
         let class = match (self.left, &self.unknown_because) {
             (Some(_), _) => 0,
@@ -127,13 +127,13 @@ impl KeyUsage<'_> {
         self.status.age_of(&self.standing.key).unwrap_or_default()
     }
 
-    /// How long a member has been counting nonces: since the member started, or since the key was created.
+    /// How long a member has been counting the nonces of the key: its uptime or the key's age, whichever is shorter.
     fn counted_for(&self, member: &str) -> Option<Duration> {
         let uptime = self.survey.member(member).and_then(SurveyedMember::facts)?.uptime_ms;
         Some(Duration::from_millis(uptime).min(self.key_age()))
     }
 
-    /// The members that have answered and have the key, each with what it reports about the key.
+    /// The name and the key status of each member that reported this key.
     fn holders(&self) -> impl Iterator<Item = (&String, &MemberKeyView)> {
         let members = self.status.members.iter().filter(|member| member.answered);
         members.filter_map(|member| Some((&member.name, member.key(self.standing.key.key_id)?)))

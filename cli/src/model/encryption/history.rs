@@ -12,7 +12,7 @@ use crate::output::{Cell, Grid, Table, Tone};
 #[schemars(rename = "HistoryReport")]
 pub struct OperationHistoryReport {
     pub cluster_name: String,
-    /// The log index of the control group at which the history was read.
+    /// The Raft log index at which the history was read.
     pub applied_index: Decimal,
     pub operations: Vec<OperationView>,
     /// There are older operations.

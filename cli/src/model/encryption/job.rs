@@ -30,7 +30,7 @@ pub struct JobView {
     pub begun_index: Decimal,
     /// The limit in bytes per second; null if there is none.
     pub rate: Option<Decimal>,
-    /// For a finished job: true if the logs of all members were free of plaintext user data.
+    /// True if no member's log contained plaintext user data when the job finished.
     pub log_sealed: bool,
     pub members: Vec<JobMemberView>,
 }
@@ -38,7 +38,7 @@ pub struct JobView {
 #[derive(Clone, PartialEq, Debug, Serialize, JsonSchema)]
 pub struct JobMemberView {
     pub member: String,
-    /// "counting", "rows", "locks", "erasing the store", … or "silent".
+    /// The member's current step, such as "counting", "rows" or "locks"; "silent" if the member did not answer.
     pub activity: String,
     pub done: bool,
     pub log_sealed: bool,
@@ -160,7 +160,7 @@ impl JobView {
         unopened.chain(log_is_plaintext.then(|| Warning::new(Code::LogStillClear, text))).collect()
     }
 
-    /// The error of a command that waited for the job, if the job has not finished.
+    /// The error for a command that stopped waiting before the job finished.
     pub fn problem(&self, retry_command: &str) -> Option<CliError> {
         match self.state {
             "finished" => None,

@@ -1,4 +1,4 @@
-//! Reports about data keys and their writers.
+//! Reports about DEKs and their writers (the nodes that are registered to encrypt with a DEK).
 
 use elastickv_proto::v1;
 use elastickv_types::FullNodeId;
@@ -21,18 +21,18 @@ pub struct KeyView {
     pub created_index: Decimal,
     pub closed_index: Option<Decimal>,
     pub retired_index: Option<Decimal>,
-    /// Null for a retired key, which is no longer wrapped.
+    /// The KEK that wraps this key; null for a retired key.
     pub kek: Option<KekView>,
     pub commitment: String,
     pub writers: Vec<WriterView>,
     pub last_sealed: Vec<LastSealedView>,
-    /// Groups that no longer accept log entries encrypted with this key.
+    /// The ids of the Raft groups that reject new log entries if they are encrypted with this key.
     pub floors: Vec<Decimal>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct WriterView {
-    /// Null if the node is no longer a member.
+    /// The name of the node; null if the node is no longer a member.
     pub node: Option<String>,
     pub full_id_hex: String,
     pub local_epoch: u32,
@@ -87,7 +87,7 @@ impl KeyView {
         Cell::new(tone, self.state.as_str())
     }
 
-    /// The creation time, without seconds. The other formats contain the full time.
+    /// The creation time, without seconds.
     pub fn created_text(&self) -> String {
         self.created_at.get(..16).unwrap_or(&self.created_at).replace('T', " ")
     }
@@ -97,7 +97,7 @@ impl KeyView {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct KeysReport {
     pub cluster_name: String,
-    /// The log index of the control group at which the keys were read.
+    /// The Raft log index at which the keys were read.
     pub applied_index: Decimal,
     pub keys: Vec<KeyView>,
 }
@@ -170,7 +170,7 @@ impl Report for KeyReport {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct RegisteredReport {
     pub cluster_name: String,
-    /// Null if all writers were already registered.
+    /// The log index of the registration; null if all writers were already registered.
     pub applied_index: Option<Decimal>,
     pub rows: Vec<RegisteredRow>,
 }

@@ -14,7 +14,7 @@ use crate::output::{Cell, Grid, Table};
 pub struct MemberKek {
     pub member: String,
     pub kek: KekView,
-    /// When the node last wrapped or unwrapped a key with a KEK. Null if it has not done so since it started.
+    /// When the node last wrapped or unwrapped a key with a KEK; null if this has not happened since the node started.
     pub last_success_at: Option<String>,
 }
 

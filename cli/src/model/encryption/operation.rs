@@ -42,7 +42,7 @@ pub struct OperationView {
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct WaitingView {
-    /// Null if it concerns the whole cluster.
+    /// The member that the operation waits for; null if it waits for the whole cluster.
     pub member: Option<String>,
     pub name: String,
     pub message: String,
@@ -52,7 +52,7 @@ pub struct WaitingView {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct CutoverView {
     pub group_id: Decimal,
-    /// Null before the cutover of this group.
+    /// The log index after which this group encrypts new entries; null if the group does not encrypt yet.
     pub index: Option<Decimal>,
 }
 
@@ -165,9 +165,8 @@ impl OperationView {
         self.state == "refused" || (self.state == "done" && self.settled)
     }
 
-    /// Whether the request is fulfilled, although some members may not have applied it yet. A rotation works while a
-    /// member is down, because the member unwraps the new key when it returns. A cutover is done only after all members
-    /// have applied it.
+    /// Whether the operation has succeeded. A rotation succeeds even while a member is down, because that member
+    /// unwraps the new key when it returns. Other operations succeed only after all members have applied them.
     pub fn is_fulfilled(&self) -> bool {
         self.state == "done" && (self.settled || self.kind == "rotate-dek")
     }
@@ -180,7 +179,8 @@ impl OperationView {
             .collect()
     }
 
-    /// The error if the operation has not succeeded. `retry_command` is the command that continues to wait for it.
+    /// The error if the operation has not succeeded. With `retry_command`, the operator can wait for the operation
+    /// again.
     pub fn problem(&self, retry_command: &str) -> Option<CliError> {
         match self.state {
             "done" if self.is_fulfilled() => None,
@@ -226,8 +226,7 @@ impl OperationView {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct OperationReport {
     pub cluster_name: String,
-    /// The log index of the control group at which the operation was read. Present only if the operation was looked up
-    /// in the history.
+    /// The Raft log index at which the operation was read. Present only if the operation was read from the history.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applied_index: Option<Decimal>,
     #[serde(flatten)]
@@ -300,7 +299,7 @@ impl Report for OperationReport {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct OperationsReport {
     pub cluster_name: String,
-    /// Empty if there was nothing to do.
+    /// The operations that the command ran; empty if there was nothing to do.
     pub operations: Vec<OperationView>,
 }
 

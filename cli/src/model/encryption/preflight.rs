@@ -12,7 +12,7 @@ use crate::model::{Decimal, Millis, Report, non_empty, role_name, utc};
 use crate::output::ColumnVisibility::Always;
 use crate::output::{Cell, Grid, Table, Tone};
 
-/// `retire-dek --prepare` can resolve failures of these checks. If any other check fails, no preparation is attempted.
+/// The checks whose failures `retire-dek --prepare` can resolve. If any other check fails, `--prepare` does nothing.
 const RESOLVED_BY_PREPARE: [&str; 7] = [
     // Members that are slightly behind catch up by themselves.
     "state-in-sync",
@@ -34,7 +34,7 @@ pub struct JudgementView {
     pub checks: Vec<CheckView>,
     pub members: Vec<JudgedMemberView>,
     pub findings: Vec<FindingView>,
-    /// The key to retire, if the command knows it.
+    /// The id of the key to retire, if any.
     #[serde(skip)]
     pub key: Option<u32>,
 }
@@ -58,7 +58,7 @@ pub struct JudgedMemberView {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct FindingView {
     pub check: String,
-    /// Null if it concerns the whole cluster.
+    /// The member that was checked; null for a check of the whole cluster.
     pub member: Option<String>,
     /// "passes", "warns", "blocks", "not-asked" or "unknown".
     pub verdict: &'static str,
@@ -145,7 +145,6 @@ impl JudgementView {
         format!("{title}: {}", finding.reason_text())
     }
 
-    /// The warnings of checks that have passed.
     pub fn warnings(&self) -> Vec<Warning> {
         let warning = |finding: &FindingView| {
             Warning::new(Code::GateWarns, format!("{}: {}", finding.place(), self.text(finding)))
@@ -184,7 +183,7 @@ impl JudgementView {
         places
     }
 
-    /// Whether `--prepare` resolves all blocking findings. `--prepare` also closes the key.
+    /// Whether `--prepare` resolves all blocking findings. This includes "KeyNotClosed", because it closes the key.
     pub fn is_resolved_by_prepare(&self) -> bool {
         let is_resolved = |finding: &FindingView| {
             RESOLVED_BY_PREPARE.contains(&finding.check.as_str())
@@ -223,8 +222,7 @@ impl JudgementView {
         }
     }
 
-    /// The table of checks and members, and a line for each problem. If the checks have failed, the caller adds an
-    /// error.
+    /// Shows the results as a table, followed by a line for each problem.
     pub fn table(&self) -> Table {
         self.append_to(Table::new())
     }
@@ -249,8 +247,8 @@ impl JudgementView {
         })
     }
 
-    /// The result of a check for one member, or for the whole cluster. Empty if the check does not apply there. A
-    /// missing result does not count as passed.
+    /// The result of a check for one member, or for the whole cluster if `place` is `None`. The cell is empty if the
+    /// check does not apply. A missing result is never shown as passed.
     fn cell(&self, check: &str, place: Option<&str>) -> Cell {
         let finding =
             self.findings.iter().find(|finding| finding.check == check && finding.member.as_deref() == place);

@@ -16,15 +16,15 @@ use crate::output::{Cell, Grid, Table, Tone};
 pub struct ResyncReport {
     pub directory: String,
     pub node: String,
-    /// The sidecar was correct, so nothing was written.
+    /// True if the sidecar (the node's file of wrapped keys) was already correct. Nothing was written in this case.
     pub in_order: bool,
     /// Where the keys were read: "store", "snapshot" or "leader".
     pub source: &'static str,
     /// Whether the leader was asked for the registered epochs.
     pub leader_asked: bool,
-    /// The sidecar is up to date with the control group's log up to this index.
+    /// The sidecar contains all key changes up to this Raft log index.
     pub control_index: Decimal,
-    /// Where the previous file was moved; null if no file existed or the file was not replaced.
+    /// Where the previous file was moved; null if no file was moved.
     pub kept_aside: Option<String>,
     /// What was wrong with the previous file; null if it was readable or missing.
     pub damage: Option<String>,

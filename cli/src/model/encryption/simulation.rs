@@ -1,8 +1,10 @@
 //! `encryption retire-dek --simulate`: what prevents the retirement of a key, and what would become unreadable.
 //!
-//! The preflight checks report what the members still need. The cluster does not know its backups, so the operator
-//! names them, and their manifests are read. A backup contains its own wrapped copies of the keys, so the backup stays
-//! readable as long as the KEK that wrapped these copies exists.
+//! The preflight checks report which data on the members still needs the key. The cluster has no list of its backups.
+//! So the operator names the backups, and this command reads their manifests.
+//!
+//! A backup contains its own copies of the keys, wrapped by a KEK. The backup stays readable as long as this KEK
+//! exists.
 
 use std::path::Path;
 
@@ -22,7 +24,7 @@ pub struct SimulationReport {
     pub cluster_name: String,
     pub key_id: u32,
     pub key_hex: String,
-    /// What still needs the key.
+    /// The data that still needs the key.
     pub unreadable: Vec<Unreadable>,
     /// The backups that the operator named.
     pub backups: Vec<BackupNeed>,
@@ -34,10 +36,11 @@ pub struct SimulationReport {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct Unreadable {
     pub member: String,
-    /// "values", "reads", "snapshot", "log" or "set-aside", or "unknown" for everything on the member.
+    /// The kind of data: "values", "reads", "snapshot", "log" or "set-aside" (leftover files). "unknown" means that any
+    /// data on the member may need the key.
     pub what: &'static str,
     pub because: String,
-    /// True if the member has searched for this data, and either found it or could not rule it out.
+    /// True if the member has already searched for this data.
     #[serde(skip)]
     searched: bool,
 }
@@ -49,7 +52,7 @@ pub struct BackupNeed {
     pub taken_at: String,
     /// The number of values that are encrypted with the key.
     pub rows: Decimal,
-    /// The KEK that wrapped the copy of the key in the backup; null if the backup does not contain the key.
+    /// The KEK that wraps the backup's copy of the key; null if the backup does not contain the key.
     #[schemars(schema_with = "optional_kek_label")]
     pub wrapped_by: Option<KekLabel>,
 }
@@ -91,7 +94,7 @@ impl SimulationReport {
         Self { cluster_name, key_id, key_hex: key_hex(key_id), unreadable, backups, judgement }
     }
 
-    /// If a backup needs the key, the copy in the backup will be the only copy after the retirement.
+    /// Warns about each backup that needs the key. After the retirement, only backups have a copy of the key.
     pub fn warnings(&self) -> Vec<Warning> {
         let affected = self.backups.iter().filter(|backup| backup.rows.0 > 0);
         affected.map(|backup| Warning::new(Code::BackupNeedsKey, backup.line().text)).collect()

@@ -1,7 +1,7 @@
 //! `encryption status`: the state of all members and keys.
 //!
-//! A pure function of the members' answers. The keys, the encryption stage and the running operation are taken from the
-//! leader. Without a leader, they are taken from the member that has applied the most changes to keys and stage.
+//! The report depends only on the members' answers. The keys, the encryption stage and the running operation come from
+//! the leader. If there is no leader, they come from the member with the newest encryption state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,10 +19,10 @@ use crate::model::missing_answers::missing_answers_error;
 use crate::model::warnings::last_contact_text;
 use crate::model::{BuildView, Decimal, Millis, non_empty, role_name, unix_ms, utc};
 
-/// The answer of each member, by name. Members that did not describe themselves are missing.
+/// The answer of each member, by name. Members that did not answer the initial status query are missing.
 pub type MemberReply = BTreeMap<String, Result<v1::EncryptionStatusResponse, RpcFailure>>;
 
-/// How many times a node may encrypt with one key between two restarts: the range of the counter in the nonce.
+/// How many times a node may encrypt with one key between two restarts. The counter in the nonce has 32 bits.
 pub const NONCE_BUDGET: u64 = 1 << 32;
 /// The leader rotates a key automatically after this number of nonces.
 pub const ROTATION_NONCES: u64 = NONCE_BUDGET / 10 * 9;
@@ -35,27 +35,27 @@ pub struct EncryptionStatusReport {
     pub taken_at: String,
     #[serde(skip)]
     pub taken_ms: u64,
-    /// Null if no answering member is the leader.
+    /// The name of the leader; null if no leader answered.
     pub leader: Option<String>,
     pub has_quorum: bool,
-    /// Null if no member reports anything about encryption.
+    /// The encryption stage; null if no member reported a stage.
     pub stage: Option<String>,
     pub bootstrap_index: Option<Decimal>,
     pub storage_index: Option<Decimal>,
     pub raft_index: Option<Decimal>,
-    /// The log index at which a rewrite ended, if it ran after storage and log encryption were both enabled. Since that
-    /// index, all data is encrypted. Null before such a rewrite has ended, and while a later rewrite is unfinished.
+    /// The log index at which a rewrite finished encrypting all older data. Null if no rewrite has done this yet. Also
+    /// null while a later rewrite is unfinished.
     pub rewritten_index: Option<Decimal>,
-    /// The member that provided keys and stage.
+    /// The member from which the keys and the stage were read.
     pub told_by: Option<String>,
     pub members: Vec<EncryptionMember>,
     pub keys: Vec<KeyStanding>,
     pub running: Option<OperationView>,
-    /// Null if the keys were never rewrapped.
+    /// Whether the previous KEK is still needed; null if the KEK was never replaced.
     pub previous_kek: Option<PreviousKekView>,
     /// The recommended next command.
     pub next: Option<String>,
-    /// With `--verify`: the counts of all rows of all members.
+    /// The row counts of all members. Present only with `--verify`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verification: Option<Verification>,
 }
@@ -69,29 +69,29 @@ pub struct EncryptionMember {
     pub answered: bool,
     pub answered_after_ms: Option<Millis>,
     pub error: Option<String>,
-    /// Text for people, shown after the error: how long the leader has not heard from the member.
+    /// A text that says when the leader last heard from the member. It is shown after the error.
     #[serde(skip)]
     pub last_contact_text: String,
-    /// Whether the node was started with encryption and has a KEK; null without an answer.
+    /// Whether the node was started with encryption and has a KEK; null if the node did not answer.
     pub capable: Option<bool>,
     /// Why `capable` is false.
     pub incapable_because: Option<&'static str>,
     pub build: Option<BuildView>,
     pub kek: Option<KekView>,
     pub previous_kek: Option<KekView>,
-    /// When the node last wrapped or unwrapped a key with a KEK. Null if it has not done so since it started.
+    /// When the node last wrapped or unwrapped a key with a KEK; null if this has not happened since the node started.
     pub kek_last_success_at: Option<String>,
     pub stage: Option<String>,
-    /// "in-sync", "behind" or "missing", or "none" if there are no keys yet.
+    /// The state of the member's key file: "in-sync", "behind" or "missing"; "none" if there are no keys yet.
     pub sidecar: Option<&'static str>,
     pub sidecar_index: Option<Decimal>,
     pub control_index: Option<Decimal>,
     pub applied_index: Option<Decimal>,
     pub fingerprint: Option<String>,
-    /// The highest epoch of the keys with which the member encrypts.
+    /// The highest epoch (restart counter) among the keys that the member encrypts with.
     pub local_epoch: Option<u32>,
     pub keys: Vec<MemberKeyView>,
-    /// Keys that the member's groups need before they can continue.
+    /// The member cannot apply further log entries until it has unwrapped these keys.
     pub waits_for_keys: Vec<u32>,
 }
 
@@ -113,7 +113,7 @@ pub struct MemberKeyView {
 pub struct KeyStanding {
     #[serde(flatten)]
     pub key: KeyView,
-    /// Each node counts its encryptions with this key since it started. This is the highest count.
+    /// The highest number of encryptions with this key on any one node. A node resets its count when it restarts.
     pub most_seals: Decimal,
     pub nonce_budget: Decimal,
     pub open_on: usize,
@@ -186,7 +186,7 @@ impl EncryptionStatusReport {
         Some(Duration::from_millis(self.taken_ms.saturating_sub(unix_ms(&key.created_at)?)))
     }
 
-    /// The error if members contradict each other, did not answer, or have rows that should not exist.
+    /// The error for the first problem: conflicting states, unexpected rows, or missing answers.
     pub fn problem(&self) -> Option<CliError> {
         let verification = self.verification.as_ref();
         let found = verification.and_then(Verification::problem);
@@ -194,7 +194,7 @@ impl EncryptionStatusReport {
         self.contradiction().or(found).or_else(|| self.silence()).or_else(uncounted)
     }
 
-    /// The error if two members have applied the same changes to keys and stage, but have different states.
+    /// The error if two members have different encryption states at the same log index.
     pub fn contradiction(&self) -> Option<CliError> {
         let mut by_index: BTreeMap<u64, (&String, &String)> = BTreeMap::new();
         for member in &self.members {
@@ -219,7 +219,7 @@ impl EncryptionStatusReport {
     }
 }
 
-/// The answer to use: the leader's, or else the answer of the member that has applied the most changes.
+/// Selects the leader's answer. If there is none, selects the answer with the newest encryption state.
 fn source<'a>(
     survey: &'a Survey,
     replies: &'a MemberReply,
@@ -230,17 +230,17 @@ fn source<'a>(
     leader.or_else(|| responses.max_by_key(|(_, response)| response.facts.as_ref()?.control_index))
 }
 
-/// Whether the member's last row count was made after the rewrite and found plaintext rows.
+/// Whether the member has counted plaintext rows after the rewrite ended.
 fn found_clear_rows(facts: &v1::MemberFacts, stage: &v1::EncryptionStage) -> bool {
     let Some(rewritten) = stage.rewritten_index else { return false };
     let counts = facts.groups.iter().filter_map(|group| group.counted.as_ref());
     counts.filter(|count| count.begun_index >= rewritten).any(|count| count.clear_rows > 0)
 }
 
-/// The next command that helps to encrypt older data. It depends on the members' progress in the last rewrite.
+/// Suggests the next rewrite command, based on the members' progress in the last rewrite.
 fn next_of_rewrite<'a>(parts: impl Iterator<Item = &'a v1::JobPart>) -> &'static str {
-    // If all members are done and their logs are free of plaintext, the leader is about to record the end of the
-    // rewrite.
+    // A member that is done and has no plaintext in its log is treated as unfinished. The leader is about to record the
+    // end of the rewrite, so no new rewrite is needed.
     let unfinished = |part: &&v1::JobPart| part.activity != "cancelled" && (!part.done || part.log_sealed);
     let activities: Vec<&str> = parts.filter(unfinished).map(|part| part.activity.as_str()).collect();
     match activities.contains(&"paused") {

@@ -10,7 +10,7 @@ use crate::model::{Report, non_empty};
 use crate::output::ColumnVisibility::{Always, IfRoom, Wide};
 use crate::output::{Cell, Grid, Table, Tone};
 
-/// Reasons to keep the previous KEK. A new snapshot and a purge of the log resolve these reasons.
+/// These reasons to keep the previous KEK disappear after a new snapshot and a log purge.
 const RESOLVED_BY_PURGE: [&str; 2] = ["SnapshotBefore", "LogBefore"];
 
 impl Report for EncryptionStatusReport {

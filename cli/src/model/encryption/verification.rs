@@ -1,4 +1,4 @@
-//! `encryption status --verify`: counts the rows that each key encrypts, on all members.
+//! `encryption status --verify`: counts the rows on all members, grouped by encryption key.
 
 use std::collections::BTreeMap;
 
@@ -19,10 +19,9 @@ pub type MemberCounts = BTreeMap<String, Result<v1::Count, String>>;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct Verification {
-    /// A rewrite has encrypted all rows, so plaintext rows are a fault.
+    /// True if a rewrite has encrypted all rows. Any plaintext row is then an error.
     pub sealed_before: bool,
-    /// The key that was active during the last rewrite. Rows encrypted with an older key are a fault. Null if no
-    /// rewrite has finished.
+    /// The key that the last finished rewrite used; null if no rewrite has finished. No row should use an older key.
     pub sealed_under: Option<u32>,
     pub members: Vec<VerifiedMember>,
 }
@@ -38,7 +37,7 @@ pub struct VerifiedMember {
     pub took_ms: Millis,
     /// Everything that is wrong; empty if there are no problems.
     pub findings: Vec<String>,
-    /// A rewrite has encrypted all rows of this member, so plaintext rows are a fault.
+    /// True if a rewrite has encrypted all rows of this member. Any plaintext row is then an error.
     #[serde(skip)]
     was_sealed: bool,
 }
@@ -52,7 +51,7 @@ pub struct VerifiedKey {
     pub state: Option<String>,
 }
 
-/// What the counts are compared with.
+/// The cluster's keys, against which the row counts are checked.
 struct ExpectedKeys<'a> {
     /// The state and the creation index of each key.
     keys: BTreeMap<u32, (&'a str, u64)>,
@@ -94,8 +93,8 @@ impl Verification {
             return None;
         }
         let error = CliError::new(Code::ClearRowsFound, texts.join("; ")).blocked_by(found);
-        // After a rewrite, no node writes plaintext rows, so such rows are a fault of the member. Another rewrite would
-        // not encrypt them.
+        // After a rewrite, a correct node never writes plaintext rows. So this member is faulty, and another rewrite
+        // would not encrypt these rows.
         let affected = self.members.iter().find(|row| row.was_sealed && row.clear_rows.0 > 0);
         Some(match affected.map(|row| &row.member) {
             Some(name) => {
@@ -150,7 +149,7 @@ fn member(name: &str, count: &Result<v1::Count, String>, expected: &ExpectedKeys
     };
     let keys: Vec<VerifiedKey> = count.keys.iter().map(key).collect();
     let mut findings = Vec::new();
-    // The last rewrite may be unfinished or cancelled, but members remember earlier rewrites.
+    // Even if the last rewrite did not finish, an earlier rewrite may have encrypted all rows (`sealed_only`).
     let was_sealed = expected.sealed_under.is_some() || count.sealed_only;
     if count.clear_rows > 0 && was_sealed {
         findings.push(format!("{} plaintext values after a rewrite", count.clear_rows));

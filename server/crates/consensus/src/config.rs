@@ -12,26 +12,25 @@ use openraft::SnapshotPolicy;
 #[derive(Clone, Debug)]
 pub struct GroupConfig {
     pub heartbeat: Duration,
-    /// After the loss of its leader, a group elects a new one within twice this time. Followers first wait
-    /// for the lease of the old leader to expire, and then for a random time.
+    /// The base timeout for elections. If the leader fails, the group elects a new leader within twice this time.
     pub election_timeout: Duration,
-    /// Build a snapshot after this many applied entries; with `None`, only on request.
+    /// A snapshot is built after this many applied entries. With `None`, snapshots are built only on request.
     pub snapshot_entries: Option<u64>,
-    /// Also build a snapshot once the new entries total this many bytes. If the last snapshot is larger, its size
-    /// is the threshold instead.
+    /// A snapshot is also built when the new entries reach this size in bytes. If the last snapshot is larger than this
+    /// value, the new entries must reach the size of the last snapshot.
     pub snapshot_bytes: u64,
-    /// How many of the entries that a snapshot covers stay in the log, for followers that are slightly behind.
-    /// Fewer are kept if they exceed `snapshot_bytes`.
+    /// How many old entries stay in the log after a snapshot, so that slow followers can catch up. The total size of
+    /// these entries is limited to `snapshot_bytes`.
     pub keep_log_entries: u64,
-    /// Time limit for applying entries. Exceeding it is a fault, unless the state machine reports what it is
-    /// waiting for.
+    /// Time limit for applying entries. If the limit is exceeded, the node stops with a fault. Reported waits, such as
+    /// a wait for disk space, do not count towards the limit.
     pub apply_deadline: Duration,
-    /// Disk space that building or receiving a snapshot must leave free.
+    /// Disk space that must stay free when a snapshot is built or received.
     pub storage_reserve: u64,
     pub log: elastickv_log::LogOptions,
-    /// Measures how long applying entries takes; the log options have their own stopwatch.
+    /// Measures how long it takes to apply entries.
     pub stopwatch: Stopwatch,
-    /// Only tests disable any of these rules.
+    /// Safety rules of the state machine. Only tests disable a rule.
     pub rules: PlanningRules,
 }
 
@@ -45,8 +44,8 @@ impl Default for GroupConfig {
             keep_log_entries: 50_000,
             apply_deadline: Duration::from_secs(30),
             storage_reserve: 256 << 20,
-            // The library treats an error of the log as a disk failure. So when the disk is full, the log
-            // must hold entries back instead of returning an error.
+            // The Raft library treats an error of the log as a disk failure. So on a full disk, the log must wait for
+            // free space instead of returning an error.
             log: elastickv_log::LogOptions { wait_when_full: true, ..elastickv_log::LogOptions::default() },
             stopwatch: Stopwatch::disabled(),
             rules: PlanningRules::default(),
@@ -57,12 +56,13 @@ impl Default for GroupConfig {
 /// The maximum number of entries in one replication message. A small number is enough, because one entry contains a
 /// batch of writes.
 const ENTRIES_PER_MESSAGE: u64 = 1024;
-/// Large, because votes and appends share this channel and must not be blocked while the state machine waits.
+/// The capacity of the channel to the state machine. If the state machine waits and the channel fills up, votes and
+/// appends are blocked too. So the channel is large.
 const STATE_MACHINE_CHANNEL: u64 = 65_536;
 
 impl GroupConfig {
-    /// How long followers refuse to vote after the last message of their leader. A leader without a quorum accepts
-    /// proposals for the same time.
+    /// How long followers refuse to vote after the last message of their leader. After a leader has lost its quorum, it
+    /// continues to accept proposals for the same duration.
     pub(crate) fn lease(&self) -> Duration {
         self.election_timeout * 4 / 5
     }
@@ -72,9 +72,9 @@ impl GroupConfig {
     }
 
     pub(crate) fn to_raft(&self) -> Result<Arc<openraft::Config>, String> {
-        // After the loss of a leader, the library waits for `election_timeout_max` (the lease), and then for a
-        // random time of at most the same length. Together, the two waits take at most 8/5 of the election timeout.
-        // A leader must be elected within two timeouts, so 2/5 remain for the votes.
+        // After the loss of a leader, the Raft library waits twice: for `election_timeout_max` (the lease), and then
+        // for a random time. Each wait takes at most 80% of our election timeout, so the total is at most 160%. A new
+        // leader must be elected within 200%, which leaves 40% for voting.
         let max_timeout = millis(self.lease());
         let min_timeout = max_timeout / 2;
         let config = openraft::Config {
@@ -83,7 +83,8 @@ impl GroupConfig {
             election_timeout_max: max_timeout,
             install_snapshot_timeout: 24 * 3600 * 1000,
             max_payload_entries: ENTRIES_PER_MESSAGE,
-            // This crate triggers snapshots and purges, because it knows what the store has persisted.
+            // This crate triggers snapshots and purges itself, because only this crate knows what the store has
+            // persisted.
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
             replication_lag_threshold: u64::MAX,

@@ -1,4 +1,4 @@
-//! Conversions between the types of openraft and ours.
+//! Conversions between the types of openraft and the types of this project.
 
 use std::io;
 
@@ -14,11 +14,10 @@ use crate::member::{Member, MemberId, Membership};
 #[display("{self:?}")]
 pub struct Proposal(pub bytes::Bytes);
 
-/// The result of applying an entry, for its proposer.
+/// The result of applying an entry. The proposer of the entry receives this result.
 pub type ApplyResult = elastickv_fsm::CommandAnswer;
 
-/// Passes the result of an entry to a closure. The closure can answer many callers, so no task per caller is
-/// needed.
+/// Passes the result of an entry to a closure. One closure can answer many callers, which saves one task per caller.
 pub struct Callback<T>(pub Box<dyn FnOnce(T) + Send>);
 
 impl<T: Send + 'static> openraft::raft::responder::Responder<TypeConfig, T> for Callback<T> {
@@ -67,7 +66,7 @@ pub fn raft_log_id(id: LogId) -> RaftLogId {
     openraft::LogId::new_term_index(id.term.get(), id.index.get())
 }
 
-/// The leader of a term. It is identified by the term alone, because a term has at most one leader.
+/// The id of the leader of a term. The id consists only of the term, because a term has at most one leader.
 pub fn leader_of(term: Term) -> openraft::alias::CommittedLeaderIdOf<TypeConfig> {
     raft_log_id(LogId::new(term, LogIndex::default())).leader_id
 }
@@ -81,7 +80,7 @@ pub fn vote(vote: &RaftVote) -> elastickv_log::Vote {
 }
 
 pub fn raft_vote(vote: elastickv_log::Vote) -> RaftVote {
-    // The library's vote always names a candidate. Id 0 means "no candidate", because no node has this id.
+    // The Raft library's vote always names a candidate. Id 0 means "no candidate", because no node has this id.
     let voted_for = vote.voted_for.map_or(0, FullNodeId::get);
     openraft::Vote { leader_id: LeaderId { term: vote.term.get(), voted_for }, committed: vote.committed }
 }

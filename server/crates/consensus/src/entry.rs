@@ -57,7 +57,7 @@ pub fn encode(entry: &RaftEntry) -> LogEntry {
     LogEntry::new(convert::log_id(&entry.log_id), payload)
 }
 
-/// Whether an entry contains a command. False for a membership and for the blank entry of a new leader.
+/// Whether an entry contains a command. Memberships and the blank entry of a new leader contain no command.
 pub fn is_command(body: &[u8]) -> bool {
     !matches!(body.first(), None | Some(&MEMBERSHIP_TAG))
 }

@@ -73,8 +73,7 @@ pub enum GroupError {
 /// Why a proposal has no result.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// If the group is still running, nothing was proposed. If the group has stopped, the entry may or may not be
-    /// committed.
+    /// If the group has stopped, the entry may or may not be committed. In all other cases, nothing was proposed.
     #[error(transparent)]
     Group(#[from] GroupError),
     /// Nothing was proposed, because the entry must be encrypted and no key is available.
@@ -85,7 +84,6 @@ pub enum ProposeError {
     OutcomeUnknown,
 }
 
-/// The timestamps in the replicated state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct GroupTimestamps {
     pub last_commit_ts: Timestamp,
@@ -100,7 +98,6 @@ impl GroupTimestamps {
     }
 }
 
-/// The result of a committed and applied proposal.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ProposalAnswer {
     pub id: LogId,
@@ -124,25 +121,26 @@ struct GroupInner {
     log: Log,
     replica: Arc<Replica>,
     snapshots: Arc<Snapshots>,
-    /// Held while a snapshot is built and handed to the library.
+    /// Held while a snapshot is built and handed to the Raft library.
     snapshot_lock: tokio::sync::Mutex<()>,
     /// Held during a membership change.
     membership_lock: tokio::sync::Mutex<()>,
-    /// Held while a node becomes a member, and during a change of keys or of the encryption stage. So the keys and
-    /// the stage cannot change after a node's admission is checked and before the node joins.
+    /// Held while a node joins, and while the keys or the encryption stage change. So the keys and the stage cannot
+    /// change after a new node was checked and before it has joined.
     admission_lock: Arc<tokio::sync::Mutex<()>>,
     reads: ReadIndex,
-    /// Held while an entry is encoded and handed to the library. Only a cutover entry takes it exclusively.
+    /// Held while an entry is encoded and handed to the Raft library. A cutover entry (the entry that turns encryption
+    /// on) takes the write lock. All other entries take the read lock.
     encoding_lock: tokio::sync::RwLock<()>,
     /// The number of proposed cutover entries whose outcome is not known yet.
     pending_cutovers: Arc<AtomicUsize>,
     config: GroupConfig,
     draining: AtomicBool,
-    /// The index that the first snapshot of this new member must reach; 0 if there is no minimum index.
+    /// If this node is a new member, the minimum index of its first snapshot. 0 means that there is no minimum.
     required_snapshot: AtomicU64,
     quorum: Arc<Quorum>,
     faults: watch::Sender<Option<String>>,
-    /// The last node that refused to take over leadership, or could not be reached.
+    /// The last node that refused a leadership transfer or was unreachable during a transfer.
     declined_successor: watch::Sender<Option<FullNodeId>>,
     /// Notified when a member needs a snapshot, but the store is too damaged to provide a snapshot.
     snapshot_failed: Arc<Notify>,
@@ -172,7 +170,6 @@ impl GroupHandle {
         self.inner.me
     }
 
-    /// The state of the group on this node, for garbage collection and rewrites.
     pub fn replica(&self) -> &Arc<Replica> {
         &self.inner.replica
     }
@@ -189,26 +186,25 @@ impl GroupHandle {
     pub async fn initialize(&self, members: Vec<Member>) -> Result<(), String> {
         let members: BTreeMap<_, _> = members.into_iter().map(|member| (member.id().get(), member)).collect();
         match self.inner.raft.initialize(members).await {
-            // `NotAllowed`: the group exists already, from an earlier run or created by another member.
+            // `NotAllowed` means that the group already exists. An earlier run or another member has created it.
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(error) => Err(error.to_string()),
         }
     }
 
-    /// Whether the group exists, which means that it has a membership.
+    /// Whether the group already has a membership.
     pub async fn is_initialized(&self) -> bool {
         self.inner.raft.is_initialized().await.unwrap_or(false)
     }
 
-    /// Proposes a command as the leader of `term`. The command is rejected if the term has ended, even if this node
-    /// is the leader of a later term. `done` gets the outcome. If the group stops, `done` is dropped instead, and
+    /// Proposes a command as the leader of `term`. If `term` has ended, the command is rejected, even if this node has
+    /// been elected again. The callback `done` receives the outcome. If the group stops, `done` is never called, and
     /// the outcome is unknown.
     ///
-    /// All entries are created here, in plaintext or encrypted, as the applied state requires. After this node has
-    /// proposed a cutover entry, it encrypts all following entries, without waiting for the outcome of the cutover.
-    /// So writes continue during a cutover. If the cutover fails, the encrypted entries are rejected and proposed
-    /// again. Proposing them in plaintext would be worse: if the cutover succeeded, the plaintext would stay in the
-    /// log.
+    /// Normally, the applied state decides whether the entry is encrypted. But once this node has proposed a cutover
+    /// entry, it encrypts all following entries without waiting for the outcome. So writes can continue during a
+    /// cutover. If the cutover succeeds, no user data follows it in plaintext. If the cutover fails, the encrypted
+    /// entries are rejected and proposed again.
     pub async fn propose(&self, term: Term, command: &Command, done: ProposalCallback) {
         let done = match command.changes_keys() {
             true => self.block_admissions(done).await,
@@ -277,8 +273,8 @@ impl GroupHandle {
         }
     }
 
-    /// Returns the term in which this node leads. A new leader first waits until it has applied all entries
-    /// of its predecessors, and fails if no majority answers.
+    /// Returns the term in which this node is the leader. A new leader first waits until it has applied all entries of
+    /// earlier leaders. The call fails if no majority answers.
     pub async fn wait_until_ready_to_lead(&self) -> Result<Term, GroupError> {
         let mut metrics = self.inner.raft.metrics();
         let mut applied_end = self.inner.replica.applied_end();
@@ -298,7 +294,7 @@ impl GroupHandle {
         }
     }
 
-    /// Returns `None` for a leader that has not applied an entry of its own term yet.
+    /// Returns `None` while this node is the leader but has not yet applied an entry of its own term.
     fn ready_term(
         &self,
         metrics: &RaftMetrics<TypeConfig>,
@@ -319,7 +315,6 @@ impl GroupHandle {
         }
     }
 
-    /// The applied index and the replicated state at that index.
     pub fn applied(&self) -> AppliedState {
         self.inner.replica.applied()
     }
@@ -329,14 +324,13 @@ impl GroupHandle {
         self.inner.replica.membership().admitted
     }
 
-    /// The term in which this node leads, as far as it knows.
+    /// The current term, if this node believes that it is the leader.
     pub fn leading_term(&self) -> Option<Term> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         (metrics.state == ServerState::Leader).then(|| Term::new(metrics.current_term))
     }
 
-    /// The timestamps in the applied state.
     pub fn timestamps(&self) -> GroupTimestamps {
         let state = self.inner.replica.applied().state;
         GroupTimestamps { last_commit_ts: state.last_commit_ts, ceiling: state.ceiling, oldest: state.oldest }
@@ -347,13 +341,12 @@ impl GroupHandle {
         self.inner.replica.locked()
     }
 
-    /// The rows that this node has applied most recently.
     pub fn recent_changes(&self) -> &RecentChanges {
         &self.inner.replica.recent_changes
     }
 
-    /// Waits until every write that was acknowledged before this call is applied. Returns the term in which
-    /// this node was confirmed as leader during the call.
+    /// Waits until this node has applied all writes that were acknowledged before this call. A majority confirms that
+    /// this node is the leader. Returns the term of that confirmation.
     pub async fn wait_for_acknowledged_writes(&self) -> Result<Term, GroupError> {
         let confirmed = self.confirm_leadership().await?;
         tokio::select! {
@@ -364,8 +357,8 @@ impl GroupHandle {
         Ok(confirmed.term)
     }
 
-    /// Confirms with a majority that this node is still the leader after the call has started. Returns the leader's
-    /// term, and an index that covers all writes acknowledged before the call.
+    /// Asks a majority to confirm that this node is still the leader. Earlier confirmations are not reused. Returns the
+    /// leader's term and a log index. All previously acknowledged writes are at or below that index.
     pub async fn confirm_leadership(&self) -> Result<LogId, GroupError> {
         self.inner.reads.confirm().await
     }
@@ -377,10 +370,10 @@ impl GroupHandle {
         }
     }
 
-    /// Returns when the apply loop is blocked, but all acknowledged writes are applied, so reads can continue. A
-    /// leader acknowledges only writes that it has applied. If an earlier leader acknowledged a write, that write
-    /// comes before the first entry of the current term. So once the leader has applied that first entry, no
-    /// acknowledged write is missing, even if later entries are committed but not applied.
+    /// Returns when the apply loop is blocked and all acknowledged writes are applied. Reads are then safe.
+    ///
+    /// It is enough to check that the leader has applied the first entry of its term. Writes that earlier leaders
+    /// acknowledged come before that entry. The current leader acknowledges a write only after applying it.
     async fn wait_until_blocked_but_readable(&self) {
         loop {
             tokio::time::sleep(WAITING_CHECK_INTERVAL).await;
@@ -399,7 +392,7 @@ impl GroupHandle {
         elastickv_sys::task::in_place(|| self.view())
     }
 
-    /// Like [`Self::stale_view`], for threads that may block. The store can be busy writing a batch.
+    /// Like [`Self::stale_view`], but may block the calling thread while the store writes a batch.
     pub fn view(&self) -> Result<ReadView, GroupError> {
         self.inner.replica.read_view().map_err(|error| GroupError::Stopped(error.to_string()))
     }
@@ -421,7 +414,6 @@ impl GroupHandle {
         }
     }
 
-    /// The result of an earlier request with this id, if the view contains it.
     pub fn earlier_result(
         &self,
         read: &ReadView,
@@ -431,7 +423,7 @@ impl GroupHandle {
         StoredRequests { keyspaces, generation }.get(&*read.view, request)
     }
 
-    /// Contains the reason once the group has stopped because of a fault.
+    /// A channel that receives the reason when a fault stops the group.
     pub fn faults(&self) -> watch::Receiver<Option<String>> {
         self.inner.faults.subscribe()
     }
@@ -440,7 +432,7 @@ impl GroupHandle {
         self.inner.raft.is_leader()
     }
 
-    /// Whether this node is part of a quorum, as far as it knows.
+    /// Whether this node believes that it is part of a quorum.
     pub fn has_quorum(&self) -> bool {
         self.inner.quorum.is_reachable(&self.inner.raft.metrics().borrow_watched())
     }
@@ -460,7 +452,7 @@ impl GroupHandle {
         self.inner.raft.metrics().borrow_watched().membership_config.get_node(&id.get()).cloned()
     }
 
-    /// Whether a node was a member once and is no longer in the applied membership.
+    /// Whether the node is a former member, according to the applied membership.
     pub fn was_removed(&self, id: FullNodeId) -> bool {
         self.inner.replica.was_removed(id)
     }
@@ -475,17 +467,17 @@ impl GroupHandle {
         self.inner.draining.load(Ordering::SeqCst)
     }
 
-    /// Whether a command with an encoded size of `bytes` certainly fits into the log.
+    /// Whether the log definitely has space for a command of `bytes` encoded bytes.
     pub fn has_log_space_for(&self, bytes: usize) -> bool {
         log_space::has_space_for_command(&self.inner.log, bytes)
     }
 
-    /// The space for further log entries. Cheap enough to be called often.
+    /// The free space for further log entries. This call is cheap.
     pub fn log_space(&self) -> elastickv_log::LogSpace {
         self.inner.log.space()
     }
 
-    /// Bytes of snapshots received from other members since the start of this node.
+    /// The number of snapshot bytes that this node has received since it started.
     pub fn snapshot_bytes_received(&self) -> u64 {
         self.inner.snapshots.received_bytes()
     }
@@ -529,7 +521,7 @@ impl GroupHandle {
         }
     }
 
-    /// Stops the group. Persists the store first, so that the next start has little to replay.
+    /// Stops the group. Persists the store first, so that few entries must be replayed after a restart.
     pub async fn shutdown(&self) -> Result<(), String> {
         self.inner.raft.shutdown().await.map_err(|error| error.to_string())?;
         let engine = self.inner.replica.engine.clone();

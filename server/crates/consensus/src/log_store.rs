@@ -24,7 +24,6 @@ pub type DurableEnd = watch::Receiver<LogIndex>;
 #[derive(Clone, Debug)]
 pub struct LogStore {
     pub log: Log,
-    /// Zero if the log is empty.
     durable_end: watch::Sender<LogIndex>,
 }
 
@@ -129,8 +128,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.clone()
     }
 
-    /// Retries while the disk is full: a vote must be durable before the vote is sent, and a full disk must not
-    /// stop the group.
+    /// Retries while the disk is full. A vote must be durable before it is sent, and an error would stop the group.
     async fn save_vote(&mut self, vote: &RaftVote) -> io::Result<()> {
         let vote = convert::vote(vote);
         while !self.call(|done| self.log.save_vote(vote, done)).await? {
@@ -170,9 +168,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last_kept: Option<RaftLogId>) -> io::Result<()> {
         let last_kept = last_kept.map(|id| LogIndex::new(id.index));
-        // The log reserves space for a truncation, so the disk cannot be too full.
+        // The log reserves space for a truncation, so this call succeeds even on a full disk.
         self.call(|done| self.log.truncate_after(last_kept, done)).await?;
-        // The log answers its calls in order, so the callbacks of all removed entries have already run.
+        // The log answers its calls in order. So no callback of a truncated entry can still change `durable_end`.
         self.durable_end.send_replace(LogIndex::after(self.log.last_id()));
         Ok(())
     }

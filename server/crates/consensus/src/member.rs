@@ -7,7 +7,6 @@ use elastickv_types::{FullNodeId, NodeName, PeerAddress, StoreId};
 /// The Raft library's id of a member, equal to its [`FullNodeId`].
 pub type MemberId = u64;
 
-/// A member as stored in the membership.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {
     pub name: NodeName,

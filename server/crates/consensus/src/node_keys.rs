@@ -1,9 +1,8 @@
-//! Encryption of log entries, and the transfer of replicated keys into the keystore of the node.
+//! Encryption of log entries, and updates of the node's keystore from the replicated state.
 //!
-//! The replicated state defines keys and cutovers. A node needs its keys before it can read that state, because the
-//! log and the store are encrypted. So the node also keeps a copy of the keys in its sidecar. This module updates
-//! the copy when the state changes. This module is also the only place where log entries are encrypted and
-//! decrypted.
+//! The replicated state contains the keys and the cutovers (the log indexes at which encryption begins). But a node
+//! needs its keys before it can read that state, because the log and the store are encrypted. So the node keeps a copy
+//! of the keys in a local file, the sidecar. This module updates the sidecar when the state changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +18,7 @@ use elastickv_types::{ClusterId, FullNodeId, GroupId, KeyId, LogIndex, Purpose};
 
 use crate::reusable_buffer::ReusableBuffer;
 
-/// The keys of a node, or nothing if it was started without encryption.
+/// The keys of a node. Empty if the node was started without encryption.
 #[derive(Clone, derive_more::Debug)]
 #[debug("NodeKeys({})", if _0.is_some() { "held" } else { "none" })]
 pub struct NodeKeys(Option<EnabledKeys>);
@@ -27,12 +26,12 @@ pub struct NodeKeys(Option<EnabledKeys>);
 #[derive(Clone)]
 struct EnabledKeys {
     store: Arc<Keystore>,
-    /// `None` until the node is invited into a cluster.
+    /// Returns `None` until the node is invited into a cluster.
     cluster: Arc<dyn Fn() -> Option<ClusterId> + Send + Sync>,
     me: FullNodeId,
 }
 
-/// Why data cannot be encrypted, decrypted or recorded on this node.
+/// Why this node cannot encrypt data, decrypt data or update its sidecar.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeKeysError {
     #[error("this node was started without encryption, but the cluster's data is encrypted")]
@@ -72,7 +71,6 @@ impl NodeKeysError {
 }
 
 impl NodeKeys {
-    /// For a node without encryption.
     pub fn none() -> Self {
         Self(None)
     }
@@ -89,12 +87,13 @@ impl NodeKeys {
         self.0.as_ref().map(|enabled| &enabled.store)
     }
 
-    /// Whether this node has this storage key. The key does not have to be unwrapped yet.
+    /// Whether this node has the given storage key, in wrapped or unwrapped form.
     pub fn knows(&self, key: KeyId) -> bool {
         self.store().is_some_and(|store| store.keyring().state::<Storage>(key).is_some())
     }
 
-    /// Encrypts and decrypts the rows of one group. While `sealed_only` is set, a plaintext row is an error.
+    /// Returns a sealer, which encrypts and decrypts the rows of one group. While `sealed_only` is set, the sealer
+    /// treats a plaintext row as an error.
     pub fn sealer(&self, sealed_only: SealedOnly) -> SharedSealer {
         match &self.0 {
             Some(enabled) => Arc::new(EncryptingSealer::new(enabled.store.clone(), sealed_only)),
@@ -159,8 +158,8 @@ impl NodeKeys {
         }
     }
 
-    /// Whether this node has all the encryption keys that the state requires. Without these keys, the node cannot
-    /// propose anything.
+    /// Whether this node has the keys that it needs to encrypt new data. Without these keys, the node cannot propose
+    /// anything.
     pub fn can_seal(&self, state: &GroupState) -> bool {
         let Some(enabled) = &self.0 else { return true };
         let sealed =
@@ -169,11 +168,11 @@ impl NodeKeys {
         sealed.into_iter().all(|(purpose, sealed)| !sealed || keyring.seal_key(purpose).is_some())
     }
 
-    /// Stores the keys, the stage and the cutover of a state in the sidecar.
+    /// Copies the keys, the encryption stage and the cutover from `state` to the sidecar.
     pub fn record(&self, group: GroupId, state: &GroupState) -> Result<(), NodeKeysError> {
         let enabled = self.enabled()?;
         if let Some(table) = enabled.table(state)? {
-            // The table is not published here. The caller calls `publish` later.
+            // This only stores the keys. The caller activates them later with `publish`.
             drop(enabled.store.record(&table)?);
         }
         if let Some(cutover) = state.raft.cutover {
@@ -182,7 +181,7 @@ impl NodeKeys {
         Ok(())
     }
 
-    /// From now on, encrypts and decrypts as this state requires.
+    /// Activates the keys and the encryption settings of `state` on this node.
     pub fn publish(&self, state: &GroupState) -> Result<(), NodeKeysError> {
         let Some(enabled) = &self.0 else { return Ok(()) };
         match enabled.table(state)? {
@@ -207,8 +206,8 @@ impl EnabledKeys {
     }
 }
 
-/// The keys of the control group from the point of view of one node. `None` for other groups, and before the
-/// first key command.
+/// The key table for node `me`. Only the control group has a key table, and only after its first key command. Returns
+/// `None` in all other cases.
 pub fn key_table(
     state: &GroupState,
     cluster: ClusterId,
@@ -250,7 +249,7 @@ fn keys_of(state: &GroupState) -> Option<(&ControlState, LogIndex)> {
     Some((control, control.control_index?))
 }
 
-/// The state machine rejects creation times that are out of range, so the default is never used.
+/// The fallback values are never used, because the state machine rejects creation times that are out of range.
 fn created(row: &KeyRow) -> jiff::Timestamp {
     let ms = i64::try_from(row.created_at.get()).unwrap_or(i64::MAX);
     jiff::Timestamp::from_millisecond(ms).unwrap_or(jiff::Timestamp::UNIX_EPOCH)

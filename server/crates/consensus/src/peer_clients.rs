@@ -41,10 +41,10 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const DAMAGE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How long a new commit index waits for entries to be sent with. Followers apply entries later by up to this time.
+/// How long to delay a new commit index, so that it can be sent together with new entries. Followers may apply entries
+/// this much later.
 const COMMIT_DELAY: Duration = Duration::from_millis(2);
 
-/// Creates the clients of the library.
 #[derive(Clone, Debug)]
 pub struct PeerClients {
     pub group: GroupId,
@@ -53,12 +53,12 @@ pub struct PeerClients {
     pub replica: Arc<Replica>,
     /// Notified when a new member must start with a snapshot.
     pub snapshot_wanted: Arc<Notify>,
-    /// Notified when a member needs a snapshot, but the store of this node is too damaged to send one.
+    /// Notified when a member needs a snapshot, but the store of this node is too damaged to provide it.
     pub snapshot_failed: Arc<Notify>,
     pub quorum: Arc<Quorum>,
-    /// Time limit for the response to an append call, in addition to the time for transferring its entries.
+    /// Time limit for the response to an append call. The time for transferring the entries is added to this limit.
     pub append_timeout: Duration,
-    /// The last node that refused to take over leadership, or could not be reached.
+    /// The last node that refused a leadership transfer or was unreachable during a transfer.
     pub declined_successor: watch::Sender<Option<FullNodeId>>,
 }
 
@@ -66,8 +66,8 @@ pub struct PeerClients {
 pub struct PeerClient {
     peers: PeerClients,
     member: Member,
-    /// Set during the transfer of a snapshot. The hold is released when this client is dropped, after the library
-    /// knows the result.
+    /// Prevents a purge of the entries that the member will need after it has received the snapshot. The hold is
+    /// released when this client is dropped. By then, the Raft library knows the result of the transfer.
     log_hold: Option<Arc<LogHold>>,
 }
 
@@ -105,9 +105,9 @@ fn vote_response(answer: VoteAnswer) -> VoteResponse<TypeConfig> {
     VoteResponse::new(convert::raft_vote(answer.vote), last_log, answer.granted)
 }
 
-/// Delays each request without entries, and drops it if a newer request follows in time. The newer request has the
-/// same or a higher commit index, and its response also acknowledges the dropped request. A heartbeat is not delayed,
-/// because its stream ends with it.
+/// Delays a request that carries only a commit index. If a newer request arrives during the delay, only the newer
+/// request is sent. This is safe, because the newer request has the same or a higher commit index. Its response
+/// acknowledges both requests. Heartbeats are not delayed, because the stream of requests ends right after a heartbeat.
 fn coalesce_commits(
     requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 ) -> BoxStream<'static, AppendEntriesRequest<TypeConfig>> {
@@ -156,8 +156,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let timeout = call_timeout(&call, option.hard_ttl(), *append_timeout);
         let is_heartbeat = call.entries.is_empty();
         let answer = transport.append(*group, &self.member, call, timeout).await;
-        // Heartbeats continue during the transfer of a snapshot, and a rejected heartbeat must not request another
-        // snapshot.
+        // Heartbeats continue while a snapshot is being sent. A rejected heartbeat must not trigger another snapshot.
         if matches!(answer, Err(PeerError::NeedsSnapshot { .. })) && !is_heartbeat {
             snapshot_wanted.notify_one();
         }
@@ -213,7 +212,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                     "cannot send a snapshot, because the store of this node is damaged: replace this node"
                 );
                 peers.snapshot_failed.notify_one();
-                // The next attempt reads the snapshot again.
+                // Wait before returning the error, because each retry reads the snapshot again.
                 return tokio::select! {
                     closed = cancel => Err(StreamingError::Closed(closed)),
                     () = tokio::time::sleep(DAMAGE_RETRY_INTERVAL) => Err(snapshot_error(error)),
@@ -271,9 +270,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
 }
 
 impl PeerClient {
-    /// Sends a snapshot as long as there is progress. An interrupted transfer continues where it stopped. If the
-    /// library did the retry, it would start from the beginning with the current snapshot. While clients keep
-    /// writing, every attempt would send a different snapshot.
+    /// Sends a snapshot, and retries as long as the transfer makes progress. These retries continue where the transfer
+    /// stopped. The Raft library's own retries would start from the beginning with the newest snapshot. On a busy
+    /// cluster, the transfer might then never finish.
     async fn send_snapshot(&self, offer: SnapshotOffer, bytes: SnapshotBytes) -> Result<Vote, PeerError> {
         let (peers, member, clock) = (&self.peers, &self.member, &self.peers.replica.clock);
         let (group, snapshot, to) = (peers.group.get(), offer.id, &member.name);
@@ -314,9 +313,8 @@ impl PeerClient {
     }
 }
 
-/// The time limit of a call. For heartbeats, the library sets the limit. For entries, the limit grows with their
-/// size, because a call that times out starts again from the first byte. With a fixed limit, a large call might
-/// never finish.
+/// The time limit of a call. For heartbeats, the Raft library sets the limit. For entries, the limit grows with their
+/// size. With a fixed limit, a large call could time out on every attempt.
 fn call_timeout(call: &AppendCall, heartbeat: Duration, append_timeout: Duration) -> Duration {
     let bytes: usize = call.entries.iter().map(|entry| entry.payload.len()).sum();
     match call.entries.is_empty() {
@@ -334,8 +332,7 @@ mod tests {
     use crate::convert::RaftEntry;
     use crate::tests::log_id;
 
-    /// Each request has the millisecond at which it is ready, its commit index, and whether it has an entry. Returns
-    /// the millisecond and the commit index of each request that is sent.
+    /// Each input is (arrival time in ms, commit index, has an entry). Each output is (send time in ms, commit index).
     async fn sent(requests: &'static [(u64, u64, bool)]) -> Vec<(u128, u64)> {
         let start = Instant::now();
         let requests = stream::iter(requests).then(move |&(ready, committed, has_entry)| async move {

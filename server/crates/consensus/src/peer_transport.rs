@@ -67,7 +67,7 @@ pub struct TakeLeadershipCall {
     pub last_log: Option<LogId>,
 }
 
-/// Announces a snapshot, with the state that it contains and the checksum of its bytes.
+/// Announces a snapshot before its transfer.
 #[derive(Clone, Debug)]
 pub struct SnapshotOffer {
     pub vote: Vote,
@@ -79,10 +79,9 @@ pub struct SnapshotOffer {
     pub membership: Bytes,
 }
 
-/// Reads the chunk at an offset. Empty at the end of the snapshot.
+/// Reads the chunk at an offset. Returns an empty chunk at the end of the snapshot.
 pub type ChunkSource = Arc<dyn Fn(u64) -> std::io::Result<Bytes> + Send + Sync>;
 
-/// Sends calls to the other members of a group.
 pub trait PeerTransport: Send + Sync + std::fmt::Debug + 'static {
     fn append<'a>(
         &'a self,

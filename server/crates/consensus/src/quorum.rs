@@ -1,14 +1,14 @@
-//! Whether the group has a quorum, and whether a leader without a quorum may send entries.
+//! Tracks whether the group has a quorum, and pauses replication on a leader that has lost its quorum.
 //!
 //! Followers do not start an election while they receive messages from a leader. If the network delivers messages
 //! in one direction only, a leader may send messages but never receive an answer. This leader cannot commit
 //! anything, and its messages keep the followers from electing a working leader. So a leader that has lost its
 //! quorum must stop sending.
 //!
-//! The library pauses heartbeats if no majority has answered for the length of the lease. The library does not
-//! pause the replication of entries, so this module pauses it. After a pause that is long enough for an election,
-//! the leader sends heartbeats and entries again. Sending only heartbeats would not be enough: they have a shorter
-//! timeout than entries, so on a slow network every heartbeat may time out.
+//! The Raft library pauses heartbeats if no majority has answered for the length of the leader lease. The library does
+//! not pause the replication of entries, so this module does that. The pause is long enough for an election.
+//! Afterwards, the leader tries again to reach a majority. It sends entries as well as heartbeats, because entries have
+//! a longer timeout. On a slow network, every heartbeat may time out.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -24,7 +24,6 @@ use crate::convert::TypeConfig;
 
 type MetricsReceiver = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
 
-/// What one node knows about the quorum of its group.
 #[derive(derive_more::Debug)]
 #[debug("Quorum(lease {lease:?})")]
 pub struct Quorum {
@@ -32,12 +31,11 @@ pub struct Quorum {
     /// How long followers refuse to vote after the last message of their leader.
     lease: Duration,
     timeout: Duration,
-    /// When the last message from a leader arrived. The metrics are not enough: an isolated follower still shows
-    /// its last known leader in the metrics.
+    /// When the last message from a leader arrived. The metrics of the Raft library do not contain this time.
     last_heard: Mutex<MonotonicTime>,
-    /// The last term in which this node was seen as leader, and since when.
+    /// The last term in which this node was the leader, and the time when this module first saw that term.
     leading: Mutex<(u64, MonotonicTime)>,
-    /// Set later, because the library provides metrics only after it has started, and needs this object to start.
+    /// This field is set after the Raft library has started, because the library provides no metrics before that.
     metrics: OnceLock<MetricsReceiver>,
 }
 
@@ -54,9 +52,8 @@ impl Quorum {
         }
     }
 
-    /// Sets the source of the library's metrics.
     pub fn watch(&self, metrics: MetricsReceiver) {
-        // Called only once.
+        // This function is called only once, so `set` cannot fail.
         drop(self.metrics.set(metrics));
     }
 
@@ -64,7 +61,7 @@ impl Quorum {
         *self.last_heard.lock() = self.clock.now();
     }
 
-    /// On a leader, whether a majority answers. On any other node, whether messages from a leader arrive.
+    /// For a leader, returns whether a majority answers. For other nodes, returns whether a leader's messages arrive.
     pub fn is_reachable(&self, metrics: &RaftMetrics<TypeConfig>) -> bool {
         if metrics.state == ServerState::Leader {
             return self.time_without_quorum(metrics) <= self.timeout;
@@ -73,8 +70,7 @@ impl Quorum {
         metrics.current_leader.is_some() && silence <= self.timeout
     }
 
-    /// Whether this node may send entries. Returns `false` while it must be silent, so that the others can elect a
-    /// leader.
+    /// Whether this node may send entries. Returns `false` during the pause that lets the other members elect a leader.
     pub fn may_send_entries(&self) -> bool {
         self.metrics.get().is_none_or(|metrics| {
             let metrics = metrics.borrow_watched();
@@ -82,16 +78,16 @@ impl Quorum {
         })
     }
 
-    /// Sending is allowed during the lease. After that, the time without a quorum is divided into cycles, and
-    /// sending is allowed in the last third of each cycle. The first two thirds leave time for an election. The
-    /// last third is longer than the interval at which the library retries.
+    /// Whether a leader may send after it has had no quorum for the duration `silence`. During the lease, it may always
+    /// send. Afterwards, it alternates between a pause and a sending period. The pause is long enough for an election.
+    /// The sending period is half as long, which is enough for one retry of the Raft library.
     fn may_send_after(&self, silence: Duration) -> bool {
         let cycle = self.timeout * 3 / 2;
         let into_cycle = silence.as_nanos().checked_rem(cycle.as_nanos()).unwrap_or_default();
         silence < self.lease || into_cycle >= self.timeout.as_nanos()
     }
 
-    /// How long a leader has had no answer from a majority. Its election counts as an answer.
+    /// The time since a majority last answered this leader. The votes that elected the leader are its first answers.
     fn time_without_quorum(&self, metrics: &RaftMetrics<TypeConfig>) -> Duration {
         if metrics.membership_config.voter_ids().count() <= 1 {
             return Duration::ZERO;
@@ -101,7 +97,7 @@ impl Quorum {
         acknowledged.map_or(elected, |age| age.min(elected))
     }
 
-    /// How long this node has been leader in a term, counted from the first time that this module saw it as leader.
+    /// How long this node has been the leader in `term`. The time starts at the first call for this term.
     pub fn leading_for(&self, term: u64) -> Duration {
         let now = self.clock.now();
         let mut leading = self.leading.lock();

@@ -1,9 +1,9 @@
 //! The state of a group on this node: its rows, the applied index, and what the state machine is currently waiting
 //! for.
 //!
-//! The state machine writes this state; readers and snapshots read it. A reader gets a view together with the
-//! generation that the view belongs to. So view and generation match even if a snapshot is being installed at the
-//! same time.
+//! The state machine writes this state; readers and snapshots read it. Each installed snapshot starts a new
+//! *generation* of rows. A reader gets its view and the number of the generation in one atomic step. So the two are
+//! consistent, even while a snapshot is being installed.
 
 mod gc;
 mod open_reads;
@@ -39,8 +39,8 @@ pub use rewrite::{
 /// Memory for the index of recent changes. It covers about 70,000 short keys.
 const RECENT_CHANGES_BYTES: usize = 8 << 20;
 
-/// What applying an entry can wait for. Every wait is reported. It is a fault if applying takes too long and no
-/// wait is reported.
+/// Why the state machine is blocked while it applies an entry. The state machine must report every wait. A long wait
+/// that is not reported looks like a hang, and stops the node with a fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::Display)]
 pub enum GroupWaitReason {
     #[display("waiting for free disk space")]
@@ -48,7 +48,7 @@ pub enum GroupWaitReason {
     /// A key that is known but not unwrapped yet.
     #[display("waiting for a key: {_0}")]
     Key(KeyLookupError),
-    /// A majority of members must confirm the current start of this node before the store is rebuilt.
+    /// The node must rebuild its store. It first waits until a majority of the members has acknowledged its restart.
     #[display("waiting for a majority of the members, in order to rebuild the store")]
     Majority,
 }
@@ -92,35 +92,34 @@ pub struct Replica {
     pub(crate) keys: NodeKeys,
     pub(crate) sealer: SharedSealer,
     pub(crate) clock: SharedClock,
-    /// Held by everything that changes or removes rows: garbage collection, rewrites and the installation of
-    /// a snapshot.
+    /// This latch is held by every task that changes existing rows: garbage collection, rewrite and snapshot
+    /// installation.
     pub(crate) latch: RowLatch,
     gc_progress: Mutex<GcProgress>,
-    /// Progress of the last rewrite job, possibly in an older generation of rows.
+    /// Progress of the last rewrite job. It may belong to an older generation of rows.
     rewrite_progress: Mutex<Option<RewriteProgress>>,
     compaction: RunningCompaction,
     open_reads: OpenReads,
     pub(crate) recent_changes: RecentChanges,
     /// Whether all rows of the current generation are known to be encrypted.
     sealed_only: SealedOnly,
-    /// Locked for reading while a view is opened, and for writing while state and rows change together.
+    /// Readers take the read lock to open a view. Writers take the write lock to change the state and the rows
+    /// together.
     state: RwLock<AppliedState>,
-    /// A copy of `state` for callers without a view. These callers do not have to wait for a slow write to the
-    /// store.
+    /// A copy of `state` for callers that need no view. Reading the copy never waits for a slow write to the store.
     published: Mutex<AppliedState>,
-    /// `None` while a batch is being filled, because the batch owns the tables. If a batch is abandoned, the
-    /// tables are lost and no further entry can be applied.
+    /// While a batch is being filled, the batch owns the tables, and this field is `None`. If the batch is abandoned,
+    /// the tables are lost and no further entry can be applied.
     tables: Mutex<Option<GroupTables>>,
-    /// Computed each time a batch returns the tables.
+    /// Statistics of the transaction locks, updated after each batch.
     locked: Mutex<LockStatistics>,
     membership: RwLock<MembershipRecord>,
-    /// The member ids in `membership`.
     members: RwLock<BTreeSet<FullNodeId>>,
     applied_end: watch::Sender<LogIndex>,
     activity: Mutex<ApplyActivity>,
 }
 
-/// The ids in a membership. An invalid record gives no ids; opening the group reports the error.
+/// The member ids in a record. If the record is invalid, the set is empty, and opening the group reports the error.
 fn members_of(record: &MembershipRecord) -> BTreeSet<FullNodeId> {
     let membership = crate::entry::decode_membership(record.body.clone());
     membership.map(|membership| membership.members.into_keys().collect()).unwrap_or_default()
@@ -188,7 +187,6 @@ impl Replica {
         self.membership.read().clone()
     }
 
-    /// Whether the node `id` was a member once and is not in the current membership.
     pub(crate) fn was_removed(&self, id: FullNodeId) -> bool {
         !self.members.read().contains(&id) && self.membership.read().admitted.contains(&id)
     }
@@ -206,7 +204,7 @@ impl Replica {
         Ok(ReadView { view, rows, applied: applied.clone(), sealer: self.sealer.clone(), era })
     }
 
-    /// A view together with the membership that is valid in it.
+    /// A view, and the membership that is stored in that view.
     pub(crate) fn consistent_view(&self) -> Result<(ReadView, MembershipRecord), PerformError> {
         let read = self.read_view()?;
         let membership = read_membership(&*read.view, &self.keyspaces)?;
@@ -217,9 +215,9 @@ impl Replica {
         GroupStore { keyspaces: &self.keyspaces, engine: &*self.engine, sealer: &*self.sealer }
     }
 
-    /// Stores and uses the keys of a state that is not applied yet. This is safe for two reasons. A row is valid
-    /// even if it is encrypted earlier than required. And nonces stay unique, because each start of a node encrypts
-    /// in an epoch of its own.
+    /// Stores and activates the keys of a state that is not applied yet. Using the keys early is safe for two reasons.
+    /// First, a row is still valid if it is encrypted earlier than required. Second, nonces stay unique, because they
+    /// contain an epoch that changes at every restart of the node.
     pub(crate) fn adopt_keys(&self, state: &GroupState) -> Result<(), NodeKeysError> {
         if state.control.as_deref().is_some_and(|control| control.control_index.is_some()) {
             self.keys.record(self.group, state)?;
@@ -228,8 +226,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Replaces the rows of the group by another generation, together with its state. The tables of that
-    /// generation must already be in the store.
+    /// Replaces the rows and the state of the group with a new generation. The tables of the new generation must
+    /// already be in the store.
     pub(crate) fn switch(
         &self,
         applied: AppliedState,
@@ -291,13 +289,14 @@ impl Replica {
         Ok(())
     }
 
-    /// Whether new rows are encrypted with a replaced key, because the active key is not unwrapped here yet.
+    /// Whether new rows are still encrypted with a replaced key, because this node has not unwrapped the active key
+    /// yet.
     pub(crate) fn uses_replaced_key(&self) -> bool {
         self.keys.store().is_some_and(|store| store.seals_rows()) && self.rewrite_key().is_none()
     }
 
-    /// Like [`Self::write`], for rows that were encrypted with a replaced key. A running rewrite may already have
-    /// passed the position of these rows, so the rewrite starts again.
+    /// Like [`Self::write`], for rows that were encrypted with a replaced key. A running rewrite job could miss these
+    /// rows, because it may already have passed their position. So this function resets the progress of the job.
     pub(crate) fn write_under_replaced_key(
         &self,
         mut batch: Batch,
@@ -305,8 +304,8 @@ impl Replica {
         membership: Option<MembershipRecord>,
     ) -> Result<(), EngineError> {
         let _latch = task::in_place(|| self.latch.hold());
-        // Only a rewrite with the active key is reset. A rewrite with an older key is repeated anyway, unless its
-        // job has ended.
+        // Reset the job only if it uses the active key. A job with an older key has either ended, or will start again
+        // anyway.
         let active = self.keys.store().and_then(|store| store.keyring().active(Purpose::Storage));
         let rewrite_would_miss_rows =
             self.rewrite_progress.lock().as_ref().is_some_and(|at| Some(at.under) == active);
@@ -319,7 +318,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Removes all keyspaces of generations other than the current one.
+    /// Removes the keyspaces of all generations except the current generation.
     pub(crate) fn drop_other_generations(&self) -> Result<(), PerformError> {
         let current = self.applied().generation;
         drop_other_tables(&*self.engine, &self.keyspaces, current)?;

@@ -1,14 +1,14 @@
 //! A reusable buffer for decrypted log entries.
 //!
-//! Entries can be large, and are dropped soon. If each entry had its own allocation, the allocator would return the
-//! memory to the operating system every time, and getting new pages would take longer than the decryption.
+//! Entries can be large and are short-lived. With one allocation per entry, the allocator would return the memory to
+//! the operating system every time. Getting new pages would then take longer than the decryption itself.
 
 use bytes::{Bytes, BytesMut};
 
 /// Larger entries get their own allocation, so that no large buffer is kept.
 const MAX_REUSED_BYTES: usize = 1 << 20;
 
-/// Reuses its memory as soon as no earlier content is referenced any more.
+/// Reuses its memory once all references to the previous content are dropped.
 #[derive(Clone, Default, derive_more::Debug)]
 // The content may be user data, so it is not printed.
 #[debug("ReusableBuffer({} bytes)", _0.capacity())]

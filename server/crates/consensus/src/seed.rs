@@ -6,8 +6,8 @@
 //! log/                           no entries, starts after the snapshot; a vote in the snapshot's term
 //! ```
 //!
-//! The first start installs the snapshot, as after the loss of a store. New entries get indexes above the
-//! snapshot, so no index of the old log is used again.
+//! The node has no store yet, so it installs the snapshot when it starts. New entries continue after the index of the
+//! snapshot, so no index is used twice.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
@@ -22,12 +22,11 @@ use crate::entry;
 use crate::member::{Member, Membership};
 use crate::snapshots;
 
-/// The first segment is small, because it contains only a vote and the start of the log. Later segments double in
-/// size up to the usual size.
+/// The first segment is small, because it contains only a vote and the position at which the log starts. The size of
+/// later segments doubles until it reaches the usual size.
 const FIRST_SEGMENT: u64 = 16 << 10;
 
-/// The record of a membership whose only member is a voter. The record names `id` as the entry that created the
-/// membership.
+/// A membership record with `member` as the only voter. `id` is the log id of the membership.
 pub fn single_member_record(member: &Member, id: LogId) -> MembershipRecord {
     let node = member.id();
     let membership = Membership { voters: vec![[node].into()], members: [(node, member.clone())].into() };
@@ -38,7 +37,8 @@ pub fn seed_snapshot_path(group_dir: &Path, head: &SnapshotHead, random: &Shared
     snapshots::finished_path_in(&snapshots::dir(group_dir), head, random.bytes16())
 }
 
-/// Creates an empty log that continues after `last`. Its vote keeps the member from taking part in earlier terms.
+/// Creates an empty log that continues after `last`. The log contains a vote in the term of `last`, so the member
+/// cannot take part in earlier terms.
 pub fn seed_log(
     files: &SharedFiles,
     log_dir: &Path,

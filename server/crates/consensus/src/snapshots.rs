@@ -65,8 +65,8 @@ pub struct SnapshotFile {
     pub path: PathBuf,
     pub bytes: u64,
     pub head: SnapshotHead,
-    /// Set if the snapshot came from another member. Removes the file after use, unless the file has become the
-    /// current snapshot.
+    /// This field is set if the snapshot came from another member. When the last clone is dropped, the file is removed,
+    /// unless it has become the current snapshot.
     #[expect(dead_code, reason = "only kept alive")]
     received: Option<Arc<ReceivedFile>>,
 }
@@ -126,23 +126,23 @@ pub struct Snapshots {
     dir: PathBuf,
     files: SharedFiles,
     random: SharedRandom,
-    /// Disk space that a snapshot must leave free, unless it is taken to purge the log.
+    /// The disk space that must stay free after a snapshot is written. `take_snapshot_to_purge` uses its own limit.
     pub reserve: u64,
     current: Mutex<Option<SnapshotFile>>,
-    /// Held while a snapshot is built. Callers that wait for this lock then build a newer snapshot.
+    /// Held while a snapshot is built.
     building: Mutex<()>,
     /// File name of the snapshot that is being built, and the applied index before the build started.
     in_progress: Mutex<Option<(String, LogIndex)>>,
     /// A complete snapshot that the Raft library does not know of yet.
     ready: Mutex<Option<SnapshotFile>>,
-    /// Open files that are being sent, with the index of their snapshot.
+    /// The open snapshot files that are being sent, each with its log index.
     transfers: Mutex<Vec<(LogIndex, Weak<dyn File>)>>,
-    /// One hold for each transfer. The receiver will need the log entries that follow the transferred snapshot.
+    /// Each transfer keeps the entries after its snapshot in the log, because the receiver will need them.
     log_holds: Mutex<Vec<Weak<LogHold>>>,
     incoming: Mutex<Option<IncomingSnapshot>>,
     received_files: Arc<ReceivedFiles>,
     received: AtomicU64,
-    /// Describes the last snapshot that was set aside.
+    /// A description of the last damaged snapshot, for error messages.
     damage: Mutex<Option<String>>,
 }
 
@@ -180,7 +180,7 @@ impl Snapshots {
             if name.ends_with(BUILDING) {
                 snapshots.files.remove(&path).map_err(dir_error)?;
             } else if let Some(id) = finished_id(&name) {
-                // Names are sorted by index, so the last one is the latest.
+                // The names are sorted by index, so the latest snapshot comes last.
                 snapshots.adopt(id, path)?;
             }
         }
@@ -210,10 +210,9 @@ impl Snapshots {
         }
     }
 
-    /// Compares `file` with the current snapshot, keeps the newer snapshot, and removes the file of the older one.
-    /// An older snapshot must never become current, because the log may already be purged up to the newer one. At
-    /// startup, `file` may already be the current snapshot, because the current snapshot is installed again if the
-    /// store is behind it.
+    /// Compares `file` with the current snapshot, keeps the newer snapshot, and deletes the older snapshot. An older
+    /// snapshot must never become current, because the log may already be purged up to the newer snapshot. `file` may
+    /// already be the current snapshot. This happens at startup, when an outdated store is restored from that snapshot.
     fn make_current(&self, file: SnapshotFile) -> Result<SnapshotFile, SnapshotsError> {
         let mut current = self.current.lock();
         let (kept, obsolete) = match current.take() {
@@ -255,7 +254,7 @@ impl Snapshots {
         self.current.lock().clone()
     }
 
-    /// The lowest index that the snapshot in progress can have.
+    /// A lower bound for the index of the snapshot that is being built.
     pub fn building(&self) -> Option<LogIndex> {
         self.in_progress.lock().as_ref().map(|(_, min_index)| *min_index)
     }
@@ -273,7 +272,8 @@ impl Snapshots {
         Ok(names.into_iter().filter(is_leftover).collect())
     }
 
-    /// Removes the leftovers. A transfer that is still running starts again. Waits for a running build first.
+    /// Waits until no snapshot is being built, and removes the leftovers. An incoming transfer restarts from the
+    /// beginning.
     pub fn remove_leftovers(&self) -> Result<Vec<String>, SnapshotsError> {
         let _guard = self.building.lock();
         let mut incoming = self.incoming.lock();
@@ -298,9 +298,8 @@ impl Snapshots {
         *self.ready.lock() = Some(file);
     }
 
-    /// Reads the whole current snapshot, so that neither a damaged file nor a damaged row is sent. Returns the
-    /// snapshot with its open file and checksum. The open file can be sent even if a newer snapshot has replaced it
-    /// in the meantime.
+    /// Verifies the whole current snapshot, so that no damaged data is sent. Returns the snapshot with its open file
+    /// and checksum. The open file stays readable even if a newer snapshot is taken.
     ///
     /// If the file is damaged, this function builds a new snapshot and returns `None`. The next call verifies the
     /// new snapshot. A damaged row in the store is an error.
@@ -309,7 +308,7 @@ impl Snapshots {
         replica: &Replica,
     ) -> Result<Option<(SnapshotFile, SnapshotBytes, u32)>, SnapshotsError> {
         let Some(file) = self.current() else { return Ok(None) };
-        // The receiver will need the log after this snapshot, even if a newer one is taken meanwhile.
+        // The receiver will need the log after this snapshot, even if a newer snapshot is taken meanwhile.
         let log_hold = self.hold_log(&file);
         log_hold.accept();
         let Some(bytes) = self.bytes_of(file.id)? else { return Ok(None) };
@@ -406,7 +405,6 @@ pub fn dir(group_dir: &Path) -> PathBuf {
     group_dir.join("snapshots")
 }
 
-/// `None` if this is not the file name of a complete snapshot.
 pub fn finished_id(name: &str) -> Option<SnapshotId> {
     let (index, id) = name.strip_suffix(FINISHED)?.split_once('-')?;
     u64::from_str_radix(index, 16).ok().filter(|_| index.len() == 16)?;

@@ -1,4 +1,4 @@
-//! Applies committed log entries to the store. It implements openraft's state machine traits.
+//! Applies committed log entries to the store. This module implements openraft's state machine traits.
 //!
 //! Several entries share one write to the store. Their proposers get the answers after that write.
 
@@ -96,8 +96,8 @@ impl<'a> PendingBatch<'a> {
         self.responders.extend(responder.map(|responder| (responder, result)));
     }
 
-    /// A batch is also written if it contains a change of keys or cutovers, because later entries depend on that
-    /// change.
+    /// Whether to write the batch now. A change of keys or cutovers is written at once, because later entries depend on
+    /// it.
     fn should_flush(&self) -> bool {
         self.batch.bytes() >= BATCH_BYTES || self.batch.keyring_updates() != KeyringUpdates::default()
     }
@@ -106,7 +106,7 @@ impl<'a> PendingBatch<'a> {
 /// A log entry after decryption and decoding.
 enum DecodedEntry {
     Command(EntryForm, Command),
-    /// The header shows that the entry is in the wrong form, so the entry was rejected without decryption.
+    /// The entry was rejected without decryption, because its header names a key that is not allowed at this point.
     Decided(Decision),
 }
 
@@ -126,8 +126,9 @@ impl StateMachine {
         Self { replica, snapshots, durable_end, log, rules, stopwatch, buffer: ReusableBuffer::default() }
     }
 
-    /// An entry can be committed before it is durable on this node. This wait keeps the store from getting ahead of
-    /// the log. So if the log ends before the last applied entry, the log has lost entries.
+    /// Waits until an entry is durable on this node. A majority can commit the entry earlier than that. This wait
+    /// ensures that the store is never ahead of the log. If the store is ahead at startup, the node therefore knows
+    /// that the log has lost entries.
     async fn wait_until_durable(&mut self, index: LogIndex) -> io::Result<()> {
         let closed = |_| io::Error::other("the log was closed before the entry was durable");
         loop {
@@ -184,8 +185,8 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Decrypts and decodes an entry. The header is checked first, because an entry in the wrong form may use a key
-    /// that this node no longer has.
+    /// Decrypts and decodes an entry. The header is checked first, and an invalid entry is rejected without decryption.
+    /// This order matters, because this node may no longer have the key of an invalid entry.
     async fn decode(&mut self, raft: &LogEncryption, id: LogId, payload: Bytes) -> io::Result<DecodedEntry> {
         let (form, command) = match Payload::split(payload).map_err(|error| fault(id, error))? {
             Payload::Clear(command) => (EntryForm::Clear, command),
@@ -208,7 +209,7 @@ impl StateMachine {
         Ok(DecodedEntry::Command(form, decode_command(command).map_err(|error| fault(id, error))?))
     }
 
-    /// Retries while a key is missing, if this node will unwrap that key later.
+    /// Retries while a key is known but not unwrapped yet.
     async fn wait_for_key<T>(
         &self,
         id: LogId,
@@ -242,9 +243,9 @@ impl StateMachine {
         }
     }
 
-    /// Writes a batch to the store and answers the proposers. If the batch changes keys or cutovers, the
-    /// steps must become durable in this order: earlier writes, the sidecar, this batch. Only then are the
-    /// new keys used.
+    /// Writes a batch to the store and answers the proposers. A batch that changes keys or cutovers needs three syncs,
+    /// in this order: the earlier writes, the sidecar (the local key file), and the batch. The new keys are used only
+    /// after these syncs.
     async fn flush(&mut self, pending: PendingBatch<'_>) -> io::Result<()> {
         let PendingBatch { batch, membership, responders, last, uses_replaced_key, .. } = pending;
         let Some(last) = last else {
@@ -258,8 +259,7 @@ impl StateMachine {
         let state = applied.state.clone();
         let persist = |replica: &Replica| task::in_place(|| replica.engine.persist());
         if updates.sidecar {
-            // The sidecar may drop a replaced key. The rows that were re-encrypted with the new key must be durable
-            // first.
+            // The update of the sidecar may remove a replaced key. So all re-encrypted rows must be durable first.
             self.wait_for_space(persist).await?;
             failpoint!(SidecarDue);
             let record = || self.replica.keys.record(self.replica.group, &state);
@@ -359,8 +359,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
     type SnapshotData = SnapshotFile;
 
-    /// Returns the snapshot that was built for this request. If none was built, returns the current snapshot.
-    /// Builds a new snapshot only if there is no current snapshot either.
+    /// Returns the snapshot that was prepared for this request, or else the current snapshot. If neither exists, builds
+    /// a new snapshot.
     async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
         if let Some(ready) = self.snapshots.take_ready().or_else(|| self.snapshots.current()) {
             return raft_snapshot(ready);

@@ -38,10 +38,10 @@ pub struct GroupStatus {
     pub snapshot: Option<LogId>,
     pub membership: Membership,
     pub membership_id: Option<LogId>,
-    /// The current membership is not committed yet, or is the joint phase of a change.
+    /// Whether the current membership is uncommitted or is a joint configuration.
     pub membership_pending: bool,
-    /// On a leader, whether a majority has answered within two election timeouts. On any other node, whether a
-    /// message from a leader has arrived within that time.
+    /// For a leader: a majority has answered within two election timeouts. For other nodes: a message from a leader has
+    /// arrived within two election timeouts.
     pub has_quorum: bool,
     /// How long this node has been leader. A member without a `last_contact` has not answered during this
     /// time.

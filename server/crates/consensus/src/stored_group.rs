@@ -33,7 +33,7 @@ pub struct StoredGroup {
     pub snapshot: Option<SnapshotHead>,
 }
 
-/// The keys, writers and members that the group will have once the whole log is applied.
+/// The key state and the membership that the group will have once the whole log is applied.
 #[derive(Clone, Debug)]
 pub struct ReplayedState {
     pub control: Option<Arc<ControlState>>,
@@ -41,7 +41,7 @@ pub struct ReplayedState {
 }
 
 impl StoredGroup {
-    /// Changes nothing. `dir` is the directory of the group.
+    /// Reads the state without changing any file. `dir` is the directory of the group.
     pub fn read(
         group: GroupId,
         engine: &SharedEngine,
@@ -60,10 +60,9 @@ impl StoredGroup {
         Ok(Self { group, applied, membership, snapshot })
     }
 
-    /// Applies the rest of the log to the replicated state, without writing rows. A store that was lost or is
-    /// outdated lacks the latest changes, but the log usually contains them. Entries are skipped if they cannot be
-    /// decoded, or cannot be decrypted with `keys`. The group reports the error later, when it applies these
-    /// entries.
+    /// Applies the rest of the log to the replicated state, without writing rows. This recovers the latest changes if
+    /// the store is lost or outdated. Skips entries that cannot be decoded or cannot be decrypted with `keys`. The
+    /// group reports the error later, when it applies these entries.
     pub fn replay_log(&self, log: &Log, keys: &[KeyMaterial]) -> Result<ReplayedState, LogError> {
         let deks: Vec<_> = keys.iter().filter_map(|key| Dek::<Raft>::new(key).ok()).collect();
         let (mut applied, mut membership) = (&self.applied, self.membership.clone());
@@ -110,8 +109,8 @@ fn replay(group: GroupId, state: &mut GroupState, deks: &[Dek<Raft>], entry: Log
     }
 }
 
-/// Compares the cutovers of a store and a snapshot. A cutover happens only once, so two different cutovers belong
-/// to different clusters. A state from before the cutover has no cutover, and is compatible with any other state.
+/// Compares the cutovers (the log indexes at which encryption began) of a store and a snapshot. A cutover happens only
+/// once per cluster, so different cutovers mean different clusters. A missing cutover is not a difference.
 pub fn differing_cutovers(store: &GroupState, snapshot: &GroupState) -> Option<String> {
     let rows = |state: &GroupState| state.control.as_deref().and_then(|control| control.stage.storage());
     let entries = |state: &GroupState| state.raft.cutover;
@@ -124,8 +123,8 @@ pub fn differing_cutovers(store: &GroupState, snapshot: &GroupState) -> Option<S
     })
 }
 
-/// Whether a log shows that the group has keys: it contains an encrypted entry, or the command that created
-/// the first keys. Entries that cannot be decoded are ignored; the error is reported when they are applied.
+/// Whether the log contains an encrypted entry or the command that created the first keys. Ignores entries that cannot
+/// be decoded. The group reports the error when it applies these entries.
 pub fn log_shows_keys(log: &Log) -> Result<bool, LogError> {
     for entry in entries_from(log, LogIndex::default()) {
         if implies_keys(entry?) {
@@ -188,7 +187,7 @@ mod tests {
         log
     }
 
-    /// The entry that created the keys may have been purged.
+    /// An encrypted entry alone must be enough evidence, because the entry that created the keys may have been purged.
     #[test]
     fn an_encrypted_entry_shows_that_the_group_has_keys() {
         let keystore = test_keys::keystore("n1");

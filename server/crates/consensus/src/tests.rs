@@ -33,7 +33,6 @@ pub fn rows(replica: &Replica) -> KeyspaceName {
     replica.keyspaces.rows(replica.applied().generation)
 }
 
-/// Writes the stored form of a row directly to the engine.
 pub fn put_raw(replica: &Replica, key: impl Into<Bytes>, row: impl Into<Bytes>) {
     let mut batch = Batch::default();
     batch.put(&rows(replica), key, row);

@@ -1,8 +1,8 @@
 //! Detects that the state machine hangs while it applies entries.
 //!
-//! The library notices if a call to `apply` fails, but not if the call never returns. The node would continue to
-//! vote and acknowledge entries while its state no longer changes. A call that reports what it waits for does not
-//! count as hanging.
+//! The Raft library notices if a call to `apply` fails, but not if the call never returns. The node would continue to
+//! vote and acknowledge entries while its state no longer changes. A reported wait, for example for disk space, is not
+//! a hang.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +14,10 @@ use crate::replica::Replica;
 
 const CHECKS_PER_DEADLINE: u32 = 10;
 
-/// Checks a replica until a call to `apply` takes longer than `deadline`, and then reports a fault.
-///
-/// The checks need their own thread, because a hanging call may block the worker that drives the timers.
+/// Starts a thread that reports a fault if a call to `apply` takes longer than `deadline`. An async task is not enough,
+/// because the hanging call may block the worker thread that runs the timers.
 pub fn start(replica: &Arc<Replica>, deadline: Duration, faults: watch::Sender<Option<String>>) {
-    // In simulation tests, the clock exists only inside of the runtime.
+    // In simulation tests, the clock exists only inside the async runtime, so a separate thread cannot use it.
     if !task::has_threads() {
         return;
     }
@@ -37,7 +36,6 @@ pub fn start(replica: &Arc<Replica>, deadline: Duration, faults: watch::Sender<O
     }
 }
 
-/// Publishes a fault, unless an earlier fault was published.
 pub fn report_fault(faults: &watch::Sender<Option<String>>, reason: String) {
     faults.send_if_modified(|fault| fault.is_none() && fault.replace(reason).is_none());
 }

@@ -1,11 +1,11 @@
-//! Compares the envelopes with the plain cipher. The plain cipher works in place, with a prepared key and
-//! with additional data of the same length.
+//! Compares the speed of envelopes with the speed of plain AES-GCM. To keep the comparison fair, both use a prepared
+//! key and authenticate the same amount of additional data.
 //!
 //! `cargo bench -p elastickv-crypto --bench envelope`
 //!
-//! An envelope must be assembled before it is encrypted. For the plain cipher, "raw" encrypts text that is already in
-//! place, and "copied" copies the text first. Decryption always includes a copy. The envelopes must reach the speeds in
-//! `FLOORS` and must not allocate.
+//! Plain AES-GCM is measured in two ways. The "raw" variant encrypts the text in place. The "copied" variant copies the
+//! text first, as an envelope does. Decryption always includes a copy. The envelopes must reach the speeds in `FLOORS`
+//! and must not allocate.
 
 #![allow(clippy::disallowed_methods, clippy::indexing_slicing, clippy::print_stdout, reason = "a benchmark")]
 
@@ -32,7 +32,7 @@ const ENTRY_AAD: usize = 15;
 const KEY: [u8; 32] = [7; 32];
 const NONCE: [u8; 12] = [3; 12];
 
-/// The minimum share of the raw speed, by size.
+/// Each pair has a size in bytes and a minimum speed. The speed is a fraction of the speed of the "raw" variant.
 const FLOORS: [(usize, f64); 2] = [(1 << 10, 0.80), (16 << 10, 0.90)];
 
 fn main() {

@@ -1,8 +1,8 @@
 //! The cipher, AES-256-GCM. All encryption in this crate goes through this module.
 //!
-//! A key schedule is computed once per key. Calls work in place and do not allocate. There are two
-//! implementations: `aws-lc` encrypts rows and log entries because it is several times as fast, and `aes-gcm`
-//! wraps keys. Both produce the same bytes. docs/adr/0011-aead.md has measurements.
+//! A key schedule is computed once per key. Calls work in place and do not allocate. There are two implementations.
+//! `aws-lc` is several times faster, so it encrypts rows and log entries. `aes-gcm` wraps keys. Both produce the same
+//! bytes. docs/adr/0011-aead.md has measurements.
 
 mod aws_lc;
 mod rust_crypto;
@@ -19,7 +19,7 @@ pub(crate) const TAG_BYTES: usize = 16;
 pub(crate) type Nonce = [u8; NONCE_BYTES];
 pub(crate) type Tag = [u8; TAG_BYTES];
 
-/// The maximum length of one message: GCM's 32-bit block counter has no more values.
+/// The maximum length of one message. A longer message would overflow the 32-bit block counter of GCM.
 pub(crate) const MAX_MESSAGE_BYTES: usize = (1 << 36) - 32;
 
 /// The message is longer than AES-GCM allows for one nonce.
@@ -38,13 +38,13 @@ pub(crate) trait Cipher: Sized {
 
     fn open(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8], tag: &Tag) -> Result<(), TagMismatch>;
 
-    /// Zeroes as much of the stack below the caller as a call of the cipher uses.
+    /// Zeroes the part of the stack that a call to the cipher has used.
     fn clear_call_stack();
 }
 
-/// A prepared key. It is heap-allocated, so that moving it leaves no copies, and is zeroed when dropped. The
-/// stack is also zeroed after each use of the key, because SIMD code copies round keys to the stack. These
-/// copies would outlive the key.
+/// A prepared key. It is stored on the heap, so moving this value does not copy the key. The key is zeroed on drop.
+///
+/// SIMD code also copies round keys to the stack. To remove these copies, the stack is zeroed after each use.
 pub(crate) struct Aead<C>(C);
 
 impl<C: Cipher> Aead<C> {
@@ -75,7 +75,7 @@ impl<C: Cipher> Aead<C> {
     }
 }
 
-/// Not inlined, so that everything this function leaves on the stack lies below the caller's frame.
+/// This function must not be inlined. It needs its own stack frame, so that the caller can zero that frame afterwards.
 #[inline(never)]
 fn prepare<C: Cipher>(key: &[u8; KEY_BYTES]) -> C {
     C::new(key)
@@ -97,14 +97,14 @@ fn opened<C: Cipher>(
     key.open(nonce, aad, text, tag)
 }
 
-/// Runs after every call, so it zeroes only as much stack as a call uses. A test measures that amount.
+/// Zeroes the stack after each call to the cipher. A test checks that the zeroed area is large enough.
 #[inline(never)]
 fn clear_stack<const WORDS: usize>() {
     let mut used = [0_u64; WORDS];
     std::hint::black_box(&mut used);
 }
 
-/// Preparing a key leaves copies of the first round keys on the stack. These round keys are the key itself.
+/// Preparing a key copies the first round keys to the stack. In AES, these round keys contain the bytes of the key.
 #[inline(never)]
 fn clear_key_schedule_from_stack() {
     let mut used = [0xff_u8; 16 << 10];
@@ -112,7 +112,7 @@ fn clear_key_schedule_from_stack() {
     std::hint::black_box(&used);
 }
 
-/// Names the implementation and the processor instructions that encrypt rows and log entries, for the log.
+/// Names the cipher implementation and the processor instructions in use. The server writes this text to its log.
 pub fn cipher_name() -> &'static str {
     aws_lc::name()
 }

@@ -1,9 +1,8 @@
-//! Compression before encryption, only where it pays off.
+//! Compresses values before they are encrypted.
 //!
-//! A compressed value is a Snappy block, which begins with the uncompressed length. Compression is used if it
-//! saves at least an eighth of the value. Values below 64 bytes are not compressed. Values that look random
-//! in a few samples are also skipped, because an attempt to compress them costs the most and saves nothing.
-//! docs/adr/0010-compression.md has measurements.
+//! A compressed value is a Snappy block, which begins with the uncompressed length. Compression is used if it saves at
+//! least an eighth of the value. Values below 64 bytes are not compressed. Values that look random are not compressed
+//! either, because the attempt would be slow and save nothing. docs/adr/0010-compression.md has measurements.
 
 use std::cell::RefCell;
 
@@ -12,7 +11,7 @@ use snap::raw::{Decoder, Encoder, decompress_len, max_compress_len};
 
 const MIN_BYTES: usize = 64;
 
-/// The maximum expansion of a Snappy block: three bytes stand for at most 64.
+/// The maximum factor by which a Snappy block expands: three compressed bytes produce at most 64 bytes.
 const MAX_EXPANSION: usize = 22;
 
 /// The largest buffer that a thread keeps for its next value.
@@ -38,7 +37,7 @@ fn with_scratch_buffer<T>(work: impl FnOnce(&mut Vec<u8>) -> T) -> T {
     })
 }
 
-/// Appends the compressed value. If compression does not pay off, appends nothing and returns `false`.
+/// Appends the compressed value. If compression saves too little, appends nothing and returns `false`.
 pub(crate) fn append_compressed(value: &[u8], out: &mut BytesMut) -> bool {
     if value.len() < MIN_BYTES || is_probably_random(value) {
         return false;
@@ -58,9 +57,8 @@ pub(crate) fn append_compressed(value: &[u8], out: &mut BytesMut) -> bool {
     })
 }
 
-/// Samples 32 bytes from four places and checks whether almost all bytes are distinct. A sample of random
-/// data has 30 distinct bytes on average, and only one in fifty has fewer than 27. A sample of Base64 has 25
-/// distinct bytes, and a sample of JSON or prose has 13 to 20.
+/// Counts the distinct bytes in a sample of 32 bytes, taken from four places. Random data has 30 distinct bytes on
+/// average, and at least 27 in 98% of all samples. Base64 has about 25 distinct bytes. JSON and prose have 13 to 20.
 fn is_probably_random(value: &[u8]) -> bool {
     const SAMPLES: usize = 4;
     const BYTES: usize = 8;
@@ -101,7 +99,7 @@ fn decompress(compressed: &[u8], out: &mut BytesMut, limit: usize) -> Result<(),
     }
     let start = out.len();
     if start == 0 && out.capacity() < len {
-        // Growing the buffer would at least double its size, and copy content that is not needed.
+        // Allocate the exact size. Growing the old buffer could allocate twice as much, and copy its old bytes.
         *out = BytesMut::with_capacity(len);
     }
     out.put_bytes(0, len);

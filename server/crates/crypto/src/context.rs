@@ -1,12 +1,12 @@
-//! The context of an envelope: data that is authenticated but not stored in the envelope.
+//! The context of an envelope: its additional authenticated data (AAD). The caller supplies the context each time.
 //!
 //! ```text
 //! storage   version u8 ‖ flag u8 ‖ key id u32 ‖ row header (9 bytes, as stored) ‖ row key
 //! raft      52 ('R') ‖ version u8 ‖ flag u8 ‖ key id u32 ‖ group id u64
 //! ```
 //!
-//! A storage context never equals a Raft context: the first begins with the version, 01, and the second with 52.
-//! Each kind of key accepts only its own context type.
+//! A storage context begins with the version byte 01, and a Raft context begins with 52. So the two contexts are never
+//! equal. Each kind of key accepts only its own context type.
 
 use bytes::BufMut;
 use elastickv_types::GroupId;

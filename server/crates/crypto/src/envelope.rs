@@ -7,8 +7,8 @@
 //!       +---------+------+-------------+------------+----------------+-----------+
 //! ```
 //!
-//! The header is readable without a key, so that the reader can find the right key. The header can be trusted
-//! only after successful decryption.
+//! The header is not encrypted, because it names the key that the reader needs. The header can be trusted only after
+//! successful decryption.
 
 use std::marker::PhantomData;
 
@@ -21,7 +21,7 @@ use crate::key::{Dek, Usage};
 use crate::nonce::FreshNonce;
 use crate::{CryptoError, Result};
 
-/// AES-256-GCM. The values up to 0F are reserved for other ciphers.
+/// Version 01 means AES-256-GCM. The values up to 0F are reserved for other ciphers.
 const VERSION: u8 = 0x01;
 
 const HEADER_BYTES: usize = PREFIX_BYTES + NONCE_BYTES;
@@ -87,8 +87,8 @@ fn since(out: &mut BytesMut, start: usize) -> &mut [u8] {
 }
 
 impl<U: Usage> Dek<U> {
-    /// Appends an envelope around the bytes that `write` appends. `write` returns the flag. Encryption
-    /// happens in place.
+    /// Calls `write`, which appends the plaintext and returns the flag byte. Then turns that plaintext into an
+    /// envelope.
     pub(crate) fn seal_frame(
         &self,
         nonce: FreshNonce<U>,

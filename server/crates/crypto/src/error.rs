@@ -19,19 +19,19 @@ pub enum CryptoError {
     /// The envelope was altered, moved to another place, or decrypted with the wrong context.
     #[error("cannot authenticate data that was encrypted under key {key}")]
     Integrity { key: KeyId },
-    /// The envelope is authentic, so the writer produced invalid data; the disk is not the cause.
+    /// The envelope is authentic, but its content is invalid. This indicates a bug in the writer, not a disk error.
     #[error("cannot decompress data that was encrypted under key {key}")]
     Decompression { key: KeyId },
     #[error("{len} bytes exceed the limit of {limit} for one envelope")]
     TooLong { len: usize, limit: usize },
-    /// This process has used all its nonces for this key. A new epoch provides more.
+    /// This process has used all nonces of the current local epoch for this key. The next epoch has new nonces.
     #[error("this process has used all its nonces under key {key}")]
     NoncesExhausted { key: KeyId },
     #[error("a nonce for key {created_for} was used with key {key}")]
     ForeignNonce { created_for: KeyId, key: KeyId },
     #[error("key {key} is a {found} key, not a {asked} key")]
     OtherPurpose { key: KeyId, asked: Purpose, found: Purpose },
-    /// The key was wrapped by another key or for another purpose, or is damaged. The exact cause is unknown.
+    /// The key is damaged, or it was wrapped with another wrapping key or for another purpose.
     #[error("{purpose} key {key} cannot be unwrapped")]
     Wrapping { key: KeyId, purpose: Purpose },
 }

@@ -10,12 +10,12 @@ use crate::{
 
 const ROW: RowContext<'static> = RowContext { header: &[2, 0, 0, 0, 0, 0, 0, 0, 0], row_key: b"k" };
 
-/// Decrypts `data` as the value of a row, with the key that it names.
+/// Decrypts `data` as the value of a row. The key id comes from the header in `data`.
 pub fn storage_envelope(data: &[u8]) {
     envelope::<Storage>(data, |dek, out| dek.open(ROW, data, out));
 }
 
-/// Decrypts `data` as a log entry, with the key that it names.
+/// Decrypts `data` as a log entry. The key id comes from the header in `data`.
 pub fn raft_envelope(data: &[u8]) {
     let entry = EntryContext { group: GroupId::CONTROL };
     envelope::<crate::Raft>(data, |dek, out| dek.open(entry, data, out));

@@ -1,9 +1,8 @@
 //! Data keys.
 //!
-//! A key starts as [`KeyMaterial`]: random or unwrapped bytes, which can be wrapped and identified by their
-//! commitment. A [`Dek`] is made from key material and contains only the key schedule of the cipher. The
-//! purpose of a `Dek` is part of its type, so encrypting a row with a Raft key does not compile. Neither
-//! `KeyMaterial` nor `Dek` can be cloned, printed or read.
+//! A key starts as [`KeyMaterial`]: random bytes, or bytes that were unwrapped. A [`Dek`] is made from key material and
+//! contains only the key schedule of the cipher. The purpose of a `Dek` is part of its type, so encrypting a row with a
+//! Raft key does not compile. Neither `KeyMaterial` nor `Dek` can be cloned, printed or read.
 
 use std::borrow::Borrow;
 use std::fmt;

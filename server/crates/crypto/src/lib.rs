@@ -8,8 +8,8 @@
 //! - A [`WrappingKey`] encrypts data keys. Data keys leave the crate only in this wrapped form.
 //!
 //! AES-GCM is broken if one key uses a nonce twice. Each encryption therefore consumes a [`FreshNonce`], and a
-//! [`NonceSource`] never creates the same nonce twice. Each envelope is also bound to its place, a [`RowContext`] or an
-//! [`EntryContext`], so it cannot be moved elsewhere.
+//! [`NonceSource`] never creates the same nonce twice. Each envelope is also bound to its location: a [`RowContext`] or
+//! an [`EntryContext`]. An envelope that was moved to another location cannot be decrypted.
 //!
 //! This crate does no I/O, has no clock and no source of randomness; callers pass in random bytes. Other
 //! crates decide which key to use, and what to do when a nonce source is exhausted.

@@ -1,4 +1,4 @@
-//! The hooks of `nonce_hooks.rs` in a release build, where they have no effect.
+//! Empty versions of the test hooks in `nonce_hooks.rs`, for release builds.
 
 use elastickv_types::KeyId;
 

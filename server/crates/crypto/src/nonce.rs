@@ -4,12 +4,12 @@
 //! nonce   short node id u16 ‖ local epoch u16 ‖ salt u32 ‖ counter u32
 //! ```
 //!
-//! For a given key, a node uses a new epoch each time it starts, and each encryption has its own counter value. Nonces
-//! are therefore unique by construction. The random salt of each source is a second line of defence, in case an epoch
-//! repeats because an old disk image was restored.
+//! The *epoch* is a number that a node increases each time it starts, separately for each key. Within an epoch, each
+//! encryption has its own counter value. Nonces are therefore unique. An epoch can still repeat if an old disk image is
+//! restored. In that case, the random salt of each [`NonceSource`] keeps the nonces different.
 //!
-//! A [`FreshNonce`] permits one encryption. Only a source creates it, encryption consumes it, and it cannot be copied.
-//! The nonce is bound to its key, because the same nonce may have been used with another key.
+//! A [`FreshNonce`] permits one encryption. Only a `NonceSource` can create it, and it cannot be copied. Nonces are
+//! unique only per key, so a `FreshNonce` works only with the key for which it was created.
 
 use std::marker::PhantomData;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -45,7 +45,7 @@ pub struct NonceSource<U: Usage> {
     node: ShortNodeId,
     epoch: LocalEpoch,
     salt: NonceSalt,
-    /// Wider than the counter in the nonce, so that it cannot wrap around.
+    /// The number of requested nonces. This field has 64 bits, so it never wraps around.
     created: AtomicU64,
     usage: PhantomData<fn() -> U>,
 }

@@ -1,4 +1,4 @@
-//! Lets tests observe all nonces, and reach the last nonces of a source quickly.
+//! Test hooks. A test can observe all nonces, and can make a nonce source start close to its last nonce.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -12,7 +12,7 @@ type Observer = Box<dyn Fn(KeyId, &[u8; NONCE_BYTES]) + Send + Sync>;
 static OBSERVER: OnceLock<Observer> = OnceLock::new();
 static FIRST_COUNTER: AtomicU32 = AtomicU32::new(1);
 
-/// Calls `observer` with every nonce of this process, before it is used.
+/// Calls `observer` with each nonce that this process creates, before the nonce is used.
 pub fn observe(observer: impl Fn(KeyId, &[u8; NONCE_BYTES]) + Send + Sync + 'static) {
     OBSERVER.get_or_init(|| Box::new(observer));
 }

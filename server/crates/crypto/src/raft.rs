@@ -1,4 +1,4 @@
-//! Envelopes of Raft log entries, bound to the group.
+//! Envelopes of Raft log entries. Each envelope is bound to its Raft group.
 
 use bytes::BytesMut;
 
@@ -10,7 +10,7 @@ use crate::nonce::FreshNonce;
 const PLAIN: u8 = 0;
 
 impl Dek<Raft> {
-    /// Appends an envelope around the bytes that `write` appends.
+    /// Calls `write`, which appends the plaintext to `out`. Then turns that plaintext into an envelope, in place.
     pub fn seal(
         &self,
         nonce: FreshNonce<Raft>,

@@ -1,4 +1,4 @@
-//! Envelopes of row values: compressed if that pays off, and bound to the row.
+//! Envelopes of row values. Each envelope is bound to its row. A value is compressed if that saves enough space.
 
 use bytes::{BufMut, BytesMut};
 

@@ -1,11 +1,11 @@
-//! Key wrapping: data keys encrypted by a wrapping key, which is kept elsewhere.
+//! Key wrapping: a wrapping key encrypts the data keys. The wrapping key is not stored with the data.
 //!
 //! ```text
 //! wrapped   nonce 12 random ‖ ciphertext 32 ‖ tag 16
 //! AAD       "elastickv/dek/v1" ‖ cluster id 16 ‖ key id u32 ‖ purpose u8
 //! ```
 //!
-//! A wrapping key encrypts only a few times per data key, so random nonces are safe here.
+//! Random nonces are safe here. A wrapping key is used so rarely that a collision is practically impossible.
 
 use bytes::{BufMut, Bytes};
 use elastickv_types::{ClusterId, KeyId, Purpose, WrappedKey};
@@ -29,7 +29,7 @@ pub struct WrapContext {
 }
 
 impl WrapContext {
-    /// The additional authenticated data, the same for every provider of wrapping keys.
+    /// The additional authenticated data (AAD). All providers of wrapping keys use the same AAD.
     pub fn aad(&self) -> [u8; AAD_BYTES] {
         let mut out = [0; AAD_BYTES];
         let mut rest = &mut out[..];

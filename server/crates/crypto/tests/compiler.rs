@@ -1,7 +1,7 @@
 //! Misuse of keys and nonces must not compile.
 //!
-//! This test calls `rustc` with the library that cargo has built already. The crate `trybuild` would build all
-//! dependencies again, which takes more than a minute.
+//! This test calls `rustc` with the library that cargo has built already. It does not use the crate `trybuild`, which
+//! would rebuild all dependencies and take more than a minute.
 
 #![allow(
     clippy::disallowed_methods,
@@ -14,7 +14,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Each case becomes the body of this function. `any()` is a value of the expected type.
+/// Each test case becomes the body of the function `case`. `any()` returns a value of any required type.
 const PRELUDE: &str = "
     use elastickv_crypto::*;
     fn any<T>() -> T { loop {} }
@@ -80,7 +80,7 @@ fn compile(body: &str) -> Result<(), String> {
     if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
 }
 
-/// Cargo keeps one build of this crate for each set of features.
+/// Finds the newest build of this crate. Cargo keeps one build for each set of features.
 fn newest_build(libraries: &Path) -> PathBuf {
     let files = libraries.read_dir().unwrap().map(|entry| entry.unwrap().path());
     let builds = files.filter(|path| {

@@ -1,7 +1,7 @@
 //! Preparing and using a key leaves no copy of it on the stack.
 //!
-//! Calls that have returned leave their data on the stack below the test's own frame. The test reads that
-//! memory through `/proc/self/mem`.
+//! A function that has returned leaves its data on the stack, below the frame of the test. The test reads that memory
+//! through `/proc/self/mem`.
 
 #![cfg(target_os = "linux")]
 #![allow(
@@ -27,7 +27,7 @@ const BELOW: usize = 48 << 10;
 const HALF_A_KEY: usize = 16;
 const MASK: u8 = 0xa5;
 
-/// Byte `at` of the key. It is computed, so that the search itself has no copy of the key in memory.
+/// Computes byte `at` of the key. The search must not keep a copy of the key, because it could find that copy.
 fn byte(at: usize) -> u8 {
     (at as u8).wrapping_mul(37).wrapping_add(0x5b)
 }
@@ -36,8 +36,8 @@ fn fill(key: &mut [u8]) {
     key.iter_mut().enumerate().for_each(|(at, into)| *into = byte(at));
 }
 
-/// The GHASH key in its three common representations. GCM computes tags with this key, which is an encrypted block of
-/// zeroes. The key is computed on another thread's stack and stored masked.
+/// Returns the GHASH key in three common representations. GCM derives this key from the AES key, to compute tags. The
+/// key must not appear on this thread's stack. So another thread computes the key and XORs it with `MASK`.
 fn ghash_keys() -> &'static [[u8; HALF_A_KEY]; 3] {
     static MASKED: OnceLock<[[u8; HALF_A_KEY]; 3]> = OnceLock::new();
     let computed = || {
@@ -46,7 +46,7 @@ fn ghash_keys() -> &'static [[u8; HALF_A_KEY]; 3] {
         let mut block = [0; HALF_A_KEY].into();
         Aes256::new(&key.into()).encrypt_block(&mut block);
         let swapped = u128::from_be_bytes(block.into());
-        // Multiplied by x, as in RFC 8452, appendix A.
+        // The third form is the key multiplied by x, as in RFC 8452, appendix A.
         let field = if swapped >> 127 == 1 { 0xc200_0000_0000_0000_0000_0000_0000_0001 } else { 0 };
         let forms = [block.into(), swapped.to_le_bytes(), (swapped << 1 ^ field).to_le_bytes()];
         forms.map(|form: [u8; HALF_A_KEY]| form.map(|byte| byte ^ MASK))
@@ -54,8 +54,8 @@ fn ghash_keys() -> &'static [[u8; HALF_A_KEY]; 3] {
     MASKED.get_or_init(|| std::thread::spawn(computed).join().unwrap())
 }
 
-/// Counts copies of secrets in the stack below this frame. The secrets are the GHASH key and each half of the
-/// key, because one round uses half a key.
+/// Counts copies of secrets in the stack below this frame. The secrets are the GHASH key and the two halves of the AES
+/// key. The test searches for each half separately, because AES uses each half as one round key.
 #[inline(never)]
 fn copies() -> usize {
     let here = 0_u8;
@@ -78,8 +78,7 @@ fn is_half(found: &[u8], from: usize) -> bool {
     found.iter().enumerate().all(|(at, byte_found)| *byte_found == byte(from + at))
 }
 
-/// Grows the stack as far as it will be searched, and overwrites it. The stack may hold data of another test
-/// that ran on this thread before.
+/// Grows the stack to the size that the test searches, and overwrites it. This removes data from earlier tests.
 #[inline(never)]
 fn grow_stack() {
     ghash_keys();
@@ -100,7 +99,7 @@ fn material() -> KeyMaterial {
     KeyMaterial::generate(KeyId::from_u32(1).unwrap(), Purpose::Storage, fill)
 }
 
-/// Different lengths use different code paths, and SIMD code copies round keys to the stack.
+/// The test tries many lengths, because the cipher uses different SIMD code for different lengths.
 #[test]
 fn sealing_and_opening_leave_no_copy_on_the_stack() {
     grow_stack();

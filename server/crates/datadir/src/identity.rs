@@ -5,9 +5,9 @@
 //!   "crc32c": "…" }
 //! ```
 //!
-//! The store id is created with the directory. The cluster id and name are added once, when the node creates or
-//! joins a cluster. If the node joins an encrypted cluster, `begins_with` contains the minimum index of the first
-//! snapshot of each group.
+//! The store id is created with the directory. The cluster id and name are added once, when the node creates or joins a
+//! cluster. If the node joins an encrypted cluster, `begins_with` contains one log index per group. The first snapshot
+//! that the node receives must reach that index.
 //!
 //! During a restore from a backup, the file is called `identity.json.restoring`. It is renamed after
 //! everything else is complete, so an interrupted restore never looks like a valid node.
@@ -31,7 +31,8 @@ pub struct Identity {
     pub node: NodeName,
     pub store: StoreId,
     pub cluster: Option<(ClusterId, ClusterName)>,
-    /// The minimum index of the first snapshot, by group id. Only for new members.
+    /// For each group id, the minimum index of the first snapshot. The map is empty unless the node joins an encrypted
+    /// cluster.
     pub begins_with: BTreeMap<u64, u64>,
 }
 
@@ -73,7 +74,7 @@ pub fn identity_path(dir: &Path) -> PathBuf {
     dir.join(FILE)
 }
 
-/// Reads the identity. Returns `None` if there is none.
+/// Returns `None` if the directory has no identity file.
 pub fn read_identity(files: &dyn Files, dir: &Path) -> Result<Option<Identity>, IdentityError> {
     let path = identity_path(dir);
     let read = || if files.exists(&path)? { files.read(&path, MAX_BYTES).map(Some) } else { Ok(None) };
@@ -92,7 +93,7 @@ fn write(files: &dyn Files, path: PathBuf, identity: &Identity) -> Result<(), Id
     written.map_err(|error| IdentityError::Io { path, error })
 }
 
-/// The name that the file has during a restore, and the name of its temporary copy.
+/// The name of the identity file during a restore, and the name of the temporary file that is used to write it.
 pub fn restoring_file_names() -> [String; 2] {
     [RESTORING.to_owned(), format!("{RESTORING}.tmp")]
 }
@@ -112,7 +113,7 @@ pub fn write_restoring_identity(
     write(files, dir.join(RESTORING), identity)
 }
 
-/// Completes a restore: the new identity becomes valid. Returns after it is synced.
+/// Completes a restore by renaming the identity file to its final name. The new name is durable when this returns.
 pub fn activate_restored_identity(files: &dyn Files, dir: &Path) -> Result<(), IdentityError> {
     let path = identity_path(dir);
     let renamed = files.rename(&dir.join(RESTORING), &path).and_then(|()| files.sync_dir(dir));
@@ -179,7 +180,6 @@ mod tests {
         assert!(!is_restoring(&files, dir).unwrap());
     }
 
-    /// The examples in docs/formats.
     #[test]
     fn the_documented_examples_round_trip() {
         let page = include_str!("../../../../docs/formats/identity.md");

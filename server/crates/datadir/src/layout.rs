@@ -9,7 +9,6 @@ use elastickv_types::GroupId;
 /// The directory of all replicated data, with one subdirectory per group.
 pub const GROUPS_DIR: &str = "groups";
 
-/// Whether the data directory contains replicated data.
 pub fn has_groups(files: &dyn Files, dir: &Path) -> io::Result<bool> {
     files.exists(&dir.join(GROUPS_DIR))
 }
@@ -27,8 +26,8 @@ pub fn log_dir(group_dir: &Path) -> PathBuf {
     group_dir.join("log")
 }
 
-/// The load mark of the log. It is next to the log directory, because the log directory contains only files of the
-/// log.
+/// The path of the log's load mark, a record that identifies the last start of the node. The file is outside the log
+/// directory, because that directory may contain only files of the log.
 pub fn log_load_mark_path(group_dir: &Path) -> PathBuf {
     group_dir.join("log-load")
 }

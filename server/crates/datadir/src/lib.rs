@@ -1,7 +1,7 @@
 //! Identity, lock and layout of a data directory.
 //!
-//! This crate contains what the server and offline tools must agree on. It does not know the contents of the log,
-//! the store or the other parts of the directory.
+//! The server and the offline tools share these definitions. This crate does not know the contents of the log, the
+//! store or the other parts of the directory.
 
 mod identity;
 mod layout;

@@ -1,4 +1,4 @@
-//! The lock of a data directory. Each process that uses the directory holds it.
+//! The lock of a data directory. A process must hold this lock while it uses the directory.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
 //! The load mark of the state store: the record that identifies the last start of the node. The mark has its own
-//! keyspace, so that snapshots neither contain nor replace it.
+//! keyspace. So snapshots do not contain the mark, and installing a snapshot does not replace it.
 
 use std::io;
 

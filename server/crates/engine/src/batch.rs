@@ -13,7 +13,7 @@ pub enum BatchOp {
     Delete { keyspace: KeyspaceName, key: Bytes },
 }
 
-/// Changes that become visible atomically. A later change of the same key wins.
+/// Changes that become visible atomically. If a batch changes a key twice, the later change wins.
 #[derive(Clone, PartialEq, Eq, Default, derive_more::Debug)]
 #[debug("Batch({} ops, {bytes} bytes)", ops.len())]
 pub struct Batch {

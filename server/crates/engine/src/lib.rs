@@ -1,8 +1,8 @@
 //! The storage engine: ordered keyspaces with atomic write batches. It holds the state of a replica.
 //!
-//! Durability is relaxed. `write` makes a batch visible at once, completely or not at all, even if the process is
-//! killed. Only `persist` protects the batch from a power loss. This is sufficient because the Raft log is durable, and
-//! whatever the engine has lost is applied again from the log.
+//! `write` makes a batch visible at once and atomically. The batch survives a killed process, but it survives a power
+//! loss only after `persist`. This is sufficient because the Raft log is durable. If the engine loses batches, the node
+//! applies them again from the log.
 //!
 //! The engine does not know what a key means. It has no notion of Raft or encryption.
 
@@ -36,14 +36,14 @@ pub enum EngineError {
     /// The store is damaged or could not be written. It must not be used any more.
     #[error("the store in {dir} failed: {reason}")]
     Fault { dir: String, reason: String },
-    /// The content of the directory is damaged or not a store. Only after this error may the caller rename the
-    /// directory and build a new store.
+    /// The directory is damaged or does not contain a store. After this error, the caller may rename the directory and
+    /// build a new store. No other error permits that.
     #[error("cannot open the store in {dir}: {reason}")]
     Unopenable { dir: String, reason: String },
     /// The store is already open, possibly in another process.
     #[error("the store in {dir} is open elsewhere")]
     Locked { dir: String },
-    /// A deadline passed while waiting. The store is intact.
+    /// A wait has timed out. The store is intact.
     #[error("the store in {dir} is still waiting for {waits_for}")]
     TimedOut { dir: String, waits_for: String },
     /// The operation was cancelled by its caller. The store is intact.
@@ -56,7 +56,6 @@ pub enum EngineError {
     NoKeyspace { dir: String, keyspace: KeyspaceName },
 }
 
-/// Whether the caller of a long operation has cancelled it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Cancellation {
     NotRequested,
@@ -72,10 +71,10 @@ pub type CancellationCheck<'a> = &'a (dyn Fn() -> Cancellation + Sync);
 
 /// Rewrites stored values without changing their meaning, for example by encrypting them with another key.
 pub trait ValueRewriter: Send + Sync + std::fmt::Debug {
-    /// Returns the new value, or `None` to keep the old one. Writers may be waiting, so it must be fast.
+    /// Returns the new value, or `None` to keep the old one. This method must be fast, because writers may be waiting.
     fn rewrite(&self, keyspace: &str, key: &Bytes, value: &Bytes) -> Option<Bytes>;
-    /// The throttling delay before the next value. This method is called repeatedly until it returns zero, and only
-    /// while no other task waits for the compaction.
+    /// How long to pause before the next value. The engine calls this method repeatedly until it returns zero. The
+    /// engine skips the pause while another task waits for the compaction.
     fn throttle_delay(&self) -> Duration;
 }
 
@@ -94,7 +93,7 @@ pub enum Direction {
     Backward,
 }
 
-/// A range of keys. `start` is below `end` for both directions.
+/// A range of keys. `start` is the lower bound, even for a backward scan.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeyRange {
     pub start: Bound<Bytes>,
@@ -133,7 +132,7 @@ pub trait Engine: Send + Sync + std::fmt::Debug + 'static {
     /// Creates a keyspace unless it exists. When this returns, the keyspace and all earlier writes are
     /// durable.
     fn create_keyspace(&self, keyspace: &KeyspaceName) -> Result<()>;
-    /// Removes a keyspace with its content, if it exists. Open views still see it. When this returns, the
+    /// Removes a keyspace with its content, if it exists. Open views still see the keyspace. When this returns, the
     /// removal and all earlier writes are durable.
     fn drop_keyspace(&self, keyspace: &KeyspaceName) -> Result<()>;
     fn keyspaces(&self) -> Result<Vec<KeyspaceName>>;
@@ -143,7 +142,7 @@ pub trait Engine: Send + Sync + std::fmt::Debug + 'static {
     fn persist(&self) -> Result<()>;
     fn view(&self) -> Result<Arc<dyn View>>;
     /// Removes from the store's files all values that were overwritten or deleted before this call. Other tasks can
-    /// read and write meanwhile. The call waits for open views, so the caller must not hold one.
+    /// read and write meanwhile. The call waits for open views, so the caller must not hold a view.
     fn erase(&self) -> Result<()> {
         self.erase_cancellable(&|| Cancellation::NotRequested)
     }
@@ -154,15 +153,14 @@ pub trait Engine: Send + Sync + std::fmt::Debug + 'static {
     fn reclaim_space(&self, cancellation: CancellationCheck<'_>) -> Result<()> {
         self.erase_cancellable(cancellation)
     }
-    /// Like [`Self::erase_cancellable`], and also rewrites every value that existed before the call. When this
-    /// returns, with or without an error, no value is being rewritten any more, unless the store is about to
-    /// close.
+    /// Like [`Self::erase_cancellable`], but also rewrites every value that existed before the call. When this method
+    /// returns, no value is being rewritten any more, even after an error. After [`Cancellation::StoreClosing`],
+    /// however, the method does not wait for running compactions.
     fn rewrite_values(
         &self,
         cancellation: CancellationCheck<'_>,
         rewriter: SharedValueRewriter,
     ) -> Result<()>;
-    /// The disk space used by the store.
     fn disk_bytes(&self) -> Result<u64>;
 }
 

@@ -1,7 +1,7 @@
-//! An in-memory engine for tests, which distinguishes written and persisted batches.
+//! An in-memory engine for tests. It tracks which batches are persisted.
 //!
-//! After a power loss, a store holds everything that was persisted, plus any number of the later batches, in
-//! order. `crash` returns an engine in any of these states.
+//! After a power loss, a store holds everything that was persisted, and possibly the first few of the later batches.
+//! `crash` simulates such a power loss.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub struct ModelEngine {
 #[debug("{} unpersisted batches", unpersisted.len())]
 struct ModelState {
     persisted: Keyspaces,
-    /// Later batches, oldest first.
+    /// The batches since the last `persist`, oldest first.
     unpersisted: Vec<Batch>,
     current: Keyspaces,
     crashed: bool,
@@ -47,8 +47,8 @@ impl ModelEngine {
         self.state.lock().unpersisted.len()
     }
 
-    /// Returns the engine after a power loss that kept the first `left` batches since the last persist. `self`
-    /// cannot be used any more.
+    /// Simulates a power loss and returns the surviving engine. Of the unpersisted batches, the first `left` survive.
+    /// `self` cannot be used any more.
     pub fn crash(&self, left: usize) -> Self {
         let mut state = self.state.lock();
         let mut persisted = std::mem::take(&mut state.persisted);
@@ -60,8 +60,8 @@ impl ModelEngine {
         Self { state: Mutex::new(ModelState { persisted, current, ..ModelState::default() }) }
     }
 
-    /// Makes the disk fail permanently after this many changes. [`Self::crash`] decides what remains of these
-    /// changes.
+    /// Makes the disk fail permanently after this many changes. The argument of [`Self::crash`] decides which of the
+    /// changes survive.
     pub fn fail_after(&self, changes: u64) {
         self.state.lock().changes_left = Some(changes);
     }
@@ -111,7 +111,7 @@ fn check(keyspaces: &Keyspaces, batch: &Batch) -> Result<()> {
     Ok(())
 }
 
-/// Changes to a keyspace that was dropped later are ignored.
+/// Applies a batch. Ignores changes to keyspaces that no longer exist.
 fn apply(keyspaces: &mut Keyspaces, batch: &Batch) {
     for op in batch.ops().iter().cloned() {
         let (BatchOp::Put { keyspace, .. } | BatchOp::Delete { keyspace, .. }) = &op;

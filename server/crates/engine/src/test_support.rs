@@ -1,4 +1,4 @@
-//! Test engines with a common way to reopen them, for tests that apply to every engine.
+//! A common interface to both engines, so that the same test can run on each of them.
 
 use std::path::Path;
 use std::time::Duration;
@@ -64,7 +64,7 @@ impl TestEngine for TempFjallEngine {
     }
 }
 
-/// Opens a store. If it was open in this process before, its threads may hold the lock a little longer.
+/// Opens a store. Retries while the threads of a previous instance still hold the lock.
 pub fn open_store(dir: &Path, options: FjallOptions) -> FjallEngine {
     let clock = SystemClock::shared();
     let started = clock.now();
@@ -78,7 +78,7 @@ pub fn open_store(dir: &Path, options: FjallOptions) -> FjallEngine {
     }
 }
 
-/// A temporary directory, in memory if there is enough of it, because these tests sync very often.
+/// A temporary directory. It is in memory if enough memory is free, because these tests sync very often.
 pub fn temp_dir() -> tempfile::TempDir {
     const MEMORY: &str = "/dev/shm";
     const MIN_FREE_BYTES: u64 = 1 << 30;
@@ -89,7 +89,7 @@ pub fn temp_dir() -> tempfile::TempDir {
     dir.expect("cannot create a temporary directory")
 }
 
-/// Options with which a few batches already cause flushes and compactions.
+/// Options with limits so small that a few batches cause flushes and compactions.
 pub fn small_options() -> FjallOptions {
     FjallOptions {
         memtable_bytes: 4 * 1024,

@@ -1,8 +1,7 @@
-//! Measures the cost of idle groups: with one database per group, and with one for all.
+//! Measures the cost of idle groups in two layouts: one database per group, and one database for all groups.
 //!
-//! `cargo test --release -p elastickv-engine --test idle_groups -- --nocapture` prints the measurements on
-//! which docs/adr/0003-one-database-per-raft-group.md is based. `ELASTICKV_GROUPS` sets the number of
-//! groups.
+//! `cargo test --release -p elastickv-engine --test idle_groups -- --nocapture` prints the measurements. They are the
+//! basis of docs/adr/0003-one-database-per-raft-group.md. `ELASTICKV_GROUPS` sets the number of groups.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::indexing_slicing, reason = "a measurement")]
 #![allow(clippy::disallowed_methods, reason = "it looks into /proc itself")]
@@ -24,8 +23,8 @@ fn groups() -> usize {
     std::env::var("ELASTICKV_GROUPS").map_or(128, |text| text.parse().unwrap())
 }
 
-/// Each layout runs in its own process, so that the layouts do not affect each other. Both run at the same time,
-/// since they are mostly idle.
+/// Each layout runs in its own process, so that the layouts do not affect each other. The two processes run in
+/// parallel, because they are mostly idle.
 #[test]
 fn idle_groups_use_few_resources() {
     let groups = groups() as f64;
@@ -37,8 +36,7 @@ fn idle_groups_use_few_resources() {
     for ((name, threads), figures) in layouts.into_iter().zip(measured) {
         println!("== {groups} groups, {name}");
         figures.iter().for_each(|(what, figure)| println!("{what:24}{figure:.2}"));
-        // Generous limits that only detect fundamental changes in cost: more than one thread per database, more than 1
-        // MiB per group, or CPU use while the groups are idle.
+        // The limits are generous. They allow about one thread per database, 1 MiB per group, and almost no CPU use.
         assert!(figures["threads"] <= threads + 8.0, "{figures:?}");
         assert!(figures["disk, MiB"] <= groups, "{figures:?}");
         assert!(figures["resident memory, MiB"] <= 64.0 + groups, "{figures:?}");
@@ -114,7 +112,6 @@ fn measure(groups: usize, databases: usize) {
     });
 }
 
-/// Writes a few rows to each keyspace of a group.
 fn fill(engine: &FjallEngine, group: usize) {
     let mut batch = Batch::default();
     for keyspace in keyspaces(group) {

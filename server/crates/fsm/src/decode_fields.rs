@@ -1,20 +1,20 @@
-//! Reading protobuf fields without building structs.
+//! Reads protobuf fields without building structs.
 //!
-//! A generated protobuf decoder builds a whole struct even for an empty message of two bytes. So a decoded
-//! list can take fifty times the memory of its input. Lists are therefore checked before they are decoded:
-//! [`check`] counts the elements and rejects those that are too short to be valid. After that, decoding needs
-//! memory in proportion to the input.
+//! An empty list element takes two bytes, but a generated protobuf decoder builds a whole struct for it. So a decoded
+//! list can take fifty times the memory of its input. Lists are therefore checked before they are decoded: [`check`]
+//! counts the elements and rejects those that are too short to be valid. This check keeps the memory use close to the
+//! size of the input.
 //!
 //! [`FieldReader`] reads the fields of a message in order, and accepts only the canonical encoding.
 
 use bytes::{Buf, Bytes};
 use prost::encoding::{WireType, decode_key, decode_varint, encoded_len_varint};
 
-/// Why a message does not decode.
+/// Why a message cannot be decoded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum DecodeError {
     Malformed(String),
-    /// An unknown field, or a known field in a non-canonical encoding or order.
+    /// The message has an unknown field, or a known field has a non-canonical encoding or order.
     Unknown,
     Invalid(&'static str),
 }
@@ -38,7 +38,7 @@ pub struct FieldLimits {
 }
 
 impl FieldLimits {
-    /// A nested message that occurs at most once, with limits for its own fields.
+    /// Limits for a nested message that occurs at most once. `within` limits the fields of that message.
     pub const fn once(field: u8, within: &'static [FieldLimits]) -> Self {
         Self { field, max_count: 1, too_many: "a field occurs twice", bytes: 0..=usize::MAX, within }
     }
@@ -67,7 +67,7 @@ pub fn check(message: &[u8], parts: &[FieldLimits]) -> Result<(), DecodeError> {
     Ok(())
 }
 
-/// A field number, and the bytes of a length-delimited field.
+/// A field number and, if the field is length-delimited, its bytes.
 type Field<'a> = (u32, Option<&'a [u8]>);
 
 /// The unread rest of a message.
@@ -79,7 +79,7 @@ impl<'a> FieldReader<'a> {
         Self(message)
     }
 
-    /// Reads the next field, whatever its number.
+    /// Reads the next field, regardless of its number.
     pub fn any(&mut self) -> Result<Option<Field<'a>>, DecodeError> {
         if self.0.is_empty() {
             return Ok(None);
@@ -123,8 +123,8 @@ impl<'a> FieldReader<'a> {
         if self.number()? == 1 { Ok(true) } else { Err(DecodeError::Unknown) }
     }
 
-    /// Reads the next field if its number is `field`. An empty value is an error, because it has to be
-    /// omitted.
+    /// Reads the next field if its number is `field`. An empty value is an error, because empty values have
+    /// to be omitted.
     pub fn optional_part(&mut self, field: u8) -> Result<&'a [u8], DecodeError> {
         match self.part(field)? {
             Some([]) => Err(DecodeError::Unknown),

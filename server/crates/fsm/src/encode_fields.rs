@@ -1,4 +1,4 @@
-//! Hand-written encoding of protobuf fields, for the frequent commands. It needs no intermediate structs.
+//! Hand-written encoding of protobuf fields. It avoids intermediate structs for the frequent commands.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
@@ -21,7 +21,7 @@ pub fn put_part(field: u32, bytes: &[u8], out: &mut BytesMut) {
     out.put_slice(bytes);
 }
 
-/// Like [`part_len`], for a field that is omitted if it is empty.
+/// The length of a bytes field that is omitted if it is empty.
 pub fn optional_part_len(bytes: usize) -> usize {
     if bytes == 0 { 0 } else { part_len(bytes) }
 }
@@ -32,13 +32,13 @@ pub fn put_optional_part(field: u32, bytes: &[u8], out: &mut BytesMut) {
     }
 }
 
-/// Appends a list of messages to the encoded fields before it.
+/// Appends a list of messages to the encoded fields in `out`.
 pub fn append_list(mut out: Vec<u8>, field: u8, list: impl Iterator<Item = impl prost::Message>) -> Bytes {
     list.for_each(|element| prost::encoding::message::encode(field.into(), &element, &mut out));
     out.into()
 }
 
-/// Zero is the default value, which is omitted.
+/// The length of a fixed64 field. A field with the value zero is omitted.
 pub fn fixed64_len(value: u64) -> usize {
     if value == 0 { 0 } else { FIXED64_LEN }
 }

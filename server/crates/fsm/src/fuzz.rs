@@ -13,7 +13,7 @@ pub fn payload(data: &[u8]) {
     }
 }
 
-/// Decodes the input as the records of a group. The first byte is the group id. Then keys and values
+/// Decodes the input as the state records of a group. The first byte is the group id. Then keys and values
 /// alternate, each with a length prefix of two bytes. If decoding succeeds, writing and reading the records
 /// again must give the same state.
 pub fn records(data: &[u8]) {

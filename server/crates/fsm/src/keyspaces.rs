@@ -1,14 +1,14 @@
 //! Names of a group's keyspaces.
 //!
-//! Each group has one keyspace for its rows and one for its locks. The names of both contain a *generation*.
-//! Installing a snapshot fills the keyspaces of a new generation and then switches to them atomically. So a
-//! crash before the switch leaves the old keyspaces intact. Internal records are in a separate keyspace,
-//! where they cannot collide with user keys.
+//! Each group has one keyspace for its rows and one for its locks. Both names contain a number, the
+//! *generation*. Installing a snapshot fills the keyspaces of a new generation and then switches to them
+//! atomically. So a crash before the switch leaves the old keyspaces intact. Internal records are in a
+//! separate keyspace, where they cannot collide with user keys.
 
 use elastickv_engine::KeyspaceName;
 use elastickv_types::GroupId;
 
-/// Number of the current row and lock keyspaces. Installing a snapshot increments it.
+/// The number in the names of the row and lock keyspaces. Installing a snapshot increments it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Generation(u64);
 
@@ -55,8 +55,7 @@ impl GroupKeyspaces {
         name(&format!("g{}.locks.{}", self.group, generation.get()))
     }
 
-    /// The generation in the name of a keyspace. Returns `None` unless the keyspace holds rows or locks of
-    /// this group.
+    /// The generation in the name of a row or lock keyspace of this group. Returns `None` for other keyspaces.
     pub fn generation_of(&self, keyspace: &KeyspaceName) -> Option<Generation> {
         let rest = keyspace.as_str().strip_prefix(&format!("g{}.", self.group))?;
         let number = rest.strip_prefix("rows.").or_else(|| rest.strip_prefix("locks."))?;

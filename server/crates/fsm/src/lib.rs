@@ -6,23 +6,22 @@
 //!
 //! Applying an entry has two phases:
 //!
-//! 1. **Planning** ([`plan()`]) decides what the command does. It is a pure function of the group's state,
-//!    the entry and the rows that the command names. It returns a list of [`PlannedAction`]s and a
-//!    [`CommandAnswer`] for the proposer. Both are the same on every replica.
-//! 2. **Performing** ([`ApplyBatch`]) turns the actions into one atomic batch of the storage engine. The
-//!    batch also contains the index of the last applied entry, so after a crash a replica continues exactly
-//!    where the stored state ends. Performing depends on the node, for example on its encryption keys, and
-//!    can fail.
+//! 1. **Planning** ([`plan()`]) decides what the command does. It is a pure function of the group's state, the entry
+//!    and the rows that the command refers to. It returns a list of [`PlannedAction`]s and a [`CommandAnswer`] for the
+//!    proposer. These results are the same on every replica.
+//! 2. **Performing** ([`ApplyBatch`]) turns the actions into one atomic batch of the storage engine. The batch also
+//!    contains the index of the last applied entry. So after a crash, a replica knows which entry to apply next.
+//!    Performing can fail, because it depends on local resources such as encryption keys.
 //!
 //! There are three kinds of negative results:
 //!
-//! - A *rejection* is a normal result. The command is not allowed in the current state, for example because a
-//!   key has changed after a transaction read it. The entry counts as applied.
-//! - An entry *in the wrong form* also counts as applied and has no effect. An example is a cleartext entry
-//!   in a group that already encrypts its log. The proposer proposes the command again in the right form.
-//! - A *fault* means that this node can not continue, for example because its store is damaged. The node
-//!   stops before it advances the applied index, since skipping the entry would make it diverge from the
-//!   other replicas.
+//! - A *rejection* is a normal result. The command is not allowed in the current state, for example because a key has
+//!   changed after a transaction read it. The applied index advances.
+//! - An entry *in the wrong form* is not encrypted as required. An example is a plaintext entry in a group that already
+//!   encrypts its log. The command has no effect, but the applied index advances. The proposer proposes the command
+//!   again in the right form.
+//! - A *fault* means that this node cannot continue, for example because its store is damaged. The node stops before it
+//!   advances the applied index. If the node skipped the entry, it would diverge from the other replicas.
 //!
 //! Modules: `command` defines the commands, and `codec` encodes them. `plan` decides what a command does.
 //! `state` holds the deterministic state. `perform` writes the state to the storage engine, and `snapshot`

@@ -14,8 +14,8 @@
 //! end         rows u64 ‖ sections u64 (including the end section)
 //! ```
 //!
-//! Rows have the same form as in the store. If a reader finds bytes that do not match this format, it fails
-//! and reports the position.
+//! Rows have the same form as in the store. If a file does not match this format, the reader fails and
+//! reports the position.
 
 mod read;
 mod write;
@@ -45,11 +45,11 @@ pub(crate) const TAG_LOCKS: u8 = 0x05;
 pub(crate) const TAG_END: u8 = 0xff;
 /// Size of a section's tag, length and checksum.
 pub(crate) const FRAME_BYTES: u64 = 1 + 8 + 4;
-/// Size of the outcome of a transaction: its kind, a commit timestamp and an index.
+/// The size of a transaction outcome: its kind, a commit timestamp and an index.
 pub(crate) const OUTCOME_BYTES: usize = 17;
 /// A section of requests, transactions, locks or rows ends when it reaches this size.
 pub(crate) const SECTION_BYTES: usize = 1 << 20;
-/// Maximum length of a section: the largest key and value with their lengths.
+/// The maximum length of a section. It is large enough for the largest row.
 pub(crate) const MAX_SECTION_LEN: u64 = 32 << 20;
 
 #[derive(Debug, thiserror::Error)]
@@ -70,8 +70,7 @@ pub struct SnapshotHead {
     pub group: GroupId,
     pub applied: AppliedState,
     pub membership: MembershipRecord,
-    /// The minimum version of the key table that is needed to decrypt the rows. The node that built the
-    /// snapshot had this version.
+    /// The minimum version of the key table that is needed to decrypt the rows.
     pub keyring_version: Option<LogIndex>,
 }
 
@@ -94,7 +93,7 @@ mod wire {
     pub struct Head {
         #[prost(uint64, tag = "1")]
         pub group_id: u64,
-        /// Index of the last change of the key table; zero if there is none.
+        /// The log index of the last change to the key table, or zero if the table has never changed.
         #[prost(uint64, tag = "2")]
         pub keyring_version: u64,
         #[prost(uint64, optional, tag = "3")]
@@ -166,8 +165,7 @@ impl SnapshotHead {
         .encode_to_vec()
     }
 
-    /// The generation is not part of a snapshot. The replica that installs the snapshot chooses the
-    /// generation.
+    /// Decodes the state section. A snapshot has no generation number. The receiving replica chooses that number.
     fn decode(raw: &Bytes) -> Result<Self, String> {
         // There can be very many records, so they are decoded one at a time.
         let (fields, records) = decode_fields::split_list(raw, wire::RECORDS).map_err(decode_error)?;
@@ -188,7 +186,7 @@ impl SnapshotHead {
         state.membership = membership;
         let last = join(head.last_term, head.last_index);
         let admitted = crate::perform::admitted_from_wire(&head.admitted).ok_or("it contains node id 0")?;
-        // Copied, because a slice would keep the whole section in memory.
+        // Copy the bytes, because a slice would keep the whole section in memory.
         let body = Bytes::copy_from_slice(&head.membership);
         Ok(Self {
             group,

@@ -1,13 +1,14 @@
-//! Model checking of the cutover from a cleartext log to an encrypted one, and of a key rotation.
+//! Model checking of two procedures: the *cutover* from a plaintext log to an encrypted log, and a key rotation.
 //!
-//! The model assumes the guarantees of Raft. There is one log. A new leader has all committed entries, and
-//! any prefix of the uncommitted entries of its predecessor. Everything else is the real implementation:
-//! [`plan`] checks and plans the entries. A leader bases its proposals on the state that it has applied,
-//! which may be outdated. The checker explores all interleavings of a few writes, a leader change and the
-//! steps of the key lifecycle. These steps are the cutover, a rotation, closing the old key, raising the key
-//! floor and retiring the key.
+//! The model assumes the guarantees of Raft, so there is only one log. A new leader has all committed entries. It may
+//! also keep some of the previous leader's uncommitted entries, as a prefix of any length. The real [`plan`] function
+//! checks and plans the entries. A leader bases its proposals on its applied state, which may be outdated.
 //!
-//! The other tests disable one rule each and check that the model finds the resulting error.
+//! The checker explores all interleavings of a few writes, a leader change and the steps of the key lifecycle. These
+//! steps enable encryption and rotate the key. Then they close the old key, add it to the *key floor* (the set of
+//! rejected keys) and retire it.
+//!
+//! Each of the other tests disables one rule and checks that the model finds the resulting error.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::print_stdout, reason = "a test")]
 
@@ -40,7 +41,7 @@ enum ModelForm {
     Under(u32),
 }
 
-/// The steps that the driver of the key lifecycle proposes, in this order.
+/// The steps of the key lifecycle, in the order in which the leader proposes them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum DriverStep {
     Begin(OperationKind),
@@ -57,7 +58,7 @@ enum DriverStep {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Entry {
     Blank,
-    /// `forced` entries ignore the rules for proposers.
+    /// A user write. If `forced` is set, the proposer has ignored the rules for encrypting entries.
     Write {
         write: usize,
         ts: u64,
@@ -72,7 +73,7 @@ enum Progress {
     Waiting,
     InFlight,
     Acknowledged,
-    /// The leader changed before it sent an answer.
+    /// The leader changed before the client got an answer.
     Unknown,
 }
 
@@ -81,10 +82,10 @@ struct ClusterState {
     log: Vec<Entry>,
     /// Uncommitted entries of the leader.
     tail: Vec<Entry>,
-    /// Index of the leader's first own entry, and its applied index.
+    /// The index of the first entry that the current leader has appended.
     first: usize,
     applied: usize,
-    /// The lowest applied index of all members. The next leader may have applied only this much.
+    /// The lowest applied index of all members. The applied index of the next leader can be this low.
     slowest_applied: usize,
     writes: [Progress; WRITES],
     changes: u8,
@@ -111,10 +112,10 @@ enum ModelAction {
 struct Rules {
     /// A leader proposes nothing before it has applied an entry of its own term.
     readiness: bool,
-    /// After a leader has proposed the marker, it proposes no cleartext entries, even if the marker is never
-    /// committed.
+    /// After a leader has proposed the cutover marker, it encrypts its later entries. It does not wait until
+    /// the marker is committed.
     marker: bool,
-    /// A key is retired only after entries encrypted with it are rejected.
+    /// A key is retired only after it was added to the key floor.
     floor: bool,
 }
 
@@ -174,7 +175,6 @@ fn key_state(state: &GroupState, raw: u32) -> Option<KeyState> {
     state.control.as_ref()?.keys.get(key(raw)).map(|row| row.state)
 }
 
-/// The next step of the driver in this state.
 fn next_step(state: &GroupState, rules: Rules) -> Option<DriverStep> {
     let control = state.control.as_ref()?;
     let running = control.running.as_ref().map(|running| running.kind);
@@ -205,7 +205,7 @@ fn write_command(write: usize, ts: u64) -> Command {
     Command::WriteBatch(WriteBatch { bounds: TimestampBounds::default(), writes: Writes::of(&[write]) })
 }
 
-/// The state after a log, and how many times each write took effect.
+/// The result of applying a log. `effects` counts how many times each write took effect.
 #[derive(Clone, Debug)]
 struct Outcome {
     state: GroupState,
@@ -285,7 +285,7 @@ impl Cluster {
         outcome(&cluster.log[..cluster.applied], self.0)
     }
 
-    /// The form in which the leader proposes the command.
+    /// Decides whether the leader encrypts the command, and with which key.
     fn form(&self, cluster: &ClusterState, command: &Command) -> ModelForm {
         let state = &self.leader_outcome(cluster).state;
         let own_marker = |entry: &Entry| matches!(entry, Entry::Step(DriverStep::Marker, _));
@@ -302,13 +302,13 @@ impl Cluster {
         let step = next_step(state, self.0)?;
         let pending = unapplied_own_entries(cluster)
             .any(|entry| matches!(entry, Entry::Step(found, _) if found == step));
-        // The check before retiring: every member has applied the last entry encrypted with the key.
+        // Before the old key is retired, every member must have applied all entries that use this key.
         let blocked = step == DriverStep::Retire && cluster.slowest_applied <= last_entry_with_old_key(state);
         (!pending && !blocked).then_some(step)
     }
 }
 
-/// Entries that the leader has proposed itself and not applied yet.
+/// The entries that the leader has proposed but has not applied yet.
 fn unapplied_own_entries(cluster: &ClusterState) -> impl Iterator<Item = Entry> {
     let log = cluster.log.iter().skip(cluster.applied.max(cluster.first));
     let tail = cluster.tail.iter().skip(cluster.first.saturating_sub(cluster.log.len()));
@@ -361,7 +361,7 @@ impl Model for Cluster {
     fn actions(&self, cluster: &ClusterState, actions: &mut Vec<ModelAction>) {
         let waiting = (0..WRITES).filter(|write| cluster.writes[*write] == Progress::Waiting);
         if !self.0.readiness || cluster.applied > cluster.first {
-            // The writes are symmetric, so it is sufficient to propose the first waiting write.
+            // The writes are interchangeable, so the model proposes only the first waiting write.
             let next = waiting.min().filter(|_| cluster.tail.len() < 3);
             if let Some(write) = next {
                 actions.push(ModelAction::Propose(write));

@@ -1,8 +1,8 @@
-//! Random commands on two replicas, checked against invariants.
+//! Applies random commands to two replicas and checks invariants.
 //!
-//! At random times, one replica either restarts or installs a snapshot of the other replica. In a restart, it
-//! loses unpersisted writes and replays the log. The two replicas have to stay equal. If one part of the
-//! state is hidden from planning, the test has to find a violated invariant with the same seeds.
+//! At random times, one replica restarts, crashes or installs a snapshot of the other replica. After a crash, it
+//! replays the lost entries from the log. The two replicas have to stay equal. Another test hides one part of the state
+//! from the planner and checks that an invariant then fails.
 
 mod support;
 

@@ -1,5 +1,5 @@
-//! Errors of wrapping keys. No variant contains key bytes. Variants also omit the text that was found in
-//! place of a key or a name, because that text may be a misplaced secret.
+//! Errors of wrapping keys. They never contain key bytes. They also never quote invalid input, because an operator may
+//! have entered a secret by mistake.
 
 use std::io;
 use std::path::PathBuf;
@@ -22,8 +22,7 @@ pub enum KekError {
     Io { doing: &'static str, path: PathBuf, kind: io::ErrorKind, text: String },
     #[error("the environment variable {name} is not a valid KEK: {reason}")]
     Environment { name: String, reason: InvalidKeyText },
-    /// The key was wrapped by another wrapping key or for another purpose, or the unwrapped key is not the
-    /// expected key.
+    /// The data key was wrapped with another KEK or for another purpose. This error also reports a wrong unwrapped key.
     #[error("this KEK cannot unwrap {purpose} key {key}")]
     Mismatch { key: KeyId, purpose: Purpose },
     /// The provider did not answer in time. The key may be fine.
@@ -90,7 +89,8 @@ pub enum InvalidKeyText {
 
 impl KekError {
     /// Chooses the error to report if both the current KEK (`self`) and the previous KEK have failed. A temporary error
-    /// comes first, because a retry may succeed. A mismatch comes last, because a failing KEK may be the right one.
+    /// has the highest priority, because a retry may succeed. A mismatch has the lowest priority, because it only shows
+    /// that one of the two KEKs is not the correct KEK.
     pub fn or_previous(self, previous: Self) -> Self {
         let rank = |error: &Self| (error.is_transient(), !matches!(error, Self::Mismatch { .. }));
         if rank(&previous) > rank(&self) { previous } else { self }

@@ -1,9 +1,9 @@
 //! A wrapping key in a file: 32 bytes, readable by one user only.
 //!
-//! The path is not trusted. The file is opened without blocking and checked through its file descriptor, so the file
-//! cannot be replaced between the check and the read. Symbolic links are followed, because orchestrators mount secrets
-//! through them. The checks apply to the target of the link. At most 33 bytes are read, which is enough to detect a
-//! file that is too long.
+//! The path is not trusted. The file is opened without blocking. All checks use the open file descriptor, so an
+//! attacker cannot replace the file between the check and the read. Symbolic links are followed, because orchestrators
+//! mount secrets through them. The checks apply to the target of the link. At most 33 bytes are read, which is enough
+//! to detect a file that is too long.
 
 use std::path::Path;
 
@@ -17,10 +17,10 @@ use crate::local::{LocalKek, is_all_zero};
 use crate::{KekError, Result};
 
 const GROUP_AND_OTHERS: u32 = 0o077;
-/// systemd lets one user read a credential through an access list, which appears in the file's mode as this group
-/// permission.
+/// The group read bit. systemd gives a user access to a credential file through an access control list (ACL). The ACL
+/// sets this bit in the mode of the file.
 const ACL_GROUP_READ: u32 = 0o040;
-/// The variable with systemd's credentials directory. Only the unit's user can enter this directory.
+/// The environment variable that names systemd's credentials directory. The directory is private to the service's user.
 const CREDENTIALS_VARIABLE: &str = "CREDENTIALS_DIRECTORY";
 const ROOT: u32 = 0;
 
@@ -54,7 +54,7 @@ fn is_credential(path: &Path) -> bool {
     dir.is_some_and(|dir| path.parent() == Some(Path::new(&dir)))
 }
 
-/// Checks everything that is known before reading the file.
+/// Checks the type, owner, mode and length of the file.
 pub(crate) fn check_metadata(
     metadata: FileMetadata,
     user: u32,
@@ -80,7 +80,7 @@ pub(crate) fn check_metadata(
     }
 }
 
-/// Creates a new key in a file that must not exist.
+/// Writes a new key to a new file. Fails if the file already exists.
 pub fn generate(path: &Path, random: &dyn Random) -> Result<()> {
     let mut key = Zeroizing::new([0; WrappingKey::BYTES]);
     random.fill(key.as_mut_slice());

@@ -1,8 +1,8 @@
-//! Fuzz targets: parsing arbitrary text as the location of a key, or as a key, must never panic.
+//! Fuzz targets: the parsers for KEK URIs and for keys must never panic, whatever the input.
 
 use crate::{KekUri, environment};
 
-/// Parses `data` as a location. A valid one must round-trip.
+/// Parses `data` as a KEK URI. A valid URI must round-trip.
 pub fn uri(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     match text.parse::<KekUri>() {
@@ -21,7 +21,7 @@ pub fn key_text(data: &[u8]) {
     }
 }
 
-/// Whether a message repeats a part of the input that is too long to be a coincidence.
+/// Whether a message quotes the input. Short matches are ignored, because they can occur by chance.
 fn leaks(text: &str, message: &str) -> bool {
     const MIN_LEAK_BYTES: usize = 12;
     let substrings =

@@ -4,8 +4,9 @@
 //! wrapped   format 1 ‖ service u8 ‖ DEK, wrapped by a one-time key 60 ‖ one-time key, encrypted by the KMS
 //! ```
 //!
-//! The KMS encrypts a random one-time key, and that key wraps the DEK like a KEK in a file. So every service binds the
-//! DEK to its cluster, id and purpose in the same way, and a wrong response can never result in a wrong DEK.
+//! The KMS does not encrypt the data key (DEK) directly. It encrypts a random one-time key, and the one-time key wraps
+//! the DEK. The wrapping authenticates the cluster, id and purpose of the DEK, in the same way for every service. So if
+//! the KMS returns a wrong one-time key, unwrapping fails and never produces a wrong DEK.
 
 mod aws;
 mod azure;
@@ -38,24 +39,24 @@ pub use self::uri::{KmsService, KmsUri};
 use crate::{KekError, KekProvider, Result, WrappedDataKey};
 
 const FORMAT: u8 = 1;
-/// After this time, credentials and CA files are read again. Calls are rare, so tokens are never renewed.
+/// After this time, the client is replaced. The new client reads the credentials and CA files again, and logs in.
 const CLIENT_LIFETIME: Duration = Duration::from_secs(60);
-/// A call continues for this long, even if its caller has given up. The next call can then use its credentials.
+/// The time limit of a call. The call continues even if its caller gives up, so the next call can reuse the login.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
-/// The description is optional, so it must not use up the time limit of a command.
+/// The time limit of `describe`. It is short, because a command should not wait long for optional information.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(4);
-/// The longest delays before the retries of a throttled call. The actual delays are random.
+/// The maximum delay before each retry of a throttled call. The actual delay is random.
 const BACKOFF_MS: [u64; 4] = [50, 100, 200, 400];
 
 type Plaintext = Zeroizing<Vec<u8>>;
 
-/// The text that a KMS needs to decrypt, and the permanent id of the key that it has used.
+/// A ciphertext from the KMS, and the permanent id of the KMS key that produced the ciphertext.
 struct Encrypted {
     ciphertext: String,
     key_id: String,
 }
 
-/// What a KMS reports about the caller and the key. An error is the reason why a value is unknown.
+/// What a KMS reports about the caller and the key. `Err` contains the reason why a value is unknown.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KmsDescription {
     pub identity: Result<String, String>,
@@ -86,7 +87,7 @@ trait KmsClient: Send + Sync {
         context: WrapContext,
     ) -> BoxFuture<'a, KmsResult<Plaintext>>;
 
-    /// Best effort: the minimal policy of a node may not allow the calls. The texts must not contain secrets.
+    /// Describes the caller and the key, if the node's permissions allow it. The texts must not contain secrets.
     fn describe(&self) -> BoxFuture<'_, KmsDescription>;
 }
 
@@ -146,7 +147,7 @@ impl KmsKek {
                 error.problem,
                 KmsProblem::CredentialsRejected | KmsProblem::WrongAccount | KmsProblem::PermissionDenied
             ) {
-                // The credentials may have been replaced.
+                // Drop the client, so that the next call reads the credentials again. They may have been replaced.
                 *self.cached.lock() = None;
             }
             let delay_ms = backoff.next().filter(|_| error.problem == KmsProblem::Throttled).ok_or(error)?;
@@ -175,7 +176,7 @@ impl KmsKek {
         let mut secret = Zeroizing::new(vec![0; WrappingKey::BYTES]);
         self.random.fill(&mut secret);
         let Encrypted { ciphertext, key_id } = self.encrypt(&secret, context).await?;
-        // Never store a key that cannot be unwrapped, for example because the permission to decrypt is missing.
+        // Check that decryption works before the key is stored. The node may have permission only to encrypt.
         let not_reversible = || KmsProblem::BadResponse.because("it cannot decrypt its own ciphertext");
         match self.decrypt(&ciphertext, context).await {
             Ok(decrypted) if decrypted == secret => {}
@@ -191,7 +192,7 @@ impl KmsKek {
 
     async fn unwrap_key(&self, context: WrapContext, wrapped: &WrappedKey) -> KmsResult<KeyMaterial> {
         let foreign = || KmsProblem::ForeignCiphertext.because("it does not match the wrapped key");
-        // A key of another provider needs no call, so that provider works even while this one is down.
+        // If another provider wrapped this key, fail without calling the KMS. An outage here must not block that key.
         let (dek, ciphertext) = self.split(wrapped).ok_or_else(foreign)?;
         let secret = self.decrypt(ciphertext, context).await?;
         one_time_key(&secret)?.unwrap(context, &dek).map_err(|_| foreign())
@@ -224,7 +225,7 @@ fn one_time_key(secret: &[u8]) -> KmsResult<WrappingKey> {
 }
 
 impl KekProvider for KmsKek {
-    /// The KMS is not called, so the label has the name from the URI. A wrapped key has the permanent id instead.
+    /// Returns the key name from the URI, without calling the KMS. `wrap` uses the permanent key id instead.
     fn label(&self) -> KekLabel {
         let (provider, key) = (self.uri.service().scheme().to_owned(), self.uri.key().to_owned());
         KekLabel { provider, key, version: self.uri.fingerprint() }
@@ -265,7 +266,7 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// A credential in the variable `NAME`, or in the file that `NAME_FILE` names. The file takes precedence.
+/// Reads a credential. If the variable `NAME_FILE` is set, reads that file. Otherwise reads the variable `NAME`.
 fn credential(name: &str) -> KmsResult<Option<String>> {
     match variable(&format!("{name}_FILE")) {
         Some(path) => read_credential(&path).map(Some),

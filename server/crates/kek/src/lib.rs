@@ -1,11 +1,11 @@
 //! Key encryption keys (KEKs), which wrap data keys.
 //!
-//! A [`KekUri`] names the location of a key, and [`Kek::open`] loads it. A [`Kek`] wraps and unwraps data keys, with a
-//! deadline for each call, and verifies that an unwrapped key is the requested one. A [`KekProvider`] holds the KEK,
-//! which comes from a [`file`] or an [`environment`] variable, or stays in a [`kms`].
+//! A [`KekUri`] names the location of a KEK, and [`Kek::open`] loads the KEK. A [`Kek`] wraps and unwraps data keys,
+//! with a deadline for each call. It also verifies each unwrapped key. A [`KekProvider`] holds the KEK itself. The KEK
+//! comes from a [`file`] or an [`environment`] variable, or it stays in a [`kms`].
 //!
-//! Providers may be slow or unavailable, so code that must not wait does not call this crate. This crate
-//! knows nothing of clusters, logs or stores.
+//! Providers may be slow or unavailable. Do not call this crate from latency-critical code. This crate knows nothing
+//! about clusters, logs or stores.
 
 pub mod environment;
 mod error;

@@ -14,7 +14,7 @@ pub(crate) struct LocalKek {
 }
 
 impl LocalKek {
-    /// The key's version is its fingerprint, which distinguishes the key from other keys at the same location.
+    /// The version in the label is the key's fingerprint. So the label changes if the key is replaced.
     pub(crate) fn new(key: WrappingKey, provider: &str, name: &str, random: SharedRandom) -> Self {
         let version = hex::encode(key.fingerprint());
         let label = KekLabel { provider: provider.to_owned(), key: name.to_owned(), version };

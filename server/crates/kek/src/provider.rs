@@ -16,8 +16,8 @@ pub struct WrappedDataKey {
     pub by: KekLabel,
 }
 
-/// Holds a wrapping key and uses it on request. Calls may be cancelled at any point. Repeating a cancelled
-/// call is safe, whether it had completed or not.
+/// Holds a wrapping key and uses it on request. A call may be cancelled at any point. It is always safe to repeat a
+/// cancelled call.
 pub trait KekProvider: Send + Sync + 'static {
     /// The current wrapping key.
     fn label(&self) -> KekLabel;
@@ -32,7 +32,7 @@ pub trait KekProvider: Send + Sync + 'static {
         wrapped: &'a WrappedKey,
     ) -> BoxFuture<'a, Result<KeyMaterial>>;
 
-    /// The identity of this process and the state of the key. `None` if the key is not in a KMS.
+    /// Returns the identity that this process has in the KMS, and the state of the key. `None` if there is no KMS.
     fn describe(&self) -> BoxFuture<'_, Option<KmsDescription>> {
         Box::pin(async { None })
     }
@@ -76,7 +76,7 @@ impl Kek {
             .map_err(|_| timed_out(&*self.provider))?
     }
 
-    /// Unwraps a key, and verifies that it has the expected commitment.
+    /// Unwraps a key, and checks it against `commitment`, a hash that identifies the key.
     pub async fn unwrap(
         &self,
         context: WrapContext,
@@ -91,7 +91,7 @@ impl Kek {
         }
     }
 
-    /// Unwraps a key whose commitment is not known yet. Only its id and purpose are verified.
+    /// Unwraps a key whose hash is not known yet. Only the id and the purpose of the key are verified.
     pub async fn unwrap_without_commitment(
         &self,
         context: WrapContext,

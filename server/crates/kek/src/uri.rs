@@ -9,7 +9,7 @@ use crate::error::InvalidKekUri;
 use crate::kms::{KmsService, KmsUri};
 use crate::{KekError, Result};
 
-/// Shorter than any encoding of a key, so that a key is never mistaken for a variable name.
+/// The maximum length of a variable name. An encoded key is always longer, so it is never accepted as a name.
 const MAX_NAME_BYTES: usize = 40;
 
 #[derive(Clone, PartialEq, Eq, derive_more::Display)]
@@ -41,8 +41,7 @@ impl FromStr for KekUri {
     }
 }
 
-/// Accepts an absolute path, with or without an empty host. Refuses anything that could be a query or a
-/// fragment.
+/// Accepts `/path` and `///path`. Refuses anything that could be a query or a fragment.
 fn path(rest: &str) -> Option<PathBuf> {
     let path = rest.strip_prefix("//").unwrap_or(rest);
     let plain = !path.contains(['?', '#', '\0']) && !path.starts_with("//");

@@ -1,9 +1,9 @@
-//! Local epochs: each start of a node takes a new epoch for each key. This module provides the proof that an epoch
-//! is durable.
+//! Local epochs. An epoch is a number that a node increases each time it starts, separately for each key. The epoch is
+//! part of every nonce.
 //!
-//! An epoch only increases, and is durable before it is used for encryption. The type system enforces the
-//! durability: a nonce source requires a [`RecordedEpoch`]. That value comes only from a
-//! [`DurableSidecar`](crate::DurableSidecar), which is a sidecar that is known to be on disk.
+//! An epoch never decreases, and it must be on disk before it is used for encryption. The types enforce this. A nonce
+//! source requires a [`RecordedEpoch`], and only a [`DurableSidecar`](crate::DurableSidecar) can provide one. A
+//! `DurableSidecar` is a sidecar that is known to be on disk.
 
 use elastickv_crypto::{Dek, NonceSalt, NonceSource, Usage};
 use elastickv_sys::random::Random;
@@ -21,8 +21,8 @@ pub enum ExhaustedEpochPolicy {
     Accept,
 }
 
-/// The durable epoch of the running process for one key. The value cannot be copied, because two nonce sources in
-/// the same epoch would differ only in their salts. Code outside of this module cannot create the value:
+/// An epoch that is already on disk, so this process may encrypt with it. The value cannot be copied, so each epoch
+/// gets only one nonce source. Code outside of this module cannot create the value:
 ///
 /// ```compile_fail,E0451
 /// use elastickv_types::{KeyId, LocalEpoch};
@@ -38,7 +38,7 @@ pub struct RecordedEpoch {
 }
 
 impl RecordedEpoch {
-    /// The epoch of a durable sidecar entry, if the running process may use that epoch for encryption.
+    /// Returns `None` if this process must not use the epoch. `load` is the random token that identifies this process.
     pub(crate) fn of(
         key: KeyId,
         (epoch, token): (LocalEpoch, LoadToken),
@@ -70,9 +70,9 @@ impl RecordedEpoch {
     }
 }
 
-/// The first epoch and token for a key that was added while this process runs. Skips the epochs that earlier
-/// processes of this node have registered. If a sidecar was lost, also skips the epochs that may have been used
-/// before the loss.
+/// Chooses the first epoch and token for a key that is added while this process runs. The epoch must be higher than any
+/// epoch that an earlier process has registered. It must also be higher than `lost`, the highest epoch that a lost
+/// sidecar may have contained.
 pub(crate) fn first_epoch(
     registered: Option<RegisteredEpoch>,
     lost: Option<LocalEpoch>,
@@ -91,7 +91,7 @@ pub(crate) fn first_epoch(
     }
 }
 
-/// The registration of a node as a writer of one key. The node must be registered before it encrypts.
+/// An entry for the cluster's writer registry. A node must register its epoch for a key before it encrypts with it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct WriterRegistration {
     pub key: KeyId,

@@ -27,7 +27,7 @@ pub enum KeyringError {
     /// The new content is invalid; nothing was written.
     #[error("{path} would become invalid: {problem}", path = path.display())]
     Unwritable { path: PathBuf, problem: SidecarFormatError },
-    /// An earlier write failed, so the content on disk is unknown until the next start.
+    /// An earlier write failed. The content on disk is unknown until the node restarts.
     #[error("{path} is read-only after an earlier failure: {first}", path = path.display())]
     ReadOnlyAfterFailure { path: PathBuf, first: Box<KeyringError> },
     #[error("cannot read or write the load mark of the {part}: {text}")]
@@ -35,8 +35,7 @@ pub enum KeyringError {
     /// Some parts of the data directory were restored from an old copy.
     #[error("parts of the data directory were restored from an old copy: {parts}")]
     PartsRolledBack { parts: MismatchedParts },
-    /// The whole data directory was restored from an old copy: the cluster has registered a later start of this
-    /// node.
+    /// The whole data directory was restored from an old copy. The cluster knows a newer epoch than the directory.
     #[error(
         "the whole data directory was restored from an old copy: epoch {registered} is registered under key \
          {key}, but the directory contains {held}"
@@ -56,7 +55,7 @@ pub enum KeyringError {
     CutoverConflict { group: GroupId, recorded: LogIndex, asked: LogIndex },
     #[error("there is no active {purpose} key to record")]
     NoActiveKey { purpose: Purpose },
-    /// A cutover can only be recorded after the first key table was recorded.
+    /// The sidecar has no keys yet, so it cannot record the index at which encryption begins (the cutover).
     #[error("the keys of this node are not recorded yet")]
     NotRecorded,
     /// The unwrapped key is not the expected one.
@@ -80,8 +79,8 @@ pub enum KeyLookupError {
     OtherPurpose { key: KeyId, asked: Purpose, found: Purpose },
     #[error("{purpose} key {key} is retired")]
     Retired { key: KeyId, purpose: Purpose },
-    /// No key of this purpose can encrypt. To encrypt, a key must be unwrapped and either active or retiring, and
-    /// this node must be registered as its writer.
+    /// This node cannot encrypt with any key of this purpose. A usable key is unwrapped, and its state is active or
+    /// retiring. This node must also be registered as a writer of the key.
     #[error("no {purpose} key is available for encryption yet")]
     NoSealKey { purpose: Purpose },
 }
@@ -131,8 +130,7 @@ pub enum Remedy {
     OtherFilesystem,
     /// Remove the member, empty its data directory, and let the node join under a new name.
     Rejoin,
-    /// Rotate the key. Until then, the node starts only if the operator accepts that nonces differ only by
-    /// their salt.
+    /// Rotate the key. To start the node before that, the operator must allow the node to reuse its last epoch.
     Rotate,
     /// Provide the KEK that wrapped the key.
     OtherKek,
@@ -149,7 +147,7 @@ impl KeyringError {
             Self::Version { .. } => Remedy::OtherBuild,
             Self::Foreign { .. } => Remedy::OwnDirectory,
             Self::UnsupportedFilesystem { .. } => Remedy::OtherFilesystem,
-            // Store and log agree, so only the sidecar does not match.
+            // The store and the log match each other, so rebuilding the sidecar is enough.
             Self::PartsRolledBack { parts: MismatchedParts::Sidecar } => Remedy::Resync,
             Self::PartsRolledBack { .. } | Self::DataDirRolledBack { .. } => Remedy::Rejoin,
             Self::LocalEpochExhausted { .. } => Remedy::Rotate,

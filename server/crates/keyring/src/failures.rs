@@ -1,7 +1,6 @@
 //! Counts decryption failures by cause, for metrics.
 //!
-//! A key that is not available yet does not count as a failure. All other failures indicate a problem,
-//! because they never occur in normal operation.
+//! Waiting for a key to be unwrapped is normal and is not counted. Every counted failure indicates a real problem.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -3,7 +3,7 @@
 use crate::load_mark::LoadRecord;
 use crate::sidecar::{ParsedSidecar, decode, encode};
 
-/// Parses `data` as a sidecar. A valid one must round-trip.
+/// Parses `data` as a sidecar. A valid sidecar must round-trip.
 pub fn sidecar(data: &[u8]) {
     let Ok(ParsedSidecar::Known(sidecar)) = decode(data) else { return };
     let Ok(written) = encode(&sidecar) else { panic!("a parsed sidecar cannot be written") };
@@ -13,7 +13,7 @@ pub fn sidecar(data: &[u8]) {
     }
 }
 
-/// Parses `data` as a load mark. A valid one must re-encode to the same bytes.
+/// Parses `data` as a load mark. Encoding a valid mark again must produce the same bytes.
 pub fn load_mark(data: &[u8]) {
     if let Ok(record) = LoadRecord::decode(data) {
         assert_eq!(record.encode(), data, "a load mark has two encodings");

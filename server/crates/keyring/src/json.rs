@@ -5,8 +5,8 @@
 //! therefore name the exact place (`keys.7.local_epoch`), and unknown fields are detected.
 //!
 //! Only the current object is parsed into a map. The values of its fields remain unparsed slices of the text. This
-//! matters for hostile input. An object with one field takes five bytes of text, but a map for that object would
-//! take a hundred times as much memory.
+//! limits the memory that hostile input can use. Parsing all nested objects at once would be dangerous: five bytes of
+//! text can need 500 bytes of memory.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,7 +16,7 @@ use serde_json::value::RawValue;
 
 use crate::error::SidecarFormatError;
 
-/// More than the number of keys a sidecar may have, but small enough to limit memory use.
+/// The maximum number of fields in an object. It limits memory use, and is higher than `MAX_KEYS`.
 const MAX_FIELDS: usize = 8192;
 /// The length to which unknown field names are truncated in errors. Valid names are shorter.
 const MAX_NAME_BYTES: usize = 64;
@@ -52,7 +52,7 @@ fn truncated(name: &str) -> &str {
     name.get(..name.floor_char_boundary(MAX_NAME_BYTES)).unwrap_or(name)
 }
 
-/// The remaining fields of an object.
+/// The fields of an object that have not been read yet.
 pub(crate) struct JsonFields<'a> {
     path: String,
     fields: RawFields<'a>,
@@ -127,7 +127,7 @@ impl<'a> JsonFields<'a> {
         self.read(name, "is neither a string nor null")
     }
 
-    /// A text that encodes another value. Only the canonical form is valid.
+    /// Reads a string field and converts it with `parse`, which must accept only the canonical form.
     pub fn parsed<T>(
         &mut self,
         name: &str,
@@ -146,7 +146,7 @@ impl<'a> JsonFields<'a> {
         if self.fields.contains_key(name) { self.object(name).map(Some) } else { Ok(None) }
     }
 
-    /// Fails if a field was not read. Such a field is unknown to the format.
+    /// Fails if the object has a field that was not read, because that field is not part of the format.
     pub fn finish(self) -> Result<(), SidecarFormatError> {
         match self.fields.keys().next() {
             None => Ok(()),

@@ -3,9 +3,9 @@
 //! A change of keys has two steps:
 //!
 //! ```text
-//! record   the sidecar is on disk        → an `UnpublishedKeyTable`; readers do not see it yet
-//!          (the caller makes its own state durable)
-//! publish  the change is consumed        → readers see a new keyring
+//! record   writes the sidecar to disk, and returns an `UnpublishedKeyTable`; readers do not see it yet
+//!          (then the caller makes its own state durable)
+//! publish  takes the `UnpublishedKeyTable`, and shows a new keyring to readers
 //! ```
 //!
 //! Readers load the current keyring without a lock. All changes are serialized by one lock, which is held
@@ -47,19 +47,19 @@ pub struct Keystore {
 
 #[derive(Debug, Default)]
 struct KeystoreState {
-    /// `None` before the first key table.
+    /// The sidecar on disk. `None` until the first key table is recorded.
     recorded: Option<DurableSidecar>,
     /// The latest replicated state of each key.
     replicated: ReplicatedKeys,
     storage: BTreeMap<KeyId, OpenKey<Storage>>,
     raft: BTreeMap<KeyId, OpenKey<Raft>>,
-    /// The first failed write. After that failure, the content on disk is unknown until the next start.
+    /// The error of the first failed write. After a failed write, the content on disk is unknown until a restart.
     failed: Option<KeyringError>,
 }
 
 #[derive(Debug, Default)]
 struct ReplicatedKeys {
-    /// Whether the store has reported its key table. Until then, the sidecar's copy is used.
+    /// Whether the store has published its key table yet. Until then, the table in the sidecar is used.
     store_reported: bool,
     keys: BTreeMap<KeyId, ReplicatedKey>,
     retired: BTreeMap<KeyId, Purpose>,
@@ -104,7 +104,7 @@ pub struct KeyStatus {
     pub state: KeyState,
     pub open: bool,
     pub epoch: LocalEpoch,
-    /// Encryptions since this process started using the epoch.
+    /// The number of encryptions by this process in this epoch.
     pub seals: u64,
 }
 
@@ -128,7 +128,7 @@ impl Keystore {
         self.published.load()
     }
 
-    /// Names of sidecar backups. They may contain wrapped keys that were retired later.
+    /// Returns the names of the sidecar backups. A backup may still contain keys that are now retired.
     pub fn asides(&self) -> Result<Vec<String>> {
         self.file.asides()
     }
@@ -147,21 +147,21 @@ impl Keystore {
         self.published.load().seals_rows
     }
 
-    /// The load token of this process. It is needed to register the process as a writer of future keys.
+    /// The load token: a random number that identifies this process. Registering as a writer requires it.
     pub fn load_token(&self) -> LoadToken {
         self.load
     }
 
-    /// The registrations of this process for the writer registry. Keys with exhausted epochs are excluded; their
-    /// old registration stays valid.
+    /// Returns the epochs that this process must register with the cluster before it encrypts. If a key has no epochs
+    /// left, the key is omitted, and its old registration stays valid.
     pub fn registrations(&self) -> Vec<WriterRegistration> {
         let state = self.state.lock();
         let recorded = state.recorded.iter();
         recorded.flat_map(|recorded| recorded.sidecar().registrations(self.load)).collect()
     }
 
-    /// The [`Self::registrations`] that are missing in this node's copy of the registry. Keys that were never
-    /// published are excluded.
+    /// Returns the [`Self::registrations`] that this node's copy of the writer registry does not contain yet. Only
+    /// published keys are considered.
     pub fn unregistered(&self) -> Vec<WriterRegistration> {
         let registrations = self.registrations();
         let state = self.state.lock();
@@ -177,14 +177,14 @@ impl Keystore {
         self.changes.subscribe()
     }
 
-    /// The sidecar on disk; `None` before the first key table.
+    /// Returns the sidecar on disk, or `None` if no key table has been recorded yet.
     pub fn recorded(&self) -> Option<DurableSidecar> {
         self.state.lock().recorded.clone()
     }
 
-    /// Makes a key table durable. The table is written only if it is newer than the recorded table, so an old table
-    /// cannot bring back an old epoch or key state. A table that was not written may still be published, because it
-    /// is the store's current state.
+    /// Writes a key table to the sidecar, if the table is newer than the recorded table. An older table is not written,
+    /// because it could bring back an old epoch or key state. The caller may publish the table even if it was not
+    /// written, because the table is the current state of the store.
     pub fn record(&self, table: &KeyTable) -> Result<UnpublishedKeyTable> {
         let mut state = self.state.lock();
         let last = state.recorded.as_ref().map(DurableSidecar::sidecar);
@@ -196,20 +196,19 @@ impl Keystore {
         Ok(UnpublishedKeyTable::of(table))
     }
 
-    /// Publishes a table without writing the sidecar. This is enough for a new registration, because the sidecar
-    /// does not contain registrations.
+    /// Publishes a table without writing the sidecar. Use this if only registrations have changed, because the sidecar
+    /// does not store them.
     pub fn publish_table(&self, table: &KeyTable) {
         self.publish(UnpublishedKeyTable::of(table));
     }
 
-    /// Publishes that the store has no keys. Either the store is new, or a rebuild of the store has not
-    /// reached the first keys yet. The sidecar keeps its keys, but nothing is encrypted with them.
+    /// Tells readers that the store has no keys. Either the store is new, or it is being rebuilt and has not applied
+    /// the first keys yet. The sidecar keeps its keys, but nothing is encrypted with them.
     pub fn publish_no_keys(&self) {
         self.publish(UnpublishedKeyTable(ReplicatedKeys { store_reported: true, ..Default::default() }));
     }
 
-    /// Makes the cutover of a group durable. The cutover is the index from which the group's log entries are
-    /// encrypted.
+    /// Writes the cutover of a group to disk. The cutover is the log index at which encryption begins.
     pub fn record_cutover(&self, group: GroupId, at: LogIndex) -> Result<()> {
         let mut state = self.state.lock();
         let last = state.recorded.as_ref().ok_or(KeyringError::NotRecorded)?.sidecar();
@@ -240,7 +239,7 @@ impl Keystore {
         state.recorded_keys().filter(|(key, _)| !state.is_open(**key)).map(unopened).collect()
     }
 
-    /// Adds an unwrapped key. Repeating this has no effect. A different key with the same id is refused.
+    /// Adds an unwrapped key. Adding the same key again has no effect. A different key with the same id is refused.
     pub fn open(&self, material: KeyMaterial) -> Result<()> {
         let (key, purpose) = (material.id(), material.purpose());
         let mut state = self.state.lock();
@@ -268,8 +267,8 @@ impl Keystore {
         Ok(())
     }
 
-    /// Returns a key and a nonce for one encryption. If the nonces of the epoch are exhausted, it first makes
-    /// the next epoch durable.
+    /// Returns a key and a nonce for one encryption. If the current epoch has no nonces left, this method first writes
+    /// the next epoch to disk.
     pub fn key_and_nonce<U: KeyringUsage>(&self) -> Result<KeyAndNonce<U>> {
         loop {
             let keyring = self.published.load();
@@ -412,7 +411,7 @@ impl KeystoreState {
         Keyring { storage: self.ring(&self.storage), raft: self.ring(&self.raft), seals_rows }
     }
 
-    /// The store is authoritative. The sidecar is used only until the store has reported its state.
+    /// The answer comes from the store. Until the store has published its key table, it comes from the sidecar.
     fn seals_rows(&self) -> bool {
         if self.replicated.store_reported {
             return self.replicated.rows_sealed;
@@ -420,7 +419,7 @@ impl KeystoreState {
         self.recorded.as_ref().is_some_and(|recorded| recorded.sidecar().storage_cutover.is_some())
     }
 
-    /// The store is authoritative. If a key is in the sidecar but not in the store, the key is not in use yet.
+    /// The state comes from the store. A key that is only in the sidecar is not in use yet.
     fn state_of(&self, key: KeyId, entry: &SidecarKey) -> KeyState {
         match self.replicated.keys.get(&key) {
             Some(replicated) => replicated.state,
@@ -441,9 +440,9 @@ impl KeystoreState {
         PurposeKeyring { slots: slots.collect(), retired, seal: self.seal_key(open) }
     }
 
-    /// Chooses the newest key that this node can use for encryption. The key must be active or retiring, and
-    /// unwrapped on this node. The node must be registered as a writer of the key, and the registered epoch must
-    /// not be higher than the node's current epoch.
+    /// Chooses the newest key that this node can use for encryption. The key must be unwrapped, and its state must be
+    /// active or retiring. The node must also be registered as a writer of the key. A registration with an earlier
+    /// epoch is enough.
     fn seal_key<U: Usage>(&self, open: &BTreeMap<KeyId, OpenKey<U>>) -> Option<SealKey<U>> {
         let candidates = open.iter().filter_map(|(key, open)| {
             let (replicated, nonces) = (self.replicated.keys.get(key)?, open.nonces.as_ref()?);

@@ -1,4 +1,4 @@
-//! The data keys of a node, and the *sidecar* file from which the node reads them when it starts.
+//! The data keys of a node. The node keeps them in a file, the *sidecar*, and reads that file when it starts.
 //!
 //! ```text
 //!             SidecarFile ── load ──┐                ┌── KeyTable (replicated state)
@@ -8,18 +8,18 @@
 //!         DurableSidecar ── RecordedEpoch ── NonceSource     KeyMaterial (unwrapped elsewhere)
 //! ```
 //!
-//! The replicated state of the cluster is authoritative for keys. However, a node needs keys to read that state, so
-//! the node keeps a copy of the keys in the sidecar. The sidecar also stores the node's own *local epochs*: each
-//! time the node starts, it takes a new epoch for each key. The epoch is part of each nonce, so nonces never repeat
-//! across restarts.
+//! The replicated state of the cluster is authoritative for keys. However, a node needs keys to read that state, so the
+//! node keeps a copy of the keys in the sidecar. The sidecar also stores the node's *local epochs*. An epoch is a
+//! number that the node increases each time it starts, separately for each key. The epoch is part of each nonce, so
+//! nonces never repeat across restarts.
 //!
 //! Two rules hold at all times:
 //!
 //! - An epoch is durable before any nonce contains it.
 //! - A key is durable in the sidecar before readers can see the key.
 //!
-//! This crate knows nothing about KEKs, the rules of the writer registry, the storage engine or Raft. The crates
-//! for those parts pass in what this crate needs.
+//! This crate does not depend on KEKs, the writer registry, the storage engine or Raft. The caller passes in the data
+//! that this crate needs from them.
 
 mod epoch;
 mod error;

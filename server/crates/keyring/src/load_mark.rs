@@ -1,19 +1,22 @@
-//! Load marks: they show whether the parts of a data directory belong together.
+//! A *load mark* is a record in each part of a data directory. The marks show whether the parts belong together.
 //!
-//! When the process starts, it generates a random number, the *load token*. It writes the token into the sidecar,
-//! the state store and the Raft log. If some parts were restored from an older copy, the tokens differ, and the
-//! node refuses to start. A crash between these writes must not prevent the next start. So one part, the *leading
-//! part*, is written first and last. The leading part is the sidecar, or the store if there is no sidecar:
+//! When the process starts, it generates a random number, the *load token*. It writes the token into three parts: the
+//! sidecar, the state store and the Raft log. If some parts were restored from an older copy, the tokens differ, and
+//! the node refuses to start.
+//!
+//! A crash between these writes also leaves different tokens, but the node must start in that case. To distinguish the
+//! two cases, one part is written twice: first and last. This *leading part* is the sidecar. If there is no sidecar, it
+//! is the store.
 //!
 //! ```text
 //! lead ← starting {token, previous}    others ← token    lead ← settled {token}
 //! ```
 //!
-//! While the leading part says *starting*, the other parts may contain the new or the previous token. After a
-//! crash in this state, the next start reuses the new token, because nothing was encrypted yet.
+//! While the leading part is marked *starting*, the other parts may contain the new or the previous token. After a
+//! crash in this state, the next process reuses the new token. This is safe because nothing was encrypted yet.
 //!
-//! The process also writes the highest of its epochs, over all keys, to the store and the log. If the sidecar is
-//! lost, this record shows where the unused epochs begin.
+//! The process also writes its highest local epoch (the maximum over all keys) to the store and the log. If the sidecar
+//! is lost, this number shows which epochs may already have been used.
 
 use std::path::PathBuf;
 
@@ -21,10 +24,10 @@ use elastickv_sys::atomic_file;
 use elastickv_sys::files::SharedFiles;
 use elastickv_types::{LoadToken, LocalEpoch};
 
-/// The last start, as recorded in one part of the data directory.
+/// Identifies the last process that used a part of the data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LoadMark {
-    /// A start is in progress. The other parts may still contain the previous token.
+    /// The process is starting. The other parts may still contain the previous token.
     Starting { token: LoadToken, previous: Option<LoadToken> },
     /// All parts contain this token.
     Settled { token: LoadToken },
@@ -44,7 +47,7 @@ impl LoadMark {
         }
     }
 
-    /// Whether another part may contain the mark `other` while the leading part contains this mark.
+    /// Whether the mark of another part is consistent with this mark. `self` must be the mark of the leading part.
     pub(crate) fn agrees_with(self, other: Option<LoadMark>) -> bool {
         match (self, other.map(LoadMark::token)) {
             (LoadMark::Starting { previous, .. }, None) => previous.is_none(),
@@ -53,7 +56,7 @@ impl LoadMark {
         }
     }
 
-    /// The mark of the next start. If the last start was interrupted, its mark is used again.
+    /// Returns the mark for a starting process. If the previous process crashed while starting, its mark is reused.
     pub(crate) fn begin(last: Option<LoadMark>, new_token: impl FnOnce() -> LoadToken) -> LoadMark {
         match last {
             Some(unfinished @ LoadMark::Starting { .. }) => unfinished,
@@ -69,11 +72,11 @@ impl LoadMark {
     }
 }
 
-/// The record of a start in the store and the log.
+/// What a starting process writes to the store and the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LoadRecord {
     pub mark: LoadMark,
-    /// The highest epoch of this start, over all keys. `None` if the node had no keys yet.
+    /// The highest epoch of the process, over all keys. `None` if the node had no keys yet.
     pub reached: Option<LocalEpoch>,
 }
 
@@ -164,10 +167,10 @@ fn checksum(parts: &[&[u8]]) -> u32 {
     parts.iter().fold(0, |sum, part| crc32c::crc32c_append(sum, part))
 }
 
-/// An error from the code that owns a part. For I/O errors, the error kind is kept.
+/// An error from the store or the log. For I/O errors, the error kind is kept.
 pub type DataDirPartError = Box<dyn std::error::Error + Send + Sync>;
 
-/// A part of the data directory that has a load mark and is implemented outside of this crate.
+/// Access to the load mark of the store or of the log. Other crates implement these parts.
 pub trait DataDirPart: Send + Sync {
     /// Returns `None` if the part has no mark yet, or is being rebuilt.
     fn read(&self) -> Result<Option<LoadRecord>, DataDirPartError>;
@@ -175,7 +178,7 @@ pub trait DataDirPart: Send + Sync {
     fn write(&self, record: LoadRecord) -> Result<(), DataDirPartError>;
 }
 
-/// A load mark in a separate file, used for the log.
+/// A load mark that is stored in a separate file. The log uses this type.
 #[derive(Debug)]
 pub struct LoadMarkFile {
     files: SharedFiles,
@@ -202,7 +205,7 @@ impl DataDirPart for LoadMarkFile {
     }
 }
 
-/// Which parts of a data directory have a load mark that does not match the other parts.
+/// The parts of a data directory whose load marks do not match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
 pub enum MismatchedParts {
     #[display("the sidecar names another start than store and log")]

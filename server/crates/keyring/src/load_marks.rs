@@ -1,4 +1,4 @@
-//! Compares and writes the load marks of a data directory.
+//! Compares and writes load marks. A load mark identifies the last process that used a part of the data directory.
 
 use std::io;
 
@@ -44,15 +44,15 @@ pub(crate) struct LoadRecords {
 }
 
 impl LoadRecords {
-    /// The highest epoch that the last start recorded, over all keys.
+    /// The highest epoch that the last process had for any key when it started.
     pub fn reached(self) -> Option<LocalEpoch> {
         [self.store, self.log].into_iter().flatten().filter_map(|record| record.reached).max()
     }
 
-    /// Returns the mark of the leading part if all parts belong together. Only tokens are compared.
+    /// Checks that the tokens of all parts match. Returns the mark of the sidecar, or else of the store or the log.
     ///
-    /// If only the store has no mark, the store is being rebuilt. If only the log has no mark, the log has
-    /// lost its data.
+    /// A store without a mark is accepted, because it may be in a rebuild. If only the log lacks a mark, the check
+    /// fails.
     pub fn agree(self, sidecar: Option<LoadMark>) -> Result<Option<LoadMark>> {
         let contradiction = |parts| Err(KeyringError::PartsRolledBack { parts });
         let mark = |record: LoadRecord| record.mark;

@@ -1,21 +1,19 @@
-//! Rebuilds the sidecar of a node if it is lost, damaged or outdated.
+//! Rebuilds a node's key file (the sidecar) if the file is lost, damaged or outdated.
 //!
-//! Keys come from the key table of the node's own store or of the leader. Local epochs belong to this node alone
-//! and are never copied from another node. For each key, the new sidecar continues after the highest epoch that any
-//! source reports for this node. The new sidecar gets the load token of the store and the log, so that all parts
-//! agree.
+//! The keys come from a key table, either from the node's own store or from the leader. Local epochs belong to this
+//! node alone, and are never copied from another node. An epoch must never be reused, because nonces could repeat. So
+//! the new sidecar continues after the highest known epoch of each key. It gets the same load token as the store and
+//! the log.
 //!
-//! A process may encrypt data and stop before any other node learns its epoch, because the registration of an
-//! earlier process is sufficient for encrypting. Therefore each process first writes its highest epoch to the store
-//! and the log. A rebuilt sidecar continues after this epoch for every key.
+//! The cluster's writer registry may lack the last epoch, because a process can encrypt before it registers that epoch.
+//! So each process also writes its highest epoch to the store and the log when it starts. A rebuilt sidecar continues
+//! after this epoch, for every key.
 //!
-//! A running process may use an epoch that is one higher than the recorded epoch. This happens in two cases: the
-//! process gets a new key and takes the epoch after the registered one, or it runs out of nonces. The new sidecar
-//! therefore stores the highest known epoch plus one. When the node starts, it increases that epoch again, as
-//! usual.
+//! A running process can still advance by one epoch after that write. This happens when it runs out of nonces, or when
+//! it receives a new key. So the new sidecar stores the highest known epoch plus one.
 //!
-//! The old file is copied before it is replaced. After a crash, either the old or the new sidecar exists. A
-//! repeated resync either finds the sidecar valid, or rebuilds the sidecar with higher epochs.
+//! The old file is backed up before it is replaced. After a crash, either the old or the new sidecar exists. A resync
+//! is safe to repeat. It leaves a valid sidecar unchanged, and it never lowers an epoch.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -38,7 +36,7 @@ pub struct SidecarResync<'a> {
     pub cutovers: BTreeMap<GroupId, LogIndex>,
     /// The last entry that this node may have applied.
     pub until: LogIndex,
-    /// Epochs this node has used, in addition to its registrations in the table.
+    /// Epochs that this node has used. `table` may list further epochs.
     pub used: BTreeMap<KeyId, LocalEpoch>,
     /// Epochs registered at the leader, if the leader was asked.
     pub registered: BTreeMap<KeyId, LocalEpoch>,
@@ -75,9 +73,11 @@ impl SidecarResync<'_> {
         Ok(ResyncedSidecar { sidecar, in_order: false, aside, damage })
     }
 
-    /// A node registers only epochs that are already on its disk. So if all parts agree, but their epoch is lower
-    /// than the registered epoch, the whole directory was restored from an old copy. Such a directory has lost
-    /// other data too, not only epochs.
+    /// Fails if the whole directory was restored from an old copy. A resync cannot repair such a directory, because it
+    /// has lost other data too.
+    ///
+    /// A node writes an epoch to disk before it registers the epoch. So the epoch on disk is normally never below the
+    /// registered epoch. If it is lower, and the load marks of all parts match, the directory is an old copy.
     fn check_not_rolled_back(&self, last: Option<&Sidecar>, records: LoadRecords) -> Result<()> {
         let consistent = last.filter(|last| records.agree(Some(last.load)).is_ok());
         for (&key, &registered) in &self.registered {
@@ -97,7 +97,7 @@ impl SidecarResync<'_> {
             && self.table.keys.keys().all(holds)
     }
 
-    /// The load mark that the store and the log contain, or a new mark if they contain none.
+    /// Returns the load mark of the store and the log. If they have no mark, returns a new mark.
     fn mark(&self, last: Option<&Sidecar>, records: LoadRecords) -> Result<LoadMark> {
         if let Some(last) = last
             && let Ok(Some(agreed)) = records.agree(Some(last.load))
@@ -134,8 +134,8 @@ impl SidecarResync<'_> {
         registered.max(self.used.get(&key).copied()).max(self.registered.get(&key).copied())
     }
 
-    /// The epoch for keys that the table does not contain. It is the highest known epoch plus one, because a
-    /// running process may have taken one more epoch.
+    /// Computes the epoch floor: the highest known epoch of any key, plus one. Keys that are missing in the table will
+    /// begin above this floor.
     fn epoch_floor(&self, last: Option<&Sidecar>, records: LoadRecords) -> EpochFloor {
         let before = last.and_then(|last| last.epoch_floor);
         let of_keys = self.table.keys.keys().chain(self.used.keys()).chain(self.registered.keys());

@@ -77,7 +77,7 @@ impl KeyringUsage for Raft {
 }
 
 impl Keyring {
-    /// Returns the key whose id is in the header of a row or an entry. No other key is ever tried.
+    /// Looks up a key by the id in an envelope header. Decryption never tries any other key.
     pub fn key<U: KeyringUsage>(&self, key: KeyId) -> Result<&Arc<Dek<U>>, KeyLookupError> {
         let (purpose, ring) = (U::PURPOSE, U::ring(self));
         let other_purpose = |found| KeyLookupError::OtherPurpose { key, asked: purpose, found };

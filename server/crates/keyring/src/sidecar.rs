@@ -1,8 +1,8 @@
 //! The sidecar: a file with the keys a node needs before it can read anything else.
 //!
-//! The authoritative key table is replicated, but it is in a store and a log that are themselves encrypted. Each
-//! node therefore keeps a copy outside of the store and the log. The sidecar also has this node's last epoch for
-//! each key.
+//! The cluster replicates its key table through the log and the store. But both are encrypted, so a node needs the keys
+//! before it can read them. Each node therefore keeps a copy of the keys in a separate file. This file also stores the
+//! node's last epoch for each key. The epoch is a restart counter, and is part of every nonce.
 //!
 //! The keys in the sidecar are wrapped, so the content is not secret. However, its integrity is critical: if
 //! damage lowered an epoch, nonces would repeat. A checksum protects the content.
@@ -38,7 +38,7 @@ pub struct Sidecar {
     pub cluster: ClusterId,
     pub node: NodeName,
     pub load: LoadMark,
-    /// The log index, in the control group, of the last key table change that this file contains.
+    /// The log index of the last key table change in this file. It refers to the log of the control group.
     pub applied: LogIndex,
     /// The index from which rows are encrypted.
     pub storage_cutover: Option<LogIndex>,
@@ -51,14 +51,14 @@ pub struct Sidecar {
     pub keys: BTreeMap<KeyId, SidecarKey>,
 }
 
-/// Prevents the reuse of epochs for keys that are missing in a rebuilt sidecar. Keys can be missing if the sidecar
-/// was built from a key table that is older than the log. When the log is replayed, these keys arrive again, and
-/// their epochs must continue after the epochs already used.
+/// Prevents the reuse of epochs after a sidecar was rebuilt from an old key table. Newer keys are then missing in the
+/// sidecar, and the node gets them again from the log. The node may have used these keys before the rebuild. So their
+/// epochs must begin above this floor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EpochFloor {
-    /// When the sidecar was rebuilt, this node had not applied any entry after this index.
+    /// The last log index that this node may have applied before the rebuild.
     pub until: LogIndex,
-    /// When the sidecar was rebuilt, this node had not used an epoch above this one, for any key.
+    /// The highest epoch that this node may have used before the rebuild, with any key.
     pub epoch: LocalEpoch,
 }
 
@@ -92,8 +92,7 @@ pub struct SidecarKey {
 }
 
 impl Sidecar {
-    /// The next sidecar after a change of the key table. The table replaces everything except this node's own
-    /// epochs.
+    /// Builds the next sidecar after a change of the key table. This node's own epochs are kept from `last`.
     pub(crate) fn with_table(
         last: Option<&Sidecar>,
         node: &NodeName,
@@ -124,7 +123,7 @@ impl Sidecar {
         })
     }
 
-    /// Checks all constraints beyond the field types, both after reading and before writing.
+    /// Checks the constraints that the field types cannot express. Runs after reading and before writing.
     pub(crate) fn check(&self) -> Result<(), SidecarFormatError> {
         check_limit("keys", self.keys.len(), MAX_KEYS)?;
         check_limit("raft_envelope_cutover_index", self.raft_cutovers.len(), MAX_GROUPS)?;
@@ -145,7 +144,7 @@ impl Sidecar {
         Ok(())
     }
 
-    /// Each purpose has exactly one active key, which `active` names, and at most one installed key.
+    /// Checks the keys of one purpose. Exactly one must be active, and `active` must name it. At most one is installed.
     fn check_purpose(&self, purpose: Purpose) -> Result<(), SidecarFormatError> {
         let invalid = |reason: &str| Err(SidecarFormatError::invalid(format!("active.{purpose}"), reason));
         let Some(entry) = self.keys.get(&self.active.get(purpose)) else {
@@ -221,8 +220,8 @@ impl SidecarKey {
         })
     }
 
-    /// Moves a key to its next epoch for this start. The highest possible epoch counts as exhausted and is never
-    /// registered. Only the first process that reaches that epoch may use it.
+    /// Moves a key to its next epoch, for the process with the token `load`. The highest epoch, `EXHAUSTED`, is never
+    /// registered. Only the first process that reaches this epoch may use it.
     pub(crate) fn advance(&mut self, load: LoadToken) {
         if self.epoch != LocalEpoch::EXHAUSTED {
             self.token = load;
@@ -230,7 +229,8 @@ impl SidecarKey {
         self.epoch = self.epoch.next().unwrap_or(LocalEpoch::EXHAUSTED);
     }
 
-    /// Returns true if the key is active, but its epoch was already used by an earlier process or is reserved.
+    /// Whether the key is active but has no usable epoch. The last epochs are reserved for keys that the cluster has
+    /// `replaced`. The very last epoch is unusable if an earlier process has used it.
     pub(crate) fn is_used_up(&self, load: LoadToken, replaced: bool) -> bool {
         let used_before = self.epoch == LocalEpoch::EXHAUSTED && self.token != load;
         let reserved = self.epoch > LocalEpoch::RESERVED_ABOVE && !replaced;

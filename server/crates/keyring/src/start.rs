@@ -1,9 +1,10 @@
-//! The start of a node's process: makes its epochs and its load token durable before anything is encrypted.
+//! Node startup. Each process gets new epochs for its nonces, and a random *load token* that identifies the process.
+//! This module writes both to disk before the process encrypts anything.
 //!
-//! See [`load_mark`](crate::load_mark) for the order of writes. If there is a sidecar, it is written first and the
-//! store second. So if the sidecar is lost during a start, the store and the log still identify that start. After a
-//! crash at any point, the next start either begins again or continues with the recorded epochs. If the node
-//! refuses to start, it writes nothing and uses up no epoch.
+//! The token is written to the sidecar, then to the store, and then to the log (see [`load_mark`](crate::load_mark)).
+//! With this order, the store and the log stay consistent even if the sidecar is lost during startup. After a crash,
+//! the next process either begins again or continues with the recorded epochs. If the node refuses to start, it writes
+//! nothing and uses up no epoch.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,13 +27,13 @@ pub struct NodeStart<'a> {
     pub store_and_log: StoreAndLog<'a>,
     pub random: SharedRandom,
     pub exhausted: ExhaustedEpochPolicy,
-    /// Keys that are still active in this node's sidecar, although the cluster has replaced them. The last epochs
-    /// of each key are reserved for this case: the node may use each of them once, to catch up.
+    /// Keys that are still active in this node's sidecar, although the cluster has replaced them. These keys may use
+    /// their last, reserved epochs. This lets the node start and receive the new keys.
     pub replaced: BTreeSet<KeyId>,
 }
 
 impl<'a> NodeStart<'a> {
-    /// Runs the checks and the writes at startup. `found` is the sidecar, if one was loaded.
+    /// Checks whether the node may start, and then writes the epochs and load marks. `found` is the loaded sidecar.
     pub fn run(self, found: Option<DurableSidecar>) -> Result<Arc<Keystore>> {
         self.check(found)?.run()
     }
@@ -71,7 +72,7 @@ pub struct CheckedStart<'a> {
 }
 
 impl CheckedStart<'_> {
-    /// The registrations that this start needs. Nothing has been written yet.
+    /// Returns the registrations that the starting process will need. Writes nothing.
     pub fn registrations(&self) -> Vec<WriterRegistration> {
         let Some(found) = &self.found else { return Vec::new() };
         let begun = starting_sidecar(found.sidecar(), self.mark);
@@ -118,7 +119,7 @@ impl CheckedStart<'_> {
         Ok(recorded)
     }
 
-    /// Without a sidecar, the store is the leading part in the order of writes.
+    /// Without a sidecar, the store is written first and last.
     fn without_sidecar(&self) -> Result<()> {
         let store_and_log = self.start.store_and_log;
         store_and_log.write_to_store(self.mark.into())?;
@@ -131,10 +132,10 @@ impl CheckedStart<'_> {
     }
 }
 
-/// The sidecar during a start. If an earlier start was interrupted, its epochs are used again.
+/// Returns the sidecar for a starting process. After a crash during startup, the same epochs are used again.
 ///
-/// Closed keys also get a new epoch, because the store may be behind. It then replays entries from the time when
-/// these keys were in use.
+/// Closed keys encrypt no new data, but they get a new epoch too. The store may be behind the sidecar. In that case,
+/// the store replays old log entries, and may encrypt their rows with these keys.
 fn starting_sidecar(last: &Sidecar, mark: LoadMark) -> Sidecar {
     let mut sidecar = last.clone();
     if last.load != mark {

@@ -10,12 +10,12 @@ use jiff::Timestamp;
 /// The state of a key. It never goes back to an earlier state.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum KeyState {
-    /// Distributed but not in use yet.
+    /// The key has been distributed, but it is not in use yet.
     Installed,
     Active,
-    /// Replaced. Nodes that do not have the new key yet still encrypt with this key.
+    /// The key has been replaced. Nodes that do not have the new key yet still encrypt with this key.
     Retiring,
-    /// Decrypts existing data but encrypts nothing new. The next step is to retire the key.
+    /// The key decrypts existing data but encrypts nothing new. The next step is to retire the key.
     Closed,
 }
 
@@ -45,7 +45,7 @@ impl KeyState {
     }
 }
 
-/// This node's registration for one key, in the writer registry.
+/// The epoch that this node has registered with the cluster for one key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RegisteredEpoch {
     pub epoch: LocalEpoch,

@@ -1,8 +1,7 @@
 //! Admission of new nodes, and promotion of learners, in a cluster with keys.
 //!
-//! A new node must pass the same checks as a member. The node is registered as a writer before the membership
-//! changes, because a member may receive encrypted data immediately and may have to encrypt data as soon as it
-//! applies its first entry.
+//! A new node must pass the same preflight checks as a member. A member may have to encrypt data as soon as it applies
+//! its first entry. So the node is registered as a writer of all keys before it becomes a member.
 
 use elastickv_consensus::{Member, MemberAdmission, ProposeError};
 use elastickv_fsm::{EncryptionWriter, Rejection, WriterRegistryRow};
@@ -36,7 +35,7 @@ impl AdmitError {
         let transient =
             |problem: &GateProblem| problem.is_transient() || matches!(problem, GateProblem::NoAnswer(_));
         let all_transient = blockers.iter().all(|finding| finding.problem.as_ref().is_some_and(transient));
-        // If the list of blockers is empty, the node is still starting and has no load token yet.
+        // The list is empty if the node is still starting. That case is also `NotReady`.
         if all_transient { Self::NotReady(blockers) } else { Self::NotCapable(blockers) }
     }
 }
@@ -69,8 +68,7 @@ impl Operations {
     }
 }
 
-/// The epoch to register. If the node reports no epoch for the key, returns the epoch that the node will use
-/// once it learns about the key.
+/// Returns the epoch to register. If the node does not have the key yet, returns the epoch that it will use later.
 fn epoch(
     view: &ClusterView,
     candidate: &Member,

@@ -10,14 +10,14 @@ use tokio::time::Instant;
 
 use crate::metrics::{EncryptionMetrics, KekCall, KekOperation, KekOutcome};
 
-/// Timeout of one wrap or unwrap. A caller that can wait longer retries. A wrap in a KMS needs up to four requests,
-/// including the login. Preflight checks must finish a wrap and ask the members within the 10 seconds of a command.
+/// Timeout of one wrap or unwrap. It must allow four requests to a KMS, including the login. But it must stay well
+/// below 10 seconds, the default time limit of an admin command. Callers with more time can retry.
 pub const KEK_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
 pub struct Keks {
     pub current: Kek,
-    /// Set while keys may still be wrapped by the previous KEK.
+    /// The KEK before the last KEK change. It is needed while some keys are still wrapped with it.
     pub previous: Option<Kek>,
     pub metrics: Option<Arc<dyn EncryptionMetrics>>,
 }
@@ -39,7 +39,7 @@ impl Keks {
         self.measure(&self.current, KekOperation::Wrap, call).await
     }
 
-    /// Unwraps a key whose commitment is not known yet. Only the current KEK is used.
+    /// Unwraps a key whose identifying hash (commitment) is not known yet. Only the current KEK is used.
     pub async fn unwrap_without_commitment(
         &self,
         context: WrapContext,
@@ -49,8 +49,8 @@ impl Keks {
         self.measure(&self.current, KekOperation::Unwrap, call).await
     }
 
-    /// Unwraps a key with either KEK. Returns a mismatch only if both KEKs report a mismatch, because an
-    /// unavailable KEK may be the right one.
+    /// Unwraps a key with the current or the previous KEK. If one KEK is unavailable, it may still be the correct KEK.
+    /// So the result is a mismatch only if both KEKs report a mismatch.
     pub async fn unwrap(
         &self,
         context: WrapContext,

@@ -8,10 +8,9 @@
 //! The next step is always derived from replicated state ([`operations::next_step`]). A new leader therefore continues
 //! where the previous leader stopped.
 //!
-//! A *gate* is the set of preflight checks before a step. The leader requests a report from all members in parallel
-//! and evaluates the reports together ([`preflight::judge`]). If the checks pass, the result is a
-//! [`preflight::GateProof`], which is required to create the step. If they fail, the result lists everything that
-//! blocks the step.
+//! A *gate* is the set of preflight checks before a step. The leader requests a report from all members in parallel and
+//! evaluates the reports together ([`preflight::judge`]). If the checks pass, the result is a [`preflight::GateProof`].
+//! The step cannot be created without this proof. If the checks fail, the result lists everything that blocks the step.
 //!
 //! This crate accesses the cluster through two traits: [`ClusterGroups`] for its groups, and [`ClusterMembers`] for its
 //! members. It knows no wire format and does not use the Raft library.

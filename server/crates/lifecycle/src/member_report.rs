@@ -1,4 +1,4 @@
-//! The answer of a member to the preflight checks. It contains only facts. The leader evaluates them.
+//! The report that a member sends to the leader for the preflight checks. The leader evaluates the report.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub struct MemberCapabilities {
     pub applied: LogIndex,
     pub control_index: Option<LogIndex>,
     pub fingerprint: Fingerprint,
-    /// The load token of the running process. It is needed to register the process as a writer of new keys.
+    /// The load token: a random number that identifies the running process. Registering a writer requires it.
     pub load: Option<LoadToken>,
     pub keys: Vec<MemberKey>,
     pub unix_ms: u64,
@@ -36,17 +36,17 @@ pub struct MemberCapabilities {
     /// The last log index that the current snapshot contains.
     pub snapshot: Option<LogIndex>,
     pub sidecar: bool,
-    /// The node's part of the current or last job.
+    /// The node's progress in the current or last rewrite job.
     pub rewrite: Option<JobPart>,
-    /// The last count of all rows. `None` if a snapshot has replaced the rows since that count.
+    /// The result of the last row count. `None` if a snapshot has replaced the rows after that count.
     pub counted: Option<MemberRowCount>,
-    /// The number of open reads that began before the last count of rows ended.
+    /// The number of open reads that were already open when the last row count ended.
     pub older_reads: u64,
-    /// The oldest snapshot that is being built or sent.
+    /// The index of the oldest snapshot that is being built or sent.
     pub building: Option<LogIndex>,
     /// For each raft key, the index of the last applied entry that is encrypted with this key.
     pub last_sealed: BTreeMap<KeyId, LogIndex>,
-    /// Files that may contain old rows or keys: data set aside, or left by an interrupted transfer.
+    /// Files that may contain old rows or keys: old copies of data, and the remains of interrupted transfers.
     pub leftovers: Vec<String>,
 }
 
@@ -84,7 +84,7 @@ pub struct MemberKey {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum KekProbeResult {
-    /// No probe was sent.
+    /// The leader sent no probe (a wrapped test key).
     NotAsked,
     Opened,
     /// Only the previous KEK unwrapped the probe.
@@ -109,7 +109,7 @@ pub struct DiskHeadroom {
 pub struct JobPart {
     pub job: OperationId,
     pub activity: String,
-    /// The member has finished its part for the rows that it has now.
+    /// The member has rewritten all rows that it currently stores.
     pub done: bool,
     /// The log contains no plaintext user entries.
     pub log_sealed: bool,
@@ -117,11 +117,11 @@ pub struct JobPart {
     pub under: Option<KeyId>,
     pub total: RowAmount,
     pub finished: RowAmount,
-    /// Rows that cannot be decrypted. They are not changed.
+    /// The number of rows that cannot be decrypted. The job does not change these rows.
     pub unopened: u64,
     pub counted: u64,
     pub speed: u64,
-    /// Why the work is waiting: the name and the text of the reason, and when the wait began.
+    /// Why the work is waiting. The tuple has the name of the reason, its description, and a start time in Unix ms.
     pub waiting: Option<(String, String, u64)>,
 }
 
@@ -134,7 +134,7 @@ pub struct NoAnswer(pub String);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MemberReport {
     pub member: Member,
-    /// The estimated time at which the member answered, by the clock of the asking node.
+    /// The estimated time of the answer, according to the clock of the node that asked.
     pub asked_ms: u64,
     pub took: Duration,
     pub answer: Result<MemberCapabilities, NoAnswer>,

@@ -49,7 +49,7 @@ impl KekOutcome {
 }
 
 pub trait EncryptionMetrics: Send + Sync + std::fmt::Debug + 'static {
-    /// A gate refused an operation. Called once per failed check, even if several members failed that check.
+    /// Preflight checks refused an operation. Called once per failed check, even if several members failed it.
     fn gate_refused(&self, check: GateCheck);
 
     /// A KEK was asked to wrap or unwrap a key. Also called if the call failed.

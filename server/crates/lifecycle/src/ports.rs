@@ -16,8 +16,7 @@ use crate::member_report::{MemberCapabilities, NoAnswer};
 pub struct GroupEncryptionState {
     pub group: GroupId,
     pub cutover: Option<LogIndex>,
-    /// The *key floor*: for each raft key that the group no longer accepts, the index from which the group rejects
-    /// entries with that key.
+    /// The raft keys that the group no longer accepts. Each value is the log index at which the rejections begin.
     pub floor: BTreeMap<KeyId, LogIndex>,
     pub membership: Option<LogId>,
 }
@@ -32,7 +31,7 @@ pub struct ClusterView {
     /// The membership of the control group. Every node is a member of it.
     pub membership: Membership,
     pub membership_id: Option<LogId>,
-    /// The membership is not committed, or it is a joint configuration with two sets of voters.
+    /// A membership change is in progress: the membership is not committed yet, or it has two sets of voters.
     pub changing: bool,
     /// All nodes that are or were members.
     pub admitted: BTreeSet<FullNodeId>,
@@ -40,15 +39,15 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
-    /// A group that does not have this raft key in its key floor yet.
+    /// Finds a group that still allows this raft key for new log entries.
     pub(crate) fn group_accepting(&self, key: KeyId) -> Option<GroupId> {
         self.groups.iter().find(|state| !state.floor.contains_key(&key)).map(|state| state.group)
     }
 }
 
 pub trait ClusterGroups: Send + Sync + std::fmt::Debug + 'static {
-    /// Returns the current state. Fails unless this node leads the control group, has a quorum, and has
-    /// applied an entry of its own term.
+    /// Returns the current state. This node must be the leader of the control group and have a quorum. It must also
+    /// have applied an entry of its own term. Otherwise the call fails.
     fn cluster_view(&self) -> BoxFuture<'_, Result<ClusterView, ProposeError>>;
 
     /// Proposes a command to the control group. Returns once this node has applied the command.

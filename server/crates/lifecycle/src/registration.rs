@@ -1,7 +1,7 @@
-//! Registration of writers, on the leader.
+//! Registration of writers, on the leader. A *writer* is a node that may encrypt with a key.
 //!
-//! A node registers before it encrypts anything with a key. Requests are idempotent: the node may repeat a request
-//! with the same load token. If the registry rejects a node, that node does not start.
+//! A node registers before it encrypts anything with a key. Requests are idempotent, so the same process may repeat its
+//! request. If the registry rejects a node, that node does not start.
 
 use elastickv_consensus::{ProposalAnswer, ProposeError};
 use elastickv_fsm::{Command, CommandAnswer, EncryptionWriter, Rejection, WriterRegistryRow};
@@ -42,8 +42,7 @@ pub enum RegisterError {
 }
 
 impl Operations {
-    /// Registers a node as a writer of several keys. Skips keys that were retired in the meantime, because nothing
-    /// is encrypted with them anymore.
+    /// Registers a node as a writer of several keys. Retired keys are skipped, because they encrypt nothing anymore.
     pub async fn register(
         &self,
         node: FullNodeId,
@@ -61,8 +60,7 @@ impl Operations {
         Ok(RegistrationOutcome { at: last })
     }
 
-    /// Registers a member on request of an operator. The epoch and the load token always come from the member
-    /// itself.
+    /// Registers a member at an operator's request. The leader asks the member for its epoch and its token.
     pub async fn register_manually(
         &self,
         node: FullNodeId,
@@ -87,7 +85,7 @@ impl Operations {
         Ok((epoch, RegistrationOutcome { at }))
     }
 
-    /// Returns the index of the entry, `None` if the writer is registered already, or a rejection.
+    /// Registers one writer. Returns the index of the new log entry, or `None` if the writer was already registered.
     pub(crate) async fn register_writer(
         &self,
         view: &ClusterView,

@@ -1,7 +1,7 @@
 //! Measures append throughput, latency and syncs per append.
 //!
-//! `cargo run --release -p elastickv-log --example append [directory …]` runs 1, 64 and 256 clients in every
-//! directory (default: here and `/dev/shm`). Each client has one append of 1 KiB in flight.
+//! `cargo run --release -p elastickv-log --example append [directory …]` runs 1, 64 and 256 clients in each directory.
+//! The defaults are the current directory and `/dev/shm`. Each client has one append of 1 KiB in flight.
 
 #![allow(clippy::print_stdout, clippy::disallowed_methods, reason = "a benchmark that prints its results")]
 
@@ -37,8 +37,7 @@ fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-/// The log and the index of the next entry. The lock makes two steps atomic: taking an index, and appending the
-/// entry with that index.
+/// The log and the index of the next entry. The lock ensures that entries are appended in the order of their indexes.
 struct LogAppender {
     log: Log,
     next: Mutex<LogIndex>,
@@ -79,7 +78,7 @@ fn measure(log_dir: &Path, clients: usize) -> Result<String, Failure> {
     ))
 }
 
-/// Runs one thread's share of the clients: each answered append is followed by the next one.
+/// Simulates `clients` clients on one thread. Each client appends again as soon as it gets an answer.
 fn drive(appender: &LogAppender, clients: usize, started: Instant) -> Vec<Duration> {
     let payload = Bytes::from(vec![0x5a; 1024]);
     let (sender, answers) = sync_channel(clients);

@@ -1,7 +1,6 @@
-//! In-memory cache of the newest payloads: a contiguous run of entries that ends with the last one.
+//! In-memory cache of the newest payloads. The cached entries are consecutive and end with the last entry of the log.
 //!
-//! Entries that are not written yet always stay in the cache, even if it exceeds its limit, because they exist nowhere
-//! else.
+//! An unwritten entry exists only in the cache. So it is never evicted, even if the cache exceeds its limit.
 
 use std::collections::VecDeque;
 
@@ -35,7 +34,6 @@ impl Cache {
         self.payloads.push_back(payload);
     }
 
-    /// Drops the payloads from index `next` on.
     pub(crate) fn truncate(&mut self, next: LogIndex) {
         while self.first + self.payloads.len() as u64 > next.get() {
             match self.payloads.pop_back() {
@@ -45,7 +43,7 @@ impl Cache {
         }
     }
 
-    /// Drops the payloads before `first`. `first` may lie beyond the last entry.
+    /// Drops the payloads before `first`, which may lie beyond the last entry.
     pub(crate) fn purge(&mut self, first: LogIndex) {
         while self.first < first.get() && self.pop_front() {}
         self.first = self.first.max(first.get());

@@ -15,8 +15,7 @@ impl LogEntry {
     }
 }
 
-/// A Raft vote: the candidate this node voted for in `term`, and whether that candidate is known to be the
-/// leader.
+/// A Raft vote. `committed` is true if the candidate `voted_for` is known to be the leader of `term`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Vote {
     pub term: Term,

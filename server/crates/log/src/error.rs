@@ -45,7 +45,6 @@ pub enum LogError {
     SegmentNumbersExhausted,
 }
 
-/// The kind of damage that was found in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogDamage {
     #[error("it does not start with the expected bytes")]

@@ -14,7 +14,6 @@ use crate::recovery::{LogDir, recover};
 use crate::segment::file_name;
 use crate::{LogEntry, LogError, LogOptions, Vote};
 
-/// Everything a log holds.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct LogContents {
     pub entries: Vec<LogEntry>,

@@ -1,4 +1,4 @@
-//! The in-memory index: the location of every entry, in 12 bytes per entry, plus one item per change of term.
+//! The in-memory index of the log. It needs 12 bytes per entry for the location, and one item per term.
 
 use std::collections::VecDeque;
 
@@ -16,7 +16,7 @@ pub(crate) struct EntryLocation {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum EntrySlot {
-    /// Not written yet. `call` is the number of the append call that brought the entry.
+    /// The entry is not written yet. `call` is the number of the `append` call that added the entry.
     Pending {
         call: u32,
         payload: u32,
@@ -53,9 +53,9 @@ struct TermStart {
 }
 
 impl Index {
-    /// Creates an index from a segment's opening record. The index starts after the entry that this record names as the
-    /// last one. The earlier entries were in segments that no longer exist, so later records must purge or truncate
-    /// these entries.
+    /// Creates an index from the opening record of a segment. The index starts after `metadata.last`, because the
+    /// segments with the earlier entries no longer exist. The index is incomplete until a later record purges or
+    /// truncates the earlier entries.
     pub(crate) fn starting_after(metadata: &LogMetadata) -> Self {
         let first = LogIndex::after(metadata.last).get();
         Self { first, purged: metadata.purged, last: metadata.last, ..Self::default() }
@@ -65,7 +65,7 @@ impl Index {
         self.purged
     }
 
-    /// The last entry, or the last purged one if the log is empty.
+    /// The id of the last entry. If the log is empty, the id of the last purged entry.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.last
     }
@@ -78,7 +78,7 @@ impl Index {
         LogIndex::after(self.last)
     }
 
-    /// Whether every entry between the purged ones and the last one is known.
+    /// Whether the index has a slot for every entry that is not purged.
     pub(crate) fn is_complete(&self) -> bool {
         self.first == LogIndex::after(self.purged).get()
     }
@@ -87,7 +87,7 @@ impl Index {
         self.slots.get(self.position(index)?).copied()
     }
 
-    /// The id of an entry in the log, or of the last purged one.
+    /// The id of the entry at `index`. This also works for the last purged entry.
     pub(crate) fn id_at(&self, index: LogIndex) -> Option<LogId> {
         if let Some(known) = [self.purged, self.last].into_iter().flatten().find(|id| id.index == index) {
             return Some(known);
@@ -101,7 +101,6 @@ impl Index {
         self.id_at(id.index) == Some(id)
     }
 
-    /// Adds an entry after the last one.
     pub(crate) fn push(&mut self, id: LogId, slot: EntrySlot) {
         if self.terms.back().is_none_or(|run| run.term != id.term) {
             self.terms.push_back(TermStart { from: id.index.get(), term: id.term });
@@ -120,8 +119,7 @@ impl Index {
         }
     }
 
-    /// Removes every entry after `kept`. `kept` is an entry of the log, the last purged one, or `None` to
-    /// remove all.
+    /// Removes every entry after `kept`, or all entries if `kept` is `None`. `kept` may be the last purged entry.
     pub(crate) fn truncate(&mut self, kept: Option<LogId>) {
         let next = LogIndex::after(kept).get();
         let left = next.saturating_sub(self.first);
@@ -133,7 +131,7 @@ impl Index {
         self.last = kept;
     }
 
-    /// Removes every entry up to `upto`, which may lie beyond the last one.
+    /// Removes every entry up to `upto`, which may lie beyond the last entry.
     pub(crate) fn purge(&mut self, upto: LogId) {
         let first = upto.index.get() + 1;
         let purged_count = usize::try_from(first.saturating_sub(self.first)).unwrap_or(usize::MAX);
@@ -159,7 +157,7 @@ impl Index {
         slots.map(|slot| u64::from(slot.payload())).sum()
     }
 
-    /// The first index of the longest suffix of the log whose payloads total at most `bytes`.
+    /// The index of the first entry within the last `bytes` payload bytes of the log.
     pub(crate) fn first_within(&self, bytes: u64) -> LogIndex {
         let mut left = bytes;
         let fits = |slot: &&EntrySlot| {

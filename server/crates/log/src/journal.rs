@@ -1,8 +1,11 @@
 //! Appends records to the log, across segments.
 //!
-//! An append starts only when there is space for all its entries, so a full disk never leaves an append half
-//! written. Entries may not use the end of the last segment. This reserve lets votes, truncations and purges
-//! continue while the disk is full.
+//! An append starts only when there is space for all its entries. So a full disk never leaves an append half written.
+//! The end of the last segment is a reserve that entries may not use. The reserve keeps votes, truncations and purges
+//! working on a full disk.
+//!
+//! Every record states how far the segment was synced when the record was written. A *mark* is a record that contains
+//! only this information and the committed id.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,11 +28,11 @@ use crate::{LogEntry, LogError, Vote};
 const OPENING_BYTES: u64 = FRAME_BYTES as u64 + 80;
 const CLOSE_BYTES: u64 = FRAME_BYTES as u64 + 8;
 
-/// The reserve at the end of the last segment: a sixteenth of the segment, within these bounds.
+/// The bounds for the size of the reserve, which is normally a sixteenth of the last segment.
 const MIN_RESERVE: u64 = 512;
 const MAX_RESERVE: u64 = 64 * 1024;
-/// A vote must leave this much of the reserve free for purges. Purges must leave space for one truncation, which is
-/// enough: while no entries are accepted, at most one truncation can be necessary.
+/// How many bytes of the reserve must stay free after a vote and after a purge. The last bytes are for one truncation.
+/// A second truncation is never needed, because a full log accepts no new entries.
 const RESERVE_AFTER_VOTES: u64 = 256;
 const RESERVE_AFTER_PURGES: u64 = 64;
 
@@ -42,13 +45,13 @@ pub(crate) struct Journal {
     previous: Option<SegmentId>,
     /// New segments that the writer has not published yet.
     new_segments: Vec<Arc<Segment>>,
-    /// The end of the last record that needs a sync. Opening records and marks need none.
+    /// The end of the last record that needs a sync. Opening records and marks need no sync.
     data_end: u32,
-    /// The offset up to which the records of the current segment confirm that it is durable.
+    /// The highest synced offset that is stored in a record of the current segment.
     confirmed_end: u32,
     /// The committed id that was most recently written to a record.
     recorded_commit: Option<LogId>,
-    /// Whether a mark was attempted since the last change.
+    /// Whether a mark was already attempted. A sync or a new committed id resets this flag.
     mark_attempted: bool,
 }
 
@@ -79,7 +82,6 @@ impl Journal {
         self.segment_writer.counters()
     }
 
-    /// Returns the segments started since the last call.
     pub(crate) fn take_new_segments(&mut self) -> impl Iterator<Item = Arc<Segment>> {
         self.new_segments.drain(..)
     }
@@ -98,7 +100,7 @@ impl Journal {
         free.sum::<u64>().saturating_sub(kept)
     }
 
-    /// Whether the current segment is so full that the next one should be created.
+    /// Whether it is time to create the next segment. This is the case when a quarter of the current segment is used.
     pub(crate) fn needs_next_segment(&self) -> bool {
         u64::from(self.segment_writer.next()) * 4 > u64::from(self.current.segment.size)
     }
@@ -111,7 +113,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Writes an entry for which there is space.
+    /// Writes an entry. The caller must have reserved space for it.
     pub(crate) fn entry(&mut self, entry: &LogEntry) -> Result<EntryLocation, LogError> {
         let record = LogRecord::Entry(entry.id);
         while !self.fits(entry_bytes(entry), 0) {
@@ -155,8 +157,7 @@ impl Journal {
         !self.mark_attempted && !self.is_confirmed()
     }
 
-    /// Writes a mark: a record of the committed id. Like every record, it also states how far the segment is
-    /// durable. A mark is not synced, and is skipped if there is no space.
+    /// Writes a mark without syncing it. Does nothing if there is no space.
     pub(crate) fn mark(&mut self) -> Result<(), LogError> {
         let record = LogRecord::Mark(self.metadata.committed);
         let keep = reserve(u64::from(self.current.segment.size));
@@ -167,8 +168,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Writes and syncs the last mark before the log closes. May start a new segment for the mark. A full disk is
-    /// ignored.
+    /// Writes and syncs the last mark before the log closes. May start a new segment for the mark. If the disk is full,
+    /// the mark is skipped.
     pub(crate) fn write_final_mark(&mut self) -> Result<(), LogError> {
         if self.is_confirmed() {
             return self.segment_writer.flush();
@@ -181,7 +182,7 @@ impl Journal {
         self.sync()
     }
 
-    /// Starts a new segment if any entry was ever written to the current one.
+    /// Starts a new segment if any entry was ever written to the current segment.
     pub(crate) fn start_new_segment(&mut self) -> Result<(), LogError> {
         if self.current.first.is_none() {
             return Ok(());
@@ -197,8 +198,9 @@ impl Journal {
         if self.data_end > self.segment_writer.synced() { self.sync() } else { self.segment_writer.flush() }
     }
 
-    /// Removes the oldest segments that have no live entries, and returns them. The rest of their content, such as the
-    /// vote, is first made durable in the opening record of a later segment.
+    /// Removes and returns the oldest segments whose entries are all purged or truncated. These segments may hold the
+    /// only durable copy of the vote and other metadata. In that case, this function first syncs the opening record of
+    /// the current segment, which repeats the metadata.
     pub(crate) fn take_dead_segments(&mut self) -> Result<Vec<Arc<Segment>>, LogError> {
         let purged = self.metadata.purged.map(|purged| purged.index);
         let dead = self.finished.iter().take_while(|oldest| oldest.last <= purged).count();
@@ -209,14 +211,14 @@ impl Journal {
         Ok(self.finished.drain(..dead).map(|used| used.segment).collect())
     }
 
-    /// The free parts of the current segment and of the preallocated ones, as offset and segment size.
+    /// One pair (write offset, size) for the current segment and for each preallocated segment.
     fn free_ranges(&self) -> impl Iterator<Item = (u64, u64)> {
         let current = (u64::from(self.segment_writer.next()), u64::from(self.current.segment.size));
         let blank = |segment: &Arc<Segment>| (u64::from(HEADER_BYTES), u64::from(segment.size));
         [current].into_iter().chain(self.preallocator.ready().iter().map(blank))
     }
 
-    /// Checks whether these entries would fit now. Returns the length of the first record that would not fit.
+    /// The length of the first record that would not fit, or `None` if all these entries fit.
     fn first_without_space(&self, entries: &[LogEntry]) -> Option<u64> {
         let mut free_ranges = self.free_ranges().peekable();
         let (mut at, mut size) = free_ranges.next()?;
@@ -240,7 +242,7 @@ impl Journal {
 
     fn allocate_for(&mut self, record: u64) -> Result<(), LogError> {
         let used = u64::from(HEADER_BYTES) + OPENING_BYTES + record + CLOSE_BYTES;
-        // The reserve is 1/16 of the whole segment, which equals 1/15 of the used part.
+        // The reserve is 1/16 of the whole segment. The other 15/16 are `used`, so the reserve is `used / 15`.
         self.preallocator.create_blocking(used + (used / 15 + 8).clamp(MIN_RESERVE, MAX_RESERVE))
     }
 
@@ -265,7 +267,7 @@ impl Journal {
         }
     }
 
-    /// Closes and syncs the current segment, and continues in the next one, which must exist.
+    /// Closes and syncs the current segment, and continues in the next segment. The next segment must already exist.
     fn roll(&mut self) -> Result<(), LogError> {
         let next = self.preallocator.take().ok_or(LogError::SegmentNumbersExhausted)?;
         self.put(&LogRecord::Close(next.id), &Bytes::new())?;
@@ -275,13 +277,12 @@ impl Journal {
         self.finished.push_back(std::mem::replace(&mut self.current, UsedSegment::blank(next)));
         self.segment_writer.switch_to(Arc::clone(&self.current.segment));
         self.data_end = HEADER_BYTES;
-        // No record confirms yet that the closed segment is durable; the first record of the new segment will
-        // confirm it.
+        // The first record of the new segment will confirm that the closed segment is durable.
         self.confirmed_end = 0;
         Ok(())
     }
 
-    /// Buffers a record. The first record of a segment is preceded by the opening record.
+    /// Buffers a record. If the segment is still empty, buffers the opening record first.
     fn put(&mut self, record: &LogRecord, payload: &Bytes) -> Result<u32, LogError> {
         self.open()?;
         let at = self.frame(record, payload)?;
@@ -292,12 +293,11 @@ impl Journal {
         Ok(at)
     }
 
-    /// Whether the newest records confirm that everything is durable, and contain the committed id.
+    /// Whether the written records contain the current committed id and state that all data is synced.
     fn is_confirmed(&self) -> bool {
         self.data_end <= self.confirmed_end && self.recorded_commit == self.metadata.committed
     }
 
-    /// Writes the opening record if the segment has none yet.
     fn open(&mut self) -> Result<(), LogError> {
         if self.segment_writer.next() == HEADER_BYTES {
             let opening = OpeningRecord { previous: self.previous, metadata: self.metadata };
@@ -318,7 +318,7 @@ impl Journal {
     }
 }
 
-/// The size of the opening record if the segment has no record yet.
+/// The space to reserve for the opening record when writing at offset `at`. Only an empty segment needs this space.
 fn opening_at(at: u64) -> u64 {
     if at == u64::from(HEADER_BYTES) { OPENING_BYTES } else { 0 }
 }

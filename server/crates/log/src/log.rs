@@ -19,7 +19,7 @@ use crate::state::{LogCallback, LogSpace, LogState, LogStats, SharedLogState, Wr
 use crate::writer::{LogWriter, run_callback};
 use crate::{LogEntry, LogError, LogOptions, Vote};
 
-/// A handle to the log of one group; clones share it. Dropping the last handle finishes all pending calls first.
+/// A handle to the log of one group. All clones share the same log. Dropping the last handle waits for pending calls.
 #[derive(Clone)]
 pub struct Log {
     open: Arc<OpenLog>,
@@ -40,8 +40,8 @@ impl fmt::Debug for Log {
 }
 
 impl Log {
-    /// Opens the log in `dir` and creates it if it does not exist. The directory belongs to this log alone.
-    /// The caller ensures that no other process has it open.
+    /// Opens the log in `dir` and creates it if it does not exist. The directory belongs to this log alone. The caller
+    /// must ensure that no other process uses the directory.
     pub fn open(
         files: SharedFiles,
         dir: &Path,
@@ -68,12 +68,12 @@ impl Log {
         Ok(Self { open: Arc::new(OpenLog { shared, max_payload, writer: Mutex::new(Some(writer)) }) })
     }
 
-    /// Appends entries after the last one. They are readable as soon as this returns; `done` runs when they
-    /// are durable. If this returns an error, nothing was appended and `done` does not run.
+    /// Appends entries to the log. They are readable as soon as this call returns. `done` runs when they are durable.
+    /// If this returns an error, nothing was appended and `done` does not run.
     ///
-    /// If the disk is full, `done` gets [`LogError::Full`], and the log removes these entries and all entries
-    /// appended after them. With [`LogOptions::wait_when_full`] the entries wait for free space instead, and all
-    /// later calls wait behind them. Waiting calls are refused only when the log is closed.
+    /// If the disk is full, `done` gets [`LogError::Full`], and the log removes these entries and all entries appended
+    /// after them. With [`LogOptions::wait_when_full`], the entries wait for free space instead, and all later calls
+    /// wait behind them. If the log is closed during the wait, the entries are refused.
     pub fn append(&self, entries: Vec<LogEntry>, done: LogCallback) -> Result<(), LogError> {
         let mut state = self.state();
         if let Some(refusal) = state.refusal() {
@@ -109,13 +109,11 @@ impl Log {
         });
     }
 
-    /// The last vote saved.
     pub fn vote(&self) -> Option<Vote> {
         self.state().vote
     }
 
-    /// Records the committed index. It is written soon, after the entries it covers, and without a sync of
-    /// its own.
+    /// Saves the committed index. The log writes the index soon, but does not sync just for this purpose.
     pub fn save_committed(&self, id: Option<LogId>) {
         let mut state = self.state();
         if state.committed == id {
@@ -123,21 +121,20 @@ impl Log {
         }
         state.committed = id;
         state.committed_changed = true;
-        // If the writer is running, or is about to write a mark, the writer picks up the change without being
-        // woken.
+        // A writer that is not sleeping will see the change by itself.
         if state.sleeping {
             self.open.shared.wake.notify_one();
         }
     }
 
-    /// The committed id that was saved last, if the log holds an entry with exactly this id.
+    /// The last saved committed id. Returns `None` if the log has no entry with exactly this id.
     pub fn committed(&self) -> Option<LogId> {
         let state = self.state();
         state.committed.filter(|id| state.index.holds(*id))
     }
 
-    /// Reads the entries in `from..to`, without gaps. It stops before `max_bytes` of payload are exceeded,
-    /// but returns at least one entry. Reading beyond the last entry returns nothing and is not an error.
+    /// Reads the entries in `from..to`, without gaps. Returns at most `max_bytes` of payload, except that the first
+    /// entry is always returned. Reading beyond the last entry returns nothing and is not an error.
     pub fn read(&self, from: LogIndex, to: LogIndex, max_bytes: usize) -> Result<Vec<LogEntry>, LogError> {
         let (batches, cached) = self.plan(from, to, max_bytes)?;
         let mut entries = Vec::new();
@@ -148,7 +145,7 @@ impl Log {
         Ok(entries)
     }
 
-    /// The id of an entry in the log, or of the last purged one.
+    /// The id of the entry at `index`. This also works for the last purged entry.
     pub fn id_at(&self, index: LogIndex) -> Option<LogId> {
         self.state().index.id_at(index)
     }
@@ -158,7 +155,7 @@ impl Log {
         self.state().index.bytes_between(after, upto)
     }
 
-    /// The first index of the longest suffix of the log whose payloads total at most `bytes`.
+    /// The index of the first entry within the last `bytes` payload bytes of the log.
     pub fn first_within(&self, bytes: u64) -> LogIndex {
         self.state().index.first_within(bytes)
     }
@@ -168,18 +165,17 @@ impl Log {
         self.state().index.first_index()
     }
 
-    /// The lowest index of any entry in a file, including purged entries. If a purge could not be recorded on a
-    /// full disk, the files of the purged entries remain.
+    /// The lowest index of any entry in a file, including purged entries. Purged entries stay on disk if the disk was
+    /// too full to record the purge.
     pub fn first_index_on_disk(&self) -> Option<LogIndex> {
         self.state().first_written
     }
 
-    /// The last entry, or the last purged one if the log is empty.
+    /// The id of the last entry. If the log is empty, the id of the last purged entry.
     pub fn last_id(&self) -> Option<LogId> {
         self.state().index.last()
     }
 
-    /// The segment file in use.
     pub fn current_file(&self) -> Option<PathBuf> {
         self.state().segments.values().next_back().map(|segment| segment.path.clone())
     }
@@ -200,7 +196,7 @@ impl Log {
         }
     }
 
-    /// Starts a new segment if the current one holds entries. A purge can then remove the files of all entries that
+    /// Starts a new segment if the current segment holds entries. A purge can then remove the files of all entries that
     /// exist now.
     pub fn roll(&self, done: LogCallback) {
         self.submit(done, |_| Ok(WriterTask::Roll));
@@ -289,8 +285,7 @@ impl OpenLog {
             self.shared.wake.notify_one();
             self.writer.lock().take()
         };
-        // The last handle may be dropped in a callback, on the writer thread itself, which cannot join
-        // itself.
+        // A callback on the writer thread may drop the last handle. The writer thread must not join itself.
         let other_thread = writer.filter(|writer| writer.thread().id() != std::thread::current().id());
         if other_thread.is_some_and(|writer| writer.join().is_err()) {
             self.shared.fail(&LogError::WriterStopped);

@@ -15,21 +15,19 @@ const MAX_PAYLOAD_BYTES: u64 = 1024 * MIB;
 
 #[derive(Clone, Debug)]
 pub struct LogOptions {
-    /// Size of the first segment. Each later one is twice as large as the one before, up to
-    /// `max_segment_bytes`.
+    /// Size of the first segment. The size doubles with each segment, up to `max_segment_bytes`.
     pub first_segment_bytes: u64,
     pub max_segment_bytes: u64,
-    /// The size of the cache for the newest payloads. Entries that are not written yet are cached even beyond this
-    /// size.
+    /// The size of the cache for the newest payloads. The cache may exceed this size, because it never evicts unwritten
+    /// entries.
     pub cache_bytes: u64,
-    /// The longest allowed payload.
     pub max_payload_bytes: u64,
-    /// How long the log must be idle before it writes a mark. A mark records how far the log is durable, and is not
-    /// synced.
+    /// How long the log must be idle before it writes a mark. A mark is an unsynced record that states how far the log
+    /// is durable.
     pub mark_after_idle: Duration,
     /// How long to wait before the next attempt to allocate space on a full disk.
     pub retry_allocation_after: Duration,
-    /// On a full disk, let entries and all later calls wait for free space instead of refusing them.
+    /// If true, appends wait for free space on a full disk, and later calls wait behind them. If false, appends fail.
     pub wait_when_full: bool,
     /// The source of segment ids.
     pub random: SharedRandom,

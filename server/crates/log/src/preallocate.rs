@@ -1,11 +1,11 @@
 //! Creates the next segment before it is needed.
 //!
-//! Creating a segment takes milliseconds because all of it is zeroed and synced. A background thread does
-//! this while the current segment is being filled. This also reserves disk space: a full disk is noticed
-//! while the current segment still has space.
+//! Creating a segment takes milliseconds because all of it is zeroed and synced. A background thread does this while
+//! the current segment is being filled. As a result, the log notices a full disk while the current segment still has
+//! space.
 //!
-//! On a full disk the allocation is retried after a pause. The retry can be triggered early, when a purge has freed
-//! space or when an entry needs the new segment.
+//! On a full disk the allocation is retried after a pause. The pause ends early if a purge has freed space, or if an
+//! entry needs the new segment.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::recovery::LogDir;
 use crate::segment::Segment;
 use crate::{LogError, LogOptions};
 
-/// A new segment uses at most this fraction of the free disk space: one eighth.
+/// A new segment uses at most one eighth of the free disk space.
 const FREE_SPACE_DIVISOR: u64 = 8;
 
 /// Called when the creation of a segment has finished or failed.
@@ -44,7 +44,6 @@ struct PendingSegment {
 }
 
 impl Preallocator {
-    /// Continues after the newest existing segment.
     pub(crate) fn after(
         newest: &Segment,
         spares: VecDeque<Arc<Segment>>,
@@ -81,12 +80,12 @@ impl Preallocator {
     /// Retries a failed allocation now, because there may be free space again.
     pub(crate) fn retry_now(&self) {
         if let Some(pending) = self.pending.as_ref().filter(|_| self.full) {
-            // If the thread no longer waits, the thread is already retrying.
+            // Sending fails if the pause is already over, which is fine.
             let _ = pending.end_pause.send(());
         }
     }
 
-    /// Takes over a segment that was created in the background. A full disk is recorded and is not an error.
+    /// Collects the result of the background thread. If the disk was full, sets `full` and returns no error.
     pub(crate) fn collect(&mut self) -> Result<(), LogError> {
         let Some(pending) = &self.pending else { return Ok(()) };
         let created = match pending.created.try_recv() {
@@ -101,7 +100,8 @@ impl Preallocator {
         }
     }
 
-    /// Waits for the segment being created, or creates one that holds a record of `min_size` bytes.
+    /// Waits for the segment that is being created. If there is no such segment, creates one of at least `min_size`
+    /// bytes.
     pub(crate) fn create_blocking(&mut self, min_size: u64) -> Result<(), LogError> {
         self.retry_now();
         let created = match self.pending.take() {
@@ -123,14 +123,14 @@ impl Preallocator {
             if !pause.is_zero() && pause_ended.recv_timeout(pause) == Err(RecvTimeoutError::Disconnected) {
                 return;
             }
-            // If the receiver is gone, the segment is found when the log is opened again.
+            // If the receiver has been dropped, the next `Log::open` finds the segment.
             let _ = sender.send(Segment::create(log_dir.files.as_ref(), &log_dir.dir, header));
             drop(sender);
             segment_created();
         };
         match task::thread("log-segment", work) {
             Ok(_) => self.pending = Some(PendingSegment { created, end_pause }),
-            // Without a thread, the segment is created when it is needed, which only takes longer.
+            // This is harmless: the writer creates the segment itself when it needs the segment.
             Err(error) => {
                 tracing::warn!(group = %self.log_dir.group, %error, "cannot preallocate the next segment")
             }
@@ -149,7 +149,8 @@ impl Preallocator {
         Ok(())
     }
 
-    /// Segments get smaller as the disk fills up. A preallocated segment must not use the space that deletes need.
+    /// The size of the next segment. Segments get smaller as the disk fills up, because deleting data also needs free
+    /// space.
     fn size(&self) -> u64 {
         let free = self.log_dir.files.space(&self.log_dir.dir).map_or(u64::MAX, |space| space.free);
         self.next_size.min((free / FREE_SPACE_DIVISOR).max(self.options.first_segment_bytes))
@@ -163,15 +164,14 @@ impl Preallocator {
     }
 }
 
-/// The number and the size of the segment that follows this one.
 fn successor(segment: &Segment, options: &LogOptions) -> (Option<Seq>, u64) {
     let doubled = u64::from(segment.size) * 2;
     (segment.seq.next(), doubled.clamp(options.first_segment_bytes, options.max_segment_bytes))
 }
 
 impl Drop for Preallocator {
-    /// Cancels the creation of a segment and waits for its thread. The directory may be reopened afterwards, so the
-    /// thread must not create any more files there.
+    /// Cancels the creation of a segment and waits for its thread. The thread must not create files later, because the
+    /// log may be reopened at once.
     fn drop(&mut self) {
         if let Some(PendingSegment { created, end_pause }) = self.pending.take() {
             drop(end_pause);

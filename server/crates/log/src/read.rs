@@ -1,7 +1,7 @@
 //! Reads entries back from segments.
 //!
-//! Neighbouring entries are read in one call, and their payloads share its buffer. Each record is verified
-//! again, so a damaged entry is an error and is never returned.
+//! Neighbouring entries are read in one call, and their payloads share one buffer. Each record is verified again, so a
+//! damaged entry is an error and is never returned.
 
 use std::sync::Arc;
 
@@ -14,8 +14,8 @@ use crate::index::EntryLocation;
 use crate::segment::Segment;
 use crate::{LogDamage, LogEntry, LogError};
 
-/// Every payload keeps the whole shared buffer in memory. So there is a limit on the size of the buffer, and a
-/// limit on the unrequested bytes in the buffer.
+/// A reference to one payload keeps the whole shared buffer in memory. So `READ_BYTES` limits the size of the buffer,
+/// and `MAX_GAP` limits the unused bytes between two entries.
 const READ_BYTES: u32 = 1024 * 1024;
 const MAX_GAP: u32 = 4 * 1024;
 
@@ -76,7 +76,6 @@ impl ReadBatch {
     }
 }
 
-/// The offset at which the payload of an entry ends.
 fn end_of(location: EntryLocation) -> u32 {
     location.at + FRAME_BYTES + ENTRY_BYTES as u32 + location.payload
 }

@@ -1,9 +1,10 @@
 //! Opens a log: turns the files in its directory into an index, the log's metadata and a write position.
 //!
-//! The segments are numbered without gaps. Only the last segment in use may be unfinished; segments after it
-//! are preallocated and blank. No segment can go missing unnoticed:
+//! The segments are numbered without gaps. A segment is *closed* when the log continues in the next segment. So only
+//! the last used segment can be open. Any later segments are preallocated and blank. A missing segment is always
+//! detected:
 //!
-//! - The first segment's opening record tells what came before it.
+//! - The opening record of the first segment shows whether earlier entries must exist.
 //! - A closed segment ends with a record that names the next one.
 //! - If all segments are gone, the file `identity` still shows that there was a log.
 
@@ -26,7 +27,6 @@ use crate::{LogDamage, LogError, LogOptions};
 const IDENTITY: &str = "identity";
 const IDENTITY_LIMIT: u64 = 4096;
 
-/// The directory of a log, the file system it is on, and the group it belongs to.
 #[derive(Clone, Debug)]
 pub(crate) struct LogDir {
     pub files: SharedFiles,
@@ -42,7 +42,6 @@ pub(crate) struct RecoveredLog {
     pub spares: VecDeque<Arc<Segment>>,
 }
 
-/// Where to continue writing.
 #[derive(Debug)]
 pub(crate) struct WritePosition {
     pub metadata: LogMetadata,
@@ -51,7 +50,7 @@ pub(crate) struct WritePosition {
     /// The offset of the next record in the current segment. Everything before it is durable.
     pub at: u32,
     pub previous: Option<SegmentId>,
-    /// Whether some records are not yet confirmed as durable by a later record.
+    /// Whether the last records of the log may be unsynced, because no later record states that they were synced.
     pub unconfirmed: bool,
 }
 
@@ -118,8 +117,8 @@ fn ensure_dir(files: &dyn Files, dir: &Path) -> Result<(), LogError> {
     }
 }
 
-/// Lists the segments in order, and tells whether the identity file exists. Removes segments whose creation a
-/// crash interrupted.
+/// Lists the segments in order, and tells whether the identity file exists. Removes unfinished segments that a crash
+/// left behind.
 fn list_segments(files: &dyn Files, dir: &Path) -> Result<(Vec<Seq>, bool), LogError> {
     let mut seqs = Vec::new();
     let mut has_identity = false;
@@ -172,11 +171,11 @@ fn is_opened(segment: &Segment) -> Result<bool, LogError> {
 /// Where the valid records of a segment end.
 struct SegmentEnd {
     at: u32,
-    /// The furthest offset that a record confirms as durable.
+    /// The highest synced offset that is stored in a record of the segment.
     synced: u32,
-    /// The end of the last record that is neither an opening nor a mark.
+    /// The end of the last record that needs a sync. Opening records and mark records need no sync.
     data_end: u32,
-    /// Why there is no further record; `None` after the record that closes the segment.
+    /// Why the scan found no further record. `None` if the segment ends with its closing record.
     reason: Option<LogDamage>,
 }
 
@@ -203,8 +202,7 @@ fn replay_segment(replay: &mut LogReplay, segment: &Arc<Segment>) -> Result<Segm
 impl SegmentEnd {
     const BLANK: Self = Self { at: HEADER_BYTES, synced: HEADER_BYTES, data_end: HEADER_BYTES, reason: None };
 
-    /// Handles the last segment in use: the bytes after its records are either erased as a torn write or
-    /// reported as damage.
+    /// Checks the bytes after the last record of the log. Erases a torn write, and reports damage as an error.
     fn repair(&self, segment: &Segment) -> Result<(), LogError> {
         let tail = match self.reason {
             Some(reason) => Tail::examine(segment, self.at, reason)?,
@@ -213,8 +211,7 @@ impl SegmentEnd {
         tail.repair(segment, self.synced)
     }
 
-    /// Handles a segment that is followed by another segment in use. The earlier segment must end with a closing
-    /// record.
+    /// Checks that `segment` ends with a closing record. This is required because `next` is already in use.
     fn must_be_closed(&self, segment: &Segment, next: &Segment) -> Result<(), LogError> {
         match self.reason {
             None => Ok(()),
@@ -228,7 +225,7 @@ impl SegmentEnd {
     }
 }
 
-/// Finds the segment in which writing continues, and checks that no segment is missing at either end.
+/// Finds the segment in which writing continues. Checks that no segment is missing at the start or the end of the log.
 fn assemble(
     segments: Vec<Arc<Segment>>,
     replay: LogReplay,
@@ -258,7 +255,7 @@ fn assemble(
     Ok(RecoveredLog { index: replay.index, position, spares })
 }
 
-/// Entries before the first remaining segment must have been purged or truncated by now.
+/// Checks that all entries before the first existing segment were purged or truncated.
 fn check_first_segment(segments: &[Arc<Segment>], replay: &LogReplay) -> Result<(), LogError> {
     let first = segments.first().filter(|first| first.seq != Seq::FIRST);
     let Some(first) = first else { return Ok(()) };

@@ -23,7 +23,7 @@ pub(crate) struct LogReplay {
 #[derive(Debug)]
 pub(crate) struct ReplayedSegment {
     pub used: UsedSegment,
-    /// The id of the next segment, if this one is closed.
+    /// The id of the next segment, if this segment is closed.
     pub closed: Option<SegmentId>,
 }
 
@@ -111,7 +111,7 @@ impl LogReplay {
         if next >= self.index.next_index() || next < self.index.first_index() {
             return Err(LogDamage::OutOfOrder);
         }
-        // The id is unknown if the entry's segment is gone.
+        // `known` is `None` if the segment of the entry has been removed.
         if known.is_some() && known != kept {
             return Err(LogDamage::OutOfOrder);
         }

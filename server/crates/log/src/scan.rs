@@ -1,4 +1,4 @@
-//! Scans the records of a segment from the front to the first offset without a valid record.
+//! Scans the records of a segment from the beginning. The scan stops at the first offset that has no valid record.
 
 use crate::format::frame::BadFrame;
 use crate::format::{FRAME_BYTES, Frame, HEADER_BYTES, LogRecord, record_bytes};
@@ -34,7 +34,6 @@ impl<'a> SegmentScanner<'a> {
         Self { segment, reader: SegmentReader::of(segment), at: HEADER_BYTES }
     }
 
-    /// The offset of the next record.
     pub(crate) fn at(&self) -> u32 {
         self.at
     }
@@ -82,8 +81,7 @@ impl<'a> SegmentScanner<'a> {
     }
 }
 
-/// A buffered part of a segment. A read outside of this part moves the buffer. The buffer never extends beyond the
-/// segment.
+/// A read buffer for a segment. If a read is outside the buffered range, the buffer is refilled from that offset.
 pub(crate) struct SegmentReader<'a> {
     segment: &'a Segment,
     start: u32,
@@ -95,7 +93,7 @@ impl<'a> SegmentReader<'a> {
         Self { segment, start: 0, bytes: Vec::new() }
     }
 
-    /// Returns bytes that lie within the segment.
+    /// Returns `len` bytes at offset `at`. The range must lie within the segment.
     pub(crate) fn bytes(&mut self, at: u32, len: u32) -> Result<&[u8], LogError> {
         let inside = at >= self.start && (at - self.start) as usize + len as usize <= self.bytes.len();
         if !inside {

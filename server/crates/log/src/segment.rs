@@ -1,8 +1,8 @@
-//! A segment file: created at its full size, filled once from front to back, removed as a whole.
+//! A segment file. It is created at its full size, filled once from front to back, and removed as a whole.
 //!
-//! A segment is created under a temporary name, filled with zeroes, given its header, synced and then
-//! renamed. A file with a segment's name therefore always has a complete header and its full size. All its
-//! blocks are allocated, so later syncs write only data and no file-system metadata, which makes them fast.
+//! A segment is created under a temporary name, filled with zeroes, given its header, synced and then renamed. A file
+//! with a segment's name therefore always has a complete header and its full size. All its blocks are allocated, so
+//! later syncs are fast: they need not write file-system metadata.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use crate::{LogDamage, LogError};
 
 const EXTENSION: &str = ".log";
 const UNFINISHED: &str = ".log.new";
-/// The number of bytes to zero between two syncs. Small steps keep the disk responsive for syncs of the segment in use.
+/// The number of bytes to zero between two syncs. A larger step would delay the syncs of the current segment.
 const ZEROING_STEP_BYTES: usize = 256 * 1024;
 
 #[derive(Debug)]
@@ -32,9 +32,9 @@ pub(crate) struct Segment {
 #[derive(Clone, Debug)]
 pub(crate) struct UsedSegment {
     pub segment: Arc<Segment>,
-    /// The last entry in it that was not truncated.
+    /// The last entry in the segment that was not truncated.
     pub last: Option<LogIndex>,
-    /// The lowest index ever written to it, including truncated and purged entries.
+    /// The lowest index ever written to the segment, including truncated and purged entries.
     pub first: Option<LogIndex>,
 }
 
@@ -53,7 +53,6 @@ impl UsedSegment {
     }
 }
 
-/// What a file name in the log's directory means.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LogFileKind {
     Segment(Seq),
@@ -86,7 +85,7 @@ impl Segment {
         let unfinished = path.with_extension("log.new");
         remove_if_exists(files, &unfinished)?;
         let file = fill(files, &unfinished, &header).map_err(|error| {
-            // The unfinished file may occupy disk space that is needed.
+            // Remove the unfinished file to free its disk space.
             let _ = files.remove(&unfinished);
             match error {
                 LogError::Io { kind: io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded, .. } => {

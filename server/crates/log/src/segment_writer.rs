@@ -16,10 +16,10 @@ const BUFFER_BYTES: usize = 1024 * 1024;
 
 pub(crate) struct SegmentWriter {
     segment: Arc<Segment>,
-    /// The segment is written up to here. The content of `buffer` follows.
+    /// The offset up to which the file is written. `buffer` holds the bytes that follow this offset.
     written: u32,
     buffer: Vec<u8>,
-    /// The segment is durable up to here.
+    /// The offset up to which the file is durable.
     synced: u32,
     counters: WriteCounters,
     stopwatch: Stopwatch,
@@ -39,7 +39,7 @@ impl SegmentWriter {
         Self { segment, written: at, buffer: Vec::new(), synced: at, counters, stopwatch }
     }
 
-    /// Switches to a blank segment. The caller has finished the previous one.
+    /// Switches to a blank segment. The caller must have closed and synced the previous segment.
     pub(crate) fn switch_to(&mut self, blank: Arc<Segment>) {
         self.segment = blank;
         self.buffer.clear();
@@ -59,7 +59,7 @@ impl SegmentWriter {
         self.counters
     }
 
-    /// Writes a record for which there is space, and returns its offset.
+    /// Writes a record and returns its offset. The caller must ensure that the record fits.
     pub(crate) fn put(&mut self, record: &LogRecord, payload: &Bytes) -> Result<u32, LogError> {
         let at = self.next();
         let head = record.encode();
@@ -98,7 +98,6 @@ impl SegmentWriter {
         Ok(())
     }
 
-    /// Flushes the buffer and syncs the segment.
     pub(crate) fn sync(&mut self) -> Result<(), LogError> {
         self.flush()?;
         let synced = self.stopwatch.time(WriteStage::LogSync, || self.segment.file.sync_data());

@@ -1,9 +1,9 @@
 //! The state that callers and the writer thread share: the log as readers see it, and the queue of calls to
 //! write.
 //!
-//! A call changes what readers see at once and joins the queue. The writer takes the whole queue, writes it
-//! and syncs once. Readers may therefore see entries that are not durable yet. If the disk is full, the
-//! rejected entries are removed again, see [`LogState::reject_appends`].
+//! Each call is added to the queue, and readers see its effect at once. The writer takes the whole queue, writes it and
+//! syncs once. Readers may therefore see entries that are not durable yet. If the disk is full,
+//! [`LogState::reject_appends`] removes the rejected entries again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,15 +17,15 @@ use crate::index::{EntryLocation, EntrySlot, Index};
 use crate::segment::Segment;
 use crate::{LogEntry, LogError, Vote};
 
-/// Called once with the outcome of a call, on the log's writer thread; it must not block. Calls are answered in
-/// order, with two exceptions. A purge is answered when its files are removed. A call that is refused immediately
-/// is answered on the caller's thread.
+/// Receives the outcome of a call. The callback runs once, on the writer thread of the log, and must not block. Calls
+/// are answered in order, with two exceptions. First, a purge is answered only after its files are removed. Second, if
+/// the log refuses a call immediately, the callback runs at once on the caller's thread.
 pub type LogCallback = Box<dyn FnOnce(Result<(), LogError>) + Send>;
 
 /// Whether the log could preallocate disk space for its next segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum LogSpace {
-    /// The next segment exists, or the current one does not need it yet.
+    /// The next segment exists, or it is not needed yet.
     #[default]
     Available,
     /// The disk is full. About `left` bytes of entries still fit, and proposers should stop. The log retries the
@@ -36,11 +36,11 @@ pub enum LogSpace {
 /// Counters since the log was opened, and current sizes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LogStats {
-    /// The number of syncs of records. This field, `writes` and `bytes_written` exclude the creation of segments.
+    /// The number of syncs. The creation of segments is not counted here, nor in `writes` and `bytes_written`.
     pub fsyncs: u64,
     pub writes: u64,
     pub bytes_written: u64,
-    /// Calls of `append`. `entries` counts the entries in them.
+    /// The number of `append` calls.
     pub appends: u64,
     pub entries: u64,
     pub segments: u64,
@@ -67,7 +67,7 @@ pub(crate) enum WriterTask {
 }
 
 pub(crate) struct QueuedCall {
-    /// Distinguishes the entries of this call from later ones with the same indexes.
+    /// The number of the call. After a truncation, the number distinguishes old and new entries with the same index.
     pub number: u32,
     pub work: WriterTask,
     pub done: LogCallback,
@@ -90,17 +90,18 @@ pub(crate) struct LogState {
     pub first_written: Option<LogIndex>,
     pub vote: Option<Vote>,
     pub committed: Option<LogId>,
-    /// Whether `committed` changed since the writer last took it.
+    /// Whether `committed` has changed since the writer last read it.
     pub committed_changed: bool,
     pub queue: Vec<QueuedCall>,
     pub queued_bytes: u64,
     pub calls: u32,
-    /// The segment count and the disk size in these statistics cover preallocated segments only.
+    /// In this copy, `segments` and `disk_bytes` count only the preallocated segments. `Log::stats` adds the other
+    /// segments.
     pub stats: LogStats,
     pub space: LogSpace,
     pub fault: Option<LogError>,
     pub closing: bool,
-    /// The creation of a segment has finished or failed.
+    /// Whether the creation of a segment has finished or failed.
     pub segment_event: bool,
     /// Whether the writer sleeps until it is woken.
     pub sleeping: bool,
@@ -131,7 +132,7 @@ impl LogState {
         self.fault.clone().or_else(|| self.closing.then_some(LogError::Closed))
     }
 
-    /// Adds entries to what readers see. Nothing changes unless they continue the log in order and without a gap.
+    /// Makes entries visible to readers. If an index is not the next expected index, fails and changes nothing.
     pub(crate) fn append(&mut self, entries: &[LogEntry], limit: u64) -> Result<(), LogError> {
         let mut expected = self.index.next_index();
         for entry in entries {
@@ -156,7 +157,7 @@ impl LogState {
         Ok(())
     }
 
-    /// Removes the entries after `last_kept` from what readers see, and returns the task for the writer.
+    /// Hides the entries after `last_kept` from readers, and returns the task for the writer.
     pub(crate) fn truncate(&mut self, last_kept: Option<LogIndex>) -> Result<WriterTask, LogError> {
         let next = last_kept.map_or(0, |kept| kept.get().saturating_add(1));
         if next >= self.index.next_index().get() {
@@ -170,7 +171,7 @@ impl LogState {
         Ok(WriterTask::Truncate(kept))
     }
 
-    /// Removes the entries up to `upto` from what readers see, and returns the task for the writer.
+    /// Hides the entries up to `upto` from readers, and returns the task for the writer.
     pub(crate) fn purge(&mut self, upto: LogId) -> Result<WriterTask, LogError> {
         if self.index.purged().is_some_and(|purged| upto.index <= purged.index) {
             return Ok(WriterTask::Nothing);
@@ -198,10 +199,9 @@ impl LogState {
         self.cache.evict(|at| matches!(index.slot(at), Some(EntrySlot::Written(_))));
     }
 
-    /// Removes the entries of a call that found no space. Also removes all entries appended later, because the log
-    /// must not have a gap. Other queued calls still take effect, as if the entries had never existed. `last` is
-    /// the last entry before the removed ones. Returns the callbacks of the rejected appends and the remaining
-    /// calls.
+    /// Removes the entries of an append that did not fit on the disk. Also removes all later entries, because the log
+    /// must not have a gap. Other queued calls still take effect. `last` is the last entry that stays. Returns two
+    /// lists: the callbacks of the rejected appends, and the remaining calls.
     pub(crate) fn reject_appends(
         &mut self,
         calls: Vec<QueuedCall>,

@@ -1,13 +1,13 @@
 //! Distinguishes a torn write from damage, and repairs a torn write.
 //!
-//! After the last record of the segment in use there should be only zeroes. Other bytes have one of two causes: a crash
-//! interrupted a write, or the disk lost data that was durable. Every record states how far the segment was synced when
-//! the record was written. If a later record shows that the invalid bytes had been synced, they were damaged
-//! afterwards. The check looks for such a record at every aligned offset.
+//! Normally, only zeroes follow the last valid record of the current segment. Other bytes have one of two causes: a
+//! crash interrupted a write, or the disk lost data that was durable. Every record states how far the segment was
+//! synced when the record was written. If a later record shows that the invalid bytes had been synced, they were
+//! damaged afterwards. The check looks for such a record at every aligned offset.
 //!
-//! A torn write is overwritten with zeroes. Valid records before the torn write are written again, unless they are
-//! known to be durable. This is necessary because after a failed sync, these records may exist only in the page cache,
-//! and another sync would not write them to disk.
+//! A torn write is overwritten with zeroes. The repair also rewrites the last valid records, unless they are known to
+//! be durable. The reason is that after a failed sync, these records may exist only in the page cache. The kernel then
+//! treats them as written, so a second sync alone would not save them.
 
 use crate::format::{FRAME_BYTES, Frame};
 use crate::scan::SegmentReader;
@@ -20,10 +20,9 @@ static ZEROES: [u8; STEP_BYTES as usize] = [0; STEP_BYTES as usize];
 /// What follows the last record of a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Tail {
-    /// The end of the last record.
     pub at: u32,
-    /// The offset of the first non-zero byte, and the end of the last non-zero byte. Both equal `at` if all bytes
-    /// are zero.
+    /// `first..end` is the smallest range that contains all non-zero bytes. If all bytes are zero, both fields equal
+    /// `at`.
     pub first: u32,
     pub end: u32,
 }
@@ -44,7 +43,7 @@ impl Tail {
             if let Some((first, last)) = nonzero_range(bytes) {
                 tail.first = if tail.end == at { from + first } else { tail.first };
                 tail.end = from + last + 1;
-                // A frame may begin in this step and end in the next.
+                // A frame may begin in this chunk of bytes and end in the next chunk.
                 let reach = (len + FRAME_BYTES).min(segment.size - from);
                 if proves_sync(reader.bytes(from, reach)?, segment, from, at) {
                     return Err(segment.damaged(at, reason));
@@ -79,7 +78,7 @@ fn nonzero_range(bytes: &[u8]) -> Option<(u32, u32)> {
     Some((first as u32, last as u32))
 }
 
-/// Whether `bytes` contain a record that was written when the segment was durable beyond `point`.
+/// Whether `bytes` contain a record whose `synced` field is greater than `point`.
 fn proves_sync(bytes: &[u8], segment: &Segment, from: u32, point: u32) -> bool {
     let id = segment.id.get().to_be_bytes();
     let frames = bytes.windows(FRAME_BYTES as usize).enumerate().step_by(8);

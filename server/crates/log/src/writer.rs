@@ -1,11 +1,11 @@
 //! The writer thread of a log.
 //!
-//! It takes all queued calls, writes them in order, syncs once and then answers them. Meanwhile the next
-//! calls queue up: the slower the disk, the more calls share a sync. When no call arrives for a moment, the
-//! thread writes a mark, which records how far the log is durable, and sleeps.
+//! The thread takes all queued calls, writes them in order, syncs once and then answers them. Meanwhile new calls are
+//! queued, so on a slow disk more calls share one sync. When the log is idle, the thread writes a *mark* and sleeps. A
+//! mark is a record that states how far the log is durable.
 //!
-//! The first failed write or sync stops the thread and the log permanently. It is not retried, because after
-//! such a failure the state of the file is unknown.
+//! The first failed write or sync stops the thread and the log permanently. The failed call is not retried, because
+//! after such a failure the state of the file is unknown.
 
 use std::collections::VecDeque;
 use std::io;
@@ -24,22 +24,25 @@ pub(crate) struct LogWriter {
     journal: Journal,
     log_dir: LogDir,
     options: LogOptions,
-    /// Taken from the shared queue and not processed yet.
+    /// Calls that were taken from the shared queue and are not processed yet.
     calls: VecDeque<QueuedCall>,
     /// Whether the first of `calls` waits for free disk space.
     waiting_for_space: bool,
-    /// Calls that were written and now wait for the sync. `answers` are answered after the sync. `purges` are answered
-    /// once dead segments (those without live entries) are removed.
+    /// The next three fields hold calls that are written but not synced. The callbacks in `answers` run after the sync.
+    /// The callbacks in `purges` run later, after the dead segments are removed. A segment is dead if all its entries
+    /// are purged or truncated.
     written: Vec<WrittenEntry>,
     answers: Vec<LogCallback>,
     purges: Vec<LogCallback>,
-    /// A purge that found no space. Readers already see its effect, so it must be written before any entry.
+    /// A purge that could not be written because the disk was full. Readers already see its effect, so it must be
+    /// written before the next entry.
     pending_purge: Option<LogId>,
     /// Whether there may be dead segments to remove.
     check_dead_segments: bool,
 }
 
-/// Each variant carries the committed id; `Calls` carries it only if the id has changed.
+/// Why the writer woke up. Each variant holds the committed id. In `Calls`, the outer `None` means that the id is
+/// unchanged.
 enum WakeReason {
     Calls(Option<Option<LogId>>),
     /// No call arrived for a while.
@@ -48,7 +51,7 @@ enum WakeReason {
 }
 
 impl LogWriter {
-    /// Also finishes a purge that a crash interrupted.
+    /// Creates the writer, and removes the segments that an interrupted purge left behind.
     pub(crate) fn new(
         shared: Arc<SharedLogState>,
         journal: Journal,
@@ -73,7 +76,6 @@ impl LogWriter {
         Ok(writer)
     }
 
-    /// Runs until the log is closed or fails.
     pub(crate) fn run(mut self) {
         let panic_guard = PanicGuard(Arc::clone(&self.shared));
         loop {
@@ -123,7 +125,7 @@ impl LogWriter {
         if !self.journal.preallocator.is_full() {
             self.write_pending_purge()?;
         }
-        // Waiting entries are not retried while the disk is still full.
+        // Retry the waiting entries only if the disk is no longer full.
         self.waiting_for_space &= self.journal.preallocator.is_full();
         while let Some(call) = self.next_call() {
             match self.write(&call) {
@@ -160,8 +162,8 @@ impl LogWriter {
         self.options.wait_when_full && matches!(call.work, WriterTask::Append(_))
     }
 
-    /// Processes the waiting calls one last time, and refuses those for which there is no space. Then writes and syncs
-    /// the last mark.
+    /// Processes the waiting calls one last time, and refuses the calls that do not fit on the disk. Then writes and
+    /// syncs the last mark.
     fn close(&mut self, committed: Option<LogId>) -> Result<(), LogError> {
         (self.waiting_for_space, self.options.wait_when_full) = (false, false);
         self.work(None)?;
@@ -235,7 +237,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Refuses a call for which there is no space. Calls written before it are answered first.
+    /// Refuses a call because the disk is full. First answers the calls that are already written.
     fn refuse(&mut self, call: QueuedCall, full: &LogError) -> Result<(), LogError> {
         match call.work {
             WriterTask::Append(_) => {
@@ -247,8 +249,7 @@ impl LogWriter {
                 self.calls = left.into();
                 refused.into_iter().for_each(|done| run_callback(done, Err(full.clone())));
             }
-            // The reserve has space for the only truncation that can be needed, so a full disk cannot have caused
-            // this failure.
+            // The log reserves space for a truncation. If a truncation still does not fit, that is a fault.
             WriterTask::Truncate(_) => {
                 self.calls.push_front(call);
                 let error = io::Error::other(full.to_string());
@@ -267,7 +268,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// The last entry as readers see it, without the entries that are not written yet.
+    /// The id of the last written entry. If the pending purge goes beyond that entry, the id of the last purged entry.
     fn last(&self) -> Option<LogId> {
         let written = self.journal.metadata().last;
         self.pending_purge.filter(|upto| written.is_none_or(|last| last.index < upto.index)).or(written)
@@ -321,7 +322,6 @@ impl LogWriter {
     }
 }
 
-/// Runs a callback. A panic in it does not stop the log.
 pub(crate) fn run_callback(done: LogCallback, outcome: Result<(), LogError>) {
     if catch_unwind(AssertUnwindSafe(|| done(outcome))).is_err() {
         tracing::error!("a callback of the log panicked");

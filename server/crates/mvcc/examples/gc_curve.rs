@@ -1,10 +1,9 @@
 //! Measures disk usage and read latency under constant overwriting, with and without garbage collection.
 //!
 //! `cargo run --release -p elastickv-mvcc --example gc_curve -- --keys 1000000 --versions 20` overwrites
-//! every key 20 times, in a different order each time, and prints the size of the store after each pass. One
-//! store keeps everything; the other store collects garbage during the writes and keeps only the last
-//! two passes. Then random keys are read from the two stores in the order first, second, second, first,
-//! while writing and collecting continue.
+//! every key 20 times, in a different order each time, and prints the size of the store after each pass.
+//! Store A keeps everything. Store B collects garbage and keeps only the last two passes. Then the program
+//! reads random keys while writing and collecting continue. It measures the stores in the order A, B, B, A.
 //!
 //! `--dir` is the directory of the stores. The defaults give a short run.
 
@@ -22,10 +21,10 @@ use elastickv_types::Timestamp;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// Writes per batch, like writes that share a log entry.
+/// The number of writes in one batch.
 const BATCH: u64 = 256;
 const STEP: GcBudget = GcBudget { rows: NonZeroUsize::new(2_000).unwrap(), bytes: 1 << 20 };
-/// Pause between two collector steps, which limits the collector's share of the time.
+/// The pause between two steps of the garbage collector.
 const PAUSE: Duration = Duration::from_millis(2);
 /// How many passes stay readable.
 const KEEP: u64 = 2;
@@ -118,8 +117,8 @@ impl Store {
         Ok(Self { engine, rows, pins: ReadPins::new(Timestamp::ZERO), latch: RowLatch::default() })
     }
 
-    /// Writes every key once at the configured rate. The millisecond part of each timestamp is the pass
-    /// number. Stops early when `stop` is set.
+    /// Writes every key once at the configured rate. Uses `pass` as the millisecond part of each timestamp. Stops early
+    /// when `stop` is set.
     fn overwrite(&self, settings: &Settings, pass: u64, stop: &AtomicBool) -> Result<(), Failure> {
         let begun = Instant::now();
         for first in (0..settings.keys).step_by(BATCH as usize) {
@@ -142,7 +141,6 @@ impl Store {
         Ok(())
     }
 
-    /// Reads random keys while another thread overwrites them.
     fn read_while_writing(&self, settings: &Settings, pass: u64) -> Result<Vec<Duration>, Failure> {
         Ok(alongside(|stop| self.overwrite(settings, pass, stop), || self.read(settings, pass))?.1)
     }
@@ -167,7 +165,7 @@ impl Store {
         Ok(deleted)
     }
 
-    /// The newest pass, read from one key.
+    /// The number of the newest pass.
     fn newest(&self, settings: &Settings) -> Result<u64, Failure> {
         let view = self.engine.view()?;
         let found = self.reader(&*view).get(&key(settings, 0), Timestamp::MAX)?;
@@ -178,7 +176,7 @@ impl Store {
         RowReader { view, keyspace: &self.rows, sealer: &CleartextSealer, oldest: self.pins.oldest() }
     }
 
-    /// Latencies of reads of random keys, each from a new view.
+    /// Reads random keys and returns the latencies.
     fn read(&self, settings: &Settings, seed: u64) -> Result<Vec<Duration>, Failure> {
         let (begun, mut latencies, mut number) = (Instant::now(), Vec::new(), seed);
         while begun.elapsed() < READ_DURATION {
@@ -199,7 +197,6 @@ fn key(settings: &Settings, number: u64) -> [u8; 8] {
     mixed(number % settings.keys).to_be_bytes()
 }
 
-/// A pseudo-random permutation of the numbers.
 fn mixed(number: u64) -> u64 {
     let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

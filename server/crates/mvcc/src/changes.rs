@@ -1,17 +1,17 @@
-//! The changes of a range of keys, in the order of their commits.
+//! The changes to a range of keys, in commit order.
 //!
-//! Every change is a row, but rows are sorted by key and not by time. A [`ChangeFeed`] therefore works in
-//! windows. It first collects the row keys of a window of commit timestamps, then sorts the row keys, and
-//! then reads their values page by page. The feed finds the row keys in one of two ways:
+//! Every change is a row, but rows are sorted by key and not by time. So a [`ChangeFeed`] works on one
+//! *window* (an interval of commit timestamps) at a time. The feed collects and sorts the row keys of the
+//! window. Then it reads their values page by page. The feed finds the row keys in one of two ways:
 //!
 //! - A feed that is close to the newest commit gets the row keys from [`RecentChanges`], an in-memory index
 //!   of the latest rows.
 //! - A feed that is further behind scans its range of keys. If the row keys need too much memory, the feed
 //!   shortens the window. It scans the range again for the next window.
 //!
-//! Versions above the oldest readable timestamp never change. So each step can use a new view. A feed that
-//! waits for a slow reader holds no view, and blocks neither garbage collection nor the replacement of the
-//! store.
+//! Versions above the oldest readable timestamp never change. So each step of a feed can use a new view of the store.
+//! While a feed waits for a slow reader, it holds no view. It therefore blocks neither garbage collection nor the
+//! replacement of the store.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::{Bound, RangeBounds};
@@ -26,7 +26,7 @@ use crate::row_reader::RowReader;
 use crate::rowkey::{RowKey, TOO_SHORT};
 use crate::{Result, RowError};
 
-/// A commit timestamp and a row key. Sorting these pairs gives the order of changes.
+/// A commit timestamp and a row key. Sorting these pairs puts the changes in commit order.
 type ChangedRow = (Timestamp, Bytes);
 
 /// Approximate memory of a [`ChangedRow`], with the overhead of its allocation.
@@ -53,7 +53,7 @@ struct ChangeIndex {
     bytes: usize,
 }
 
-/// The rows that a batch adds.
+/// The keys of the new rows in a batch.
 #[derive(derive_more::Debug)]
 #[debug("AddedRows({})", _0.len())]
 pub struct AddedRows(Vec<ChangedRow>);
@@ -78,7 +78,7 @@ impl RecentChanges {
         Self { max_bytes, index: Mutex::new(index) }
     }
 
-    /// Must be called before a view can contain these rows.
+    /// Adds rows to the index. Call this function before the rows become visible in the store.
     pub fn record(&self, added: AddedRows) {
         let mut index = self.index.lock();
         index.bytes += added.0.iter().map(memory_of).sum::<usize>();
@@ -91,12 +91,12 @@ impl RecentChanges {
         }
     }
 
-    /// Records that the changes up to this timestamp are unknown, because they have arrived in a snapshot.
+    /// Call this after a snapshot was installed. Records that the index lacks the changes up to `last_commit_ts`.
     pub fn skip_to(&self, last_commit_ts: Timestamp) {
         self.index.lock().complete_after = last_commit_ts;
     }
 
-    /// The changes of a range after a timestamp, or `None` if the index no longer contains all of them.
+    /// The changes in `range` after a timestamp. Returns `None` if the index no longer contains all of them.
     fn after(&self, after: Timestamp, range: &KeyRange) -> Option<Vec<ChangedRow>> {
         let index = self.index.lock();
         let bounds = (range.start.as_ref(), range.end.as_ref());
@@ -111,11 +111,11 @@ impl RecentChanges {
 /// Bounds the memory of a feed and the duration of its steps.
 #[derive(Clone, Copy, Debug)]
 pub struct FeedLimits {
-    /// Memory for the row keys of a window. A window contains at least one transaction.
+    /// The memory limit for the row keys of a window. A single transaction may exceed this limit.
     pub window_bytes: usize,
-    /// Rows that one step visits while it scans.
+    /// The maximum number of rows that one step scans.
     pub scanned_rows: usize,
-    /// A page ends after the transaction that makes the page reach this size.
+    /// When a page reaches this size, the page ends after the current transaction.
     pub page_bytes: usize,
     /// A page ends at this size even within a transaction.
     pub max_page_bytes: usize,
@@ -151,7 +151,7 @@ pub struct ChangeFeed {
 }
 
 impl ChangeFeed {
-    /// A feed of the changes to `start..end` after a timestamp. An empty `end` means no end.
+    /// Creates a feed of the changes to `start..end` after a timestamp. An empty `end` means no upper bound.
     pub fn new(start: &[u8], end: &[u8], after: Timestamp, limits: FeedLimits) -> Self {
         Self {
             range: RowKey::range(start, end),
@@ -169,8 +169,8 @@ impl ChangeFeed {
         self.resolved
     }
 
-    /// Does a bounded amount of work, and returns the next changes, possibly none. `rows` must contain all
-    /// changes up to `settled`, and no such change may be committed later.
+    /// Does a bounded amount of work and returns the next changes, which may be an empty list. `rows` must
+    /// contain all changes up to `settled`. All future commits must have a timestamp above `settled`.
     pub fn step(
         &mut self,
         rows: &RowReader<'_>,

@@ -1,13 +1,13 @@
-//! The common frame of tokens and cursors: a version byte in front and a checksum at the end.
+//! The common frame of scan tokens and garbage collection cursors: a version byte in front and a checksum at the end.
 //!
-//! The checksum detects truncated and mistyped tokens. It does not have to prevent forgery, because a token
-//! is validated against its request, and a cursor never leaves its node.
+//! The checksum detects truncated and mistyped tokens. It does not have to prevent forgery. The server validates each
+//! token against the request, and clients never see a cursor.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 pub(crate) const CHECKSUM_BYTES: usize = 4;
 
-/// Appends the position with its length, and the checksum.
+/// Appends `position` with a length prefix, and then the checksum.
 pub(crate) fn close(mut body: BytesMut, position: &[u8]) -> Bytes {
     body.put_u32(position.len() as u32);
     body.put_slice(position);

@@ -1,4 +1,4 @@
-//! Finds the keys that a delete-range has to delete.
+//! Finds the keys to delete for a delete-range request.
 
 use std::num::NonZeroUsize;
 
@@ -28,11 +28,11 @@ pub struct DeletableKeys {
 }
 
 impl RowReader<'_> {
-    /// Returns the keys in `start..end` whose newest version is not a tombstone, up to a limit.
+    /// Returns one page of the keys in `start..end`. Skips a key if its newest version is a tombstone.
     ///
-    /// Rows are not decrypted. A row that cannot be parsed counts as present, so that an unreadable value can
-    /// still be deleted. A key with a forged tombstone is skipped here. Readers of that key get an error. A
-    /// delete request for that single key repairs it by writing a newer, valid tombstone.
+    /// Rows are not decrypted. If a row cannot be parsed, its key is still returned, so that the client can delete it.
+    /// Without decryption, a forged tombstone looks real, so its key is skipped. Readers of that key still get an
+    /// error. To repair the key, delete it with a single-key request.
     pub fn deletable_keys(&self, start: &[u8], end: &[u8], limit: DeleteRangeLimit) -> Result<DeletableKeys> {
         let mut key_iter = KeyIter::new(self, start, end, Timestamp::MAX, Direction::Forward)?;
         let mut keys: Vec<Bytes> = Vec::new();

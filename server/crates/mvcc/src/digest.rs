@@ -1,10 +1,11 @@
 //! A hash over the data that users can see, to compare replicas.
 //!
-//! Replicas hold the same versions but different bytes, because each replica encrypts its own rows. So the
-//! digest covers decrypted rows. It covers only commits up to a given timestamp, so that digests can be
-//! compared while writes continue. Replicas also run garbage collection at different times. So the digest
-//! covers only versions that are visible at or after the oldest readable timestamp. Garbage collection never
-//! removes these versions.
+//! The digest must be equal on all replicas, so it ignores three differences:
+//!
+//! - Each replica encrypts its own rows. So the digest covers the decrypted rows.
+//! - Writes may continue during a comparison. So the digest covers only commits up to a given timestamp.
+//! - Replicas collect garbage at different times. So the digest covers only the versions that are visible at
+//!   or after the oldest readable timestamp. Garbage collection never removes these versions.
 
 use bytes::Bytes;
 use elastickv_engine::{Direction, KeyRange};
@@ -15,7 +16,7 @@ use crate::Result;
 use crate::key_iter::RawRow;
 use crate::row_reader::{RowReader, hides};
 
-/// The hash, with the number of rows and of distinct keys in it.
+/// The hash, and the numbers of rows and distinct keys that it covers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RowsDigest {
     pub hash: [u8; 32],
@@ -28,8 +29,8 @@ impl RowReader<'_> {
         self.check_retained(up_to)?;
         let (mut hash, mut rows, mut keys) = (Sha256::new(), 0, 0);
         let mut last_key: Option<Bytes> = None;
-        // The last key for which a version at or below `oldest` was found. All older versions of this key are
-        // garbage.
+        // After a version at or below `oldest`, the remaining versions of the same key are garbage. This variable holds
+        // that key.
         let mut resolved_key: Option<Bytes> = None;
         for pair in self.view.range(self.keyspace, KeyRange::ALL, Direction::Forward)? {
             let (raw_key, value) = pair?;

@@ -11,7 +11,7 @@ use elastickv_types::{Timestamp, millis};
 /// The expiry time of a version that never expires.
 pub const NEVER: u64 = 0;
 
-/// The expiry time of a version committed at `commit_ts` with this time to live.
+/// Computes the expiry time of a version from its commit timestamp and its time to live.
 ///
 /// With a time to live below one millisecond, the version expires in the millisecond of its commit. If the
 /// expiry time overflows, the version never expires.

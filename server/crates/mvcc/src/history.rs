@@ -10,7 +10,6 @@ use crate::rowkey::RowKey;
 use crate::scan::PageLimit;
 use crate::sealer::OpenedRow;
 
-/// A version of a key, visible or hidden.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 #[debug(
     "KeyVersion({} of {} bytes at {commit_ts})",
@@ -33,7 +32,7 @@ impl KeyVersion {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeyHistory {
-    /// Newest first.
+    /// The versions, newest first.
     pub versions: Vec<KeyVersion>,
     /// The timestamp from which to continue, or `None` if there are no more versions.
     pub next: Option<Timestamp>,
@@ -42,8 +41,8 @@ pub struct KeyHistory {
 impl RowReader<'_> {
     /// Returns the versions of a key at or below a timestamp, newest first, up to a limit.
     ///
-    /// The history ends with the version visible at the oldest readable timestamp. Older versions are never
-    /// returned, even if they are not collected yet. So the answer is the same on every replica.
+    /// The history ends with the version that is visible at the oldest readable timestamp. Older versions are
+    /// never returned, even if they are still stored. So the answer is the same on every replica.
     pub fn history(&self, user_key: &[u8], from: Timestamp, limit: PageLimit) -> Result<KeyHistory> {
         self.check_retained(from)?;
         let mut versions = Vec::new();
@@ -60,8 +59,7 @@ impl RowReader<'_> {
             bytes += row.body.len();
             let full = versions.len() >= limit.pairs.get() || bytes > limit.bytes;
             if full && !versions.is_empty() {
-                // The next version may be older than `oldest`, but a read below `oldest` would be rejected.
-                // So continue at `oldest` in that case.
+                // A read below `oldest` would be rejected, so the next page starts at `oldest` or above.
                 return Ok(KeyHistory { versions, next: Some(commit_ts.max(self.oldest)) });
             }
             versions.push(KeyVersion::of(commit_ts, row));

@@ -1,8 +1,8 @@
 //! Iterates over the keys of a range. The cost per key is bounded, even if the key has many versions.
 //!
-//! For each key, the iterator finds the newest version at or below a timestamp. It first reads row by row,
-//! which is cheap for a few versions. After [`ROWS_BEFORE_SEEK`] rows of one key it seeks instead. Each key
-//! therefore costs a bounded number of rows, in both directions, and the iteration can resume at any key.
+//! For each key, the iterator finds the newest version at or below a timestamp. It first reads row by row, which is
+//! cheap for a few versions. After [`ROWS_BEFORE_SEEK`] rows of one key, it uses a seek to skip the other versions. The
+//! iterator works in both directions and can resume at any key.
 
 use std::ops::Bound;
 
@@ -14,7 +14,7 @@ use crate::Result;
 use crate::row_reader::RowReader;
 use crate::rowkey::{self, RowKey};
 
-/// Rows of one key to read before seeking. Reading this many rows costs about as much as one seek.
+/// After this many rows of one key, the iterator seeks. One seek costs about as much as reading these rows.
 const ROWS_BEFORE_SEEK: usize = 16;
 
 /// A stored row, with its key split into user key and timestamp.
@@ -41,11 +41,9 @@ pub(crate) struct KeyEntry {
     pub(crate) newest: Option<(Bytes, Bytes)>,
 }
 
-/// An iterator over the keys of a range, in either direction.
 pub(crate) struct KeyIter<'v> {
     rows: RowReader<'v>,
     pairs: KeyValueIter<'v>,
-    /// The rows still to be visited.
     range: KeyRange,
     at: Timestamp,
     direction: Direction,
@@ -69,7 +67,7 @@ impl<'v> KeyIter<'v> {
         Ok(Self { rows: *rows, pairs, range, at, direction, current: None, next_row: None, visited: 0 })
     }
 
-    /// The number of rows visited so far; a seek counts as one row.
+    /// The number of rows visited so far. A seek counts as one row.
     pub(crate) fn visited(&self) -> usize {
         self.visited
     }

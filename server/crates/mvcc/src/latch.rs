@@ -1,18 +1,16 @@
 //! The latch that a task must hold to change a group's rows directly, without a log entry.
 //!
-//! Applying the log only adds rows, each with a new row key. Garbage collection, re-encryption and installing
-//! a snapshot change or remove existing rows, based on what they read before. If two of these tasks ran at
-//! once, one could undo the work of the other. For example, a rewrite could bring back a row that was
-//! collected meanwhile. A step of garbage collection therefore holds this latch from its read until its
-//! write. Installing a snapshot holds the latch while it switches to the new rows.
+//! Applying the log only adds rows, each with a new row key. Three tasks change or remove existing rows:
+//! garbage collection, re-encryption and snapshot installation. If two tasks ran at once, one task could undo
+//! the work of the other. For example, re-encryption could bring back a row that garbage collection has just
+//! removed. So a step of garbage collection holds this latch while it reads and writes. Snapshot installation
+//! holds the latch while it switches to the new rows.
 //!
-//! Re-encryption is too slow to hold the latch for a whole step. It reads without the latch and takes the
-//! latch only to write. It changes a row only if the row still has the value that was read:
-//! [`RowLatchGuard::replace`]. If no other task took the latch in between, this comparison is unnecessary:
-//! [`RowLatchGuard::replace_since`].
+//! Re-encryption is too slow to hold the latch for a whole step. It reads without the latch and takes the latch only to
+//! write. [`RowLatchGuard::replace`] then checks that each row still has the value that was read.
+//! [`RowLatchGuard::replace_since`] skips this check if no other task has taken the latch since the read.
 //!
-//! A delete-range needs no latch when it deletes keys, because it adds tombstones through the log. The latch
-//! is needed only when rows are physically removed.
+//! A delete-range request needs no latch, because it only adds tombstones through the log.
 
 use bytes::Bytes;
 use elastickv_engine::{Batch, Engine, KeyspaceName};
@@ -20,7 +18,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::Result;
 
-/// Counts how many times the latch was taken.
+/// The latch. It counts how many times it was taken.
 #[derive(Debug, Default)]
 pub struct RowLatch(Mutex<u64>);
 
@@ -28,11 +26,11 @@ pub struct RowLatch(Mutex<u64>);
 #[derive(Debug)]
 pub struct RowLatchGuard<'a>(MutexGuard<'a, u64>);
 
-/// Changes whenever the latch is taken. Read this number before opening the view from which rows are read.
+/// A number that changes whenever the latch is taken. Get this number before you open a view to read rows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LatchVersion(u64);
 
-/// A row to change, with the value on which the change is based.
+/// A row to change, with its old and its new value.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 #[debug("RowReplacement({} bytes by {})", old_value.len(), new_value.len())]
 pub struct RowReplacement {
@@ -44,7 +42,7 @@ pub struct RowReplacement {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ReplaceResult {
     pub written: usize,
-    /// Rows that were removed or changed meanwhile; they were skipped.
+    /// The number of rows that were skipped because another task had changed or removed them.
     pub outdated: usize,
 }
 
@@ -61,8 +59,8 @@ impl RowLatch {
 }
 
 impl RowLatchGuard<'_> {
-    /// Like [`Self::replace`], for rows that were read after `version`. It skips the comparison if the latch
-    /// was not taken in between.
+    /// Works like [`Self::replace`], but skips the comparison if no other task took the latch since
+    /// `version`. The caller must get `version` before it reads the rows.
     pub fn replace_since(
         &self,
         version: LatchVersion,
@@ -82,7 +80,7 @@ impl RowLatchGuard<'_> {
         Ok(ReplaceResult { written, outdated: 0 })
     }
 
-    /// Replaces the rows that still have the expected value, together with the writes in `batch`.
+    /// Replaces the rows that still have their old value. Also writes `batch`, in the same atomic write.
     pub fn replace(
         &self,
         engine: &dyn Engine,

@@ -1,18 +1,17 @@
-//! Multi-version concurrency control (MVCC): versions of users' keys as rows in a keyspace of the storage
-//! engine.
+//! Multi-version concurrency control (MVCC). Each version of a user key is one row in the storage engine.
 //!
-//! Every write adds a row, whose row key consists of the user's key and the commit timestamp. A deletion adds
-//! a tombstone. A read at a timestamp sees the newest version of each key at or below that timestamp.
-//! Versions of one key are adjacent, newest first, so a point read is a single seek.
+//! Every write adds a row. The row key consists of the user key and the commit timestamp. A deletion adds a tombstone.
+//! A reader at a timestamp sees the newest version of each key at or below that timestamp. Versions of one key are
+//! adjacent, newest first, so a point read is a single seek.
 //!
-//! - **Visibility.** [`RowReader`] provides all reads: single keys, scans in pages, and history. One function
-//!   decides whether a reader sees a version, after the row was decrypted and authenticated.
-//! - **Changes.** A [`ChangeFeed`] returns the new versions of a range in the order of their commits.
-//! - **Encryption.** Rows are written and read through a [`Sealer`]. [`rewrite`] re-encrypts old rows that
-//!   are in plaintext or encrypted with a replaced key.
-//! - **Garbage collection.** [`gc`] removes versions that no read can see any more, up to a watermark. Long
-//!   reads keep the watermark from advancing ([`ReadPins`]).
-//! - **Concurrency.** Tasks that change existing rows hold the group's [`RowLatch`].
+//! - **Visibility.** [`RowReader`] reads single keys, ranges and the history of a key. It decrypts and
+//!   authenticates a version before it decides whether the version is visible.
+//! - **Changes.** A [`ChangeFeed`] returns the new versions of a range in commit order.
+//! - **Encryption.** A [`Sealer`] encrypts and decrypts rows. [`rewrite`] re-encrypts old rows that are in
+//!   plaintext or encrypted with a replaced key.
+//! - **Garbage collection.** [`gc`] removes versions that are visible only below a watermark. Long-running
+//!   readers can hold the watermark back with [`ReadPins`].
+//! - **Concurrency.** A task must hold the group's [`RowLatch`] to change existing rows.
 //!
 //! This crate does not know Raft and has no clock.
 
@@ -69,7 +68,6 @@ pub enum RowError {
     Engine(#[from] elastickv_engine::EngineError),
     #[error("invalid row key in keyspace {keyspace}: {reason}")]
     RowKey { keyspace: String, reason: &'static str },
-    /// The header has bits set that no version of the format uses.
     #[error("a row header has reserved bits set: {flags:#04x}")]
     ReservedRowState { flags: u8 },
     #[error("a row value of {len} bytes is shorter than its header")]
@@ -80,25 +78,23 @@ pub enum RowError {
     MissingRow { commit_ts: Timestamp },
     #[error("a row is encrypted, but this node has no keys")]
     Sealed,
-    /// All rows of this group are encrypted, so this plaintext row was not written by the cluster.
+    /// The cluster has encrypted all rows of this group, so a plaintext row may be forged.
     #[error("a row is plaintext, although all rows were encrypted")]
     UnsealedRow,
-    /// A data key that is needed to decrypt or encrypt a row is not available. It may become available later.
+    /// The data key for this row is not available. The key may become available later.
     #[error(transparent)]
     Key(#[from] KeyLookupError),
-    /// This node's keys must not be used.
+    /// The keyring has failed, so this node must not use its keys.
     #[error(transparent)]
     Keyring(KeyringError),
-    /// The row was altered, or was encrypted for another location in the store.
+    /// The row was altered, or was moved from another location in the store.
     #[error("cannot decrypt a row: {0}")]
     Envelope(#[from] CryptoError),
     /// Versions visible at this timestamp may have been collected.
     #[error("timestamp {asked} can no longer be read; the oldest readable timestamp is {oldest}")]
     ReadTimestampCompacted { asked: Timestamp, oldest: Timestamp },
-    /// The token was truncated, altered or forged.
     #[error("invalid scan token: {reason}")]
     MalformedToken { reason: &'static str },
-    /// The token belongs to another request.
     #[error("the scan token belongs to a request with another {differs}")]
     ForeignToken { differs: &'static str },
     #[error("invalid garbage collection cursor: {reason}")]
@@ -121,13 +117,13 @@ impl From<KeyringError> for RowError {
 }
 
 impl RowError {
-    /// Whether the row itself is damaged, as opposed to a problem with the keys or the store of this node.
+    /// Whether the row itself is damaged. Returns `false` for a problem with this node's keys or store.
     pub fn is_damage(&self) -> bool {
         self.waits_for().is_none() && !matches!(self, RowError::Engine(_) | RowError::Keyring(_))
     }
 
-    /// The key that must be unwrapped before the row can be read or written. If there is such a key, the row
-    /// itself is not damaged.
+    /// Returns `Some` if the operation has to wait until a data key is unwrapped (decrypted). The row itself is not
+    /// damaged in this case.
     pub fn waits_for(&self) -> Option<KeyLookupError> {
         match self {
             RowError::Key(key @ (KeyLookupError::NotOpen { .. } | KeyLookupError::NoSealKey { .. })) => {

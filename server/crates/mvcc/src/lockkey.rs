@@ -4,10 +4,9 @@
 //! lock key   escape(user key) ‖ 00 02 ‖ u64 !start_ts ‖ u64 expires_at
 //! ```
 //!
-//! A lock holds the value that its transaction will write, encoded and encrypted like a row. Locks have a
-//! keyspace of their own. Lock keys and row keys have different terminators. So a lock cannot be decrypted as
-//! a row, and a row cannot be decrypted as a lock. The expiry time is part of the key, and the envelope
-//! authenticates the key.
+//! A lock holds the value that its transaction will write. The value is encoded and encrypted like a row. Locks have a
+//! keyspace of their own. The encryption authenticates the whole lock key, including the expiry time. The terminator
+//! `00 02` differs from the terminator of row keys. So an attacker cannot use a lock as a row, or a row as a lock.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use elastickv_types::Timestamp;
@@ -24,7 +23,7 @@ const SUFFIX_BYTES: usize = 16;
 pub struct LockKey {
     pub user_key: Bytes,
     pub start_ts: Timestamp,
-    /// Unix time in milliseconds from which any client may remove the lock.
+    /// The expiry time in Unix milliseconds. From this time on, any client may remove the lock.
     pub expires_at: u64,
 }
 
@@ -65,7 +64,7 @@ mod tests {
             let read = LockKey::decode(&raw).unwrap();
             let read = (&read.user_key[..], read.start_ts.get(), read.expires_at);
             prop_assert_eq!(read, (&key[..], start, expires_at));
-            // A lock key can only look like a row key if its numbers contain the row key's terminator.
+            // Skip one special case: the encoded start timestamp ends with the terminator of a row key.
             prop_assume!(start.to_be_bytes()[6..] != [0xff, 0xfe]);
             prop_assert!(RowKey::decode(&raw).is_err());
         }

@@ -1,9 +1,8 @@
 //! Finds versions that were committed after a read. The state machine uses them to detect conflicts.
 //!
-//! Every version counts, tombstones included, because a reader of a value must learn that it was deleted.
-//! Rows are not decrypted, since the commit timestamp is part of the row key. No new version is written when
-//! a value expires. So if a write depends on a value, the expiry time of that value must be checked
-//! separately.
+//! Tombstones are included, because a deletion is a conflict too. Rows are not decrypted, since the commit
+//! timestamp is part of the row key. The expiry of a value creates no new version. So the caller must check
+//! separately whether a value in the read set has expired.
 
 use bytes::Bytes;
 use elastickv_engine::{Direction, KeyspaceName, View};
@@ -28,7 +27,7 @@ pub fn newer_version(
     Ok((newest > than).then_some(newest))
 }
 
-/// The first key in `start..end` with a version newer than `than`. An empty `end` means no end.
+/// The first key in `start..end` with a version newer than `than`. An empty `end` means no upper bound.
 pub fn first_newer_version(
     view: &dyn View,
     keyspace: &KeyspaceName,
@@ -58,7 +57,7 @@ pub struct ValueExpiry {
 }
 
 impl ValueExpiry {
-    /// The expiry of a value read at `read_ts`, if it expires at all.
+    /// Returns `None` if the value never expires, or had already expired at `read_ts`.
     pub fn of(key: &[u8], expire_at: u64, read_ts: Timestamp) -> Option<Self> {
         let expires = expire_at != expiry::NEVER && !expiry::is_expired(expire_at, read_ts);
         expires.then(|| Self { key: Bytes::copy_from_slice(key), at: expire_at })
@@ -77,8 +76,8 @@ pub struct ReadSummary {
     pub earliest_expiry: Option<ValueExpiry>,
 }
 
-/// Summarizes a read set, visiting up to `max_rows` rows of the ranges. A value that was written after
-/// `read_ts` causes a conflict anyway, so its expiry does not matter.
+/// Summarizes a read set. Visits at most `max_rows` rows of its ranges. The expiry times of values newer than `read_ts`
+/// do not matter, because these values cause a conflict anyway.
 pub fn summarize_reads<'s>(
     rows: &RowReader<'_>,
     ranges: impl Iterator<Item = (&'s [u8], &'s [u8])>,
@@ -109,8 +108,8 @@ pub fn summarize_reads<'s>(
     Ok(ReadSummary { rows: visited, earliest_expiry })
 }
 
-/// A reader that does not decrypt rows. `oldest` is zero because callers only look for versions newer than a
-/// readable timestamp, and garbage collection does not affect that search.
+/// A reader that does not decrypt rows. `oldest` can be zero, because callers search only for recent versions, which
+/// garbage collection never removes.
 fn rows<'a>(view: &'a dyn View, keyspace: &'a KeyspaceName) -> RowReader<'a> {
     RowReader { view, keyspace, sealer: &CleartextSealer, oldest: Timestamp::ZERO }
 }

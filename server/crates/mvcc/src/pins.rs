@@ -1,18 +1,16 @@
-//! The oldest readable timestamp, and the readers that keep it from advancing.
+//! Tracks the oldest readable timestamp, `oldest`. A reader can *pin* a timestamp to keep that timestamp readable.
 //!
-//! `oldest` separates readers from the garbage collector. Reads at or above `oldest` find every version that
-//! they need. The collector removes only versions that these reads cannot see. `oldest` never decreases, and
-//! it rises before anything is collected.
+//! A reader at or above `oldest` finds every version that it needs. The garbage collector removes only versions that
+//! these readers cannot see. The collector always raises `oldest` first and removes versions afterwards. `oldest` never
+//! decreases.
 //!
-//! - A read within one view needs no pin. The read opens its view and *then* loads `oldest`. If a needed
-//!   version was already collected, `oldest` has risen above the read timestamp, and the read fails.
-//! - A read across several views (pages, a transaction) pins its timestamp. `oldest` cannot pass the smallest
-//!   pin. The same lock is taken to add a pin and to raise `oldest`, so `oldest` never passes a pin that was
-//!   granted.
+//! - A reader that uses only one view of the store needs no pin. The reader opens its view and *then* loads `oldest`.
+//!   If a needed version was already collected, `oldest` is above the read timestamp, and the read fails.
+//! - A reader that uses several views pins its timestamp. Examples are a paged scan and a transaction. `oldest` cannot
+//!   pass the smallest pin. Adding a pin and raising `oldest` take the same lock, so they cannot race.
 //!
-//! This module keeps `oldest` only in memory. The caller must store each new value and include it in
-//! snapshots. This must happen before, or together with, the first deletion that the new value allows. A step
-//! of the collector lets the caller write the value and the deletions in one batch.
+//! This module keeps `oldest` only in memory. The caller must store each new value and include it in snapshots. A new
+//! value must be stored before the collector deletes versions below it, or in the same batch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +22,6 @@ use parking_lot::Mutex;
 use crate::Result;
 use crate::row_reader::check_retained;
 
-/// The oldest readable timestamp of a group, and its pins.
 #[derive(Clone, Debug)]
 pub struct ReadPins(Arc<PinTable>);
 
@@ -35,8 +32,7 @@ struct PinTable {
     pinned: Mutex<BTreeMap<Timestamp, usize>>,
 }
 
-/// A timestamp that `oldest` has reached, so garbage collection up to it is safe. Only [`ReadPins`] creates
-/// it.
+/// A timestamp up to which garbage collection is safe. Only [`ReadPins`] can create a watermark.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Watermark(Timestamp);
 
@@ -45,14 +41,13 @@ impl Watermark {
         self.0
     }
 
-    /// The watermark of an earlier collection round; `None` if `at` lies above this watermark.
+    /// Converts `at` into a watermark. Returns `None` if `at` is above `self`.
     pub(crate) fn earlier(self, at: Timestamp) -> Option<Self> {
         (at <= self.0).then_some(Self(at))
     }
 }
 
 impl ReadPins {
-    /// Starts with the value that an earlier process stored.
     pub fn new(oldest: Timestamp) -> Self {
         Self(Arc::new(PinTable { oldest: AtomicU64::new(oldest.get()), pinned: Mutex::default() }))
     }
@@ -61,7 +56,7 @@ impl ReadPins {
         Timestamp::from_u64(self.0.oldest.load(Ordering::SeqCst))
     }
 
-    /// Keeps everything that a read at this timestamp can see, until the pin is dropped.
+    /// Protects all versions that are visible at this timestamp, until the pin is dropped.
     pub fn pin(&self, at: Timestamp) -> Result<ReadPin> {
         let mut pinned = self.0.pinned.lock();
         check_retained(at, self.oldest())?;
@@ -73,7 +68,7 @@ impl ReadPins {
         self.0.pinned.lock().keys().next().copied()
     }
 
-    /// Raises the oldest timestamp towards `to`, at most up to the smallest pin, and returns the result.
+    /// Raises the oldest readable timestamp to `to`, or to the smallest pin if that is lower. Returns the result.
     pub fn raise(&self, to: Timestamp) -> Watermark {
         let pinned = self.0.pinned.lock();
         let allowed = pinned.keys().next().map_or(to, |smallest| to.min(*smallest));
@@ -81,13 +76,12 @@ impl ReadPins {
         Watermark(Timestamp::from_u64(before.max(allowed.get())))
     }
 
-    /// The oldest timestamp as a watermark for the collector.
     pub fn watermark(&self) -> Watermark {
         Watermark(self.oldest())
     }
 }
 
-/// Keeps the versions that a read at one timestamp can see.
+/// Protects the versions that are visible at one timestamp from garbage collection.
 #[derive(Debug)]
 pub struct ReadPin {
     table: Arc<PinTable>,

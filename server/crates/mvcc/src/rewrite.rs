@@ -1,11 +1,10 @@
 //! Re-encryption of rows that are stored in plaintext or encrypted with a replaced key. This includes old
 //! versions, tombstones and locks.
 //!
-//! Only the stored form of a row changes, not its key, timestamp or content. Each replica does this
-//! independently. The work is split into steps of a bounded number of rows. Encryption is slow, so a step
-//! reads and encrypts rows without holding the [row latch](crate::RowLatch). Then the caller takes the latch
-//! and writes the result. Rows that have changed in the meantime are skipped
-//! ([`RowLatchGuard::replace`](crate::RowLatchGuard::replace)).
+//! The key, timestamp and content of a row stay the same. Each replica re-encrypts its rows independently. The work is
+//! split into steps of a bounded number of rows. Encryption is slow, so a step reads and encrypts rows without holding
+//! the [row latch](crate::RowLatch). Then the caller takes the latch and writes the result. Rows that have changed in
+//! the meantime are skipped ([`RowLatchGuard::replace`](crate::RowLatchGuard::replace)).
 //!
 //! A row that cannot be decrypted is counted and left unchanged. Reads of that row continue to fail.
 
@@ -23,12 +22,11 @@ use crate::latch::RowReplacement;
 use crate::row::{RowHeader, RowState};
 use crate::sealer::Sealer;
 
-/// Limits of one step.
 #[derive(Clone, Copy, Debug)]
 pub struct RewriteBudget {
-    /// Rows to visit.
+    /// The maximum number of rows to visit.
     pub rows: NonZeroUsize,
-    /// Bytes of rows to re-encrypt. The last row may exceed the limit.
+    /// The maximum number of bytes to re-encrypt. The last row may exceed the limit.
     pub bytes: u64,
 }
 
@@ -42,7 +40,7 @@ pub struct RewriteStep {
     /// The last visited row, or `None` at the end of the keyspace.
     pub place: Option<Bytes>,
     pub visited: usize,
-    /// Rows that need re-encryption but cannot be decrypted.
+    /// The number of rows that need re-encryption but cannot be decrypted.
     pub unopened: u64,
 }
 
@@ -63,7 +61,7 @@ impl<'a> KeyspacePosition<'a> {
     }
 }
 
-/// Visits the next rows after `position` and re-encrypts those that need it. The caller writes the result.
+/// Re-encrypts the next rows after `position`, where necessary. The caller writes the result.
 pub fn step(
     position: KeyspacePosition<'_>,
     sealer: &dyn Sealer,
@@ -93,8 +91,9 @@ impl RewriteStep {
                 self.bytes += old_value.len() as u64;
                 self.replacements.push(RowReplacement { raw_key: raw_key.clone(), old_value, new_value });
             }
-            // The row itself is not damaged. If its key is not available yet, the step can be retried. If the
-            // keyring has failed, the node must not encrypt anything.
+            // The cause is the keyring or the store, not this row. So the whole step fails. If a data key is not
+            // available yet, the caller can retry the step. If the keyring has failed, the node must not encrypt
+            // anything.
             Err(error) if !error.is_damage() => return Err(error),
             Err(_) => self.unopened += 1,
         }
@@ -102,7 +101,6 @@ impl RewriteStep {
     }
 }
 
-/// A number of rows and their size.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct RowAmount {
     pub rows: u64,
@@ -136,8 +134,7 @@ impl RowsByKey {
         }
     }
 
-    /// The number and size of all rows that are in plaintext or encrypted with a key for which `includes`
-    /// returns true.
+    /// The total of the plaintext rows and the selected encrypted rows. `includes` selects rows by their key id.
     pub fn total_for(&self, includes: impl Fn(KeyId) -> bool) -> RowAmount {
         let mut sum = self.clear;
         self.keys.iter().filter(|(key, _)| includes(**key)).for_each(|(_, amount)| sum.add(*amount));

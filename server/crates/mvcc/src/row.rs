@@ -19,7 +19,6 @@ const TOMBSTONE: u8 = 0b0000_0001;
 const STATE_MASK: u8 = 0b0000_0110;
 const SEALED: u8 = 0b0000_0010;
 
-/// Whether a row's body is encrypted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RowState {
     Clear,

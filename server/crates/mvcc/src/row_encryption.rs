@@ -1,8 +1,8 @@
 //! The [`Sealer`] that encrypts rows with this node's data keys.
 //!
-//! The envelope of a row names its key, and the row can be decrypted only with this key. The cluster decides
-//! whether new rows are encrypted. The node's keyring decides which key encrypts them. A node that has no
-//! usable key yet never falls back to cleartext: the write has to wait.
+//! The envelope (the encrypted body) of a row contains the id of its data key. The cluster decides whether
+//! new rows are encrypted. The node's keyring decides which key encrypts them. If a node has no usable key
+//! yet, the write waits. The node never falls back to plaintext.
 
 use std::sync::Arc;
 
@@ -26,8 +26,8 @@ impl EncryptingSealer {
         Self { keys, sealed_only }
     }
 
-    /// Whether a row must be re-encrypted before it is sent to another node. This is true if the cluster
-    /// encrypts its rows and the row is in plaintext or encrypted with a closed key.
+    /// Whether a row must be re-encrypted before it is sent to another node. If row encryption is enabled, returns
+    /// `true` in two cases: the row is in plaintext, or its key is closed (no longer used to encrypt).
     fn is_outdated(&self, value: &Bytes) -> Result<bool> {
         let (header, body) = RowHeader::split(value.clone())?;
         if !self.keys.seals_rows() {

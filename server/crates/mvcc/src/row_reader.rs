@@ -15,13 +15,13 @@ pub struct RowReader<'a> {
     pub view: &'a dyn View,
     pub keyspace: &'a KeyspaceName,
     pub sealer: &'a dyn Sealer,
-    /// Versions below this timestamp may have been collected. Load this timestamp after opening the view
+    /// Versions below this timestamp may have been collected. Get this timestamp after you open the view
     /// ([`ReadPins::oldest`](crate::ReadPins::oldest)).
     pub oldest: Timestamp,
 }
 
 impl RowReader<'_> {
-    /// Refuses timestamps at which versions may be missing.
+    /// Fails if `at` is below the oldest readable timestamp.
     pub(crate) fn check_retained(&self, at: Timestamp) -> Result<()> {
         check_retained(at, self.oldest)
     }
@@ -42,8 +42,8 @@ impl RowReader<'_> {
 
     /// Decrypts a version. Returns `None` if it is a tombstone or has expired at `at`.
     ///
-    /// All reads use this function. It never trusts a header before the row is authenticated, so a forged
-    /// tombstone or expiry cannot hide a value.
+    /// All readers use this function. It authenticates the row before it trusts the header. So a forged
+    /// tombstone or a forged expiry time cannot hide a value.
     pub(crate) fn visible_row(
         &self,
         raw_key: &[u8],
@@ -62,8 +62,7 @@ pub(crate) fn check_retained(at: Timestamp, oldest: Timestamp) -> Result<()> {
     }
 }
 
-/// Whether a decrypted version hides its key from a reader at a timestamp. If it does, the reader does not
-/// see older versions either.
+/// Whether a version is a tombstone or has expired at `at`. In both cases, the key is absent for the reader.
 pub(crate) fn hides(row: &OpenedRow, at: Timestamp) -> bool {
     row.tombstone || expiry::is_expired(row.expire_at, at)
 }

@@ -18,7 +18,6 @@ const TERMINATOR: [u8; 2] = [0x00, 0x01];
 pub(crate) const TIMESTAMP_BYTES: usize = 8;
 pub(crate) const TOO_SHORT: &str = "it is shorter than a timestamp";
 
-/// The length of a user key after escaping.
 pub fn escaped_len(user_key: &[u8]) -> usize {
     user_key.len() + user_key.iter().filter(|&&byte| byte == 0).count()
 }
@@ -76,7 +75,7 @@ impl RowKey {
         KeyRange { start: Bound::Included(Self::encode(user_key, at)), end: Bound::Included(last.freeze()) }
     }
 
-    /// The range of all versions of the keys in `start..end`. An empty `end` means no end.
+    /// The range of all versions of the keys in `start..end`. An empty `end` means no upper bound.
     pub fn range(start: &[u8], end: &[u8]) -> KeyRange {
         let end = match end.is_empty() {
             true => Bound::Unbounded,
@@ -112,7 +111,7 @@ mod tests {
     }
 
     fn key() -> impl Strategy<Value = Vec<u8>> {
-        // Few distinct bytes, so that keys are often prefixes of each other.
+        // With few distinct bytes, keys are often prefixes of each other.
         let byte = prop_oneof![4 => prop::sample::select(vec![0u8, 1, 2, 0xfe, 0xff]), 1 => any::<u8>()];
         prop::collection::vec(byte, 0..6)
     }

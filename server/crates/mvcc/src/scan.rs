@@ -17,12 +17,12 @@ pub struct PageLimit {
     pub pairs: NonZeroUsize,
     /// Total size of keys and values; a single pair may exceed this limit.
     pub bytes: usize,
-    /// Rows to visit. Rows that are deleted, expired or newer than the read timestamp count too.
+    /// The maximum number of rows to visit, including deleted rows, expired rows and rows that are too new.
     pub visited: usize,
 }
 
 impl PageLimit {
-    /// The default for `visited`. It bounds how long a scan runs before other work gets a turn.
+    /// The default for `visited`. It limits how long a scan can delay other work.
     pub const VISITED: usize = 10_000;
 }
 
@@ -79,7 +79,6 @@ impl RowReader<'_> {
     }
 }
 
-/// A page being filled.
 struct PageBuilder {
     limit: PageLimit,
     bytes: usize,
@@ -99,7 +98,7 @@ impl PageBuilder {
     }
 
     fn end_before(self, request: &ScanRequest, key: Bytes) -> ScannedPage {
-        // The end of a range is exclusive, so a backward scan continues before the last processed key.
+        // The next page of a backward scan excludes the position. So the position is the last processed key.
         let position = match request.direction {
             Direction::Forward => Some(key),
             Direction::Backward => self.last_key,

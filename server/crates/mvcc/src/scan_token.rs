@@ -24,7 +24,7 @@ const RANGE_BYTES: usize = 8;
 #[debug("ScanRequest({direction:?} at {at}, keys only: {keys_only})")]
 pub struct ScanRequest {
     pub start: Bytes,
-    /// Exclusive; empty means no end.
+    /// The exclusive end of the range. An empty value means no upper bound.
     pub end: Bytes,
     pub at: Timestamp,
     pub direction: Direction,
@@ -112,8 +112,8 @@ impl ScanToken {
         let mut rest = request.clone();
         match self.direction {
             Direction::Forward => rest.start = position.clone(),
-            // An empty `end` would mean an unbounded range. A valid token never has this position, because no
-            // key sorts before the empty key.
+            // A valid backward token never has an empty position. Reject it, because the position becomes `end`, and an
+            // empty `end` would remove the upper bound.
             Direction::Backward if position.is_empty() => {
                 return Err(malformed("no key sorts before its position"));
             }

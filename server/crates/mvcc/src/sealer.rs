@@ -22,7 +22,7 @@ impl OpenedRow {
     }
 }
 
-/// Converts rows to their stored form and back.
+/// Converts rows to their stored form (`seal`) and back (`open`).
 pub trait Sealer: Send + Sync + std::fmt::Debug + 'static {
     fn seal(&self, row_key: &[u8], draft: RowDraft<'_>) -> Result<Bytes>;
     fn open(&self, row_key: &[u8], value: Bytes) -> Result<OpenedRow>;
@@ -30,24 +30,22 @@ pub trait Sealer: Send + Sync + std::fmt::Debug + 'static {
     fn prepare_outgoing(&self, _row_key: &[u8], value: Bytes) -> Result<Bytes> {
         Ok(value)
     }
-    /// Prepares a row of a received snapshot for storage. The row may have been written before the current
-    /// encryption took effect.
+    /// Prepares a row of a received snapshot for storage. The row may be in plaintext or encrypted with an old key.
     fn prepare_incoming(&self, _row_key: &[u8], value: Bytes) -> Result<Bytes> {
         Ok(value)
     }
-    /// Whether a stored row must be re-encrypted: the cluster encrypts rows, but this row is in plaintext or
-    /// encrypted with a replaced key.
+    /// Whether a stored row must be re-encrypted. If row encryption is enabled, returns `true` in two cases: the row is
+    /// in plaintext, or its encryption key was replaced.
     fn needs_sealing(&self, _value: &Bytes) -> Result<bool> {
         Ok(false)
     }
-    /// Re-encrypts a stored row with the current key.
     fn reseal(&self, row_key: &[u8], value: Bytes) -> Result<Bytes> {
         let row = self.open(row_key, value)?;
         self.seal(row_key, row.draft())
     }
 }
 
-/// Whether all rows of a group are known to be encrypted. A plaintext row is then an error.
+/// Whether all rows of a group are known to be encrypted. If this flag is set, a plaintext row is an error.
 #[derive(Clone, Debug, Default)]
 pub struct SealedOnly(Arc<AtomicBool>);
 

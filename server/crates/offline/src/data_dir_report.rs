@@ -1,5 +1,5 @@
-//! Examine the directory of a stopped node: sidecar, store, log and free space. Also check whether sidecar, store and
-//! log were last written by the same run of the node.
+//! Examines the directory of a stopped node: its key file (sidecar), store, log and free space. Also checks whether the
+//! sidecar, the store or the log was restored from an older copy.
 //!
 //! The store and the log are opened in the same way as when the server starts. This truncates an incomplete entry at
 //! the end of the log, and replays the journal of the store. Nothing else is written.
@@ -26,7 +26,7 @@ pub struct DataDirReport {
     /// Backup copies of earlier sidecars.
     pub asides: Vec<String>,
     pub own: Result<LocalKeyState, LocalKeyStateError>,
-    /// Whether the server would start with this combination of parts. `None` if a part cannot be read.
+    /// The result of the startup checks on the sidecar, the store and the log. `None` if one of them is unreadable.
     pub start: Option<Result<(), KeyringError>>,
     pub space: io::Result<DiskSpace>,
 }

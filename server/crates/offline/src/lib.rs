@@ -1,7 +1,7 @@
-//! Work on the files of a node without a running server.
+//! Tools that work on the files of a node while its server is stopped.
 //!
-//! Each data directory is locked first, so it cannot be in use by a server. This crate uses neither the
-//! terminal nor the network. It gets paths and data from the cluster as arguments, and returns reports.
+//! Each tool first locks the data directory, so that no server can use it at the same time. This crate uses neither the
+//! terminal nor the network. Callers pass in the paths and any data from the cluster. The tools return reports.
 
 pub mod backup;
 mod data_dir;

@@ -1,5 +1,5 @@
-//! Read the keys of a cluster from a node's own files: from its store, or from the last snapshot if the store
-//! has no keys.
+//! Reads the keys of a cluster from the files of one node. The keys come from the store. If the store has no keys, they
+//! come from the last snapshot.
 
 mod used_epochs;
 
@@ -22,12 +22,12 @@ use used_epochs::UsedEpochs;
 #[derive(Clone, Debug)]
 pub struct ReplicatedKeyTable {
     pub table: KeyTable,
-    /// The raft cutover index of each group that has one.
+    /// For each group with an encrypted log, the index at which encryption began.
     pub cutovers: BTreeMap<GroupId, LogIndex>,
 }
 
 impl ReplicatedKeyTable {
-    /// The keys of the control group, with the registrations of `node`. `None` before the bootstrap.
+    /// Returns the cluster's keys, with the epochs that `node` has registered. `None` if the cluster has no keys yet.
     pub(crate) fn of(
         state: &GroupState,
         cluster: ClusterId,
@@ -45,7 +45,7 @@ pub enum KeyTableSource {
     Leader,
 }
 
-/// The state of a data directory, as far as it is readable.
+/// The key state that could be read from a data directory.
 #[derive(Debug)]
 pub struct LocalKeyState {
     pub(crate) engine: Option<SharedEngine>,
@@ -53,7 +53,7 @@ pub struct LocalKeyState {
     /// Why no keys were found.
     pub store_problem: Option<StoreProblem>,
     pub(crate) used_epochs: UsedEpochs,
-    /// A contradiction between the store and this directory. It prevents the server from starting.
+    /// Describes how the store contradicts the rest of the directory. The server does not start if this is set.
     pub contradiction: Option<String>,
 }
 
@@ -65,7 +65,7 @@ pub enum StoreProblem {
     NoKeys,
     #[error("{} does not exist", dir.display())]
     Missing { dir: PathBuf },
-    /// The store cannot be opened. When the server next starts, it sets this store aside and creates a new one.
+    /// The store cannot be opened. At its next start, the server renames this store and creates a new store.
     #[error(transparent)]
     Unopenable(EngineError),
     /// The store opens, but its data is damaged. The server does not start with this store.

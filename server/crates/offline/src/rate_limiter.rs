@@ -28,11 +28,11 @@ impl ProgressCounter {
     }
 }
 
-/// Limits the number of bytes per second. Unused time is not saved for later.
+/// Limits the number of bytes per second. Idle time does not allow a later burst.
 #[derive(Debug)]
 pub struct RateLimiter {
     limit: Option<(NonZeroU64, SharedClock)>,
-    /// The time at which a reader at exactly the rate limit would have finished the bytes read so far.
+    /// The earliest time at which the rate limit allows the next read.
     busy_until: MonotonicTime,
 }
 

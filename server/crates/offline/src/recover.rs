@@ -1,14 +1,15 @@
 //! Recovery from a lost majority: creates a new cluster from the data of one stopped member.
 //!
 //! ```text
-//! DIR/recovering/copy      the survivor's files; its whole log is applied here
+//! DIR/recovering/copy      a copy of the files of the stopped member (the survivor); the log is applied here
 //! DIR/recovering/backup    a backup of the result
 //! DIR                      the new data directory, restored from that backup
 //! ```
 //!
-//! Applying entries encrypts rows with keys of the lost cluster. The copy uses a new epoch for these rows. Before the
-//! first row is encrypted, the survivor's own sidecar records this epoch as used. So neither a later start of the
-//! survivor nor a second recovery repeats a nonce. Nothing else in the survivor's directory changes.
+//! Applying the log encrypts rows with the keys of the lost cluster, so it needs fresh nonces. The recovery therefore
+//! takes a new *epoch*, the restart counter in each nonce. It first records this epoch in the survivor's key file (the
+//! sidecar). So no nonce repeats, even if the survivor starts again or is used for a second recovery. Nothing else in
+//! the survivor's directory changes.
 //!
 //! Each recovery generates a new cluster id. The new cluster therefore cannot communicate with members of the
 //! lost cluster, or with the clusters of other recoveries.
@@ -43,7 +44,7 @@ use crate::{ProgressCounter, RateLimiter};
 
 /// Directory of the snapshots in a group's directory.
 const SNAPSHOTS_DIR: &str = "snapshots";
-/// Once all keys are unwrapped, the replay fails if it still waits for a key after this time.
+/// How long the log replay may wait for a key after all keys are unwrapped.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
@@ -66,7 +67,7 @@ pub enum RecoverError {
     /// The epochs that the member has used are unknown, so a recovery could reuse an epoch.
     #[error("{} has no sidecar, but its cluster has keys", dir.display())]
     SidecarMissing { dir: PathBuf },
-    /// A recovery would use an epoch again.
+    /// The sidecar is outdated, so a recovery would reuse an epoch.
     #[error("the log or the last snapshot contains a later start than the sidecar: {0}")]
     LaterStart(Rejection),
     #[error(transparent)]
@@ -95,13 +96,13 @@ impl From<LogError> for RecoverError {
 #[derive(Debug)]
 pub struct Survivor {
     pub dir: DataDir,
-    /// The last log entry. If any survivor has a committed entry, the survivor with the highest `last` has it too.
+    /// The last log entry. Recover from the survivor with the highest value, because it misses the fewest commits.
     pub last: Option<LogId>,
     pub applied: Option<LogId>,
     /// Timestamp of the newest applied write.
     pub last_write: Timestamp,
     pub membership: Membership,
-    /// A recovery needs the KEK.
+    /// Whether the cluster has data keys. If so, a recovery needs the KEK.
     pub has_keys: bool,
 }
 
@@ -114,12 +115,12 @@ impl Survivor {
         let log = dir.open_log()?;
         let (applied, last_write) = (stored.applied.last, stored.applied.state.last_commit_ts);
         let snapshot = stored.snapshot.as_ref().and_then(|head| head.applied.last);
-        // Ignore log entries that contradict a received snapshot, because a recovery removes these entries.
+        // If the log contradicts a received snapshot, ignore the log. A recovery would discard its entries.
         let last = match applied.max(snapshot) {
             Some(known) if log.id_at(known.index) != Some(known) => Some(known),
             _ => log.last_id(),
         };
-        // If the store was lost and is not rebuilt yet, it contains neither keys nor members.
+        // An empty store has no keys or members. In that case, read them from the log.
         let known = match applied {
             Some(_) => ReplayedState { control: stored.applied.state.control, membership: stored.membership },
             None => stored.replay_log(&log, &[])?,
@@ -160,8 +161,8 @@ impl Survivor {
             let rekeyed = verified.rekey(kek, cluster, &**random).await?;
             Ok(target.restore(&verified, rekeyed, node, random, RateLimiter::unlimited(), progress)?)
         });
-        // After an error, a thread that installs a snapshot may still wait for a key. Dropping the runtime
-        // would wait for that thread.
+        // Do not wait for the threads of the runtime. After an error, a thread that installs a snapshot may wait for a
+        // key forever.
         runtime.shutdown_background();
         recovered
     }
@@ -239,7 +240,7 @@ fn open_replay(
     GroupReplay::open(ReplayParts { group, dir, engine, keys, files, clock, random })
 }
 
-/// What the store, the last snapshot and the log of a member record about the member's starts.
+/// Reads the registered epochs and the membership from the member's store, last snapshot and log.
 async fn replayed_state(
     dir: &DataDir,
     engine: &SharedEngine,
@@ -273,7 +274,7 @@ fn begin_load(
     let log = dir.log_load_mark();
     let (file, store_and_log) = (dir.sidecar(), StoreAndLog { store: &store, log: &log });
     let found = file.load()?;
-    // Treat all keys as replaced, because the new cluster gets keys of its own.
+    // Mark all keys as replaced, which allows their reserved epochs. The new cluster gets its own keys.
     let replaced = found.iter().flat_map(|found| found.sidecar().keys.keys().copied()).collect();
     let (random, exhausted) = (random.clone(), ExhaustedEpochPolicy::Refuse);
     let checked = NodeStart { file, store_and_log, random, exhausted, replaced }.check(found)?;
@@ -288,8 +289,8 @@ fn begin_load(
     }
 }
 
-/// Unwraps keys as the replay needs them. Returns only if a key cannot be unwrapped, or if the replay waits
-/// for a key although all keys are unwrapped.
+/// Unwraps keys when the replay needs them. This function returns only if it fails. It also fails if the replay keeps
+/// waiting for a key after all keys are unwrapped.
 async fn open_keys(
     keystore: &Keystore,
     kek: &Kek,

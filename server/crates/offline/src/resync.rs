@@ -1,4 +1,4 @@
-//! Recreate a node's sidecar.
+//! Recreates a node's key file (the sidecar).
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub enum ResyncError {
     Keyring(#[from] KeyringError),
 }
 
-/// Stands for a missing store, which the server rebuilds at startup.
+/// A placeholder for a missing store. The server rebuilds the store at startup.
 pub(crate) struct NoStore;
 
 impl DataDirPart for NoStore {
@@ -41,8 +41,8 @@ impl DataDir {
         Ok(LocalKeyState::read(self)?)
     }
 
-    /// Recreates the sidecar from the node's own state. If the node has no state, uses the state of the
-    /// leader. In both cases, the epochs that the leader has registered are taken into account.
+    /// Recreates the sidecar from the node's own key table. If the node has no table, uses the leader's table. If
+    /// `leader` is given, the new epochs are at least as high as the epochs that the leader knows.
     pub fn resync(
         &self,
         own: &LocalKeyState,

@@ -6,8 +6,8 @@ use std::path::Path;
 use crate::failpoint;
 use crate::files::{Files, OpenMode};
 
-/// Writes and syncs a temporary file, renames it to `path`, and syncs the directory. If a crash has left an
-/// old temporary file, that file is removed first, so that its content and mode are not reused.
+/// Writes and syncs a temporary file, renames it to `path`, and syncs the directory. A temporary file from an earlier
+/// crash is removed first, so that its content and mode are not reused.
 pub fn replace(files: &dyn Files, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let dir = path.parent().ok_or_else(|| io::Error::other("the path has no parent directory"))?;
     let temporary = path.with_added_extension("tmp");
@@ -29,8 +29,7 @@ pub fn replace(files: &dyn Files, path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 const PROBE: &str = ".probe";
 
-/// Replaces a test file. This shows early whether the file system can make a rename durable, before any data
-/// depends on the file system.
+/// Checks that the file system can make a rename durable, by replacing a test file. Call this before storing data.
 pub fn probe(files: &dyn Files, dir: &Path) -> io::Result<()> {
     let path = dir.join(PROBE);
     replace(files, &path, b"probe")?;

@@ -19,8 +19,7 @@ pub struct TreeEntry {
     pub len: u64,
 }
 
-/// The directory in which a file system check stores recovered files, at the root of a volume. Only root can
-/// read it.
+/// `fsck` stores recovered files in this directory, at the top of a volume. Only the root user can read it.
 pub const LOST_AND_FOUND: &str = "lost+found";
 
 /// A path that could not be read.
@@ -30,8 +29,8 @@ pub struct TreeError {
     pub error: io::Error,
 }
 
-/// Lists all entries below a directory, sorted by path. Directories are not listed, with one exception: a
-/// [`LOST_AND_FOUND`] that this user cannot read.
+/// Lists all entries below a directory, sorted by path. Directories are omitted. The only exception is
+/// [`LOST_AND_FOUND`], which is listed if it is unreadable.
 pub fn list(dir: &Path) -> Result<Vec<TreeEntry>, TreeError> {
     let mut walk = Walk::default();
     walk.enter(dir)?;
@@ -96,7 +95,7 @@ impl Walk {
 
     fn visit(&mut self, path: PathBuf) -> Result<(), TreeError> {
         let found = match fs::metadata(&path) {
-            // A broken link.
+            // Skip broken symbolic links.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             found => found.map_err(|error| TreeError { path: path.clone(), error })?,
         };

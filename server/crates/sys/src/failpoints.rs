@@ -1,8 +1,8 @@
 //! Failpoints: named places in the code at which a test can kill or pause a process.
 //!
-//! Tests use failpoints to stop a process or to depose a leader between two steps of an operation. The code marks each
-//! place with [`failpoint!`](crate::failpoint). A [`FailpointHandler`] decides what happens there. A release build
-//! contains no failpoints, because the macros expand to nothing.
+//! Tests use failpoints to stop a process or to change the leader between two steps of an operation. The code marks
+//! each place with [`failpoint!`](crate::failpoint). A [`FailpointHandler`] decides what happens at each place. A
+//! release build contains no failpoints, because the macros expand to nothing.
 
 use std::sync::OnceLock;
 
@@ -19,7 +19,7 @@ macro_rules! failpoint {
     };
 }
 
-/// Like `failpoint!`, for code that runs all the time: a test can only make the process wait here. Expands to
+/// Like `failpoint!`, but a test can only pause the process here. Use it in frequently executed code. Expands to
 /// nothing in a release build.
 #[macro_export]
 macro_rules! pause_point {
@@ -51,7 +51,7 @@ macro_rules! named_enum {
         impl $enum {
             pub const ALL: &[$enum] = &[$($enum::$name,)+];
 
-            /// The name of this variant's action file. The list of reached failpoints uses the same name.
+            /// The name in text form. Tests use it as a file name, and in the list of reached failpoints.
             pub fn name(self) -> &'static str {
                 match self { $($enum::$name => $text,)+ }
             }
@@ -70,11 +70,11 @@ named_enum! {
     /// New keys were generated and wrapped, or all keys were wrapped again. No other node knows about the
     /// result yet.
     KeysMade "keys-made",
-    /// All nodes that need the installed key have unwrapped it.
+    /// All required nodes have unwrapped the new key.
     KeyHeld "key-held",
-    /// The leader is about to propose a step, the cutover entry or the end entry of an operation.
+    /// The leader is about to propose any later entry of an operation, such as a step or the end.
     StepDue "step-due",
-    /// The leader has applied the entry of `StepDue`.
+    /// The leader has applied the entry from `StepDue`.
     StepAnswered "step-answered",
     /// The leader is about to propose the registration of a writer.
     RowDue "row-due",
@@ -83,20 +83,19 @@ named_enum! {
     /// The operation has ended, and all reachable members have applied its end. The caller is about to get
     /// the answer.
     AnswerDue "answer-due",
-    /// All members have shown that they can unwrap the keys in their new form.
+    /// The leader has asked all members to unwrap the keys with their current KEK.
     WrappingsProven "wrappings-proven",
     /// An entry of an operation or a registration was handed to the Raft library.
     EntryHanded "entry-handed",
     /// An entry of an operation or a registration is committed and about to be applied on this node.
     EntryCommitted "entry-committed",
-    /// A cutover entry is committed and about to be applied on this node.
+    /// The entry that turns on log encryption (the cutover) is committed and about to be applied on this node.
     MarkerCommitted "marker-committed",
     /// An entry in the wrong form was applied, for example a plaintext entry after the cutover.
     MisfitMet "misfit-met",
-    /// The result of an entry is known. The sidecar is about to be written. The store is written after the
-    /// sidecar.
+    /// The result of an entry is known. The node is about to write its key file (the sidecar), and then the store.
     SidecarDue "sidecar-due",
-    /// While replacing a small file: the temporary file is written.
+    /// A small file is being replaced, and its temporary file is written.
     FileWritten "file-written",
     /// The temporary file is synced.
     FileSynced "file-synced",
@@ -104,7 +103,7 @@ named_enum! {
     FileRenamed "file-renamed",
     /// The new name of the file is durable.
     NameSynced "name-synced",
-    /// The sidecar is newer than the store.
+    /// The sidecar is written, but the store is not written yet.
     SidecarDurable "sidecar-durable",
     /// The batch is written to the store but not durable.
     BatchWritten "batch-written",
@@ -120,19 +119,19 @@ named_enum! {
     KeyOpened "key-opened",
     /// The checks at startup have passed. Nothing is written yet.
     StartChecked "start-checked",
-    /// The sidecar records that a start has begun.
+    /// The sidecar records that a startup is in progress.
     StartRecorded "start-recorded",
-    /// The store contains the new load mark.
+    /// The store contains the new load mark, which identifies this process.
     StoreTold "store-told",
     /// The log directory contains the new load mark.
     LogTold "log-told",
-    /// The sidecar records that the start is complete.
+    /// The load marks of all parts are final.
     StartSettled "start-settled",
     /// This node is about to ask the leader to register it as a writer.
     LoadDue "load-due",
     /// This node was registered as a writer.
     LoadAccepted "load-accepted",
-    /// While installing a snapshot: the node has adopted the keys of the snapshot.
+    /// A snapshot is being installed, and the node has stored the keys of the snapshot.
     SnapshotKeysAdopted "snapshot-keys-adopted",
     /// The rows of the snapshot are stored beside the old rows.
     SnapshotFilled "snapshot-filled",
@@ -154,12 +153,12 @@ named_enum! {
 }
 
 named_enum! {
-    /// Like [`Failpoint`], for code that runs all the time. A test can only make the process wait here. The list of
-    /// reached failpoints (`passed`) contains a pause point only if the process has waited there.
+    /// Like [`Failpoint`], but for frequently executed code. A test can only pause the process here. A pause point is
+    /// reported as reached only if the process has actually paused.
     PausePoint:
     /// A batch of writes is encrypted as a log entry, but is not proposed yet.
     WritesSealed "writes-sealed",
-    /// A snapshot is about to be written from its view.
+    /// A snapshot has opened its read view of the store, and is about to be written.
     SnapshotBegun "snapshot-begun",
     /// A node has passed the checks for new members and is about to become a member.
     MemberAdmitted "member-admitted",
@@ -176,7 +175,7 @@ pub trait FailpointHandler: Send + Sync {
 
 static HANDLER: OnceLock<Box<dyn FailpointHandler>> = OnceLock::new();
 
-/// Activates the failpoints of this process, unless they are active already.
+/// Installs the handler for the failpoints of this process. Only the first call has an effect.
 pub fn activate(handler: Box<dyn FailpointHandler>) {
     HANDLER.get_or_init(|| handler);
 }

@@ -56,7 +56,7 @@ pub trait File: Send + Sync + std::fmt::Debug {
 pub struct FileLock(fs::File);
 
 impl FileLock {
-    /// Whether the path still refers to the locked file. If the file was replaced, the lock has no effect.
+    /// Whether the path still refers to the locked file. A lock on a removed or replaced file protects nothing.
     pub fn is_at(&self, path: &Path) -> io::Result<bool> {
         let held = self.0.metadata()?;
         match fs::metadata(path) {
@@ -67,7 +67,7 @@ impl FileLock {
 }
 
 impl Drop for FileLock {
-    /// Closing the file is not enough. A child process that is just being started may have a copy of it.
+    /// Unlocks explicitly. Closing is not enough, because a new child process may still share the file descriptor.
     fn drop(&mut self) {
         drop(self.0.unlock());
     }
@@ -82,7 +82,7 @@ pub trait Files: Send + Sync + std::fmt::Debug + 'static {
     /// The sorted names in a directory.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
     fn exists(&self, path: &Path) -> io::Result<bool>;
-    /// Makes it durable that files in this directory were created, renamed or removed.
+    /// Syncs a directory, so that the creation, renaming and removal of its files survive a crash.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     /// Locks a file, and creates it if necessary. Returns `None` if another process holds the lock.
     fn lock(&self, path: &Path) -> io::Result<Option<FileLock>>;

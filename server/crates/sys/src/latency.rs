@@ -8,15 +8,15 @@ use crate::clock::{MonotonicTime, SharedClock, SystemClock};
 /// A stage in the processing of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum WriteStage {
-    /// Waiting for the next log entry.
+    /// The time that a write waits to be put into a log entry.
     Queue,
-    /// From the proposal of an entry to its answer: replicate, commit and apply.
+    /// The time from the proposal of an entry to its answer. It includes replication, commit and apply.
     Commit,
-    /// One `fdatasync` of the log.
+    /// The duration of one `fdatasync` of the log.
     LogSync,
-    /// Writing one batch of applied entries to the store.
+    /// The time to write one batch of applied entries to the store.
     Apply,
-    /// Handing a cutover entry to the log. Other proposals wait during this time.
+    /// The time to append the entry that turns on log encryption. Other proposals wait during this time.
     Marker,
 }
 

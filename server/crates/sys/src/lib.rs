@@ -1,8 +1,8 @@
 //! Access to the operating system: clock, files, randomness, threads and tasks.
 //!
-//! Each is provided through a trait or a function. The server uses the real implementation. Tests use replacements from
-//! `tests/support`: a manual clock, reproducible randomness, and files that lose unsynced data or run out of space. A
-//! lint forbids all other crates to call the corresponding functions of the standard library directly.
+//! The server uses the real implementations. Tests use replacements from `tests/support`: a manual clock, reproducible
+//! randomness, and files that lose unsynced data or run out of space. Other crates must use this crate instead of the
+//! standard library for these purposes. A lint enforces this rule.
 
 #![allow(clippy::disallowed_methods, reason = "this crate wraps these functions")]
 

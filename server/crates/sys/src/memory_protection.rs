@@ -1,8 +1,9 @@
 //! Keeps the memory of this process out of core dumps and, if possible, out of swap.
 //!
 //! Disabling core dumps also prevents other processes of the same user from tracing this process. All memory of the
-//! process is locked, because copies of keys can be anywhere. Locking costs nothing for pages that are never used. If
-//! there is a limit on locked memory, nothing is locked, because exceeding the limit would end the process.
+//! process is locked into RAM, because copies of keys can be anywhere. Pages are locked only when they are first used.
+//!
+//! A process would crash when it reached its limit on locked memory. So if there is such a limit, nothing is locked.
 
 use std::fmt;
 use std::io;
@@ -35,7 +36,7 @@ impl fmt::Display for MemoryLockStatus {
 /// Disables core dumps of this process, regardless of limits and core patterns.
 pub fn disable_core_dumps() -> io::Result<()> {
     set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
-    // Report what the kernel has really set.
+    // Read the setting back, to be sure that the kernel has applied it.
     match dumpable_behavior()? {
         DumpableBehavior::NotDumpable => Ok(()),
         other => Err(io::Error::other(format!("the kernel reports {other:?}"))),

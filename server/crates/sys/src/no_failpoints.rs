@@ -1,4 +1,4 @@
-//! What the macros of `failpoints.rs` expand to in a release build.
+//! Empty versions of the macros in `failpoints.rs`, for release builds.
 
 #[macro_export]
 macro_rules! failpoint {

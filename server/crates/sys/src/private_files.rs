@@ -1,7 +1,7 @@
 //! Reads and creates files with secrets or other sensitive content.
 //!
-//! Reading checks the type, owner and mode of a file before its content is used. Creating is atomic and never
-//! replaces an existing file.
+//! Before a file is read, its type, owner and mode are checked. A new file is created atomically, and never replaces an
+//! existing file.
 
 use std::fs::{self, OpenOptions, Permissions};
 use std::io;
@@ -35,8 +35,7 @@ impl FileType {
     }
 }
 
-/// Properties of an open file. They are read from the file handle, because the path may refer to another file
-/// by now.
+/// Properties of an open file. They come from the file handle, because the path may now refer to another file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FileMetadata {
     pub kind: FileType,
@@ -89,8 +88,7 @@ pub fn owner_of(path: &Path) -> io::Result<u32> {
     Ok(fs::metadata(path)?.uid())
 }
 
-/// Denies all other users access to a directory, and so to everything below it. Returns the previous mode if others had
-/// any access.
+/// Makes a directory and its contents accessible only to the owner. Returns the previous mode if it was changed.
 pub fn restrict_directory(dir: &Path) -> io::Result<Option<u32>> {
     let mode = fs::metadata(dir)?.mode() & 0o7777;
     if mode & GROUP_AND_OTHERS == 0 {
@@ -105,15 +103,15 @@ pub fn restrict_directory(dir: &Path) -> io::Result<Option<u32>> {
 pub enum OthersAccess {
     /// No access, because the file contains a secret.
     Nothing,
-    /// Read access: the file is public, but its content must be trustworthy.
+    /// Other users may read the file, but they must not be able to change it.
     Read,
-    /// Read access, for a file of any owner. The caller has decided to trust this file.
+    /// Like `Read`, but the file may belong to any user. The caller has decided to trust this file.
     ReadAnyOwner,
 }
 
 const GROUP_AND_OTHERS: u32 = 0o077;
-/// If root owns the file, the file's group may also have read access. Orchestrators pass secrets to non-root
-/// processes in this way.
+/// If root owns a secret file, these mode bits are forbidden. The group may read the file, because orchestrators use
+/// the group to pass secrets to non-root processes.
 const FORBIDDEN_FOR_ROOT_FILES: u32 = 0o027;
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 const ROOT: u32 = 0;
@@ -157,8 +155,8 @@ fn check_access(metadata: FileMetadata, others: OthersAccess, user: u32) -> Resu
     }
 }
 
-/// Creates a file that only its owner can access. Fails if the path exists. After a crash, the file is
-/// complete or missing; a temporary file with a random name may remain.
+/// Creates a file that only its owner can access. Fails if the path exists. After a crash, the file is either complete
+/// or missing. A crash may also leave a temporary file with a random name.
 pub fn create(path: &Path, bytes: &[u8]) -> io::Result<()> {
     create_for(path, OthersAccess::Nothing, bytes)
 }
@@ -232,7 +230,7 @@ mod tests {
         assert!(check(0o600, OthersAccess::Read, 8).unwrap_err().contains("user 7"));
         assert!(check(0o600, OthersAccess::ReadAnyOwner, 8).is_ok());
         assert!(check(0o664, OthersAccess::ReadAnyOwner, 8).unwrap_err().contains("go-w"));
-        // Kubernetes mounts secrets for non-root processes as files of root with read access for the group.
+        // Kubernetes mounts secrets with root as the owner. A non-root process reads them through the group.
         for (owner, mode, accepted) in [
             (0, 0o600, true),
             (0, 0o440, true),

@@ -34,8 +34,8 @@ pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// Transparent huge pages make each partly used allocation occupy 2 MiB. With these pages, the resident memory grows
-/// twice as much under a flood of calls.
+/// Disables transparent huge pages. With them, even a partly used allocation occupies 2 MiB. Under heavy load, the
+/// resident memory then grows twice as much.
 pub fn disable_huge_pages() {
     // On a kernel without transparent huge pages, there is nothing to disable.
     let _ = rustix::thread::disable_transparent_huge_pages(true);

@@ -1,7 +1,7 @@
 //! Safety rules that a test can disable in a process, to prove that the test fails without the rule.
 //!
-//! Rules that a test disables for a single group or clock are not listed here. They are passed as parameters,
-//! such as `PlanningRules`.
+//! The rules in this module are disabled for the whole process. Rules for a single group or clock are passed as
+//! parameters instead, for example as `PlanningRules`.
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SafetyRule {
@@ -11,19 +11,19 @@ pub enum SafetyRule {
     ReconfigurationCheck,
     /// A new member accepts no entries before its first snapshot.
     FirstSnapshot,
-    /// A new member does not have the short id of another member.
+    /// The short id of a new member must differ from the short ids of all other members.
     UniqueShortIds,
-    /// A node uses a new epoch each time it starts.
+    /// A node increases the epoch in its nonces each time it starts.
     FreshEpochs,
     /// Each nonce source has a random salt.
     FreshSalts,
-    /// A node that rebuilds its store first waits for the answer of other members.
+    /// Before a node rebuilds its store, it waits for an answer from the other members.
     MembersBeforeRebuild,
     /// A rewrite encrypts rows during compaction.
     RewriteByCompaction,
-    /// A rewrite erases the previous form of rows.
+    /// A rewrite erases the old copies of the rows that it has re-encrypted.
     EraseAfterRewrite,
-    /// Callers need roles.
+    /// A caller must have the role that an RPC requires.
     Roles,
     /// The memory of incomplete requests is limited.
     RequestLimits,

@@ -23,8 +23,8 @@ where
     std::thread::Builder::new().name(name.chars().take(15).collect()).spawn(work)
 }
 
-/// Runs work on the current thread. The work may block briefly. On a runtime with several threads, other tasks continue
-/// meanwhile. On a runtime with one thread, all tasks wait.
+/// Runs `work` on the current thread, where it may block briefly. On a multi-threaded runtime, other tasks continue to
+/// run. On a single-threaded runtime, all tasks wait.
 pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
     match has_threads() {
         true => tokio::task::block_in_place(work),

@@ -1,9 +1,9 @@
 //! Client connections.
 //!
-//! In TLS 1.3 the handshake is complete for the client before the server has checked the client's certificate. If the
-//! server rejects the certificate, the client gets a TLS alert instead of the first response. The client may already
-//! have sent a request, but the server has not read that request. A [`RejectionAwareStream`] records the alert, so that
-//! callers can distinguish a rejected certificate from a broken connection.
+//! In TLS 1.3, the client finishes the handshake before the server has checked the client's certificate. If the server
+//! rejects the certificate, the client gets a TLS alert instead of the first response. The client may already have sent
+//! a request, but the server has not read that request. A [`RejectionAwareStream`] records the alert, so that callers
+//! can distinguish a rejected certificate from a broken connection.
 
 use std::io;
 use std::path::Path;
@@ -26,7 +26,7 @@ use tokio_rustls::client::TlsStream;
 
 use crate::{ReloadingCertificates, TlsError, pem_files};
 
-/// Why the server rejected this client, if it did.
+/// The reason why the server rejected this client. It is empty if there was no rejection.
 #[derive(Clone, Debug, Default)]
 pub struct HandshakeRejection(Arc<OnceLock<String>>);
 
@@ -61,7 +61,7 @@ impl RejectionAlert for TlsStream<TcpStream> {
     }
 }
 
-/// The first byte of a TLS alert. HTTP/2 begins with a frame length, whose first byte is zero.
+/// The first byte of a TLS alert. An HTTP/2 response cannot be mistaken for an alert, because its first byte is 0.
 const ALERT: u8 = 21;
 
 /// A server that expects TLS answers a plaintext request with a TLS alert, and does not process the request.
@@ -156,7 +156,7 @@ fn strip_brackets(host: &str) -> &str {
 #[derive(Clone, Debug)]
 pub struct Dialer {
     config: Arc<ClientConfig>,
-    /// The name expected in server certificates, if it is not the host.
+    /// The name that the server's certificate must contain. `None` means the host name.
     server_name: Option<ServerName<'static>>,
 }
 
@@ -207,7 +207,7 @@ fn parse_server_name(text: &str) -> Result<ServerName<'static>, TlsError> {
     ServerName::try_from(text.to_owned()).map_err(|_| TlsError::ServerName { name: text.to_owned() })
 }
 
-/// Connects to one other node, each time with the current certificates.
+/// Connects to one other node. Each new connection uses the current certificates.
 #[derive(Clone, Debug)]
 pub struct NodeDialer {
     pub certificates: Arc<ReloadingCertificates>,
@@ -217,7 +217,7 @@ pub struct NodeDialer {
 impl NodeDialer {
     pub async fn dial(self, uri: Uri) -> io::Result<TokioIo<RejectionAwareStream<TlsStream<TcpStream>>>> {
         let config = self.certificates.client_config(&self.expected).map_err(io::Error::other)?;
-        // Nodes are identified by the URI in their certificates. TLS only needs some server name.
+        // TLS requires a server name, so pass a fixed one. The verifier checks the URI in the certificate instead.
         let name = ServerName::try_from(NODE_SERVER_NAME).map_err(io::Error::other)?;
         dial(&uri, config, name, HandshakeRejection::default()).await
     }

@@ -1,5 +1,4 @@
-//! Verifies the certificate of another node: by the certificate authority and the node's name, not by its
-//! address.
+//! Verifies the certificate of another node. Checks the certificate authority and the node's name, but not the address.
 
 use std::sync::Arc;
 

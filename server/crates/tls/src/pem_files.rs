@@ -12,8 +12,7 @@ use crate::TlsError;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// The paths of the files. The certificate file may contain a chain, which begins with the certificate
-/// itself.
+/// The paths of the PEM files. If the certificate file contains a chain, the node's own certificate must come first.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CertificatePaths {
     pub certificate: PathBuf,

@@ -20,7 +20,8 @@ pub struct PresentedCertificate {
 }
 
 impl PresentedCertificate {
-    /// Reads the chain presented in a handshake. `generation` must not be newer than the files that the handshake used.
+    /// Reads the chain from a handshake. `generation` is the version of the certificate files. Read it before the
+    /// handshake, so that it is never newer than the files that the handshake used.
     pub fn read(chain: &[CertificateDer<'_>], generation: u64) -> Result<Option<Self>, String> {
         let Some(own) = chain.first() else { return Ok(None) };
         let chain = chain.iter().map(|certificate| certificate.clone().into_owned()).collect();
@@ -32,7 +33,7 @@ impl PresentedCertificate {
     }
 
     pub fn is_accepted_by(&self, certificates: &ReloadingCertificates, now_ms: u64) -> bool {
-        // Load the generation first, so that the check below uses the files of this generation or newer files.
+        // Read the generation first. If the files change after that, the next call verifies the certificate again.
         let generation = certificates.generation();
         if self.verified_generation.load(Ordering::Relaxed) == generation {
             return true;

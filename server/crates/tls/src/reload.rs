@@ -1,9 +1,9 @@
 //! Reloads a node's certificate and its trusted certificate authorities while connections use them.
 //!
-//! Changes are detected by content, not by modification time, so no change is missed. New files are validated
-//! together before they are used. The key must match the certificate, and the chain must lead to the new
-//! authority. The certificate must be valid for this node at the current time. While files are being replaced
-//! one by one, they do not match, and the old files stay in use.
+//! Changes are detected by content, not by modification time, so no change is missed. New files are validated together
+//! before they are used. The key must match the certificate, and the chain must lead to the new authority. The
+//! certificate must be valid for this node at the current time. While an operator replaces the files one by one, the
+//! validation fails, and the old files stay in use.
 //!
 //! A partly written file, such as a truncated list of authorities, may look valid. Therefore new files are used only
 //! after two consecutive checks have found the same content.
@@ -55,10 +55,9 @@ pub struct ReloadingCertificates {
     me: NodeName,
     provider: Arc<CryptoProvider>,
     loaded: ArcSwap<LoadedFiles>,
-    /// The content that was refused last, so that it is reported only once. The inner value is `None` if the
-    /// files could not be read.
+    /// The last rejected content. It prevents repeated reports of one error. `Some(None)` means unreadable files.
     rejected: Mutex<Option<Option<PemContents>>>,
-    /// What the last check found, if it differs from the files in use.
+    /// New content that has been seen once. It is used only if the next check finds it again.
     candidate: Mutex<Option<PemContents>>,
 }
 
@@ -137,7 +136,7 @@ impl ReloadingCertificates {
         self.loaded.load().grpc.clone()
     }
 
-    /// The settings of a plain HTTP listener.
+    /// The settings of an HTTP/1.1 listener.
     pub fn http_config(&self) -> Arc<ServerConfig> {
         self.loaded.load().http.clone()
     }
@@ -180,7 +179,7 @@ impl LoadedFiles {
             .build()
             .map_err(|error| TlsError::certificate(&paths.authority, error))?;
 
-        // Validate this node's certificate as other nodes will: as a server and as a client certificate.
+        // The node uses this certificate as a server and as a client, so validate it for both roles.
         let invalid = |error: rustls::Error| TlsError::certificate(&paths.certificate, error);
         let missing = || TlsError::MissingPem { path: paths.certificate.clone(), what: "certificate" };
         let (own, intermediates) = chain.split_first().ok_or_else(missing)?;

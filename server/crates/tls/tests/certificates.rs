@@ -21,7 +21,7 @@ use rcgen::{
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
-/// All certificates are valid from this second on, for one hour.
+/// The Unix time at which all certificates become valid. They are valid for one hour.
 const NOW: u64 = 1_800_000_000;
 const HOUR: u64 = 3600;
 
@@ -127,7 +127,7 @@ fn replaced_files_are_used_once_they_match_and_errors_are_reported_once() {
     let (first, second) = (node(&ours, "n1"), node(&ours, "n1"));
     let files = sources(dir.path(), &ours, &first);
     let certificates = load(files.clone(), NOW).unwrap();
-    // New content is used only after it was found twice.
+    // `reload` uses new content only after it has seen the same content twice.
     let reload = || match certificates.reload(NOW * 1000) {
         ReloadResult::Unchanged => certificates.reload(NOW * 1000),
         other => other,
@@ -158,7 +158,7 @@ fn a_partially_written_list_of_authorities_is_ignored() {
     let files = sources(dir.path(), &ours, &node(&ours, "n1"));
     let certificates = load(files.clone(), NOW).unwrap();
     let both = format!("{}{}", ours.pem, other.pem);
-    // While the file is being written, it contains only the first certificate. That is a valid list too.
+    // A half-written file contains only the first certificate, so it looks like a valid list.
     for text in [&both, &format!("{}\n", ours.pem), &both] {
         put(&files.authority, text);
         assert!(matches!(certificates.reload(NOW * 1000), ReloadResult::Unchanged));

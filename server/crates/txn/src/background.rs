@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-/// Runs until the last clone is dropped.
+/// A task that runs until the last clone of this handle is dropped.
 #[derive(Clone, Debug)]
 pub struct BackgroundTask(#[expect(dead_code, reason = "only kept alive")] Arc<oneshot::Sender<()>>);
 

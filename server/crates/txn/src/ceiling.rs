@@ -1,12 +1,11 @@
 //! The replicated upper limit for timestamps.
 //!
-//! A group's *ceiling* is a timestamp that is replicated with its writes and never decreases. A leader never
-//! gives a client a timestamp above the ceiling, and never reads at such a timestamp. A new leader starts
-//! above the ceiling that it inherits. So a new leader does not need to know what earlier leaders did: all
-//! their timestamps are lower.
+//! A group's *ceiling* is a replicated timestamp that never decreases. A leader never gives a client a timestamp above
+//! the ceiling, and never reads above the ceiling. A new leader *inherits* the last committed ceiling and starts its
+//! clock above that ceiling. So all timestamps of a new leader are higher than those of earlier leaders.
 //!
-//! The leader proposes a higher ceiling before it reaches the current ceiling, usually together with a batch
-//! of writes. An idle group does not raise its ceiling.
+//! The leader proposes a higher ceiling before its clock reaches the current ceiling. The new ceiling is
+//! usually part of a batch of writes. An idle group does not raise its ceiling.
 
 use elastickv_types::{Term, Timestamp};
 
@@ -20,9 +19,8 @@ const RENEWAL_MARGIN_MS: u64 = 5_000;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Ceiling {
     term: Term,
-    /// At first, this is the inherited ceiling. Later, it is the last ceiling that this leader has committed.
-    /// The leader may read up to the inherited ceiling, but every timestamp that it assigns is above the
-    /// inherited ceiling. So the leader has to raise the ceiling to assign a timestamp.
+    /// The last ceiling that this leader has committed, or at first the inherited ceiling. The inherited ceiling allows
+    /// only reads. Before the leader can assign a new timestamp, it has to raise the ceiling.
     limit: Timestamp,
 }
 
@@ -37,7 +35,7 @@ impl Ceiling {
         is_new
     }
 
-    /// Records a committed ceiling that this leader has proposed.
+    /// Records that a ceiling proposed by this leader is committed.
     pub fn record_committed(&mut self, term: Term, to: Timestamp) -> bool {
         let rises = term == self.term && to > self.limit;
         if rises {
@@ -54,7 +52,7 @@ impl Ceiling {
         self.limit
     }
 
-    /// The new ceiling to propose for this timestamp, if the timestamp is too close to the current ceiling.
+    /// If `at` is too close to the current ceiling, returns the new ceiling to propose.
     pub fn renewal(self, at: Timestamp) -> Option<Timestamp> {
         (at.saturating_add_ms(RENEWAL_MARGIN_MS) > self.limit).then(|| at.saturating_add_ms(WINDOW_MS))
     }

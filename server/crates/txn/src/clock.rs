@@ -4,11 +4,9 @@
 //! time. Later changes of the wall clock do not affect timestamps; they are reported as
 //! [skew](HybridClock::skew_ms).
 //!
-//! The group's last write, an inherited ceiling or a reader may have a timestamp ahead of this clock. Then
-//! the clock is *raised* to this time and continues from there. The clock cannot stand still until wall time
-//! catches up: one millisecond has only 65,536 timestamps, and they would run out. While the clock is ahead
-//! of wall time, it runs at half speed. So wall time eventually catches up, and from then on values with a
-//! time to live no longer expire early:
+//! A timestamp from a reader or an earlier leader can be ahead of this clock. The clock is then *raised* to that
+//! timestamp and runs at half speed until wall time catches up. A stopped clock would run out of timestamps, because
+//! one millisecond has only 65,536 of them. While the clock is ahead, values with a time to live can expire early.
 //!
 //! ```text
 //! hybrid          ┌──────────── half speed ─────────┐
@@ -33,19 +31,18 @@ struct ClockInner {
     started: MonotonicTime,
     unix_at_start: Duration,
     state: Mutex<ClockState>,
-    /// Only for tests: take timestamps directly from the wall clock.
+    /// If set, timestamps come directly from the wall clock. Only tests set this flag.
     follows_wall_clock: bool,
 }
 
 #[derive(Debug)]
 struct ClockState {
-    /// The highest timestamp that the clock has assigned or that a reader has used. Timestamps that are
-    /// assigned later are higher.
+    /// The highest timestamp that was assigned or used for a read. The clock assigns only higher timestamps.
     last: Timestamp,
     lead: Lead,
 }
 
-/// How far the hybrid clock was ahead of wall time, and when.
+/// How far the hybrid clock was ahead of wall time (`by`), and when this was measured (`since`).
 #[derive(Clone, Copy, Debug)]
 struct Lead {
     by: Duration,
@@ -53,13 +50,12 @@ struct Lead {
 }
 
 impl Lead {
-    /// At half speed, the lead shrinks by half a second per second.
+    /// The remaining distance to wall time. It shrinks by half a second per second.
     fn at(self, now: MonotonicTime) -> Duration {
         self.by.saturating_sub(now.since(self.since) / 2)
     }
 }
 
-/// A range of consecutive timestamps, including both ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TimestampRange {
     pub first: Timestamp,
@@ -77,7 +73,7 @@ impl HybridClock {
         Self::with_mode(clock, false)
     }
 
-    /// Only for tests: a clock that follows the wall clock, even backwards.
+    /// Creates a clock that follows the wall clock, even backwards. Only tests use it.
     #[cfg(feature = "testing")]
     pub fn following_wall_clock(clock: SharedClock) -> Self {
         Self::with_mode(clock, true)
@@ -110,7 +106,7 @@ impl HybridClock {
         Timestamp::from_unix_ms(millis(self.expected(now) + lead.at(now)))
     }
 
-    /// Only for tests. These timestamps can repeat if the wall clock goes backwards.
+    /// Only tests use this function. Its timestamps can repeat if the wall clock goes backwards.
     fn allocate_from_wall_clock(&self, count: u64) -> Option<TimestampRange> {
         let mut state = self.0.state.lock();
         let wall = Timestamp::from_unix_ms(self.0.clock.unix_ms());
@@ -131,7 +127,7 @@ impl HybridClock {
         state.last
     }
 
-    /// Wall time, without the lead of the hybrid clock.
+    /// The wall time. Raising the hybrid clock does not affect it.
     pub fn wall_time(&self) -> Timestamp {
         Timestamp::from_unix_ms(millis(self.expected(self.0.clock.now())))
     }
@@ -163,7 +159,7 @@ impl HybridClock {
         Some(TimestampRange { first, last })
     }
 
-    /// How far the wall clock was moved since the process started, in milliseconds, forward or backward.
+    /// The total adjustment of the wall clock since the process started, in milliseconds. It can be negative.
     pub fn skew_ms(&self) -> i64 {
         let expected = millis(self.expected(self.0.clock.now()));
         let wall = self.0.clock.unix_ms();

@@ -1,10 +1,11 @@
 //! Checks the conditions of a write.
 //!
-//! The leader reads the keys at a timestamp. If all conditions are met, the keys are added to the write's
-//! read set. Validating the read set then ensures that the conditions are still met when the write is
-//! applied. So the state machine does not need to know about conditions. Validation cannot detect that a
-//! value has expired, because expiry writes no log entry. So this module returns the earliest expiry time,
-//! and the proposer checks that time when the write gets its timestamp.
+//! The leader reads the keys at a timestamp. If all conditions are met, the leader adds the keys to the read
+//! set of the write. The state machine later rejects the write if one of these keys has changed. So the state
+//! machine does not need to know about conditions.
+//!
+//! The state machine cannot detect that a value has expired, because an expiry creates no log entry. So this
+//! module returns the earliest expiry time. The proposer compares that time with the timestamp of the write.
 
 use elastickv_fsm::ReadSet;
 use elastickv_mvcc::{RowReader, ValueExpiry};

@@ -1,4 +1,4 @@
-//! Reads and writes of clients on one group.
+//! Serves the read and write requests of clients for one group.
 
 mod two_phase;
 
@@ -33,18 +33,16 @@ use crate::timestamp_oracle::TimestampOracle;
 use crate::write::{AdmissionError, DiskUse, WriteError, WriteRequest};
 use crate::{conditions, lock_cleanup};
 
-/// Maximum number of rows that one page may skip if the client continues with tokens.
+/// The maximum number of rows that one page may visit.
 const MAX_VISITED_ROWS: usize = 10 * PageLimit::VISITED;
-/// If the conditions of a write refer to current data, the write is retried after a conflict. This is the
-/// maximum number of attempts.
+/// A conditional write without a read set is retried after a conflict. This is the maximum number of attempts.
 const MAX_CONDITION_CHECKS: u8 = 5;
 
-/// The result of a read and the log index at which it was valid.
+/// The result of a read, and the applied log index at the time of the read.
 #[derive(Clone, Debug)]
 pub struct ReadOutput<T> {
     pub index: LogIndex,
-    /// The latest timestamp at which the result can no longer change. A write can use this timestamp for its
-    /// read set.
+    /// No later write can change the result at this timestamp. A write can use this timestamp for its read set.
     pub at: Timestamp,
     pub found: T,
 }
@@ -59,24 +57,23 @@ pub struct RangeScan {
     pub keys_only: bool,
     /// Maximum number of pairs; `None` means as many as a page can contain.
     pub limit: Option<usize>,
-    /// The end of the previous page. The scan then continues at the timestamp of that page.
+    /// The token from the previous page. The scan continues at the timestamp of that page.
     pub token: Option<ScanToken>,
-    /// Whether the client continues with tokens. If so, a page may end early, even without results. A client
-    /// without tokens would mistake a short page for the end of the range. For such a client, a result that
-    /// does not fit into one page is an error.
+    /// Whether the client supports scan tokens. If `true`, a page may end early and may even be empty. If `false`, the
+    /// client cannot recognize a partial result. So the scan fails if the result needs more than one page.
     pub resumes: bool,
-    /// Keeps the timestamp readable for the following pages.
+    /// The id of a hold: a lease that keeps the timestamp readable for the following pages.
     pub hold: Option<HoldId>,
 }
 
 #[derive(Clone, Debug)]
 pub struct ScanPage {
     pub pairs: Vec<ScannedPair>,
-    /// The page ended early: before the end of the range and before the limit.
+    /// Whether the page ended before the end of the range and before the requested limit.
     pub truncated: bool,
     /// The token for the next page; `None` at the end of the range.
     pub next: Option<ScanToken>,
-    /// The timestamp of this and the following pages.
+    /// The read timestamp of this page and of all following pages.
     pub at: Timestamp,
     /// The hold keeps the timestamp readable until this time.
     pub held_until: Option<Timestamp>,
@@ -89,7 +86,7 @@ pub struct DeleteRangeResult {
     pub keys: usize,
     /// The key at which to continue; `None` if the range is empty now.
     pub next: Option<Bytes>,
-    /// `None` if there was nothing to delete.
+    /// The committed write, or `None` if there was nothing to delete.
     pub done: Option<CommittedWrite>,
 }
 
@@ -169,12 +166,10 @@ impl Coordinator {
         self.oracle.clock()
     }
 
-    /// The number of writes without an answer.
     pub fn pending_writes(&self) -> usize {
         self.proposer.pending_writes()
     }
 
-    /// Statistics of garbage collection on this node.
     pub fn gc_stats(&self) -> GcStats {
         self.collector.stats()
     }
@@ -187,7 +182,7 @@ impl Coordinator {
         self.holds.stats()
     }
 
-    /// Checks that writes with this effect on disk space are currently accepted.
+    /// Checks whether the node currently accepts writes with this effect on disk space.
     pub fn check_admission(&self, disk_use: DiskUse) -> Result<(), AdmissionError> {
         (self.admission)(disk_use)
     }
@@ -196,7 +191,7 @@ impl Coordinator {
         self.limits.check_request(request)
     }
 
-    /// Waits until this node leads and its clock is past all timestamps of earlier leaders.
+    /// Waits until this node is the leader and its clock is past all timestamps of earlier leaders.
     pub async fn wait_for_leadership(&self) -> Result<(), ReadFailure> {
         Ok(self.reads.wait_for_leadership().await.map(drop)?)
     }
@@ -208,9 +203,8 @@ impl Coordinator {
 
     // --- reading
 
-    /// Returns a timestamp for repeatable reads. All replicas that have applied the writes up to this
-    /// timestamp return the same data for it. The timestamp can be used until the oldest readable timestamp
-    /// passes it.
+    /// Returns a timestamp for repeatable reads. All up-to-date replicas return the same data for this timestamp. The
+    /// timestamp stays usable until garbage collection passes it.
     pub async fn begin(&self, at: ReadAt) -> Result<Timestamp, ReadFailure> {
         self.reads.begin(at).await
     }
@@ -226,8 +220,8 @@ impl Coordinator {
         self.look_up(point, move |read| read.rows().get(&key, read.at)).await
     }
 
-    /// Reads several keys at one timestamp, in the given order. Returns at least one result, but no more
-    /// results than fit into one page. The caller can read the remaining keys at the same timestamp.
+    /// Reads several keys at one timestamp, in the given order. Stops when a page is full, but returns at
+    /// least one result. The caller can read the remaining keys at the same timestamp.
     pub async fn get_many(
         &self,
         keys: &[Bytes],
@@ -253,8 +247,8 @@ impl Coordinator {
         let point = self.reads.single_read_point(at, consistency).await?;
         let mut output = self.look_up(point, read_page.clone()).await?;
         if output.found.1 {
-            // A value is visible at the settled timestamp but has expired by now. Other reads may already
-            // have seen it as expired, so wait for pending writes and read again at a later timestamp.
+            // The result contains a value that has just expired. Other readers may already have seen the value as
+            // expired. So wait for pending writes and read again at a later timestamp.
             let point = self.reads.repeatable_read_point(at, consistency).await?;
             output = self.look_up(point, read_page).await?;
         }
@@ -332,9 +326,8 @@ impl Coordinator {
         Ok(ReadOutput { index: read.index(), at, found })
     }
 
-    /// Allocates timestamps for clients. The new timestamps are above all timestamps assigned before this
-    /// call, and below all timestamps assigned after it. Reads that start afterwards see every write up to
-    /// the new timestamps.
+    /// Allocates timestamps for clients. The new timestamps are above all previously assigned timestamps and below all
+    /// future timestamps. A reader that starts afterwards sees every write up to the new timestamps.
     pub async fn allocate_timestamps(&self, count: NonZeroU32) -> Result<TimestampRange, ReadFailure> {
         self.limits.check_timestamp_count(count)?;
         let count = u64::from(count.get());
@@ -349,8 +342,8 @@ impl Coordinator {
                 self.group.confirm_leadership().await?;
                 return Err(ReadFailure::InFuture { asked: needed, now: self.oracle.ceiling().limit() });
             };
-            // Leadership is confirmed after the allocation, which proves that no newer leader had assigned
-            // timestamps before the allocation.
+            // Confirm leadership after the allocation. If this node is still the leader, no newer leader can have
+            // assigned higher timestamps.
             if self.group.confirm_leadership().await?.term == term {
                 self.oracle.wait_until_settled(allocated.last).await;
                 return Ok(allocated);
@@ -371,9 +364,8 @@ impl Coordinator {
         let mut first_expiry = None;
         if let Some(reads) = &request.reads {
             let (summary, limit) = (self.summarize_read_set(reads).await?, self.limits.validated_rows);
-            // Reject a write whose read set covers too many rows, because every member would have to check
-            // all of them while it applies the write. A request that was already applied still gets its
-            // original result.
+            // Every member has to check all rows of the read set while it applies the write. So reject a read
+            // set with too many rows. A request that was already applied still gets its original result.
             if summary.rows >= limit {
                 return self
                     .look_up_result(request.request_id)
@@ -389,8 +381,9 @@ impl Coordinator {
         self.write_after_reads(request_id, (reads, first_expiry), mutations).await
     }
 
-    /// An earlier attempt of this request may have taken effect, and a value that the write depends on may
-    /// have expired since. So if there is a conflict, check whether the request was already applied.
+    /// Proposes a write. An earlier attempt of the request may have succeeded. If a value in the read set has expired
+    /// since then, the proposer reports a conflict. This function then returns the result of the earlier attempt
+    /// instead.
     async fn write_after_reads(
         &self,
         request_id: Option<RequestId>,
@@ -431,7 +424,7 @@ impl Coordinator {
         let mut checks = 0;
         loop {
             let read = self.reads.repeatable_read(at, Consistency::Linearizable).await?;
-            // If the request was already applied, its own effect may violate its conditions.
+            // Look for an earlier attempt first. Its changes may have made the conditions false.
             if let Some(done) = self.earlier_result(&read, request_id)? {
                 return Ok(done);
             }
@@ -495,8 +488,8 @@ impl Coordinator {
 }
 
 impl DeleteRangeResult {
-    /// The request was applied earlier. The keys that it deleted are no longer known, so continue at the
-    /// start of the range.
+    /// The result for a repeated request. The server does not remember which keys the first attempt deleted. So the
+    /// client has to continue at the start of the range.
     fn repeated(start: &[u8], done: CommittedWrite) -> Self {
         Self { keys: 0, next: Some(Bytes::copy_from_slice(start)), done: Some(done) }
     }
@@ -519,8 +512,7 @@ impl RangeScan {
         max_pairs: usize,
         limit: Option<PageLimit>,
     ) -> Result<ScanPage, RowError> {
-        // Use the settled timestamp. This replica may still apply writes above it, and later pages must not
-        // show these writes.
+        // This replica may still apply writes above `read.settled`. Later pages must not show these writes.
         let at = read.settled;
         let Some(limit) = limit else {
             let (pairs, next) = (Vec::new(), self.token.clone());

@@ -1,9 +1,9 @@
 //! A hash over the data of a replica, to compare it with other replicas.
 //!
-//! The compared data must exist on all replicas. So the digest ignores commits above the requested timestamp.
-//! It also ignores versions that some replicas may already have garbage-collected. For this purpose, the
-//! first replica returns its oldest readable timestamp. The other replicas ignore the versions that garbage
-//! collection up to that timestamp would remove.
+//! The digest must cover only data that all replicas have. So it ignores commits above the requested timestamp. It also
+//! ignores versions that some replicas may already have garbage-collected. The client asks one replica first, and gets
+//! a digest and the oldest readable timestamp of that replica. The other replicas then compute their digests with the
+//! same oldest readable timestamp.
 
 use elastickv_consensus::{GroupError, GroupHandle};
 use elastickv_mvcc::{ReadPins, RowError, RowReader, RowsDigest};

@@ -18,27 +18,25 @@ use crate::background::BackgroundTask;
 use crate::proposer::AdmissionCheck;
 use crate::write::{AdmissionError, DiskUse};
 
-/// The size of one step. During a step, the latch on rows is held, and one batch is written.
+/// The size of one step. A step holds the row latch and writes one batch.
 const STEP_BUDGET: GcBudget = GcBudget { rows: NonZeroUsize::new(1_000).unwrap(), bytes: 1 << 20 };
-/// How often to check whether there is something to collect.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// A full disk may soon have space again, so this backoff is short. An unreadable row stays unreadable, so
-/// the backoff after other failures is long.
+/// The backoff is short for a full disk, because space may soon be free again. It is long for other failures, such as
+/// an unreadable row, because they are usually permanent.
 const DISK_FULL_BACKOFF: Duration = Duration::from_secs(1);
 const FAILURE_BACKOFF: Duration = Duration::from_secs(60);
 /// The shortest pause between two compactions that free disk space.
 const MIN_COMPACTION_PAUSE: Duration = Duration::from_secs(5);
 
-/// Statistics since the start of the process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct GcStats {
     pub visited: u64,
     pub deleted: u64,
-    /// Rows that could not be decrypted. Counted again in each pass.
+    /// The number of rows that could not be decrypted. Each pass counts these rows again.
     pub unopened: u64,
 }
 
-/// Runs until the last clone is dropped.
+/// The collector runs until the last clone of this handle is dropped.
 #[derive(Clone, Debug)]
 pub struct GarbageCollector {
     stats: Arc<Mutex<GcStats>>,
@@ -46,7 +44,7 @@ pub struct GarbageCollector {
 }
 
 impl GarbageCollector {
-    /// Without a rate, nothing is collected.
+    /// If `rate` is `None`, garbage collection is disabled.
     pub fn start(
         group: GroupHandle,
         pins: ReadPins,
@@ -93,7 +91,6 @@ async fn collect(
 
 /// An attempt to remove deleted versions from the disk.
 struct Compaction {
-    /// The number of versions that had been deleted when the compaction began.
     deleted: u64,
     succeeded: bool,
     began: Instant,
@@ -101,9 +98,8 @@ struct Compaction {
 }
 
 impl Compaction {
-    /// Whether a new attempt could now free more space than this one did. If more versions were deleted since
-    /// this attempt, a compaction has less to copy. It may then succeed even if this attempt ran out of
-    /// space.
+    /// Whether another compaction is worth trying. A compaction can fail because the disk is full. After more versions
+    /// are deleted, the next compaction has less data to copy and may succeed.
     fn is_outdated(&self, deleted: u64, now: Instant) -> bool {
         match (self.deleted == deleted, self.succeeded) {
             (true, true) => false,
@@ -113,10 +109,10 @@ impl Compaction {
     }
 }
 
-/// Compacts the store to remove deleted versions from the disk. The store would compact itself after enough
-/// further writes, but a full disk blocks these writes. Returns whether the compaction succeeded.
+/// Compacts the store to remove deleted versions from the disk. Returns whether the compaction succeeded. The store
+/// normally compacts itself after new writes. On a full disk there are no writes, so this call is needed.
 ///
-/// The compaction itself needs disk space. It stops early enough to leave space for applying entries.
+/// The compaction itself needs disk space. It stops early enough to leave space for applying log entries.
 async fn reclaim(group: &GroupHandle, admission: &AdmissionCheck) -> bool {
     let id = group.group().get();
     let admission = admission.clone();
@@ -133,7 +129,7 @@ async fn reclaim(group: &GroupHandle, admission: &AdmissionCheck) -> bool {
     }
 }
 
-/// Returns the pause before the next step.
+/// Runs one step and returns the pause before the next step.
 async fn step(group: &GroupHandle, pins: &ReadPins, rate: NonZeroU32, stats: &Mutex<GcStats>) -> Duration {
     let (step_group, step_pins) = (group.clone(), pins.clone());
     let Ok(result) =

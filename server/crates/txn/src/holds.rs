@@ -1,8 +1,8 @@
 //! Leases that keep old timestamps readable.
 //!
-//! Reading a large range in pages may take longer than the retention. If the request for a page names a
-//! *hold*, the timestamp of the scan stays readable for the duration of a lease. The request for the next
-//! page renews the lease, and the last page releases it. If a client disappears, its lease expires.
+//! A scan of a large range may take longer than the retention period. So a client can request a *hold*:
+//! a lease that keeps the timestamp of the scan readable. The request for each page renews the lease, and the
+//! last page releases it. If a client disappears, its lease expires.
 //!
 //! Holds exist only in the memory of the leader, because only the leader advances the oldest readable
 //! timestamp. A new leader does not know the existing holds. So it waits for one lease period before it
@@ -20,10 +20,9 @@ use crate::clock::HybridClock;
 
 const MAX_LEASE: Duration = Duration::from_secs(60);
 const MAX_HOLDS: usize = 64;
-/// The maximum age of a held timestamp is the retention plus this duration.
+/// A hold can extend the retention period by at most this duration.
 const MAX_EXTRA_AGE: Duration = Duration::from_secs(24 * 3600);
 
-/// A random id chosen by the client.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct HoldId([u8; 16]);
 
@@ -48,7 +47,7 @@ struct HeldTimestamp {
 #[derive(Debug, Default)]
 struct HoldTable {
     held: BTreeMap<HoldId, HeldTimestamp>,
-    /// The term in which this node leads, and the time at which its leadership began.
+    /// The term in which this node is the leader, and the time at which its leadership began.
     leader_since: Option<(Term, Timestamp)>,
 }
 
@@ -101,8 +100,7 @@ impl Holds {
         HoldStats { count: state.held.len(), oldest }
     }
 
-    /// Whether the leader of this term knows all active holds. This is true after it has led for one lease
-    /// period.
+    /// Whether the leader of this term knows all active holds. A new leader knows them after one lease period.
     pub fn knows_all(&self, term: Term) -> bool {
         let now = self.clock.wall_time();
         let mut state = self.state.lock();

@@ -19,18 +19,18 @@ const LOCK_KEY_OVERHEAD: usize = 18;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Length of a key after zero bytes are escaped.
+    /// The maximum length of a key. Each zero byte counts as two bytes.
     pub key_bytes: usize,
     pub value_bytes: usize,
-    /// Number of mutations, conditions, and keys and ranges in the read set of a write.
+    /// The maximum number of parts in a write. Each mutation, condition, read key and read range is one part.
     pub write_mutations: usize,
     pub write_bytes: usize,
-    /// Number of rows in the ranges of a write's read set. Each member reads these rows while it applies the
-    /// write, and can apply no other entry during that time.
+    /// The maximum number of rows in the ranges of a read set. Each member reads these rows while it applies
+    /// the write. During that time, the member cannot apply other entries.
     pub validated_rows: usize,
     pub page_bytes: usize,
     pub page_pairs: usize,
-    /// Timestamps per request. This many timestamps correspond to about 15 ms of clock time.
+    /// The maximum number of timestamps per request. The default corresponds to about 15 ms of clock time.
     pub timestamps: u32,
     /// Maximum lifetime of a lock without renewal.
     pub lock_ttl: Duration,
@@ -95,7 +95,6 @@ impl Limits {
         }
     }
 
-    /// Checks a read of several keys.
     pub fn check_keys(&self, keys: &[Bytes]) -> Result<(), LimitError> {
         self.check_parts(keys.len())?;
         keys.iter().try_for_each(|key| self.check_key(key))

@@ -1,8 +1,8 @@
 //! Cleans up expired locks.
 //!
-//! An expired lock is removed by the next write to its key. Without this cleanup, the lock would stay forever
-//! if no client wrote the key again. Over time, the group would reach its limit on the number of locks. So
-//! the leader regularly looks for expired locks and rolls back their transactions.
+//! A write to a key removes an expired lock on that key. But if no client writes the key again, the lock
+//! stays. Over time, the group would reach its limit on the number of locks. So the leader regularly looks
+//! for expired locks and rolls back their transactions.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::steps::TransactionStep;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs until the last clone of the result is dropped.
+/// Starts the cleanup. It runs until the last clone of the returned handle is dropped.
 pub fn start(group: GroupHandle, clock: HybridClock, proposer: Proposer) -> BackgroundTask {
     BackgroundTask::start(roll_back_expired(group, clock, proposer))
 }

@@ -1,19 +1,20 @@
 //! Collects the writes of a group and proposes them as log entries. There is one proposer per group.
 //!
-//! Waiting writes are combined into one entry. A few entries can be in flight at the same time, so the next
-//! batch is collected while earlier batches are replicated. Each caller gets its own result. If a write is
-//! rejected only because of its timestamp, the proposer gives it a new timestamp and proposes it again. Its
-//! reads are then validated again.
+//! The proposer combines queued writes into one entry. A few entries can be in flight at the same time, so
+//! the next batch is collected while earlier batches are replicated. Each caller gets its own result. If a
+//! write is rejected only because of its timestamp, the proposer retries the write with a new timestamp. The
+//! read set of the write is then validated again.
 //!
-//! The ceiling and the oldest readable timestamp are included in batches of writes. If there are no writes,
-//! each of the two is proposed in a separate entry. The ceiling is then proposed when a client needs a
-//! timestamp. The oldest readable timestamp is proposed when there is garbage to collect.
+//! A batch can also raise the *ceiling* (the upper limit for timestamps) and the oldest readable timestamp. If there
+//! are no writes, the proposer raises these values in separate entries, but only when needed. A higher ceiling is
+//! needed when a client asks for a timestamp. A higher oldest readable timestamp is needed when there is garbage to
+//! collect.
 //!
-//! Each step of a two-phase transaction is a separate entry, in order with the writes.
+//! Each step of a two-phase transaction is a separate entry.
 //!
-//! A proposal is valid only in the term in which it got its timestamp. The same node may lead again in a
-//! later term. Between the two terms, another leader may have served reads above this timestamp, and these
-//! reads did not see the proposal.
+//! A proposal is valid only in the term in which it got its timestamp. A node may lose leadership and regain
+//! it in a later term. In between, another leader may have served reads at higher timestamps. Committing the
+//! old proposal would change the results of those reads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -42,7 +43,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum number of entries in flight. A higher limit would make the entries smaller. A lower limit
 /// would sometimes leave the disk idle.
 const MAX_IN_FLIGHT: usize = 4;
-/// Maximum size of an entry without writes.
+/// The maximum size of an entry that contains no writes.
 const BOUNDS_BYTES: usize = 64;
 const CLOSED: &str = "it accepts no more writes";
 
@@ -63,7 +64,7 @@ pub struct Proposer {
     queue: mpsc::UnboundedSender<QueuedWrite>,
     renewals: mpsc::UnboundedSender<Renewal>,
     steps: mpsc::UnboundedSender<QueuedStep>,
-    /// Whether a background renewal is pending. No caller waits for a background renewal.
+    /// Whether the ceiling is currently being raised in the background.
     renewing: Arc<AtomicBool>,
     limiter: WriteLimiter,
     stopwatch: Stopwatch,
@@ -110,7 +111,7 @@ impl Proposer {
         let permit = self.limiter.try_acquire(write.bytes()).ok_or(WriteError::Busy)?;
         let (queued, response) = QueuedWrite::new(write, permit);
         self.queue.send(queued).map_err(closed)?;
-        // The sender is dropped only if the outcome of the entry is unknown.
+        // The channel closes without an answer only if the outcome of the entry is unknown.
         response.await.unwrap_or(Err(WriteError::OutcomeUnknown))
     }
 
@@ -128,7 +129,7 @@ impl Proposer {
         response.await.unwrap_or(Err(WriteError::OutcomeUnknown))
     }
 
-    /// Raises the ceiling in the background, so that later reads do not have to wait for it.
+    /// Raises the ceiling in the background, so that later readers do not have to wait.
     pub fn raise_ceiling_early(&self, at: Timestamp) {
         if !self.renewing.swap(true, Ordering::AcqRel) {
             // Sending fails only if the proposer has stopped, and then no renewal is needed.
@@ -136,7 +137,6 @@ impl Proposer {
         }
     }
 
-    /// The number of writes without an answer.
     pub fn pending_writes(&self) -> usize {
         self.limiter.in_use()
     }
@@ -196,9 +196,9 @@ impl ProposerTask {
         }
     }
 
-    /// Waits until another entry can be in flight. This can take long, for example without a quorum or on a
-    /// full disk. A node that is no longer the leader learns the outcome of its entries only from the next
-    /// leader. In the meantime, waiting callers are redirected to the new leader.
+    /// Waits until fewer than `MAX_IN_FLIGHT` entries are in flight. This can take long, for example without a quorum
+    /// or on a full disk. If this node loses leadership, the function stops waiting and fails. The clients are then
+    /// redirected to the new leader.
     async fn entry_permit(&self, write_queue: &mut WriteQueue) -> Result<OwnedSemaphorePermit, WriteError> {
         let permit = self.in_flight.clone().acquire_owned();
         tokio::pin!(permit);
@@ -225,7 +225,7 @@ impl ProposerTask {
         }
     }
 
-    /// Rejects queued writes if the disk has become too full for them in the meantime.
+    /// Rejects the queued writes for which the disk no longer has enough space.
     fn with_disk_space(&self, batch: Vec<QueuedWrite>) -> Vec<QueuedWrite> {
         if self.has_disk_space(DiskUse::Grows) {
             return batch;
@@ -245,8 +245,8 @@ impl ProposerTask {
         if self.group.has_log_space_for(bytes) { Ok(term) } else { Err(WriteError::StorageFull) }
     }
 
-    /// The term in which this node leads. A new leader must first apply an entry of its own term. Until then,
-    /// it may not know all timestamps that earlier leaders have used.
+    /// Waits until this node is ready to act as leader, and returns the term. A new leader must first apply
+    /// an entry of its own term. Until then, it may not know all timestamps that earlier leaders have used.
     async fn wait_for_leadership(&self) -> Result<Term, WriteError> {
         let term = self.group.wait_until_ready_to_lead().await?;
         self.oracle.start_term(term, self.group.timestamps().promised());
@@ -256,7 +256,7 @@ impl ProposerTask {
     async fn propose_writes(&self, term: Term, batch: Vec<QueuedWrite>, permit: OwnedSemaphorePermit) {
         let timestamps = match self.oracle.assign(term, batch.len() as u64) {
             Ok(Some(timestamps)) => timestamps,
-            // Nothing was proposed. This node may already lead in another term.
+            // The term has changed, and nothing was proposed. This node may be the leader again, so retry.
             Err(_) => return batch.into_iter().for_each(|queued| self.retries.send(queued)),
             Ok(None) => return fail_all(batch, &WriteError::stopped("no timestamps are left")),
         };
@@ -292,8 +292,8 @@ impl ProposerTask {
             Ok(term) => term,
             Err(error) => return queued.fail(error),
         };
-        // This entry does not need a ceiling. Later leaders start their clocks above the last commit. So once
-        // the entry is committed, its timestamp has the same effect as a ceiling.
+        // This entry does not need to raise the ceiling. A new leader starts its clock above the last commit timestamp,
+        // so it cannot reuse the timestamp of a commit.
         let timestamps = match self.oracle.assign(term, 1) {
             Ok(Some(timestamps)) => timestamps,
             Ok(None) => return queued.fail(WriteError::stopped("no timestamps are left")),
@@ -311,7 +311,6 @@ impl ProposerTask {
         self.group.propose(term, &command, Box::new(done)).await;
     }
 
-    /// Raises the ceiling above all requested timestamps.
     async fn renew(&self, renewals: Vec<Renewal>) {
         let needed = renewals.iter().map(|renewal| renewal.at).max().unwrap_or_default();
         let renewing = self.renewing.clone();
@@ -360,8 +359,7 @@ fn fail_all(writes: Vec<QueuedWrite>, error: &WriteError) {
     writes.into_iter().for_each(|queued| queued.fail(error.clone()));
 }
 
-/// Rejects a write if a value in its read set has expired by the timestamp of the write. The expiry counts as
-/// a change of the value.
+/// Fails each write whose read set contains an expired value. The caller of that write gets a conflict error.
 fn without_expired_reads(batch: Vec<QueuedWrite>, timestamps: &BatchTimestamps) -> Vec<QueuedWrite> {
     if batch.iter().all(|queued| queued.request.first_expiry.is_none()) {
         return batch;
@@ -378,7 +376,6 @@ fn without_expired_reads(batch: Vec<QueuedWrite>, timestamps: &BatchTimestamps) 
     valid
 }
 
-/// Assigns one timestamp to each write, in order.
 fn writes_of(batch: &[QueuedWrite], timestamps: &BatchTimestamps) -> Writes {
     let write = |(queued, commit_ts): (&QueuedWrite, Timestamp)| Write {
         commit_ts,
@@ -393,8 +390,7 @@ fn writes_of(batch: &[QueuedWrite], timestamps: &BatchTimestamps) -> Writes {
 fn ceiling_result(result: Result<ProposalAnswer, ProposeError>) -> Result<(), WriteError> {
     match result?.result {
         CommandAnswer::Ceiling(_) => Ok(()),
-        // The entry was in the wrong form (cleartext, or encrypted with an outdated key) and had no effect.
-        // The caller retries.
+        // The entry had no effect, because it was in plaintext or encrypted with an outdated key. The caller retries.
         CommandAnswer::WrongForm(_) => Err(WriteError::Busy),
         _ => Err(WriteError::OutcomeUnknown),
     }
@@ -419,12 +415,12 @@ fn answer_all(
     let retry_all = |writes: Vec<_>| writes.into_iter().for_each(|queued| retries.send(queued));
     let outcomes = match result.map(|answer| answer.result) {
         Ok(CommandAnswer::Writes(outcomes)) => outcomes,
-        // The batch had no effect in two cases: its entry was in the wrong form, for example because of the
-        // raft cutover, or nothing was proposed because this node leads in another term now.
+        // Retry in two cases. First, the entry had no effect because it was not encrypted as required.
+        // Second, nothing was proposed because this node is now the leader of another term.
         Ok(CommandAnswer::WrongForm(_)) => return retry_all(callers),
         Err(error) if retries.should_retry(&error) => return retry_all(callers),
         Err(error) => return fail_all(callers, &error.into()),
-        // These answers do not belong to a batch of writes. Dropping the callers reports an unknown outcome.
+        // A batch of writes never gets these answers. Dropping `callers` reports an unknown outcome to them.
         Ok(_) => return,
     };
     // Release the timestamps before the callers are answered. A caller may read immediately, and that read

@@ -2,8 +2,7 @@
 //!
 //! A lookup may wait for the disk, so lookups must not run on the threads of the async runtime. Waking a
 //! thread for each lookup would cost more than most lookups themselves. So a running thread takes several
-//! queued lookups at once, and sleeps only if the queue is empty. Under load, the overhead per lookup
-//! decreases.
+//! queued lookups at once, and sleeps only if the queue is empty.
 
 use std::collections::VecDeque;
 use std::io;
@@ -17,7 +16,7 @@ use tokio::sync::oneshot;
 
 type Lookup = Box<dyn FnOnce() + Send>;
 
-/// Maximum number of lookups that a thread takes at once, so that the other threads get lookups too.
+/// The maximum number of lookups that a thread takes at once. The limit leaves work for the other threads.
 const MAX_BATCH: usize = 16;
 const MAX_THREADS: usize = 8;
 
@@ -36,7 +35,7 @@ struct SharedQueue {
     not_empty: Condvar,
 }
 
-/// The queue needs no limit, because each caller waits for its lookup.
+/// The queue needs no size limit, because each caller waits until its lookup has finished.
 #[derive(Default)]
 struct LookupQueue {
     waiting: VecDeque<Lookup>,
@@ -44,7 +43,6 @@ struct LookupQueue {
 }
 
 impl ReadPool {
-    /// Starts one thread per core, up to a maximum.
     pub fn start() -> io::Result<Self> {
         let guard = PoolGuard(Arc::default());
         let threads = std::thread::available_parallelism().map_or(1, NonZeroUsize::get).min(MAX_THREADS);
@@ -84,7 +82,7 @@ impl SharedQueue {
         }
     }
 
-    /// Waits for lookups. Returns `false` once the pool is closed.
+    /// Waits for lookups and moves them to `batch`. Returns `false` once the pool is closed.
     fn take(&self, batch: &mut Vec<Lookup>) -> bool {
         let mut queue = self.queue.lock();
         while queue.waiting.is_empty() {

@@ -1,14 +1,17 @@
 //! Chooses the timestamp and the view for a read.
 //!
-//! A linearizable read at the leader has three steps. First, choose a timestamp up to the ceiling. Second,
-//! wait for all pending writes up to that timestamp. Third, confirm leadership. The confirmation returns a
-//! term. If this term differs from the term of the first step, this node lost leadership in between and
-//! regained it. Another leader may then have acknowledged writes above the timestamp, so all steps are
-//! repeated.
+//! A linearizable read at the leader has three steps:
 //!
-//! A read of the newest versions that is not followed by further reads does not need to be repeatable, so it
-//! does not wait for writes. It uses the current time, so that values expire on time. If the ceiling cannot
-//! be raised, for example on a full disk, the read uses the ceiling as its time and still succeeds.
+//! 1. Choose a timestamp at or below the *ceiling*, the replicated upper limit for timestamps.
+//! 2. Wait for all pending writes up to that timestamp.
+//! 3. Confirm leadership.
+//!
+//! If the term has changed since step 1, another leader may have acknowledged writes above the timestamp. So
+//! all steps are repeated.
+//!
+//! A single read of the newest versions does not need to be repeatable, so it skips step 2. Its timestamp is the
+//! current time, so that expired values are hidden. If the current time is above the ceiling, the leader raises the
+//! ceiling. If that fails, for example on a full disk, the read uses the ceiling as its timestamp.
 
 use elastickv_consensus::{GroupError, GroupHandle, ReadView};
 use elastickv_fsm::{AppliedState, CommitPosition};
@@ -22,14 +25,12 @@ use crate::safety_rules::ReadSafetyRules;
 use crate::timestamp_oracle::TimestampOracle;
 use crate::write::WriteError;
 
-/// How fresh a read must be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Consistency {
     Linearizable,
     Stale,
 }
 
-/// Which version a read sees.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReadAt {
     Newest,
@@ -44,15 +45,14 @@ pub enum ReadFailure {
     Group(#[from] GroupError),
     #[error(transparent)]
     Rows(#[from] RowError),
-    /// The read would not be repeatable, because a later write could get a timestamp below the requested one.
+    /// A read in the future would not be repeatable, because new writes could still change its result.
     #[error("timestamp {asked} is in the future; the current one is {now}")]
     InFuture { asked: Timestamp, now: Timestamp },
-    /// The client does not continue with tokens and would mistake the first page for the whole result.
+    /// The client does not support scan tokens and would mistake the first page for the whole result.
     #[error("the result does not fit into one response, which would end after {pairs} pairs")]
     ScanTooLarge { pairs: usize },
 }
 
-/// The read failed before anything was proposed.
 impl From<ReadFailure> for WriteError {
     fn from(failure: ReadFailure) -> Self {
         match failure {
@@ -78,7 +78,7 @@ pub struct ReadPoint {
 
 #[derive(Clone, Copy, Debug)]
 enum ReadTimestamp {
-    /// All writes at or below `settled` are decided, and every new write gets a higher timestamp.
+    /// No write at or below `settled` is pending, and every new write gets a higher timestamp.
     Settled {
         at: Timestamp,
         settled: Timestamp,
@@ -99,7 +99,7 @@ impl ReadPoint {
                 state.last_commit_ts.max(now.min(state.ceiling)).max(state.oldest)
             }
         };
-        // Everything that is applied later has a higher timestamp.
+        // All writes that this node applies later have a timestamp above `applied`.
         let applied = at.min(state.last_commit_ts.max(state.oldest));
         let settled = match self.at {
             ReadTimestamp::Settled { settled, .. } => applied.max(settled),
@@ -117,8 +117,8 @@ impl ReadPoint {
 #[derive(Debug)]
 pub struct TimestampedView {
     pub at: Timestamp,
-    /// The latest timestamp at which the result of this read can no longer change. Writes that depend on the
-    /// read use this timestamp. Further reads of the same snapshot also use it.
+    /// No later write can change the result at this timestamp. A write that depends on the result uses this timestamp
+    /// for its read set. The following pages of a scan also use this timestamp.
     pub settled: Timestamp,
     view: ReadView,
 }
@@ -160,7 +160,7 @@ impl ReadCoordinator {
         Self { group, oracle, proposer, rules }
     }
 
-    /// A single read, either of the newest versions or at a given timestamp.
+    /// Prepares a single read. A read of the newest versions is not repeatable.
     pub async fn single_read(
         &self,
         at: ReadAt,
@@ -180,7 +180,7 @@ impl ReadCoordinator {
         }
     }
 
-    /// A repeatable read: later reads at its timestamp return the same data.
+    /// Prepares a repeatable read: reading again at the same timestamp returns the same data.
     pub async fn repeatable_read(
         &self,
         at: ReadAt,
@@ -214,7 +214,6 @@ impl ReadCoordinator {
         found.map_err(|error| GroupError::Stopped(error.to_string()).into())
     }
 
-    /// A timestamp for repeatable reads.
     pub async fn begin(&self, at: ReadAt) -> Result<Timestamp, ReadFailure> {
         if !self.rules.fresh_reads {
             return Ok(self.read_point(self.stale(at)?).open_in_place()?.at);
@@ -240,7 +239,7 @@ impl ReadCoordinator {
         }
     }
 
-    /// Reads whatever this node has applied.
+    /// Chooses the timestamp for a stale read, which sees only what this node has applied.
     fn stale(&self, at: ReadAt) -> Result<ReadTimestamp, ReadFailure> {
         Ok(match at {
             ReadAt::Newest => ReadTimestamp::WithinCeiling(self.oracle.clock().now()),
@@ -260,7 +259,7 @@ impl ReadCoordinator {
         }
     }
 
-    /// Ensures that a write gets a higher timestamp than the reads that it depends on.
+    /// Ensures that new writes get a timestamp above `at`, the timestamp of their read set.
     pub async fn order_writes_after(&self, at: Timestamp) -> Result<(), ReadFailure> {
         self.wait_for_leadership().await?;
         self.oracle.clock().advance_to(self.check_not_future(at)?);
@@ -291,8 +290,8 @@ impl ReadCoordinator {
         }
     }
 
-    /// Ensures that no write of this or a later leader gets a timestamp at or below the returned timestamp.
-    /// Returns `None` if the term has ended.
+    /// Returns a timestamp for a repeatable read. All future writes get a higher timestamp, even from a later
+    /// leader. Returns `None` if the term has ended.
     async fn close_timestamp(&self, at: ReadAt) -> Result<Option<(Term, Timestamp)>, ReadFailure> {
         let term = self.wait_for_leadership().await?;
         let requested = match at {
@@ -310,7 +309,7 @@ impl ReadCoordinator {
         Ok(Some((term, at)))
     }
 
-    /// The ceiling could not be raised, because this node is not the leader or the disk is full.
+    /// Handles a failure to raise the ceiling. Either this node is no longer the leader, or its disk is full.
     async fn fail_above_ceiling(
         &self,
         term: Term,
@@ -322,7 +321,7 @@ impl ReadCoordinator {
         }
     }
 
-    /// Waits until this node leads, and returns the term.
+    /// Waits until this node is the leader, and returns the term.
     pub async fn wait_for_leadership(&self) -> Result<Term, GroupError> {
         let known_term = self.oracle.ceiling().term();
         if self.group.leading_term() == Some(known_term) {

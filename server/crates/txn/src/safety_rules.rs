@@ -1,6 +1,6 @@
 //! Rules that tests can disable.
 
-/// Normally all rules are active. A test can disable a rule to prove that it detects the missing rule.
+/// Normally all rules are active. A test can disable a rule to prove that the test fails without the rule.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadSafetyRules {
     /// Linearizable reads require a confirmed leader.
@@ -15,7 +15,7 @@ impl Default for ReadSafetyRules {
 
 #[cfg(feature = "testing")]
 impl ReadSafetyRules {
-    /// Every node answers reads from the data it has applied.
+    /// Disables the leadership check. Every node then serves reads from its local data.
     pub fn without_fresh_reads() -> Self {
         Self { fresh_reads: false }
     }

@@ -1,5 +1,5 @@
-//! Warns if the wall clock was changed. Such a change does not affect timestamps, but operators should know
-//! that the hybrid clock ignores the change until the next restart.
+//! Warns if the wall clock was changed. The hybrid clock ignores the change until the next restart, so its timestamps
+//! differ from the wall clock.
 
 use std::time::Duration;
 
@@ -8,14 +8,13 @@ use crate::clock::HybridClock;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_SKEW_MS: u64 = 500;
 
-/// Reports once when the wall clock was changed, and once more when the wall clock is correct again.
+/// Reports the start and the end of a period in which the wall clock is skewed.
 #[derive(Debug, Default)]
 struct Alarm {
     on: bool,
 }
 
 impl Alarm {
-    /// Returns the new state of the alarm, if it has changed.
     fn update(&mut self, skew_ms: i64) -> Option<bool> {
         let on = skew_ms.unsigned_abs() > MAX_SKEW_MS;
         (std::mem::replace(&mut self.on, on) != on).then_some(on)

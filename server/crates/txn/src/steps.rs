@@ -1,8 +1,8 @@
 //! The steps of two-phase transactions.
 //!
-//! Each step is a log entry with a timestamp, like a write. For a commit, this is the commit timestamp. So
-//! the changes of a transaction have a higher timestamp than all earlier reads, and one entry makes all of
-//! these changes visible. That is why reads can ignore locks.
+//! Each step is a log entry with a timestamp. The timestamp of the commit step is the commit timestamp of the
+//! transaction. This timestamp is higher than the timestamps of all earlier reads. The commit entry also
+//! makes all changes visible at once. For these two reasons, readers can ignore locks.
 //!
 //! Steps are idempotent: a repeated step returns the result of its first attempt.
 
@@ -25,13 +25,12 @@ pub enum TransactionStep {
     RollBack { start_ts: Timestamp },
 }
 
-/// Only a commit has a result.
+/// The result of a step. It is `Some` only for a commit.
 pub type StepOutcome = Option<CommittedWrite>;
 
 /// Why a step had no effect.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TransactionStepError {
-    /// An error that can occur for any write.
     #[error(transparent)]
     Write(#[from] WriteError),
     /// The state machine rejected the step. There is either one reason for the whole transaction, or one
@@ -44,7 +43,6 @@ pub type QueuedStep = Queued<TransactionStep, StepOutcome, TransactionStepError>
 pub type StepRetryQueue = RetryQueue<TransactionStep, StepOutcome, TransactionStepError>;
 
 impl TransactionStep {
-    /// The encoded size of its keys and values.
     pub fn bytes(&self) -> usize {
         match self {
             TransactionStep::PreWrite { mutations, .. } => mutations.encoded_len(),
@@ -77,7 +75,7 @@ impl TransactionStep {
 }
 
 impl QueuedStep {
-    /// Answers the caller, or proposes the step again if the step had no effect.
+    /// Answers the caller. If the step has to be retried, queues it again instead.
     pub fn handle_result(self, result: Result<ProposalAnswer, ProposeError>, retries: &StepRetryQueue) {
         let applied = match result.map(|answer| answer.result) {
             Ok(applied) => applied,
@@ -88,12 +86,11 @@ impl QueuedStep {
             CommandAnswer::PreWritten(result) => result.map(|()| None),
             CommandAnswer::Resolved(Ok(TransactionResolution::RolledBack { .. })) => Ok(None),
             CommandAnswer::Resolved(Ok(TransactionResolution::Committed(written))) => Ok(Some(written)),
-            // The step had no effect, because another leader used higher timestamps, or because of the raft
-            // cutover.
+            // The step had no effect. Its timestamp was too low, or its entry was not encrypted as required.
             CommandAnswer::Resolved(Err(LockRejection::Write(WriteRejection::StaleTimestamp { .. })))
             | CommandAnswer::WrongForm(_) => return retries.send(self),
             CommandAnswer::Resolved(Err(rejection)) => Err(vec![rejection]),
-            // These answers do not belong to a step. Dropping the caller reports an unknown outcome.
+            // A step never gets these answers. Dropping `self` reports an unknown outcome to the caller.
             _ => return,
         };
         self.answer(outcome.map_err(TransactionStepError::Rejected));

@@ -1,15 +1,15 @@
-//! The timestamps of one group on one node: the clock, the ceiling, and the timestamps of pending writes.
+//! Assigns the timestamps of one group on one node. The *ceiling* is the replicated upper limit for timestamps.
 //!
-//! The leader assigns timestamps to writes. It promises each reader that no further write gets a timestamp at
-//! or below the read timestamp. This promise requires three rules. Each rule is implemented here in one
-//! critical section:
+//! The leader assigns timestamps to writes. It promises each reader that no further write gets a timestamp at or below
+//! the read timestamp. Three rules ensure this. Each rule is implemented in one critical section:
 //!
-//! 1. In a new term, the clock is first raised above the inherited ceiling ([`TimestampOracle::start_term`]).
+//! 1. In a new term, the clock is first raised above the ceiling of the previous leader
+//!    ([`TimestampOracle::start_term`]).
 //! 2. A reader at timestamp T raises the clock to T and then waits for pending writes at or below T
-//!    ([`TimestampOracle::wait_until_settled`]). One atomic step assigns a timestamp and marks the write as
-//!    pending. So the reader waits for every write that has a timestamp at or below T.
-//! 3. Clients get timestamps only up to the last ceiling whose commit this leader has seen. Writes may get
-//!    timestamps above that ceiling, because their batch includes the next ceiling.
+//!    ([`TimestampOracle::wait_until_settled`]). A write gets its timestamp and becomes pending in one atomic
+//!    step. So the reader cannot miss a write.
+//! 3. Clients get timestamps only up to the committed ceiling. A batch of writes may get higher timestamps,
+//!    because the batch itself raises the ceiling.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ struct OracleState {
     in_flight: BTreeSet<Timestamp>,
 }
 
-/// This node leads in another term now.
+/// This node is now the leader of another term.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TermChanged;
 
@@ -60,8 +60,8 @@ impl TimestampOracle {
         self.state.borrow().ceiling
     }
 
-    /// Starts a term. `inherited` is the highest timestamp that earlier leaders may have used. This node has
-    /// applied all entries that they committed.
+    /// Starts a term. `inherited` is the highest timestamp that earlier leaders may have used. This node must
+    /// have applied all entries that earlier leaders committed.
     pub fn start_term(&self, term: Term, inherited: Timestamp) {
         let inherited = if self.clock.has_ceiling() { inherited } else { Timestamp::MAX };
         self.state.send_if_modified(|state| {
@@ -99,20 +99,19 @@ impl TimestampOracle {
         }
     }
 
-    /// Records that a ceiling proposed by this node is committed.
     pub fn record_committed(&self, term: Term, to: Timestamp) {
         self.state.send_if_modified(|state| state.ceiling.record_committed(term, to));
     }
 
-    /// The highest timestamp up to `at` that is settled: no write at or below it is pending, and no new write
-    /// can get such a timestamp.
+    /// The highest *settled* timestamp up to `at`. A timestamp is settled if all pending and future writes
+    /// have higher timestamps.
     pub fn settled_up_to(&self, at: Timestamp) -> Timestamp {
         self.clock.advance_to(at);
         let state = self.state.borrow();
         state.in_flight.first().map_or(at, |first| at.min(Timestamp::from_u64(first.get().saturating_sub(1))))
     }
 
-    /// Waits until all writes at or below a timestamp are decided. New writes get higher timestamps.
+    /// Waits until no write at or below `at` is pending. New writes get higher timestamps.
     pub async fn wait_until_settled(&self, at: Timestamp) {
         self.clock.advance_to(at);
         let mut state = self.state.subscribe();
@@ -122,7 +121,6 @@ impl TimestampOracle {
 }
 
 impl BatchTimestamps {
-    /// Records that the batch and its ceiling are committed.
     pub fn record_committed(&self) {
         if let Some(to) = self.ceiling {
             self.oracle.record_committed(self.term, to);

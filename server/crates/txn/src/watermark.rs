@@ -1,8 +1,8 @@
 //! When to advance the oldest readable timestamp, the watermark of garbage collection.
 //!
-//! The leader proposes this timestamp, because all replicas must reject the same reads. Each replica then
-//! removes the versions that are visible only below the timestamp. The timestamp advances in steps of a tenth
-//! of the retention. It advances only if there is garbage to collect, so an idle group proposes nothing.
+//! The leader proposes this timestamp, because all replicas must reject the same reads. Each replica then removes the
+//! versions that are visible only below the timestamp. The timestamp advances in steps of one tenth of the retention
+//! period. It advances only if there is garbage to collect, so an idle group proposes nothing.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ use elastickv_types::{Timestamp, millis};
 const STEPS: u64 = 10;
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How often to check whether the timestamp has to advance. The check is needed when there are no writes,
-/// since a batch of writes normally includes the new value.
+/// How often to check whether the watermark has to advance. Normally, a batch of writes includes the new
+/// watermark. This check covers periods without writes.
 pub fn check_interval(retention: Duration) -> Duration {
     (retention / (2 * STEPS as u32)).max(MIN_CHECK_INTERVAL)
 }
 
-/// The new oldest readable timestamp, if it has to advance. `pinned` is the lowest timestamp that an open
-/// read on this node needs.
+/// The new oldest readable timestamp, if it has to advance. `pinned` is the lowest timestamp that a reader on
+/// this node still needs.
 pub fn next(
     retention: Duration,
     now: Timestamp,

@@ -19,7 +19,7 @@ pub struct WriteRequest {
 
 /// A condition for the state of a key.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
-// Omits keys, because they are user data.
+// The debug output omits keys, because they are user data.
 #[debug("KeyCondition(key of {} bytes: {expected:?})", key.len())]
 pub struct KeyCondition {
     pub key: Bytes,
@@ -45,11 +45,11 @@ impl ExpectedKeyState {
     }
 }
 
-/// The effect of a write on the used disk space, once old versions are collected.
+/// The effect of a write on disk usage after garbage collection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DiskUse {
     Grows,
-    /// Deletes and rollbacks. They are accepted even if the disk is nearly full.
+    /// The write is a deletion or a rollback. It is accepted even if the disk is nearly full.
     Frees,
     /// A compaction that removes deleted versions from the disk. It needs space until it has finished.
     Reclaims,
@@ -76,7 +76,7 @@ pub enum WriteError {
     #[error(transparent)]
     Group(#[from] GroupError),
     /// Nothing was proposed. A retry succeeds once this node has unwrapped an encryption key, or once another
-    /// node leads.
+    /// node becomes the leader.
     #[error("cannot encrypt a log entry: {0}")]
     NoKey(String),
     #[error("too many writes are waiting")]
@@ -116,7 +116,7 @@ pub enum WriteError {
     Damaged(String),
 }
 
-// Omits keys, because they are user data.
+// The debug output omits keys, because they are user data.
 impl std::fmt::Debug for WriteError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         std::fmt::Display::fmt(self, f)
@@ -132,7 +132,7 @@ impl WriteError {
         GroupError::Stopped(reason.to_owned()).into()
     }
 
-    /// `None` if the write was rejected only because of its timestamp and can be proposed again.
+    /// Converts a rejection into an error. Returns `None` if the write only needs a retry with a new timestamp.
     pub(crate) fn from_rejection(rejection: WriteRejection) -> Option<Self> {
         Some(match rejection {
             WriteRejection::StaleTimestamp { .. } => return None,

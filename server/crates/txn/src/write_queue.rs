@@ -1,4 +1,4 @@
-//! The queues of writes and transaction steps that wait for the next log entry, and their limits.
+//! The queues in which writes and transaction steps wait for the next log entry.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::write::WriteError;
 
-/// Limits for all writes that are queued or in flight, by number and by memory. Further writes are
-/// rejected (backpressure).
+/// Limits for the number and the total size of pending writes (queued or in flight). Further writes are rejected
+/// (backpressure).
 pub const MAX_PENDING_WRITES: usize = 8192;
 const MAX_PENDING_BYTES: usize = 128 << 20;
 const MAX_ENTRY_WRITES: usize = 1024;
 const MAX_ENTRY_BYTES: usize = 1 << 20;
 /// The maximum encoded size of a write without its keys, values and read set.
 pub const WRITE_OVERHEAD_BYTES: usize = 128;
-/// Only a leader change should cause a write to be rejected because of its timestamp. If a write needs more
-/// attempts than this, there is another problem.
+/// The maximum number of attempts for a write. A write is retried if its timestamp is too low. This should happen only
+/// after a leader change, so a few attempts are enough.
 const MAX_ATTEMPTS: u8 = 5;
 
 /// A queued request and the channel for its result.
@@ -38,14 +38,13 @@ pub type QueuedWrite = Queued<PendingWrite, CommittedWrite, WriteError>;
 pub struct PendingWrite {
     pub request_id: Option<RequestId>,
     pub reads: Option<ReadSet>,
-    /// The earliest expiry of a value that the write depends on.
+    /// The earliest expiry of a value in the read set.
     pub first_expiry: Option<ValueExpiry>,
     pub mutations: Mutations,
     pub since: MonotonicTime,
 }
 
 impl<R, T, E: From<WriteError>> Queued<R, T, E> {
-    /// Returns the request and the receiver of its result.
     pub fn new(request: R, permit: WritePermit) -> (Self, oneshot::Receiver<Result<T, E>>) {
         let (answer, response) = oneshot::channel();
         (Self { request, answer, attempts: 0, _permit: permit }, response)
@@ -66,7 +65,6 @@ impl<R, T, E: From<WriteError>> Queued<R, T, E> {
 }
 
 impl PendingWrite {
-    /// The encoded size of the read set and the mutations.
     pub fn bytes(&self) -> usize {
         self.reads.as_ref().map_or(0, ReadSet::encoded_len) + self.mutations.encoded_len()
     }
@@ -92,14 +90,14 @@ impl<R, T, E: From<WriteError>> RetryQueue<R, T, E> {
         }
     }
 
-    /// Whether the proposal failed only because this node leads in another term now. Nothing was proposed in
-    /// that case.
+    /// Whether the proposal failed only because this node is now the leader of another term. In that case,
+    /// nothing was proposed.
     pub fn should_retry(&self, error: &ProposeError) -> bool {
         matches!(error, ProposeError::Group(GroupError::NotLeader { leader }) if *leader == Some(self.me))
     }
 }
 
-/// A write's share of the limits, released when it is dropped.
+/// Reserves capacity for one write until the permit is dropped.
 #[derive(Debug)]
 pub struct WritePermit {
     _one: OwnedSemaphorePermit,
@@ -133,7 +131,6 @@ impl WriteLimiter {
     }
 }
 
-/// A FIFO queue.
 pub struct WriteQueue {
     queue: mpsc::UnboundedReceiver<QueuedWrite>,
     /// Writes that were already received from the channel.
@@ -153,7 +150,6 @@ impl WriteQueue {
         !self.received.is_empty()
     }
 
-    /// Takes the writes for the next entry. Skips writes whose caller has given up.
     pub fn next_batch(&mut self) -> Vec<QueuedWrite> {
         let mut bytes = 0;
         let mut batch = Vec::new();
@@ -197,7 +193,7 @@ mod tests {
         assert_eq!(limiter.in_use(), 0);
     }
 
-    /// Queues a write. Dropping the returned receiver of its result cancels the write.
+    /// Queues a write. Dropping the returned value cancels the write.
     fn send(
         sender: &mpsc::UnboundedSender<QueuedWrite>,
         limiter: &WriteLimiter,

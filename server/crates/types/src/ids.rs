@@ -1,4 +1,4 @@
-//! Ids: random ones (cluster, store, request, operation) and derived ones (node, group).
+//! Random ids (cluster, store, request, operation) and derived ids (node, group).
 
 use std::num::NonZeroU64;
 
@@ -20,7 +20,7 @@ macro_rules! uuid_id {
                 Self(uuid::Uuid::from_bytes(bytes))
             }
 
-            /// Decodes an id from the wire. It must have sixteen bytes.
+            /// Decodes an id. Returns `None` unless the input has sixteen bytes.
             pub fn from_slice(bytes: &[u8]) -> Option<Self> {
                 <[u8; 16]>::try_from(bytes).ok().map(Self::from_bytes)
             }
@@ -41,22 +41,21 @@ macro_rules! uuid_id {
 }
 
 uuid_id!(
-    /// Generated when a cluster is created. It is replicated and never changes.
+    /// The id of a cluster. It is generated when the cluster is created, and it never changes.
     ClusterId
 );
 uuid_id!(
-    /// Generated when a data directory is created. The id distinguishes a node from a later node with the
-    /// same name.
+    /// The id of a data directory. It distinguishes a node from a later node with the same name.
     StoreId
 );
 uuid_id!(
-    /// Makes a write idempotent: writes with the same id take effect once. The client chooses the id, or an
-    /// id is generated for the request.
+    /// An id that makes a write idempotent: writes with the same id take effect once. If the client does not
+    /// choose an id, an id is generated.
     RequestId
 );
 uuid_id!(
-    /// Makes a key operation idempotent: requests with the same id take effect once. The client chooses the
-    /// id, or an id is generated for the request.
+    /// An id that makes a key operation idempotent: requests with the same id take effect once. If the client
+    /// does not choose an id, an id is generated.
     OperationId
 );
 

@@ -1,5 +1,4 @@
-//! Data keys as other crates see them: ids, purposes and wrapped keys. These types never contain an
-//! unencrypted key.
+//! Ids, purposes and wrapped (encrypted) forms of data keys. These types never contain an unencrypted key.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -56,7 +55,7 @@ impl fmt::Display for Purpose {
     }
 }
 
-/// Counts how many times a node has started with one data key. The epoch is part of the node's nonces.
+/// The number of times that a node has started with one data key. Every nonce of the node contains this number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Display)]
 pub struct LocalEpoch(u16);
 
@@ -73,8 +72,8 @@ impl LocalEpoch {
     pub const EXHAUSTED: LocalEpoch = LocalEpoch(u16::MAX);
     /// Above this epoch, operators get a warning and the leader rotates the key.
     pub const WARN_ABOVE: LocalEpoch = LocalEpoch(0xFF00);
-    /// Higher epochs are reserved for nodes that restart after the key was replaced. Such a node still needs
-    /// an epoch, because it encrypts rows with the old key until it has applied the rotation.
+    /// A node may use a higher epoch only after the key was rotated. A node can restart before it has applied the
+    /// rotation. It then still encrypts rows with the old key, and needs one more epoch for that key.
     pub const RESERVED_ABOVE: LocalEpoch = LocalEpoch(0xFF80);
 
     pub const fn new(raw: u16) -> Self {
@@ -90,14 +89,14 @@ impl LocalEpoch {
         self.0
     }
 
-    /// The epoch of the next start; `None` if the epochs of this key are exhausted.
+    /// The epoch for the next start of the node. Returns `None` if the epochs of this key are exhausted.
     pub fn next(self) -> Option<Self> {
         self.0.checked_add(1).map(Self).filter(|next| *next != Self::EXHAUSTED)
     }
 }
 
-/// Generated at each start of a process. The token shows whether a registration is a retry by the same
-/// process or comes from another process.
+/// A number that identifies one run of a server process. A process registers before it encrypts with a data key. If two
+/// registrations have the same token, they come from the same process.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, derive_more::Debug)]
 // Tokens must not appear in logs.
 #[debug("LoadToken(..)")]
@@ -148,7 +147,7 @@ impl WrappedKey {
     /// The maximum size of a wrapped key, for any KEK provider.
     pub const MAX_BYTES: usize = 4096;
 
-    /// `None` if `raw` is empty or too long.
+    /// Returns `None` if `raw` is empty or too long.
     pub fn new(raw: Bytes) -> Option<Self> {
         (1..=Self::MAX_BYTES).contains(&raw.len()).then_some(Self(raw))
     }
@@ -158,7 +157,7 @@ impl WrappedKey {
     }
 }
 
-/// The wrapping key that encrypted a data key: its provider, its name at that provider, and its version.
+/// Identifies the wrapping key (KEK) that encrypted a data key.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KekLabel {

@@ -1,7 +1,7 @@
 //! The domain's basic types.
 //!
-//! Ids, indexes, terms and timestamps each have their own type. So confusing them is a compile error. Invalid
-//! values, such as a zero id, cannot be constructed. This crate has no access to files, network or clock.
+//! Ids, indexes, terms and timestamps each have their own type. So the compiler reports an error if they are mixed up.
+//! Invalid values, such as a zero id, cannot be constructed. This crate has no access to files, network or clock.
 
 mod ids;
 mod keys;

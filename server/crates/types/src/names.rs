@@ -5,7 +5,6 @@ use crate::FullNodeId;
 const MAX_NAME_BYTES: usize = 63;
 const MAX_ADDRESS_BYTES: usize = 255;
 
-/// Why a text is not a valid name or address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     #[error("a name must not be empty")]
@@ -79,7 +78,7 @@ macro_rules! name {
 }
 
 name!(
-    /// The name of a node. The name belongs to one data directory forever.
+    /// The name of a node. The name cannot be reused for another data directory.
     NodeName,
     check_name
 );
@@ -89,7 +88,7 @@ name!(
     check_name
 );
 name!(
-    /// The address of a node: `host:port` or `[v6]:port`.
+    /// The address of a node: `host:port` or `[IPv6 address]:port`.
     PeerAddress,
     check_address
 );

@@ -1,6 +1,6 @@
 //! Positions in a replicated log.
 
-/// A Raft term. It has at most one leader.
+/// A Raft term. Each term has at most one leader.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, derive_more::Display)]
 pub struct Term(u64);
 
@@ -31,12 +31,12 @@ impl LogIndex {
         Self(self.0 + 1)
     }
 
-    /// The index of an entry, or 0 if there is none.
+    /// The index of `entry`, or 0 if `entry` is `None`.
     pub fn of(entry: Option<LogId>) -> Self {
         entry.map_or(Self(0), |id| id.index)
     }
 
-    /// The index after an entry, or 0 if there is none.
+    /// The index after `entry`, or 0 if `entry` is `None`.
     pub fn after(entry: Option<LogId>) -> Self {
         entry.map_or(Self(0), |id| id.index.next())
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 const LOGICAL_BITS: u32 = 16;
 
-/// A duration in whole milliseconds, or the maximum if it is out of range.
+/// Converts a duration to whole milliseconds. Saturates at `u64::MAX`.
 pub fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
@@ -50,12 +50,12 @@ impl Timestamp {
         }
     }
 
-    /// The timestamp `ms` milliseconds later, limited to the maximum.
+    /// Adds `ms` milliseconds. Saturates at the maximum timestamp.
     pub const fn saturating_add_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_add(Self::from_unix_ms(ms).0))
     }
 
-    /// The timestamp `ms` milliseconds earlier, limited to zero.
+    /// Subtracts `ms` milliseconds. Saturates at zero.
     pub const fn saturating_sub_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_sub(Self::from_unix_ms(ms).0))
     }

@@ -1,4 +1,4 @@
-//! Converts rejected steps of transactions to errors for clients.
+//! Converts rejections of two-phase transactions to errors for clients.
 
 use elastickv_fsm::{LockRejection, WriteRejection};
 use elastickv_proto::KeyError;
@@ -24,8 +24,7 @@ pub fn key_error(rejection: &LockRejection) -> KeyError {
         LockRejection::Write(WriteRejection::ReadTimestampCompacted { .. }) => {
             error("ReadTimestampCompacted", true)
         }
-        // These rejections concern only normal writes and request ids. Steps of transactions are never rejected for
-        // these reasons.
+        // Two-phase transactions are never rejected for these reasons. Only normal writes are.
         LockRejection::Write(
             WriteRejection::StaleTimestamp { .. }
             | WriteRejection::RequestExpired { .. }
@@ -43,7 +42,7 @@ pub fn key_error(rejection: &LockRejection) -> KeyError {
     }
 }
 
-/// For responses that have no field for key errors.
+/// Converts the first rejection to a gRPC error. This is needed for responses that have no field for key errors.
 pub fn refusal(rejections: &[LockRejection]) -> ErrorResponse {
     let Some(rejection) = rejections.first() else {
         return ErrorResponse::new(Code::Aborted, "OutcomeUnknown", "no reason was given");

@@ -1,10 +1,11 @@
 //! `Txn/Watch`: streams the changes of a range from the data of this node.
 //!
 //! All replicas apply the same changes in the order of their timestamps, so a follower can serve a watch. The follower
-//! contacts the leader only at the start, and for a heartbeat while nothing changes. The heartbeat moves the resolved
-//! timestamp to the current time, so that garbage collection does not remove the position from which an idle client
-//! would resume. The heartbeat also ends the stream if this node is cut off, so that the client can continue on another
-//! node.
+//! contacts the leader when the watch starts. While nothing changes, it also contacts the leader for each heartbeat.
+//!
+//! A client resumes a watch from the last *resolved timestamp*. Each heartbeat advances this timestamp to the current
+//! time. Otherwise, garbage collection could remove the versions that an idle client needs to resume. If this node
+//! cannot reach the leader, the stream ends, and the client can continue on another node.
 //!
 //! The next response is read only after the transport has taken the previous one (backpressure).
 
@@ -24,7 +25,7 @@ use crate::listener::Caller;
 use crate::node::Node;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// Throttles a watch that is woken by many writes outside of its range.
+/// The minimum pause between reads. Every write wakes the watch, even a write outside of its range.
 const MIN_IDLE_TIME: Duration = Duration::from_millis(10);
 const READ_RPC: &str = "/elastickv.v1.Txn/Read";
 
@@ -46,7 +47,7 @@ pub async fn start(
 
 struct Watch {
     node: Arc<Node>,
-    /// The caller on whose behalf this node sends reads to the leader.
+    /// The identity that this node uses when it sends read requests to the leader.
     reader: Caller,
     feed: ChangeFeed,
     /// This node has applied all changes up to this timestamp.

@@ -1,4 +1,4 @@
-//! Strongly connected components by Tarjan's algorithm, with an explicit stack instead of recursion.
+//! Finds strongly connected components with Tarjan's algorithm. It uses an explicit stack instead of recursion.
 
 use super::Graph;
 
@@ -7,7 +7,7 @@ const UNVISITED: u32 = u32::MAX;
 struct ComponentSearch {
     /// For each node, its number in the order of visits, or `UNVISITED`.
     order: Vec<u32>,
-    /// For each node, the lowest `order` among the nodes on the stack that it is known to reach.
+    /// For each node, Tarjan's low-link: the lowest `order` that the node can reach among the nodes on the stack.
     low: Vec<u32>,
     /// For each node, whether it is on the stack.
     on_stack: Vec<bool>,
@@ -16,7 +16,7 @@ struct ComponentSearch {
     next: u32,
 }
 
-/// The components with more than one node, smallest first. Only edges that `follow` accepts are used.
+/// Returns the components with more than one node, smallest first. Edges are ignored if `follow` returns false.
 pub(super) fn cyclic<W: Copy>(graph: &Graph<W>, follow: impl Fn(W) -> bool) -> Vec<Vec<u32>> {
     let nodes = graph.nodes();
     let mut search = ComponentSearch {

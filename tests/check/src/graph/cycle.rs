@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::{Edge, Graph, components};
 
-/// Number of edges to visit before the search returns the best cycle found so far. This takes about a second.
+/// After this many edges (about one second), the search stops and returns the best cycle that it has found.
 const MAX_VISITED_EDGES: usize = 30_000_000;
 
 const MIN_CYCLE_LENGTH: u32 = 2;
@@ -14,8 +14,8 @@ const INFINITY: u32 = u32::MAX;
 /// An edge with its start node.
 pub(crate) type CycleEdge<W> = (u32, Edge<W>);
 
-/// Finds a short cycle, or returns `None` if there is none. `length` returns the length of an edge, which is zero
-/// or one, or `None` to ignore the edge. The search starts only at nodes that `starts` accepts.
+/// Finds a short cycle, or returns `None` if there is no cycle. `length` returns the length of an edge (0 or 1), or
+/// `None` to ignore the edge. The search begins only at nodes for which `starts` returns true.
 pub(crate) fn shortest_cycle<W: Copy>(
     graph: &Graph<W>,
     length: impl Fn(W) -> Option<u32>,
@@ -145,8 +145,7 @@ mod tests {
 
     #[test]
     fn edges_of_length_zero_are_not_counted() {
-        // The path from 0 to 3 has two edges of length zero and counts as one step. The path 0, 1, 2, 0 has
-        // three steps.
+        // The cycle 0, 4, 5, 3 has four edges, but its length is only 2. The cycle 0, 1, 2 has length 3.
         let edges = vec![(0, 1, 1), (1, 2, 1), (2, 0, 1), (0, 4, 1), (4, 5, 0), (5, 3, 0), (3, 0, 1)];
         let graph = Graph::new(6, edges);
         let found = shortest_cycle(&graph, Some, |node| node < 4).expect("the graph has two cycles");

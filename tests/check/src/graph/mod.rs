@@ -1,8 +1,7 @@
 //! Directed graphs with labeled edges, and a search for cycles.
 //!
-//! [`components`] finds in linear time whether there is a cycle and between which nodes. Finding the shortest cycle
-//! needs a search from every node. [`cycle`] does this with a limited budget, so the result may not be the shortest
-//! cycle.
+//! [`components`] finds the groups of nodes that contain a cycle, in linear time. Finding the shortest cycle needs a
+//! search from every node. [`cycle`] limits the work of this search, so its result may not be the shortest cycle.
 
 mod components;
 mod cycle;
@@ -24,8 +23,8 @@ pub(crate) struct Graph<W> {
 }
 
 impl<W: Copy> Graph<W> {
-    /// Creates a graph of the edges `(from, to, why)`. All nodes have to be below `nodes`. Edges from a node
-    /// to itself are ignored.
+    /// Creates a graph from edges of the form `(from, to, label)`. All node numbers must be less than `nodes`. Edges
+    /// from a node to itself are ignored.
     pub fn new(nodes: usize, mut list: Vec<(u32, u32, W)>) -> Self {
         list.retain(|(from, to, _)| from != to);
         list.sort_by_key(|(from, _, _)| *from);

@@ -1,9 +1,11 @@
 //! The dependency graph of the transactions.
 //!
-//! A real-time dependency between all pairs of transactions would need a quadratic number of edges. Instead, the
-//! graph has a *time node* for each time at which a transaction ended. Each time node has an edge to the next time
-//! node. A transaction has an edge to the time node of its end, and an edge from the last time node before its
-//! start. So real time needs only three edges per transaction.
+//! If one transaction ended before another began, the graph needs a path between them. One edge per pair would make the
+//! graph quadratic in size. Instead, the graph has a *time node* for the end of each transaction. The time nodes form a
+//! chain.
+//!
+//! Each transaction has an outgoing edge to its own time node. Its incoming edge comes from the last time node before
+//! its start. So real time needs only three edges per transaction.
 
 use super::versions::{KeyVersions, VersionOrders};
 use super::{Element, Key, Transaction};
@@ -15,17 +17,17 @@ use crate::graph::{CycleEdge, Graph};
 pub(super) enum Dependency {
     /// The second element follows the first one in the list.
     WriteWrite(Key, Element, Element),
-    /// This element was the last one that was read.
+    /// The first transaction appended this element. The second transaction read a list that ends with it.
     WriteRead(Key, Element),
-    /// This element was the first one that was not read.
+    /// The first transaction read the list before the second transaction appended this element.
     ReadWrite(Key, Element),
-    /// From a transaction to the time node of its end.
+    /// An edge from a transaction to the time node of its end.
     Ended,
-    /// From one time node to the next.
+    /// An edge from one time node to the next.
     Passed,
-    /// From a time node to a transaction that began after it.
+    /// An edge from a time node to a transaction that began later.
     Begun,
-    /// From a transaction to one that began after its end. This replaces the three edges above.
+    /// The first transaction ended before the second began. In reports, this replaces a path through time nodes.
     RealTime,
 }
 
@@ -109,7 +111,7 @@ fn add_key(key: Key, versions: &KeyVersions, edges: &mut Vec<DependencyEdge>) {
     }
 }
 
-/// Adds the time nodes, starting with node `first`, and returns their number.
+/// Adds the time nodes, which are numbered from `first`. Returns how many nodes were added.
 fn add_real_time(
     history: &[Transaction],
     versions: &VersionOrders,

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use super::dependencies::{Dependency, DependencyEdge};
 use super::{Element, Transaction};
 
-/// At most this many elements of a list are shown: the last ones.
+/// Only this many elements from the end of a list are shown.
 const SHOWN_ELEMENTS: usize = 6;
 
 /// At most this many transactions of a cycle are shown.

@@ -3,29 +3,26 @@
 //!
 //! A list contains its own history: a read of `[3 1 7]` proves that 3 was appended before 1, and 1 before 7. Each
 //! element is appended by only one transaction, so the longest read of a key gives the order of its versions
-//! ([`versions`]). All other reads have to be prefixes of the longest read. The dependencies between transactions
-//! follow from these orders ([`dependencies`]):
+//! ([`versions`]). All other reads have to be prefixes of the longest read. These orders show in which ways a
+//! transaction B depends on a transaction A ([`dependencies`]):
 //!
-//! - *write-write*: the second transaction appended the element that follows the first transaction's element;
-//! - *write-read*: the first transaction appended the last element that the second one read;
-//! - *read-write* (anti-dependency): the second transaction appended the first element that the first one did
-//!   not read;
-//! - *real time*: the first transaction ended before the second one began.
+//! - *write-write*: A appended an element, and B appended the next element;
+//! - *write-read*: A appended an element, and B read a list that ends with this element;
+//! - *read-write* (anti-dependency): A read a list, and B appended the next element;
+//! - *real time*: A ended before B began.
 //!
-//! Each dependency means that the first transaction took effect before the second. If the dependencies form a
-//! cycle, no serial order is possible. Without a cycle, there is a serial order that explains all reads and agrees
-//! with real time.
+//! Each dependency means that A took effect before B. If the dependencies form a cycle, no serial order is possible.
+//! Without a cycle, there is a serial order that explains all reads and agrees with real time.
 //!
-//! A transaction with an unknown outcome is ignored until a transaction that took effect has read one of its
-//! elements. Then the unknown transaction must have taken effect as a whole, at any time after its start. It
-//! becomes part of the graph, but has no end in real time.
+//! A transaction with an unknown outcome is ignored at first. But a successful transaction may have read one of its
+//! elements. That proves that the whole unknown transaction took effect, so it is added to the graph. It has no end
+//! time, because it may have taken effect at any time after its start.
 //!
 //! Some anomalies are found without the graph: elements of aborted transactions, partly visible transactions,
 //! and duplicate or missing elements.
 //!
-//! Time and memory are linear in the size of all reads, except for appends that were never read. For each key, these
-//! cost the number of unread appends times the number of transactions that read the longest list. A history that ends
-//! with a read of all keys has few unread appends.
+//! Time and memory are linear in the size of all reads. An append that was never read costs more, because it needs an
+//! edge from each reader of the longest list. To keep this cost low, end a history with a read of all keys.
 
 mod dependencies;
 mod describe_cycle;
@@ -42,7 +39,7 @@ use versions::VersionOrders;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Key(pub u64);
 
-/// An appended element. Each one is used only once in a run.
+/// An appended element. Each element is used only once in a run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Element(pub u64);
 
@@ -66,7 +63,7 @@ pub struct Transaction {
     pub appends: Vec<(Key, Element)>,
 }
 
-/// Checks a history. The findings refer to transactions by their position in it.
+/// Checks a history. In the findings, `T3` means the transaction at index 3 of `history`.
 pub fn check(history: &[Transaction]) -> Findings {
     let mut findings = Findings::default();
     let versions = VersionOrders::of(history, &mut findings);
@@ -77,9 +74,9 @@ pub fn check(history: &[Transaction]) -> Findings {
     findings
 }
 
-/// Searches for cycles in four steps, each with one more kind of dependency. A cycle with fewer kinds is a more
-/// serious anomaly, and a shorter cycle is easier to understand. So the first cycle is always returned. Later
-/// cycles are returned only if they are shorter.
+/// Searches for cycles in four rounds. Each round allows one more kind of dependency. Early rounds find the most
+/// serious anomalies, so the first cycle is always returned. Cycles from later rounds are added only if they are
+/// shorter, because short cycles are easier to understand.
 fn cycles(dependencies: &Dependencies) -> Vec<(Anomaly, Vec<DependencyEdge>)> {
     use Dependency::{ReadWrite, WriteRead, WriteWrite};
     let levels: [fn(Dependency) -> bool; 4] = [

@@ -90,7 +90,7 @@ fn read_skew_is_found() {
 
 #[test]
 fn lost_update_is_found() {
-    // In either order, the second transaction did not read the append of the first.
+    // Both transactions read the empty list. In a serial order, the second would have seen the first append.
     let both = [
         during(0, 9).read(1, &[]).append(1, 1),
         during(0, 9).read(1, &[]).append(1, 2),
@@ -130,7 +130,7 @@ fn stale_read_is_found_by_real_time() {
 
 #[test]
 fn stale_snapshot_is_found_through_other_transactions() {
-    // T3 read no element of T0. Only real time orders them, by way of other keys.
+    // T3 misses the append of T0, although T0 had ended before T3 began.
     let history = [
         during(0, 1).append(1, 1),
         during(2, 3).append(2, 1),
@@ -207,7 +207,7 @@ fn unknown_and_reused_elements_are_found() {
 fn unknown_transactions_take_effect_late_or_never() {
     let unknown = during(0, 1).append(1, 1).append(2, 1).outcome(CommitOutcome::Unknown);
     assert_clean(&[unknown.clone(), during(2, 3).read(1, &[]).read(2, &[])]);
-    // The transaction took effect late: after its client had given up, and after a transaction that began later.
+    // The unknown transaction takes effect after its client has given up, and after a later transaction.
     let late = [
         unknown.clone(),
         during(2, 3).read(1, &[]),
@@ -233,8 +233,8 @@ fn reads_of_unknown_transactions_count_only_if_effective() {
 
 #[test]
 fn a_chain_of_reads_proves_that_unknown_transactions_took_effect() {
-    // T2 has read an element of T1, and T3 has read an element of T2, so all of them took effect. But T1 did not
-    // read what T0 had appended before.
+    // T3 read an element of T2, and T2 read an element of T1. So T1 and T2 took effect. But T1 missed the earlier
+    // append of T0.
     let history = [
         during(0, 1).append(1, 1),
         during(2, 3).read(1, &[]).append(2, 1).outcome(CommitOutcome::Unknown),
@@ -244,7 +244,7 @@ fn a_chain_of_reads_proves_that_unknown_transactions_took_effect() {
     assert_only(Anomaly::RealTimeCycle, &history);
 }
 
-/// About thirty calls overlap at any time. Each key gets this number of appends before the next one is used.
+/// About thirty calls overlap at any time. Each key gets 64 appends, and then the next key is used.
 #[test]
 fn checker_handles_100_000_transactions() {
     const APPENDS_PER_KEY: u64 = 64;
@@ -257,8 +257,7 @@ fn checker_handles_100_000_transactions() {
         })
         .collect();
     assert_clean(&history);
-    // This read began long after the second-to-last append of its key had ended, but does not contain the last
-    // elements.
+    // Add a stale read. It misses the last two elements of its key, although they were appended long before.
     let key = 700;
     let late = (key + 1) * APPENDS_PER_KEY * 10 + 1_000;
     history.push(during(late, late + 1).read(key, &list(key, APPENDS_PER_KEY - 2)));

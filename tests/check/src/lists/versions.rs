@@ -57,8 +57,8 @@ fn writers(history: &[Transaction], findings: &mut Findings) -> Writers {
     writers
 }
 
-/// The committed transactions, plus each transaction with an unknown outcome whose append was read by a transaction
-/// that took effect.
+/// Finds the transactions that certainly took effect. All committed transactions did. If one of them read an append
+/// with an unknown outcome, that append's transaction took effect too. This rule is applied repeatedly.
 fn effective(history: &[Transaction]) -> Vec<bool> {
     let mut effective: Vec<_> =
         history.iter().map(|txn| txn.call.outcome == CommitOutcome::Committed).collect();
@@ -98,7 +98,7 @@ impl<'h> VersionChecker<'h, '_> {
         numbered(self.history).filter(|(number, _)| self.is_effective(*number))
     }
 
-    /// All reads of each key with their transactions.
+    /// Returns all reads of each key, each with the number of its transaction.
     fn reads(&self) -> BTreeMap<Key, Vec<(u32, &'h [Element])>> {
         let mut reads: BTreeMap<Key, Vec<_>> = BTreeMap::new();
         for (number, transaction) in self.effective_transactions() {
@@ -188,7 +188,7 @@ impl<'h> VersionChecker<'h, '_> {
         }
     }
 
-    /// Reports acknowledged appends that are missing in a read that began later.
+    /// Reports an append if it was acknowledged but is missing in a later read.
     fn report_lost_appends(&mut self, keys: &BTreeMap<Key, KeyVersions>) {
         let call = |number: u32| self.history.get(number as usize).map(|txn| txn.call);
         for (key, versions) in keys {

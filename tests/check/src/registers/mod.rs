@@ -1,8 +1,8 @@
 //! Checks single puts, deletes and gets for linearizability.
 //!
-//! A history is linearizable if the history of each key is linearizable, so the keys are checked separately.
-//! [`search`] looks for an order of the key's calls in which each call takes effect between its start and its end,
-//! and each get returns the current value. Keys have no value at the start.
+//! A history is linearizable if the history of each key is linearizable, so the keys are checked separately. [`search`]
+//! looks for a valid order of the calls on a key. In a valid order, each call takes effect between its start and its
+//! end, and each get returns the current value. Initially, a key has no value.
 //!
 //! A put or delete with an unknown outcome has no end: it may take effect at any time after its start, or never.
 //! Such calls make the search expensive, so [`prepare`] removes these calls where possible.

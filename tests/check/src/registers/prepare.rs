@@ -3,12 +3,11 @@
 //! A write with an unknown outcome has no end: it may take effect at any time after its start. Each such write can
 //! double the number of states to search. Two rules remove almost all of these writes without changing the result:
 //!
-//! - If no get returned the value of such a put, the put is ignored. Any valid order that contains the put is also
-//!   valid without the put.
-//! - If a get returned the value and no other put wrote it, the put took effect before this get ended. The
-//!   earliest end of such a get becomes the end of the put.
+//! - A put has an unknown outcome, and no get returned its value. This put is ignored, because no result depends on it.
+//! - A put has an unknown outcome, but a get returned its value. If no other put wrote that value, this put took effect
+//!   before the get ended. So the end of the earliest such get becomes the end of the put.
 //!
-//! Rejected calls and gets with an unknown outcome are ignored too.
+//! The search also ignores all rejected calls, and all gets with an unknown outcome.
 
 use std::collections::HashMap;
 
@@ -20,7 +19,7 @@ use crate::{ClientCall, CommitOutcome, ElapsedNanos};
 pub(super) struct Interval {
     pub action: RegisterAction,
     pub call: ClientCall,
-    /// `None` if it may take effect at any time after its start, or never.
+    /// The end of the time span. `None` if the call may take effect at any later time, or never.
     pub end: Option<ElapsedNanos>,
 }
 

@@ -1,15 +1,15 @@
-//! A search for a valid order of a key's calls, by the algorithm of Wing and Gong with the cache of Lowe.
+//! Searches for a valid order of the calls on a key. It uses the algorithm of Wing and Gong, with Lowe's cache.
 //!
-//! The state of the search is the set of calls that have taken effect, and the value of the key. From each state, the
-//! search tries every remaining call that began before any remaining call had ended. The rest of the search depends
-//! only on the state and not on the path to it, so visited states are cached.
+//! A state of the search consists of the calls that have taken effect, and the value of the key. From each state, the
+//! search tries each call that can come next. A call must wait for all calls that ended before it began. The rest of
+//! the search depends only on the state, so each state is visited only once.
 //!
-//! Calls are ordered by start time. The set of finished calls is stored as a prefix of that order and a few
-//! calls after it, at most one per client. Calls without an end are stored separately, since the prefix could
-//! otherwise never grow past them.
+//! To keep states small, the calls are sorted by start time. A state stores the length of the prefix that has taken
+//! effect. It also lists the few later calls that have taken effect. Calls without an end time may never take effect,
+//! so they would block the prefix. They are stored separately.
 //!
-//! If a get returns the current value, the search applies the get at once and tries no alternatives. A get does not
-//! change the value, so every call that is possible before the get is also possible after it.
+//! If a get returns the current value, the search applies the get at once and tries no alternatives. This is safe
+//! because a get does not change the value, so it cannot rule out any other call.
 
 use std::collections::HashSet;
 
@@ -29,7 +29,7 @@ pub(super) enum SearchResult {
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 struct SearchState {
-    /// All calls before this one have taken effect, except for those without an end.
+    /// All calls in `ended` before this index have taken effect.
     prefix: usize,
     /// Further calls that have taken effect, in ascending order.
     after_prefix: Vec<usize>,
@@ -45,7 +45,7 @@ enum Candidate {
     Unbounded(usize),
 }
 
-/// The state with the highest number of calls that have taken effect. Used to describe a failed search.
+/// The state in which the most calls have taken effect. The report of a failed search shows this state.
 #[derive(Debug)]
 pub(super) struct Furthest<'i> {
     pub done: usize,
@@ -108,7 +108,7 @@ impl<'i> LinearizationSearch<'i> {
             if state.done() > self.furthest.done() {
                 self.furthest = state.clone();
             }
-            // Pushed in reverse, so that the earliest call is tried first.
+            // Push in reverse order, so that the earliest call is tried first.
             for next in self.next(&state).into_iter().rev() {
                 let Some(interval) = self.interval(next).filter(|interval| !interval.action.is_get()) else {
                     continue;
@@ -140,7 +140,7 @@ impl<'i> LinearizationSearch<'i> {
         }
     }
 
-    /// The remaining calls that began before any remaining call had ended. Those without an end come last.
+    /// Returns the calls that can take effect next. Calls without an end time come last.
     fn next(&self, state: &SearchState) -> Vec<Candidate> {
         let mut before = ElapsedNanos(u64::MAX);
         let mut found = Vec::new();

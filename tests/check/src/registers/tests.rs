@@ -129,7 +129,7 @@ fn a_put_with_an_unknown_outcome_gets_an_end_time_if_possible() {
 
 #[test]
 fn search_handles_many_calls_without_an_answer() {
-    // Puts with an unknown outcome get an end if their value was read, and are ignored otherwise.
+    // The search stays fast because `prepare` drops each unknown put, or gives it an end time.
     let mut history = Vec::new();
     for round in 0..2_000 {
         let at = round * 10;

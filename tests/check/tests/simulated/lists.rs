@@ -15,17 +15,17 @@ const STEPS: usize = 1_500;
 /// Number of commits after which a version counts as old.
 const OLD_VERSION_AGE: u64 = 40;
 
-/// One in this number of calls gets no answer.
+/// On average, one of this many calls gets no answer.
 const LOST_RESPONSE_ONE_IN: u32 = 12;
 
-/// The bug of the simulated store, which happens once.
+/// A bug of the simulated store. The bug happens once in a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ListBug {
     /// A transaction commits although its read set has changed.
     NoValidation,
     /// A read-only transaction gets an old snapshot.
     StaleSnapshot,
-    /// After a lost answer, the commit is sent again. It conflicts with itself and is reported as aborted.
+    /// After a lost answer, the commit is sent again. It conflicts with its first attempt and is reported as aborted.
     ForgottenRequest,
     /// After a lost answer, the commit is sent again and applied twice.
     AppliedTwice,
@@ -33,7 +33,7 @@ enum ListBug {
     LostCommit,
     /// A commit is acknowledged, but one of its keys is not written.
     PartialCommit,
-    /// A commit is reported as aborted but applied.
+    /// A commit is applied, but it is reported as aborted.
     AbortedButApplied,
 }
 
@@ -53,7 +53,7 @@ struct ListSimulation {
     time: u64,
     element: u64,
     store: SimulatedStore<Vec<Element>>,
-    /// Delayed commits, whose clients have already given up.
+    /// Commits that arrive after their clients have given up.
     late: Vec<(Transaction, CommitNumber)>,
     history: Vec<Transaction>,
 }
@@ -128,7 +128,7 @@ impl ListSimulation {
         CommitNumber(self.store.newest().0.saturating_sub(commits))
     }
 
-    /// Whether the old version was overwritten so long ago that the overwriting commit has been acknowledged.
+    /// Whether the key was overwritten a long time ago. If so, the writer has already received its answer.
     fn overwritten_long_ago(&self, key: u64) -> bool {
         let (old, less_old) = (self.commits_ago(OLD_VERSION_AGE), self.commits_ago(OLD_VERSION_AGE / 2));
         self.store.read(key, old) != self.store.read(key, less_old)
@@ -185,7 +185,7 @@ impl ListSimulation {
         CommitOutcome::Aborted
     }
 
-    /// Appends the new elements to the lists as they were at this commit.
+    /// Reads each list as of commit `at`, appends the new element, and writes the result.
     fn append(&mut self, transaction: &Transaction, at: CommitNumber) {
         let writes = transaction.appends.iter().map(|&(key, element)| {
             let mut list = self.store.read(key.0, at);
@@ -224,7 +224,7 @@ fn correct_store_has_no_findings() {
 
 #[test]
 fn single_bugs_are_found() {
-    // A lost append can only be detected if its transaction is known to have committed.
+    // This bug overwrites an append. If that append has an unknown outcome, the checker cannot detect the loss.
     assert_found("no validation", 90, |random| run(Some(ListBug::NoValidation), random));
     let always_found = [
         ListBug::StaleSnapshot,

@@ -1,8 +1,8 @@
 //! Tests of the checkers with a small simulated store.
 //!
-//! A checker must never report an anomaly in the correct store, whatever the order of events. If the store has one
-//! bug that happens once, the checker has to find it. Most bugs have to be found in every run. The other bugs have
-//! to be found in a minimum percentage of runs, since a single error may not be visible to any client.
+//! If the store is correct, a checker must never report an anomaly. Other runs inject a bug into the store. Most bugs
+//! must be found in every run. Some bugs are not always visible to a client. For these bugs, the test requires a
+//! minimum detection rate.
 
 #![allow(clippy::indexing_slicing, clippy::print_stdout, reason = "tests may panic and print their results")]
 
@@ -29,8 +29,7 @@ fn assert_no_findings(run: impl Fn(StdRng) -> SimulationResult) {
     }
 }
 
-/// Runs the simulation with a bug. The checker has to find it in at least this percentage of the runs in
-/// which it happened.
+/// Runs the simulation with a bug. The checker must find the bug in at least `min_percent` of the affected runs.
 fn assert_found(bug: &str, min_percent: usize, run: impl Fn(StdRng) -> SimulationResult) {
     let runs: Vec<_> = (0..FAULTY_RUNS).map(|seed| run(StdRng::seed_from_u64(seed))).collect();
     let injected = runs.iter().filter(|(_, injected)| *injected).count();

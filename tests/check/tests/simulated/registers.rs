@@ -15,7 +15,7 @@ const STEPS: usize = 3_000;
 /// Number of commits after which a version counts as old.
 const OLD_VERSION_AGE: u64 = 60;
 
-/// One in this number of calls gets no answer.
+/// On average, one of this many calls gets no answer.
 const LOST_RESPONSE_ONE_IN: u32 = 15;
 
 /// The bug of the simulated store.
@@ -27,7 +27,7 @@ enum RegisterBug {
     LostWrite,
     /// A put is applied again after it was overwritten.
     AppliedTwice,
-    /// A put is rejected but applied.
+    /// A put is applied, but it is reported as rejected.
     RefusedButApplied,
 }
 
@@ -152,7 +152,7 @@ impl RegisterSimulation {
         }
     }
 
-    /// The old value of the key, if it was overwritten so long ago that the overwriting put has been acknowledged.
+    /// Returns a value that was replaced a long time ago, so that its replacement has already been acknowledged.
     fn overwritten_long_ago(&self, key: u64) -> Option<Option<Value>> {
         let ago = |commits| Some(CommitNumber(self.store.newest().0.checked_sub(commits)?));
         let old = self.store.read(key, ago(OLD_VERSION_AGE)?);

@@ -10,8 +10,7 @@ use crate::{assert_found, assert_no_findings};
 const CLIENTS: usize = 6;
 const STEPS: u64 = 600;
 
-/// How far the counter is set back. This is more than the largest difference between the timestamps of concurrent
-/// calls.
+/// How far the bug sets the counter back. A small step would look like a valid reordering of concurrent calls.
 const SET_BACK_BY: u64 = 1_000;
 
 fn run(set_back: bool, mut random: StdRng) -> (Findings, bool) {

@@ -1,5 +1,5 @@
-//! Run one decoder with libFuzzer. Use the script `run` in the parent directory, which sets
-//! `ELASTICKV_TARGET`. The memory rules are the same as in the tests; libFuzzer's own limit is much higher.
+//! Runs one decoder with libFuzzer. Use the script `run` in the parent directory, which sets `ELASTICKV_TARGET`. This
+//! program enforces the same memory limits as the tests. These limits are much lower than libFuzzer's own limit.
 
 #![no_main]
 

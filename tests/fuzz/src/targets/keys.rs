@@ -14,7 +14,7 @@ const ROW_HEADER: usize = 9;
 /// Decryption needs an expanded key and buffers for the ciphertext and the plaintext.
 const DECRYPTION_LIMIT: MemoryLimit = MemoryLimit { factor: 8, fixed: 8 << 10 };
 const TEXT_LIMIT: MemoryLimit = MemoryLimit { factor: 8, fixed: 4096 };
-/// A JSON field can be as short as 8 bytes, but becomes an entry in a map whose nodes may be half empty.
+/// The factor is high because a JSON field of only 8 bytes becomes a map entry, and map nodes may be half empty.
 const JSON_LIMIT: MemoryLimit = MemoryLimit { factor: 16, fixed: 8 << 10 };
 
 pub const STORAGE_ENVELOPE: FuzzTarget =
@@ -37,19 +37,19 @@ pub const SIDECAR: FuzzTarget = target("sidecar", sidecar, sidecars, costly_side
 pub const LOAD_MARK: FuzzTarget =
     target("load-mark", load_mark, || golden(SIDECAR_PAGE), long_texts, TEXT_LIMIT);
 
-/// The examples are rows. Remove the row header, which is not part of the envelope.
+/// Takes the example rows from the format page and removes their row headers, which leaves the envelopes.
 fn sealed_values() -> Vec<Vec<u8>> {
     let rows = golden(ENVELOPES).into_iter().filter(|row| row.len() > ROW_HEADER);
     rows.map(|mut row| row.split_off(ROW_HEADER)).collect()
 }
 
-/// A raw Snappy block with 100 times the same letter, and two smaller ones.
+/// Three raw Snappy blocks. The first block expands to 100 copies of one letter.
 fn compressed() -> Vec<Vec<u8>> {
     vec![vec![100, 0, b'a', 0xfe, 1, 0, 0x8a, 1, 0], vec![3, 8, b'a', b'b', b'c'], vec![0]]
 }
 
-/// The decompressed size that a block states. Returns 0 if that size exceeds the longest value, or the highest
-/// ratio of the format (three bytes can encode a copy of 64 bytes).
+/// Returns the decompressed size that a block declares, or 0 if that size is impossible. The size must not exceed
+/// `MAX_VALUE_BYTES`. Snappy expands three bytes to at most 64, so the size is also at most 22 times the block size.
 fn stated_size(block: &[u8]) -> usize {
     let mut len = 0_usize;
     for (place, byte) in block.iter().enumerate().take(5) {
@@ -62,7 +62,7 @@ fn stated_size(block: &[u8]) -> usize {
     0
 }
 
-/// Blocks with the highest possible ratio, and blocks that state a larger size than they contain.
+/// Blocks with the highest possible compression ratio. Some of them declare a size that is too large.
 fn costly_blocks() -> Vec<Vec<u8>> {
     let block = |copies: usize, claimed: usize| {
         let claimed = [0, 7, 14].map(|shift| (claimed >> shift) as u8 | 0x80);
@@ -79,7 +79,7 @@ fn costly_blocks() -> Vec<Vec<u8>> {
     ]
 }
 
-/// Long texts with plain characters, and with characters that error messages escape.
+/// Long texts. Some consist of characters that an error message would have to escape.
 fn long_texts() -> Vec<Vec<u8>> {
     let uri = |letter: &str| format!("file:/{}", letter.repeat(COSTLY_BYTES / letter.len())).into_bytes();
     let plain = [b'0', 0xff, 1].map(|byte| vec![byte; COSTLY_BYTES]);
@@ -161,7 +161,7 @@ fn replaced(text: &str, from: &str, to: &str, with: &str) -> String {
     text.replacen(&format!("{from}{before}{to}"), &format!("{from}{with}{to}"), 1)
 }
 
-/// Correct the checksum of a document.
+/// Replaces the checksum of a document with the correct value.
 fn with_checksum(document: &str) -> Vec<u8> {
     let field = r#""crc32c":""#;
     let bare = replaced(document, field, r#"""#, "");

@@ -9,7 +9,7 @@ use elastickv_types::{GroupId, LogId, LogIndex, Term};
 use super::{COSTLY_BYTES, target};
 use crate::{FuzzTarget, MemoryLimit};
 
-/// The log allocates its own read buffers. It checks read requests itself.
+/// The fixed part of the limit is high because the log allocates its own read buffers.
 const MEMORY: MemoryLimit = MemoryLimit { factor: 16, fixed: 256 << 10 };
 
 pub const SEGMENT: FuzzTarget =
@@ -19,7 +19,7 @@ fn segments() -> Vec<Vec<u8>> {
     write_segments(2048, (0..8).map(|at| entry(1, at, at as usize * 9)).collect())
 }
 
-/// The maximum number of entries, each with a different term.
+/// Segments with many empty entries. Each entry has a different term.
 fn costly_segments() -> Vec<Vec<u8>> {
     let entries = |count: usize| (0..count as u64).map(|at| entry(at, at, 0)).collect();
     [COSTLY_BYTES / 48 - 8, 514].map(|count| write_segments(COSTLY_BYTES as u64, entries(count))).concat()
@@ -29,7 +29,7 @@ fn entry(term: u64, at: u64, len: usize) -> LogEntry {
     LogEntry::new(LogId::new(Term::new(term), LogIndex::new(at)), vec![at as u8; len])
 }
 
-/// Write these entries to a log and return its segments.
+/// Writes these entries to a log and returns its segments.
 fn write_segments(bytes: u64, entries: Vec<LogEntry>) -> Vec<Vec<u8>> {
     let files = MemoryFiles::shared();
     let options =

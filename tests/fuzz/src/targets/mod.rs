@@ -1,4 +1,4 @@
-//! The decoders, grouped by the page that defines their format.
+//! The fuzz targets. Each module covers related formats from `docs/formats`.
 
 mod keys;
 mod log;
@@ -28,7 +28,7 @@ pub const TARGETS: &[FuzzTarget] = &[
     keys::LOAD_MARK,
 ];
 
-/// The size of costly inputs. Large enough that a list that grows by doubling is reallocated many times.
+/// The size of the inputs that test memory use. It is large enough to force many reallocations of a growing list.
 const COSTLY_BYTES: usize = 60_000;
 
 /// A target whose decoder does not decompress.
@@ -42,7 +42,7 @@ const fn target(
     FuzzTarget { name, decode, seeds, costly, output: no_output, memory }
 }
 
-/// Encode a Protobuf field of type bytes.
+/// Encodes a Protobuf field of type bytes.
 fn part(field: u8, bytes: &[u8]) -> Vec<u8> {
     let mut out = vec![field << 3 | 2];
     let mut len = bytes.len();

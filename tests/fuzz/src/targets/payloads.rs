@@ -1,14 +1,14 @@
-//! Payloads of log entries, and the state that they create (docs/formats/log-entry.md,
+//! Fuzz targets for the payloads of log entries, and for the stored encryption state (docs/formats/log-entry.md,
 //! encryption-commands.md, encryption-state.md).
 
 use super::{COSTLY_BYTES, golden, part, target};
 use crate::{FuzzTarget, MemoryLimit};
 
-/// The lists of a batch are not copied. A writer in a cohort takes 24 bytes in memory and 11 in the input. A rewrapped
-/// key needs several allocations for the label of its KEK. The test encodes the result again to compare it.
+/// The factor is high because decoded values are larger than their encoding. For example, a writer takes 24 bytes in
+/// memory but only 11 in the input. The test also encodes the result again to compare it.
 const PAYLOAD_LIMIT: MemoryLimit = MemoryLimit { factor: 12, fixed: 4 << 10 };
-/// A record can be as short as 20 bytes, but becomes an entry in a map whose nodes may be half empty. The test keeps
-/// two copies to compare them.
+/// The factor is high because a record of only 20 bytes becomes a map entry, and map nodes may be half empty. The test
+/// also keeps two copies to compare them.
 const RECORDS_LIMIT: MemoryLimit = MemoryLimit { factor: 6, fixed: 8 << 10 };
 
 pub const PAYLOAD: FuzzTarget =
@@ -16,7 +16,7 @@ pub const PAYLOAD: FuzzTarget =
 pub const RECORDS: FuzzTarget =
     target("encryption-records", elastickv_fsm::fuzz::records, records, costly_records, RECORDS_LIMIT);
 
-/// Valid and invalid payloads with the maximum number of minimal list elements.
+/// Valid and invalid payloads whose lists have as many elements as possible. Each element is as short as possible.
 fn costly_payloads() -> Vec<Vec<u8>> {
     let empty = |field: u8| part(field, &[]).repeat(COSTLY_BYTES / 2);
     let write = |lists: &[u8]| part(3, &[&part(2, &[0x11; 16]), lists].concat());
@@ -47,8 +47,8 @@ fn costly_payloads() -> Vec<Vec<u8>> {
     batches.chain(changes.map(|change| command(5, &change))).chain([bootstrap, keys]).chain(locks).collect()
 }
 
-/// Valid cohorts and lists of rewrapped keys, with minimal elements. Their lengths are just above a power of
-/// two, where a list that grows by doubling wastes the most memory.
+/// Valid lists of writers and of rewrapped keys, with the shortest possible elements. Some lengths are just above a
+/// power of two. At these lengths, a list that grows by doubling wastes the most memory.
 fn key_lists() -> Vec<Vec<u8>> {
     let origin = part(15, &[part(1, &[7; 16]), part(2, b"ops")].concat());
     let wrapping = part(1, &[1]);
@@ -67,7 +67,7 @@ fn key_lists() -> Vec<Vec<u8>> {
     vec![install(513), install(1024), rewrap(129), rewrap(256), floor(1024), floor(8193)]
 }
 
-/// Encode a key and a value, each with its length.
+/// Encodes a key and a value, each with its length.
 fn record(key: &[u8], value: &[u8]) -> Vec<u8> {
     let length = |bytes: &[u8]| u16::try_from(bytes.len()).unwrap_or_default().to_be_bytes();
     [&length(key), key, &length(value), value].concat()
@@ -102,14 +102,14 @@ fn costly_records() -> Vec<Vec<u8>> {
 
 fn payloads() -> Vec<Vec<u8>> {
     let mut payloads = golden(include_str!("../../../../docs/formats/log-entry.md"));
-    // This page shows commands without the first two bytes of a payload.
+    // The examples on this format page lack the first two bytes of a payload, so add them.
     let commands = golden(include_str!("../../../../docs/formats/encryption-commands.md"));
     payloads.extend(commands.iter().map(|command| [&[1, 0], command.as_slice()].concat()));
     payloads.extend(commands);
     payloads
 }
 
-/// The example records: each one alone, and all together as one state. Their keys are shown as text and hex.
+/// Returns each example record of the format page, and one state with all of these records.
 fn records() -> Vec<Vec<u8>> {
     let page = include_str!("../../../../docs/formats/encryption-state.md");
     let parse = |row: &str| {

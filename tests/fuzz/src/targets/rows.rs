@@ -11,7 +11,7 @@ use crate::{FuzzTarget, MemoryLimit};
 const PAGE: &str = include_str!("../../../../docs/formats/row.md");
 const TOKENS: &str = include_str!("../../../../docs/formats/scan-token.md");
 
-/// The decoded value, and a copy of the input with a corrected checksum.
+/// The limit covers the decoded value, and a copy of the input with a corrected checksum.
 const CHECKSUM_LIMIT: MemoryLimit = MemoryLimit { factor: 3, fixed: 1024 };
 
 pub const KEY: FuzzTarget = target("row-key", key, rows, long_keys, MemoryLimit::TWICE);
@@ -23,7 +23,7 @@ fn rows() -> Vec<Vec<u8>> {
     golden(PAGE)
 }
 
-/// One key of letters, and one of zeros, which are escaped.
+/// Two long keys. One consists of letters, and the other consists of escaped zero bytes.
 fn long_keys() -> Vec<Vec<u8>> {
     let key = |user_key: &[u8]| [user_key, &[0, 1], &[0xff; 8]].concat();
     vec![key(&[b'a'; COSTLY_BYTES]), key(&[0, 0xff].repeat(COSTLY_BYTES / 2))]
@@ -33,7 +33,7 @@ fn long_values() -> Vec<Vec<u8>> {
     vec![[&[0; 9][..], &[7; COSTLY_BYTES]].concat()]
 }
 
-/// Encode a position with its length after `prefix`, followed by a checksum.
+/// Encodes `prefix`, the length of `position`, `position` and a checksum.
 fn with_position(prefix: &[u8], position: &[u8]) -> Vec<u8> {
     with_checksum(&[prefix, &(position.len() as u32).to_be_bytes(), position, &[0; 4]].concat())
 }
@@ -62,7 +62,7 @@ fn tokens() -> Vec<Vec<u8>> {
     golden(TOKENS)
 }
 
-/// Correct the checksum. Otherwise, random changes would test only the checksum.
+/// Recomputes the checksum. Otherwise the decoder would reject almost every mutated input at once.
 fn with_checksum(data: &[u8]) -> Vec<u8> {
     let (body, _) = data.split_at(data.len().saturating_sub(4));
     [body, &crc32c::crc32c(body).to_be_bytes()].concat()

@@ -16,8 +16,8 @@ use crate::{FuzzTarget, MemoryLimit};
 
 const FILE: &str = "/snapshot";
 
-/// The memory holds two copies of the file and one copy of a section. A record can be as short as 26 bytes, but becomes
-/// an entry in a map whose nodes may be half empty.
+/// The limit covers two copies of the file, one copy of a section, and a map of the records. The map is larger than the
+/// records in the file, because its nodes may be half empty.
 const MEMORY: MemoryLimit = MemoryLimit { factor: 8, fixed: 8 << 10 };
 
 pub const SNAPSHOT: FuzzTarget = target("snapshot", snapshot, snapshots, costly_snapshots, MEMORY);
@@ -28,7 +28,7 @@ fn section(tag: u8, body: &[u8]) -> Vec<u8> {
     [framed, crc.to_be_bytes().to_vec()].concat()
 }
 
-/// Snapshots with valid checksums and the maximum number of empty or minimal elements.
+/// Snapshots with valid checksums and as many elements as possible. Each element is empty or very short.
 fn costly_snapshots() -> Vec<Vec<u8>> {
     let header = [&b"EKVTHLC1"[..], &[0; 8]].concat();
     let state = |records: &[u8]| [&header[..], &section(1, &[&[8, 1], records].concat())].concat();

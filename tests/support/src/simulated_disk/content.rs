@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
-/// The index of the variant in which all changes are durable. For a change of names, this index means that the
-/// change has reached the disk.
+/// The index of the variant in which all changes have reached the disk. This index applies to contents and to names.
 pub(super) const COMPLETE: usize = 1;
 
-/// The size that a disk writes atomically, and the maximum number of sector boundaries at which a write is torn.
+/// The number of bytes that a disk writes atomically.
 const SECTOR: usize = 512;
 const MAX_SECTORS: usize = 16;
 
@@ -28,7 +27,7 @@ impl ContentChange {
         }
     }
 
-    /// The forms in which a part of this change may be on the disk.
+    /// Returns the partial forms of this change that a power failure may leave on the disk.
     fn torn(&self) -> Vec<ContentChange> {
         let ContentChange::Write { offset, bytes } = self else { return Vec::new() };
         let mut cuts = BTreeSet::from([1, bytes.len() / 2, bytes.len().saturating_sub(1)]);
@@ -55,8 +54,8 @@ impl FileContent {
         }
     }
 
-    /// The possible contents after a power failure: first the synced content, then at [`COMPLETE`] the complete
-    /// one, then all others.
+    /// Returns the possible contents after a power failure. The synced content comes first. The content with all
+    /// changes is at index [`COMPLETE`]. All other contents follow.
     pub fn variants(&self) -> Vec<Vec<u8>> {
         if self.unsynced.is_empty() {
             return vec![self.durable.clone()];

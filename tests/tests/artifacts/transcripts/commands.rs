@@ -1,4 +1,4 @@
-//! Run every command with text and with JSON output, in an order in which each of them has an effect.
+//! Run every command with text output and with JSON output. In the chosen order, each command has an effect.
 
 use std::fs;
 use std::os::unix::fs::chown;
@@ -14,7 +14,7 @@ use elastickv_tests::wait::TIMEOUT;
 
 use super::{YES, new_nodes};
 
-/// Has the same length as a real commit id, and sorts before every real one.
+/// A fake commit id. It has the same length as a real id, and sorts before every real id.
 const OTHER_BUILD: &str = "00000a1b2c3d";
 
 pub async fn run_all(operator: &mut Operator, cluster: &mut Cluster) -> Result<()> {
@@ -82,7 +82,6 @@ fn kv_commands(operator: &mut Operator) -> Result<()> {
     operator.record_json("kv export --file programs.ndjson", 0)?;
     operator.record("kv import --file people.ndjson", 0)?;
     operator.record("kv delete shape", 0)?;
-    // Now there is nothing to delete.
     operator.record_text("kv delete shape", 0)?;
     operator.record("kv delete-range --prefix s --yes --expect-cluster test", 0)?;
     Ok(())
@@ -132,14 +131,14 @@ async fn encryption_commands(operator: &mut Operator) -> Result<()> {
     operator.record("encryption register-writer n1", 0)?;
     operator.record("encryption keys list", 0)?;
     operator.record(&format!("encryption keys show {}", key(operator, "active")?), 0)?;
-    // Call this before a key is retired. Otherwise, the history may list a member that is one entry behind.
+    // Record the history before a key is retired. After a retirement, the output varies because a member may lag
+    // behind.
     operator.record("encryption history", 0)?;
     operator.record("encryption report", 0)?;
     operator.capture_until_exit("encryption-status", "encryption status", 0).await?;
     operator.expect_error("EK-1249", "encryption disable", 3).map(drop)
 }
 
-/// The id of a storage key in this state.
 fn key(operator: &Operator, state: &str) -> Result<String> {
     let document = operator.run_json("encryption keys list")?;
     let keys = document["data"]["keys"].as_array().context("no keys")?;
@@ -235,7 +234,7 @@ async fn offline_commands(operator: &mut Operator, cluster: &mut Cluster) -> Res
     cluster.settle(TIMEOUT).await.map(drop)
 }
 
-/// Recover from this member as if the other two were lost.
+/// Recover the cluster from this member, as if the other two members were lost.
 fn recovery(operator: &mut Operator, cluster: &Cluster, survivor: &str) -> Result<()> {
     operator.record(&format!("recover {survivor} --dry-run"), 0)?;
     let kek = kek::uri(&cluster.kek_file());
@@ -246,7 +245,7 @@ fn recovery(operator: &mut Operator, cluster: &Cluster, survivor: &str) -> Resul
     operator.record_json(&recover("recovered2"), 0).map(drop)
 }
 
-/// Copies of a data directory with a damaged, missing or foreign file.
+/// Record the errors for copies of a data directory in which a file is damaged, missing or from another node.
 fn damaged_directories(operator: &mut Operator, cluster: &Cluster, index: NodeIndex) -> Result<()> {
     type Damage = fn(&Path) -> Result<()>;
     let cases: [(&str, i32, Damage); 4] = [
@@ -275,7 +274,7 @@ fn invert_all_files(path: &Path) -> Result<()> {
     Ok(fs::write(path, inverted)?)
 }
 
-/// The same server binary with another commit id.
+/// Returns a copy of the server binary that has a different commit id.
 fn another_build(cluster: &Cluster) -> Result<PathBuf> {
     let config = cluster.nodes()[0].process.config();
     let output = Command::new(&config.binary).arg("--version").output()?;

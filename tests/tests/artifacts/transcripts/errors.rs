@@ -1,4 +1,4 @@
-//! Causes each error and records the output of the command that reports it.
+//! Causes each error, and records how a command reports the error.
 
 use std::ffi::OsString;
 use std::fs;
@@ -14,7 +14,6 @@ use elastickv_tests::wait::TIMEOUT;
 
 use super::{run_until_successful, terminals, values, wait_for_json};
 
-/// No server listens on this address.
 const UNUSED_ADDRESS: &str = "127.0.0.1:1";
 
 pub async fn cause_errors(operator: &mut Operator, cluster: &mut Cluster) -> Result<()> {
@@ -184,7 +183,7 @@ fn ambiguous_key_id(operator: &mut Operator) -> Result<()> {
     }
 }
 
-/// Start a rewrite that takes long: it has a large value to encrypt and a low rate limit.
+/// Start a slow rewrite. The rewrite has a low rate limit and must encrypt a large value.
 async fn slow_rewrite(operator: &mut Operator) -> Result<()> {
     fs::write(operator.home().join("mebibyte"), vec![b'v'; 1 << 20])?;
     operator.run_successfully("kv put large --value-file mebibyte")?;
@@ -229,7 +228,6 @@ async fn wait_for_key_warning(operator: &Operator, wanted: bool) -> Result<()> {
     .await
 }
 
-/// A node that belongs to another cluster.
 async fn another_cluster(operator: &mut Operator, cluster: &mut Cluster) -> Result<()> {
     let foreign_node = cluster.add_joining_node().await?;
     cluster.node(foreign_node).process.change(|config| {
@@ -286,7 +284,7 @@ async fn add_member(
     Ok(index)
 }
 
-/// The leader does not apply committed entries, but remains the leader.
+/// The leader stops applying committed entries, but remains the leader.
 async fn blocked_leader(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
     let leader = cluster.node(cluster.leader(TIMEOUT).await?);
     let rotate = "encryption rotate-dek --purpose storage";

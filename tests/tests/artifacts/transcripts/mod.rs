@@ -1,8 +1,8 @@
 //! Transcripts of every command and every error of `elastickv-admin`.
 //!
 //! Each command runs twice, with text output at 80 columns and with JSON output. Most commands use one cluster with
-//! encryption and TLS. Errors are produced by their real causes. The text is compared with docs/transcripts, the
-//! JSON is validated ([`elastickv_tests::transcripts`]).
+//! encryption and TLS. The tests create the real cause of each error. The text output is compared with
+//! docs/transcripts, and the JSON output is validated ([`elastickv_tests::transcripts`]).
 
 mod commands;
 mod errors;
@@ -54,7 +54,7 @@ async fn commands_match_their_transcripts() -> Result<()> {
         .with_tls()
         .with_fault_points()
         .with_adjustable_clocks();
-    // The output names the leader, so a busy machine must not cause an election.
+    // The output contains the leader's name. A long timeout prevents unwanted elections on a busy machine.
     let config = config.election_timeout(Duration::from_secs(3));
     let mut cluster = config.start().await?;
     let first = cluster.node_indexes()[0];
@@ -69,7 +69,6 @@ async fn commands_match_their_transcripts() -> Result<()> {
     transcripts::compare_commands(operator.recorded())
 }
 
-/// Stop the cluster, also if the output differs from the stored transcripts.
 async fn finish(operator: &Operator, cluster: Cluster) -> Result<()> {
     let comparison = operator.compare_with_golden();
     cluster.finish().await?;

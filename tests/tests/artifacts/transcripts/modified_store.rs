@@ -47,13 +47,13 @@ async fn errors_of_a_modified_store_match_their_transcripts() -> Result<()> {
     operator.expect_error("EK-1313", &format!("{on_victim} kv get early --stale"), 9)?;
     operator.expect_error("EK-1013", &format!("{on_victim} kv get late --stale"), 1)?;
     operator.expect_error("EK-1315", "encryption status --verify", 9)?;
-    // A rewrite that was cancelled does not make the error disappear.
+    // The error must still be reported after a rewrite was started and cancelled.
     let started = operator.run("encryption rewrite --rate 1KiB/s --no-wait", "", &[])?;
     ensure!(started.status.code() == Some(8), "{started:?}");
     operator.run_successfully("encryption rewrite cancel")?;
     let counted = operator.run("encryption status --verify", "", &[])?;
     ensure!(counted.status.code() == Some(9), "{counted:?}");
-    // While this row exists, the member can neither rewrite rows nor take a snapshot.
+    // Restore the encrypted row. With the plaintext row, the member can neither rewrite rows nor take a snapshot.
     while_stopped(&cluster, victim, |store| store.put(early, sealed)).await?;
     check_backup_by_another_member(&operator, &cluster, victim).await?;
     cluster.transfer_leadership(first, TIMEOUT).await?;
@@ -62,7 +62,7 @@ async fn errors_of_a_modified_store_match_their_transcripts() -> Result<()> {
     finish(&operator, cluster).await
 }
 
-/// A leader with a damaged value refuses to create a backup and hands over to another member.
+/// A leader with a damaged value refuses to create a backup, and transfers the leadership to another member.
 async fn check_backup_by_another_member(
     operator: &Operator,
     cluster: &Cluster,
@@ -77,7 +77,6 @@ async fn check_backup_by_another_member(
     operator.run_successfully("backup create sound.backup")
 }
 
-/// A member with another cutover index than the others.
 async fn different_cutover(operator: &mut Operator, cluster: &Cluster, victim: NodeIndex) -> Result<()> {
     let record = while_stopped(cluster, victim, |store| {
         let mut state = store.applied.state.clone();
@@ -98,7 +97,6 @@ async fn different_cutover(operator: &mut Operator, cluster: &Cluster, victim: N
         .map(drop)
 }
 
-/// A membership change that only the leader has in its log.
 async fn uncommitted_change(operator: &mut Operator, cluster: &mut Cluster) -> Result<()> {
     let learner = cluster.add_joining_node().await?;
     cluster.start(learner)?;

@@ -7,7 +7,6 @@ use elastickv_tests::cluster::Cluster;
 use elastickv_tests::transcripts::{Operator, tls_flags};
 use elastickv_types::NodeName;
 
-/// A node that waits for an invitation.
 pub fn waiting_node_errors(operator: &mut Operator, cluster: &Cluster, address: &str) -> Result<()> {
     let tls_options = tls_flags(cluster.authority()?, cluster.authority()?.owner());
     let add_context = format!("context add new --endpoint {address} {tls_options} --pin");
@@ -29,7 +28,7 @@ pub fn learner_errors(operator: &mut Operator) -> Result<()> {
     Ok(())
 }
 
-/// Two node names with the same short id. There are only 65,536 short ids.
+/// Returns two node names with the same short node id. There are only 65,536 short ids, so the search is fast.
 fn colliding_names() -> Result<[NodeName; 2]> {
     let mut seen = BTreeMap::new();
     for number in 0..u32::from(u16::MAX) {

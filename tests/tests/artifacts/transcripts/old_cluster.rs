@@ -1,6 +1,6 @@
 //! Errors and warnings of a cluster that is a hundred days old.
 //!
-//! Its clock is behind at first, while keys, a backup and a job are created. Then the clock is corrected.
+//! The test sets the cluster's clock back, and creates keys, a backup and a job. Then the clock is corrected.
 
 use std::fs;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -22,12 +22,12 @@ use super::values::operation_id;
 use super::{YES, finish};
 
 const AGE: Duration = Duration::from_secs(100 * 86_400);
-/// The queue of waiting writes holds 128 MiB. Each write needs a little more than its value, so 127 fit.
+/// The write queue holds 128 MiB. Each write needs a little more space than its value, so 127 writes of this size fit.
 const LARGE_VALUE_BYTES: usize = 1 << 20;
 const WAITING_WRITES: usize = 127;
-/// The number of nonces that the node has left when the test makes it almost run out of them.
+/// The test consumes nonces until the node has only this many left.
 const NONCES_LEFT: u32 = 20;
-/// A reserve that fits on every disk.
+/// A storage reserve that is smaller than the free space of any disk.
 const SMALL_RESERVE: u64 = 16 << 20;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -65,7 +65,7 @@ async fn errors_of_an_old_cluster_match_their_transcripts() -> Result<()> {
     finish(&operator, cluster).await
 }
 
-/// An operation that is paused until after its deadline.
+/// Pause an operation until its deadline has passed.
 async fn slow_operation(operator: &mut Operator, cluster: &Cluster, index: NodeIndex) -> Result<()> {
     let points = &cluster.node(index).fault_points;
     points.pause_at("step-due", 1)?;
@@ -117,7 +117,7 @@ async fn collected_version(operator: &mut Operator) -> Result<()> {
     operator.expect_error("EK-1911", &line, 3).map(drop)
 }
 
-/// The apply of an entry is paused, and later writes fill the queue.
+/// Pause the node while it applies an entry, so that later writes fill the queue.
 async fn full_write_queue(operator: &mut Operator, cluster: &Cluster, index: NodeIndex) -> Result<()> {
     let node = cluster.node(index);
     node.fault_points.pause_at("entry-committed", 1)?;
@@ -156,8 +156,8 @@ fn snapshot_failure(operator: &mut Operator, cluster: &Cluster, index: NodeIndex
     Ok(fs::rename(&aside, &directory)?)
 }
 
-/// The request id of a write was forgotten, because many other writes followed. The test adds these writes directly
-/// to the store.
+/// Make the node forget the request id of a write. The node keeps a limited number of ids, so the test adds many newer
+/// ids directly to the store.
 async fn forgotten_request(
     operator: &mut Operator,
     cluster: &Cluster,
@@ -182,7 +182,7 @@ async fn forgotten_request(
     operator.expect_error("EK-1913", &format!("kv put colour blue --op-id {first}"), 13).map(drop)
 }
 
-/// First, the node has used almost all nonces of its current epoch. Then it has used all of them.
+/// First the node has almost no nonces left in its current epoch. Then it has no nonces left.
 async fn exhausted_nonces(operator: &mut Operator, cluster: &Cluster, index: NodeIndex) -> Result<()> {
     restart_with(cluster, index, format!("--testing-first-nonce={}", u32::MAX - NONCES_LEFT)).await?;
     cluster.settle(TIMEOUT).await?;
@@ -208,19 +208,21 @@ async fn too_many_keys(operator: &mut Operator, cluster: &Cluster, index: NodeIn
     operator.expect_error("EK-1309", "encryption rotate-dek --purpose storage", 3).map(drop)
 }
 
-/// The storage reserve is first most of the free space, and then more than the free space.
+/// Set the storage reserve to most of the free space. Then set the reserve to more than the free space.
 async fn full_disk(operator: &mut Operator, cluster: &mut Cluster, index: NodeIndex) -> Result<()> {
     let space = rustix::fs::statvfs(cluster.scratch())?;
     let free = space.f_bavail * space.f_frsize;
     restart_with(cluster, index, reserve_argument(free / 4 * 3)).await?;
     cluster.settle(TIMEOUT).await?;
     operator.expect_error("EK-1219", "cluster status", 0)?;
-    // A node without free space does not finish starting if it still has to apply entries.
+    // Without free space, the node cannot apply its remaining entries, and so it cannot finish its startup. In that
+    // case, restart the node with enough space to apply the entries, and try again.
     while !starts_with_reserve(cluster, index, free * 2).await? {
         restart_with(cluster, index, reserve_argument(SMALL_RESERVE)).await?;
         cluster.settle(TIMEOUT).await?;
     }
-    // The node may never become ready, because an entry of its new term can need space.
+    // Wait for a leader, but not for readiness. To become ready, the node may need space for the first entry of its
+    // term.
     cluster.leader(TIMEOUT).await?;
     operator.expect_error("EK-1214", "kv put colour blue", 3).map(drop)
 }
@@ -229,7 +231,7 @@ fn reserve_argument(reserve: u64) -> String {
     format!("--storage-reserve={}MiB", reserve >> 20)
 }
 
-/// Restart the node with this setting instead of its previous value.
+/// Restart the node with a new value for one flag.
 async fn restart_with(cluster: &Cluster, index: NodeIndex, setting: String) -> Result<()> {
     cluster.terminate(index).await?;
     let name = setting.split('=').next().context("no name")?.to_owned();
@@ -240,7 +242,8 @@ async fn restart_with(cluster: &Cluster, index: NodeIndex, setting: String) -> R
     cluster.start(index)
 }
 
-/// Restart the node with this storage reserve. Returns whether it serves or waits for space.
+/// Restart the node with this storage reserve. Returns `true` if the node finishes its startup, and `false` if it waits
+/// for space.
 async fn starts_with_reserve(cluster: &Cluster, index: NodeIndex, reserve: u64) -> Result<bool> {
     restart_with(cluster, index, reserve_argument(reserve)).await?;
     wait::until("the node to serve or to wait for space", TIMEOUT, async || {

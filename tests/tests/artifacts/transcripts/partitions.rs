@@ -12,9 +12,9 @@ use futures_util::future::try_join_all;
 
 use super::finish;
 
-/// How long the others still follow a leader that is gone.
+/// How long the followers keep following a leader that is gone.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
-/// The number of missing entries that causes a warning.
+/// A member that lags by this many log entries causes a warning.
 const LAG_WARNING_ENTRIES: u64 = 10_000;
 /// Concurrent writers. Their writes may share one log entry.
 const WRITERS: usize = 4;
@@ -68,11 +68,11 @@ async fn two_leaders(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
     cluster.settle(TIMEOUT).await.map(drop)
 }
 
-/// A node names a leader that does not answer.
+/// A node reports a leader, but that leader does not answer.
 async fn leader_without_answer(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
     let leader = cluster.leader(TIMEOUT).await?;
     let follower = cluster.node(*cluster.others(leader).first().context("no followers")?);
-    // With the default timeout, the node would look for the leader longer than the command waits.
+    // Shorten the node's request timeout. Otherwise, the command would time out before the node reports an error.
     cluster.terminate(follower.index).await?;
     follower.process.change(|config| config.arguments.push("--request-timeout=300ms".into()));
     cluster.start(follower.index)?;

@@ -12,7 +12,6 @@ use elastickv_tests::links::NodeIndex;
 use elastickv_tests::wait::TIMEOUT;
 use elastickv_types::{GroupId, Timestamp};
 
-/// The key and commit timestamp of a row.
 pub type RowId = (&'static str, u64);
 
 pub struct StoppedStore {
@@ -38,7 +37,7 @@ impl StoppedStore {
         self.write(batch)
     }
 
-    /// Replace a record of the group's state. Returns the previous one.
+    /// Replace a record of the group's state. Returns the previous record.
     pub fn replace_record(&self, key: StateRecordKey, record: Bytes) -> Result<Option<Bytes>> {
         let before = self.engine.view()?.get(self.keyspaces.meta(), &key.encode())?;
         let mut batch = Batch::default();

@@ -1,4 +1,4 @@
-//! Progress bars, prompts and Ctrl-C on a terminal; and commands without a terminal, or with a closed output.
+//! Tests progress bars, prompts and Ctrl-C on a terminal. Also tests commands that have no terminal or a closed output.
 
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::transcripts::{END_OF_INPUT, INTERRUPT, Operator};
@@ -24,7 +24,7 @@ pub async fn start_and_interrupt(operator: &Operator, line: &str) -> Result<()> 
 }
 
 /// Watch the running job on a terminal whose width changes, and on a terminal that supports only plain lines. Also
-/// interrupt a command that does the work itself.
+/// interrupt a command that shows its own progress instead of a job's progress.
 pub async fn watch_progress(operator: &mut Operator) -> Result<()> {
     let (screens, (), (), ()) = tokio::try_join!(
         resized_terminal(operator),
@@ -51,8 +51,8 @@ async fn resized_terminal(operator: &Operator) -> Result<[String; 2]> {
     Ok([frame, rest])
 }
 
-/// Whether the screen shows exactly one line for the job and one for each member, and nothing from a previous
-/// width.
+/// Whether the screen shows exactly one line for the job and one line for each member. No text may be left over from a
+/// previous width.
 fn shows_all_bars(screen: &str, (columns, bar_width): (u16, usize)) -> bool {
     let lines: Vec<&str> = screen.lines().collect();
     let Some((head, bars)) = lines.split_first() else { return false };
@@ -143,8 +143,8 @@ pub async fn prompts(operator: &Operator) -> Result<()> {
     Ok(())
 }
 
-/// Commands without a terminal, and with an output that is closed early. They must end with their normal exit
-/// status and without additional errors.
+/// Run commands without a terminal, and commands whose output is closed early. Each command must exit with its normal
+/// status and print no additional errors.
 pub fn no_terminal(operator: &Operator) -> Result<()> {
     const CLOSED_PIPE: &str = "exec 3> >(exit); wait $!;";
     for (script, status, expected) in [

@@ -67,7 +67,7 @@ fn files(operator: &mut Operator) -> Result<()> {
     let import = |name: &str| format!("kv import --file {name}.ndjson");
     operator.expect_error_of_each("EK-1921", &import("short"), &import("short2"), 7)?;
     operator.expect_error("EK-1922", &import("short"), 3)?;
-    // The first batch is complete. The invalid line follows in the second one.
+    // The file contains one complete batch. The invalid line is in the second batch.
     let many = fs::read_to_string(operator.home().join("many.ndjson"))?;
     let begin: String = many.lines().take(1 + IMPORT_BATCH).map(|line| line.to_owned() + "\n").collect();
     fs::write(operator.home().join("spoiled.ndjson"), begin.clone() + "nonsense\n")?;
@@ -100,7 +100,6 @@ fn lease_locks(operator: &mut Operator) -> Result<()> {
     Ok(())
 }
 
-/// Concurrent transactions on the same key, without retries.
 async fn conflicts(operator: &mut Operator) -> Result<()> {
     let script = operator.home().join("turn");
     fs::write(&script, "get turn\nput turn mine\n")?;

@@ -17,15 +17,15 @@ use tokio_rustls::TlsConnector;
 use crate::admin::succeed;
 use crate::common::{put, tls_client, wait_for_log};
 
-/// Enough writes to overlap with all replacements.
+/// The minimum number of writes. It keeps the clients busy during all replacements.
 const MIN_WRITES: u64 = 200;
 /// Validity of the new certificates in seconds. The original certificates are valid for an hour.
 const NEW_VALIDITY_SECONDS: i64 = 7200;
 
-/// Long enough to avoid elections on a busy machine, because an election makes requests fail.
+/// This timeout is long enough to avoid elections on a busy machine. An election would make requests fail.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Write through one node until `stop` is set, partly over new connections. Returns the number of writes.
+/// Write through one node until `stop` is set. Some writes use a new connection. Returns the number of writes.
 async fn write(cluster: &Cluster, node: &Node, stop: &AtomicBool) -> Result<u64> {
     let authority = cluster.authority()?;
     let (address, dialer) = (node.address.to_string(), authority.dialer(Some(authority.owner()))?);
@@ -41,7 +41,6 @@ async fn write(cluster: &Cluster, node: &Node, stop: &AtomicBool) -> Result<u64>
     Ok(written)
 }
 
-/// The certificate that a node currently uses.
 async fn current_certificate(cluster: &Cluster, node: &Node) -> Result<Vec<u8>> {
     let config = cluster.authority()?.http_client_config(None)?;
     let stream = tokio::net::TcpStream::connect(node.http_address).await?;
@@ -70,7 +69,7 @@ async fn certificates_are_replaced_under_load_without_a_failed_request() -> Resu
     cluster.finish().await
 }
 
-/// Create a new CA and new certificates with the same names. Returns their directory.
+/// Create a new CA, and new certificates with the same names as the old certificates. Returns their directory.
 async fn create_certificates(cluster: &Cluster) -> Result<PathBuf> {
     let dir = cluster.scratch().join("made");
     let certs = async |what: &str| succeed(cluster, &format!("certs {what} --dir {}", dir.display())).await;
@@ -82,7 +81,7 @@ async fn create_certificates(cluster: &Cluster) -> Result<PathBuf> {
     Ok(dir)
 }
 
-/// Replace files and wait until all of these nodes use them.
+/// Replace files, and wait until all of `nodes` use the new files.
 async fn replace_and_wait(nodes: &[Node], replace: impl FnOnce() -> Result<()>) -> Result<()> {
     let count = |node: &Node| node.process.log().matches("loaded new certificates").count();
     let before: Vec<usize> = nodes.iter().map(count).collect();

@@ -52,7 +52,7 @@ async fn check_certificates(cluster: &Cluster) -> Result<()> {
         (tls_flags(authority, other.owner()), write, tls_error),
         (anonymous(&other), write, tls_error),
         (format!("{owner} --tls-server-name n1.example.com"), write, tls_error),
-        // Without TLS.
+        // These clients do not use TLS.
         (String::new(), "cluster status", tls_error),
         (String::new(), write, tls_error),
     ] {
@@ -82,7 +82,7 @@ async fn check_tokens(cluster: &Cluster) -> Result<()> {
     let entry = created["data"]["access_entry"].as_str().context("no entry for the access file")?;
     let list = created["data"]["access_list"].as_str().context("no list for the entry")?;
     authority.allow(&format!("{list}:\n{entry}\n"))?;
-    // Each node reloads the file on its own.
+    // Each node reloads the access file independently.
     wait::until_true("all nodes to accept the token", TIMEOUT, || async {
         run(cluster, &format!("{flags} cluster status")).await.is_ok_and(|(exit, _)| exit == 0)
     })
@@ -91,20 +91,20 @@ async fn check_tokens(cluster: &Cluster) -> Result<()> {
     let refused = expect(cluster, &format!("{flags} kv put colour red"), 6, "EK-1102").await?;
     ensure!(text(&refused["error"]["message"]).contains("the role write"), "{refused}");
     check_bundle_without_token(cluster, &flags, &file).await?;
-    // If a token is sent, the certificate is ignored: a wrong token is rejected even with the certificate of
-    // the owner.
+    // If a client sends a token, the server ignores the certificate. So a wrong token is rejected even with the owner's
+    // certificate.
     replace_file(&file, b"wrong\n")?;
     let both = format!("{} --token-file {}", tls_flags(authority, authority.owner()), file.display());
     expect(cluster, &format!("{both} kv get colour"), 6, "EK-1101").await?;
-    // A token is never sent without TLS, and never read from a file that other users can read.
+    // The client never sends a token without TLS. It also refuses a token file that other users can read.
     expect(cluster, &format!("--token-file {} kv get colour", file.display()), 2, "EK-0001").await?;
     fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(0o644))?;
     expect(cluster, &format!("{flags} kv get colour"), 2, "EK-1103").await?;
     Ok(())
 }
 
-/// Create a support bundle for a caller without access to settings and metrics. The token occurs in a log
-/// file and must be removed.
+/// Create a support bundle as a caller without access to settings and metrics. A log file contains the caller's token.
+/// The bundle must not contain that token.
 async fn check_bundle_without_token(cluster: &Cluster, flags: &str, file: &Path) -> Result<()> {
     let token = fs::read_to_string(file)?.trim().to_owned();
     let (log, out, dir) =
@@ -163,8 +163,8 @@ async fn check_http_access(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A client certificate cannot be used for calls between nodes. A node certificate can be used only under its own
-/// name.
+/// A client certificate cannot be used for calls between nodes. A node certificate is valid only for the node that it
+/// names.
 async fn check_node_certificates(cluster: &Cluster) -> Result<()> {
     let authority = cluster.authority()?;
     let n1 = &cluster.nodes()[0];
@@ -178,8 +178,8 @@ async fn check_node_certificates(cluster: &Cluster) -> Result<()> {
     let error = rejected(peer(&second)?.pre_vote(vote).await, "NotPermitted")?;
     ensure!(error.message.contains("node:n2"), "{error}");
 
-    // A node does not start with the certificate of another node. A node with a certificate of another CA is
-    // not accepted.
+    // A node must not start with the certificate of another node. The cluster must not accept a node whose certificate
+    // is from another CA.
     let n4 = elastickv_tests::ports::free()?;
     let certificate = authority.issue("n4", &CertificateSpec::node("n2"))?;
     let prepare_node = |certificate: &CertificateFiles, ca: &TestCa| {

@@ -1,5 +1,5 @@
-//! Every RPC is called with each role. The results must match the table in docs/security.md. An RPC that is missing
-//! in the table is an error. A row without an RPC is an error too.
+//! Calls every RPC with each role. The results must match the table in docs/security.md. The table must list every RPC,
+//! and every row of the table must name an existing RPC.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ const ROLES: [&str; 4] = ["read", "write", "operate", "admin"];
 const SNAPSHOT: &str = "/elastickv.v1.Cluster/Snapshot";
 const INVITE: &str = "/elastickv.v1.Peer/Invite";
 
-/// What each RPC requires: a role, `nothing`, `known` or `node`.
+/// Returns what each RPC requires according to the table: a role, or one of the words `nothing`, `known` and `node`.
 fn documented_requirements() -> Result<BTreeMap<String, String>> {
     let page = std::fs::read_to_string(workspace::root().join("docs/security.md"))?;
     let (_, table) = page.split_once("| call | needs |").context("the table is missing")?;
@@ -50,13 +50,12 @@ fn all_rpcs() -> Result<Vec<String>> {
     Ok(calls)
 }
 
-/// Whether access control accepted a call.
 #[derive(PartialEq, Eq, Debug)]
 enum AccessResult {
     /// The call reached its handler. The handler may still reject it, because the request is empty.
     Allowed,
     Rejected(Code, String),
-    /// No response, or an unknown RPC.
+    /// There was no response, or the server does not know the RPC.
     Failed(String),
 }
 
@@ -76,11 +75,11 @@ impl AccessResult {
     }
 }
 
-/// A caller, and which requirements of the table it meets.
+/// A caller, and the requirements in the table that this caller meets.
 struct TestCaller {
     description: &'static str,
     grants: Vec<&'static str>,
-    /// The node name in its certificate, if it is a node. Nodes mark their calls as forwarded.
+    /// If the caller is a node, this is the name in its certificate. Nodes mark their calls as forwarded.
     node: Option<&'static str>,
     client: Client,
 }
@@ -98,12 +97,11 @@ impl TestCaller {
         }
     }
 
-    /// Send an empty request. Streaming RPCs are called like all others, because the first response is
-    /// enough.
+    /// Send an empty request. Streaming RPCs need no special handling, because the first response shows the result.
     async fn try_call(&self, call: &str) -> Result<AccessResult> {
         let mut grpc = Grpc::new(self.client.channel());
         grpc.ready().await?;
-        // The server first checks that the sender of an invitation matches the caller.
+        // The server rejects an invitation if `from_node` is not the caller's name.
         let from_node = self.node.filter(|_| call == INVITE).unwrap_or_default().to_owned();
         let mut request = Request::new(v1::InviteRequest { from_node, ..Default::default() });
         if self.node.is_some() {
@@ -142,7 +140,7 @@ fn callers(cluster: &Cluster) -> Result<Vec<TestCaller>> {
     Ok(callers)
 }
 
-/// Give each client this role in the access file.
+/// Write an access file that gives each client the role that `roles_of` returns.
 async fn set_roles(cluster: &Cluster, roles_of: impl Fn(&'static str) -> &'static str) -> Result<()> {
     let authority = cluster.authority()?;
     let entry = |name| format!("  - {{ name: {name}, roles: [{}] }}\n", roles_of(name));

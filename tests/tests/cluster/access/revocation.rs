@@ -1,4 +1,4 @@
-//! A caller loses its role while it uses a connection and receives a long response.
+//! A caller loses its role while it receives a long response.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,7 +14,7 @@ use tonic::{Code, Streaming};
 
 use crate::common::rejected_as;
 
-/// More than the buffers between server and client can hold, so that the server still has data to send.
+/// This amount exceeds the network buffers, so the server is still sending when the role is removed.
 const DATA_MIB: u64 = 16;
 
 pub async fn revoked_roles_end_running_calls(cluster: &Cluster) -> Result<()> {

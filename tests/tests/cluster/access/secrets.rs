@@ -31,7 +31,7 @@ pub async fn check_no_core_dump(node: &Node) -> Result<()> {
     let unlimited = Rlimit { current: None, maximum: None };
     let raised = prlimit(Some(id), Resource::Core, unlimited).is_ok();
     if !(raised && core_dumps_are_enabled()?) {
-        // Without core dumps, the test can check only the log message of the server.
+        // This machine writes no core dumps, so the test checks only the log message of the server.
         println!("SKIPPED: processes write no core dumps on this machine");
     }
     kill_process(id, Signal::ABORT)?;
@@ -42,7 +42,7 @@ pub async fn check_no_core_dump(node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// If the limits of the user permit it, the memory of a server is never swapped out.
+/// If the user's resource limits allow it, the server locks its memory so that the memory is never swapped out.
 #[tokio::test(flavor = "multi_thread")]
 async fn server_memory_is_locked_if_permitted() -> Result<()> {
     const RAISE_LIMIT: &str = "ulimit -l unlimited";
@@ -77,7 +77,7 @@ async fn a_public_listener_requires_tls() -> Result<()> {
         command.arg(format!("--data-dir={}", scratch.path().join("n1").display()));
         command.args([listen, "--advertise=n1.example.com:50051"]).args(flags).kill_on_drop(true);
         let output = tokio::time::timeout(TIMEOUT, command.output()).await??;
-        // `config check` must report on standard error. A start may use either stream.
+        // `config check` must print the message on standard error. A starting server may use either output stream.
         let stdout: &[u8] = if subcommand.is_empty() { &output.stdout } else { &[] };
         let is_logged = String::from_utf8([stdout, &output.stderr[..]].concat())?.contains(message);
         ensure!(output.status.code() == Some(exit) && is_logged, "{command:?}: {output:?}");

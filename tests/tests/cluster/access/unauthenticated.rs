@@ -12,8 +12,8 @@ pub const MAX_CONNECTIONS: usize = 40;
 /// Validity of a certificate that expires during the test.
 const VALIDITY_SECONDS: i64 = 4;
 
-/// Check that callers without credentials get at most half of the connections, and that the server closes these
-/// connections if the callers send nothing. A client with a certificate can always connect.
+/// Check that callers without credentials get at most half of the connections. If these callers send nothing, the
+/// server must close their connections. A client with a certificate must always be able to connect.
 pub async fn unauthenticated_callers_do_not_block_others(cluster: &Cluster) -> Result<()> {
     let (authority, node) = (cluster.authority()?, &cluster.nodes()[0]);
     let short_lived =
@@ -37,7 +37,7 @@ pub async fn unauthenticated_callers_do_not_block_others(cluster: &Cluster) -> R
         Ok(())
     })
     .await?;
-    // The callers still keep their connections open, but the server has closed its ends.
+    // The callers never close their connections. So a new call succeeds only if the server has closed the connections.
     let is_served = async || rejected(tls_client(cluster, node, None)?.describe().await, "Unauthenticated");
     wait::until("connections of unauthenticated callers to be closed", TIMEOUT, is_served).await?;
     drop(anonymous_clients);

@@ -1,4 +1,4 @@
-//! DEKs can be rotated although a clock is an hour off: the clock of the operator's machine, or the clock of a
+//! DEKs can be rotated even if a clock is wrong by an hour. The wrong clock can be on the operator's machine or on a
 //! server.
 
 use anyhow::{Result, ensure};
@@ -18,11 +18,11 @@ pub async fn wrong_clocks_do_not_block_rotations(cluster: &Cluster) -> Result<()
     }
     let rotated = succeed(cluster, ROTATE).await?;
     ensure!(rotated["changed"] == true, "{rotated}");
-    // An operation id from this machine's clock is rejected, and the error names both times.
+    // The leader rejects an operation id that contains this machine's time. The error shows both times.
     let rejected = expect(cluster, &format!("{ROTATE} --op-id {}", Uuid::now_v7()), 2, "EK-1242").await?;
     ensure!(text(&rejected["error"]["message"]).contains("ahead of the leader's clock"), "{rejected}");
 
-    // One server is an hour behind the others: first the leader, then another member.
+    // One server's clock is an hour behind. This server is first the leader, and then a follower.
     let leader = cluster.leader(TIMEOUT).await?;
     for skewed in [leader, cluster.others(leader)[0]] {
         for index in cluster.node_indexes() {

@@ -1,4 +1,4 @@
-//! `doctor` reports faults that are injected into a cluster, and no others.
+//! `doctor` must report the faults that a test injects into a cluster, and no other faults.
 
 use anyhow::{Context, Result, ensure};
 use elastickv_sys::files::SystemFiles;
@@ -110,7 +110,8 @@ async fn check_stopped_node(cluster: &Cluster, index: NodeIndex) -> Result<()> {
     expect_finding(cluster, &command, 9, ["fault", "EK-1406", name]).await?;
     std::fs::write(&sidecar, &original)?;
 
-    // Without its load mark, the log does not match the sidecar and the store. The node must not start.
+    // The load mark records the node's last start. Without this file, the log does not match the sidecar and the store,
+    // so the node must not start.
     let (mark, moved) = (dir.join("groups/1/log-load"), dir.join("groups/1/away"));
     std::fs::rename(&mark, &moved)?;
     expect_finding(cluster, &command, 9, ["fault", "EK-1403", name]).await?;
@@ -118,7 +119,7 @@ async fn check_stopped_node(cluster: &Cluster, index: NodeIndex) -> Result<()> {
     let status = cluster.node(index).process.wait_for_exit(TIMEOUT).await?;
     ensure!(status.code() == Some(3), "the node must refuse to start");
     std::fs::rename(&moved, &mark)?;
-    // An identity with the name of a member, but with another store id.
+    // Create an identity that has the name of a member but a different store id.
     let identity = elastickv_datadir::read_identity(&SystemFiles, dir)?.context("no identity")?;
     let other = elastickv_datadir::Identity { store: StoreId::from_bytes([7; 16]), ..identity.clone() };
     elastickv_datadir::write_identity(&SystemFiles, dir, &other)?;

@@ -1,6 +1,6 @@
-//! One member is suspended: its connections remain open, but it does not answer. Status commands must still show
-//! all other members within their deadline. They must also show how old the information about the suspended member
-//! is.
+//! One member is suspended: its connections remain open, but it does not answer. Status commands must still show all
+//! other members within their deadline. For the suspended member, the commands must show the age of the last known
+//! status.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,8 @@ const DEADLINE: Duration = Duration::from_secs(10);
 
 pub async fn hung_member_does_not_hide_the_others(cluster: &Cluster) -> Result<()> {
     let leader = cluster.leader(TIMEOUT).await?;
-    // If the leader hangs, the new leader has never received anything from the hung leader.
+    // Suspend a follower, and then the leader. In the second case, the new leader has no earlier response from the
+    // suspended member.
     for hung_index in [cluster.others(leader)[0], leader] {
         let hung = cluster.node(hung_index);
         hung.process.suspend()?;
@@ -77,7 +78,7 @@ async fn check_completion(cluster: &Cluster) -> Result<()> {
     .await
 }
 
-/// Check that the result contains the response times of all members except the one that hangs.
+/// Check that the result contains the response times of all members except the hanging member.
 fn check_preflight_result(report: &Value, name: &str) -> Result<()> {
     let members = report["data"]["members"].as_array().context("no members")?;
     ensure!(members.len() == 3, "{report}");

@@ -57,7 +57,6 @@ pub async fn slow_requests_are_logged(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// The command watches the rewrite until it ends, which may take long.
 pub async fn long_streams_are_not_slow_requests(cluster: &Cluster) -> Result<()> {
     // The server may omit log lines if there are many in a second.
     let watch_lines = wait::until("a log line about the watched rewrite", TIMEOUT, || async {

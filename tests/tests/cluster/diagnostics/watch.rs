@@ -1,4 +1,4 @@
-//! `status --watch` with its output in a pipe prints one line per interval, also while a member is down.
+//! If the output of `status --watch` is a pipe, the command prints one line per interval, even while a member is down.
 
 use std::process::Stdio;
 
@@ -27,7 +27,6 @@ impl WatchCommand {
         Ok(Self { child, lines })
     }
 
-    /// Read lines until one matches.
     async fn wait_for(&mut self, what: &str, is_match: impl Fn(&str) -> bool) -> Result<()> {
         let reading = async {
             while let Some(line) = self.lines.next_line().await? {

@@ -29,7 +29,7 @@ impl LossyProxy {
         self.lost.load(Ordering::SeqCst)
     }
 
-    /// Drop the responses to the next commits.
+    /// Drop the responses to the next `answers` commits.
     pub fn lose(&self, answers: usize) {
         self.to_lose.store(answers, Ordering::SeqCst);
     }
@@ -92,7 +92,7 @@ impl Txn for LossyProxy {
     }
 }
 
-/// The proxy replaces the address of the node with its own, so that clients continue to use the proxy.
+/// In responses, the proxy replaces the node's address with its own address, so that clients keep using the proxy.
 #[tonic::async_trait]
 impl Cluster for LossyProxy {
     async fn describe(&self, _request: Request<DescribeRequest>) -> Answer<DescribeResponse> {

@@ -1,4 +1,4 @@
-//! Modify a random file in a random way, repeatable with a seed.
+//! Modify a random file in a random way. A seed makes the choices repeatable.
 
 use std::fs::{self, File};
 use std::io;
@@ -51,7 +51,8 @@ impl FileDamage {
         }
     }
 
-    /// Returns whether the content of the file has changed. `before` is its current content.
+    /// Applies the modification. `before` is the content of the file before the modification. Returns whether the
+    /// content has changed.
     fn apply(&self, random: &mut StdRng, dir: &Path, before: &[u8]) -> io::Result<bool> {
         let path = dir.join(&self.file.path);
         let open = || File::options().write(true).open(&path);
@@ -99,7 +100,7 @@ pub fn corrupt_file(random: &mut StdRng, number: usize, dir: &Path, older: &Path
     let of_kind = |kind: FileKind| files.iter().filter(|file| file.kind == kind).collect::<Vec<_>>();
     let kinds: Vec<_> = FileKind::ALL.into_iter().filter(|kind| !of_kind(*kind).is_empty()).collect();
     for _ in 0..MAX_ATTEMPTS {
-        // The first cases use each kind of file once. All later cases select a kind by its weight.
+        // The first cases cover each kind of file once. Later cases select a kind at random, by weight.
         let kind = match FileKind::ALL.get(number).filter(|kind| kinds.contains(kind)) {
             Some(kind) => kind,
             None => kinds.choose_weighted(random, |kind| kind.weight())?,
@@ -140,7 +141,7 @@ pub fn corrupt_while_running(random: &mut StdRng, dir: &Path) -> Result<FileDama
 fn try_in_place(random: &mut StdRng, dir: &Path) -> io::Result<Option<FileDamage>> {
     let kind = READ_WHILE_RUNNING[random.random_range(0..READ_WHILE_RUNNING.len())];
     let mut files = node_files(dir)?;
-    // Skip small files, because the node has already read them completely at its start.
+    // Skip small files, because the node has read them completely during startup.
     files.retain(|file| file.kind == kind && file.bytes >= MIN_LARGE_FILE_BYTES);
     let Some(file) = files.choose(random).cloned() else { return Ok(None) };
     let before = fs::read(dir.join(&file.path))?;
@@ -151,8 +152,8 @@ fn try_in_place(random: &mut StdRng, dir: &Path) -> io::Result<Option<FileDamage
     Ok(damage.apply(random, dir, &before)?.then_some(damage))
 }
 
-/// A modification that keeps the length, mostly within the used part of the file. The rest of a preallocated file is
-/// zero.
+/// Returns a modification that keeps the file length. It usually changes the used part of the file, and not the zeros
+/// at the end of a preallocated file.
 fn in_place(random: &mut StdRng, before: &[u8]) -> Modification {
     let used = before.iter().rposition(|byte| *byte != 0).map_or(before.len(), |last| last + 1);
     let end = if random.random_range(0..8) == 0 { before.len() } else { used };
@@ -164,7 +165,7 @@ fn in_place(random: &mut StdRng, before: &[u8]) -> Modification {
     }
 }
 
-/// Another file to swap with, of the same kind if possible.
+/// Choose a second file to swap with `file`. Prefer a file of the same kind.
 fn swap_partner(random: &mut StdRng, file: &NodeFile, files: &[NodeFile]) -> Result<PathBuf> {
     let mut others: Vec<_> = files.iter().filter(|other| other.path != file.path).collect();
     if others.iter().any(|other| other.kind == file.kind) {

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use elastickv_sys::dir_tree;
 
-/// The purpose of a file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum FileKind {
     Lock,
@@ -40,7 +39,7 @@ impl FileKind {
         StoreTable,
     ];
 
-    /// How often files of this kind are selected, relative to the least important ones.
+    /// The relative probability that a file of this kind is selected.
     pub fn weight(self) -> u32 {
         match self {
             Lock | StoreLock | IncomingSnapshot | StoreMarker => 1,

@@ -99,7 +99,8 @@ async fn run_case(
 ) -> Result<CaseResult> {
     let mut random = StdRng::seed_from_u64(seed ^ (number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     let template = match state {
-        // Each of the first cases damages a different kind of file. Only the first template has all kinds.
+        // The first cases cover each kind of file once. They use the first template, because only that one has all
+        // kinds.
         NodeState::Stopped if number < FileKind::ALL.len() => &templates[0],
         NodeState::Stopped => &templates[number % templates.len()],
         NodeState::Running => &templates[number % 2],

@@ -13,9 +13,10 @@ use elastickv_tests::{ports, workspace};
 
 use super::template::{Template, copy};
 
-/// Errors of a node that is still starting. Without a reason, it does not listen yet or is shutting down.
+/// Error reasons of a node that is still starting. The reason is empty if the node does not listen yet or is shutting
+/// down.
 const TRANSIENT_ERRORS: [&str; 5] = ["", "NotReady", "NoLeader", "NoQuorum", "NotLeader"];
-/// Exit codes of a node that has logged the reason.
+/// With these exit codes, the node has logged why it stopped.
 const EXPECTED_EXIT_CODES: [i32; 2] = [3, 4];
 
 /// The acceptable results of a case.
@@ -90,7 +91,7 @@ impl TestNode {
         copy(&template.dir, &self.dir)
     }
 
-    /// Start the node and check its data. If it has all data, it must also keep a new write across a restart.
+    /// Start the node and check its data. If the node has all data, also check that a new write survives a restart.
     pub async fn check_start(&self, content: &[KeyValue], damaged: &[&Path]) -> Result<DamageOutcome> {
         self.process.start()?;
         let client = Client::new(&self.address)?;
@@ -153,8 +154,8 @@ impl TestNode {
     }
 }
 
-/// Whether an error names a file. The error may contain the complete path, or it may contain the path of the store
-/// or log and, separately, the rest of the path. For a deleted snapshot, its directory is enough.
+/// Whether an error message names a file. The message may contain the complete path, or the directory and the relative
+/// path separately. For a deleted snapshot, the directory is enough.
 fn names_file(text: &str, dir: &Path, file: &Path) -> bool {
     let path = dir.join(file);
     let of_snapshots = path.parent().filter(|parent| parent.ends_with("snapshots"));

@@ -1,9 +1,9 @@
 //! Templates of data directories. Each case damages a copy of a template.
 //!
-//! They come from a node with every kind of file: a purged log with several segments, a snapshot, tables and a
-//! journal. The data includes overwritten and deleted keys. There are four versions: after a graceful shutdown,
-//! after a kill, without the store, and after an earlier shutdown. A missing store is rebuilt from snapshot and
-//! log.
+//! The templates come from a node that has every kind of file: several segments of a purged log, a snapshot, tables and
+//! a journal. The data includes overwritten and deleted keys. There are four templates. Two are copies after a graceful
+//! shutdown, one is a copy after a kill, and one has no store. The node rebuilds a missing store from the snapshot and
+//! the log.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -40,7 +40,7 @@ pub async fn create_templates(scratch: &Path) -> Result<[Template; 4]> {
     server.terminate().await?;
     copy(&live_dir, &first_shutdown)?;
     let client = server.start_and_wait().await?;
-    // Write enough data for several segments and tables. The snapshot then makes the first segments obsolete.
+    // Write enough data for several log segments and tables. After the snapshot, the first segments can be purged.
     for round in 1..3 {
         write(&client, round, KEYS).await?;
     }
@@ -76,7 +76,6 @@ pub async fn create_templates(scratch: &Path) -> Result<[Template; 4]> {
     ])
 }
 
-/// Copy a directory.
 pub fn copy(from: &Path, to: &Path) -> Result<()> {
     let status =
         Command::new("cp").args(["-a", "--reflink=auto", "--sparse=always"]).arg(from).arg(to).status()?;
@@ -84,7 +83,7 @@ pub fn copy(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Write the first `keys` keys. One in nine is deleted instead.
+/// Write the first `keys` keys, but delete every ninth key instead of writing it.
 async fn write(client: &Client, round: u64, keys: u64) -> Result<()> {
     let client = client.with_deadline(TIMEOUT);
     let write_key = async |number: u64| {

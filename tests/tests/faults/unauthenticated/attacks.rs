@@ -20,23 +20,22 @@ use tokio_rustls::TlsConnector;
 const HOLD_TIME: Duration = Duration::from_secs(1);
 /// Time limit for one attack.
 const ATTACK_TIMEOUT: Duration = Duration::from_secs(3);
-/// Calls per connection, and connections without calls.
+/// The number of calls per connection, and also the number of idle connections.
 const CALLS: usize = 1000;
 const CONNECTIONS: usize = 100;
 const FLOODING_CONNECTIONS: usize = 6;
 const HEALTH: &str = "/grpc.health.v1.Health/Check";
 const PUT: &str = "/RawKV/RawPut";
-/// The announced length of a message, and the number of bytes that are sent.
+/// The length that a message announces. Only `SENT_BYTES` of the message are sent.
 const ANNOUNCED_BYTES: u32 = 2 << 20;
 const SENT_BYTES: usize = 16 << 10;
-/// Servers accept 8 KiB of headers, counted with 32 extra bytes per header.
+/// A server accepts 8 KiB of headers, and counts 32 extra bytes for each header.
 const HEADERS: usize = 200;
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
-/// The address of a node.
 #[derive(Clone)]
 pub struct AttackTarget {
     address: SocketAddr,
@@ -111,7 +110,7 @@ fn request(path: &str) -> Result<Request<()>> {
     Ok(request.header("content-type", "application/grpc").header("te", "trailers").body(())?)
 }
 
-/// A message that may announce more bytes than it has.
+/// Returns a gRPC message. Its announced length may be larger than its real length.
 fn message(compressed: u8, announced: u32, sent: &[u8]) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_u8(compressed);
@@ -120,8 +119,8 @@ fn message(compressed: u8, announced: u32, sent: &[u8]) -> Bytes {
     bytes.freeze()
 }
 
-/// A gzip bomb: 13 MB of zeros, without a checksum. It consists of one literal and copies of the preceding
-/// bytes.
+/// Returns a gzip bomb that expands to 13 MB of zeros. The stream has one literal byte, followed by instructions to
+/// copy earlier bytes. It has no checksum.
 fn bomb() -> Vec<u8> {
     const COPIES: usize = 50_000;
     let bits = |text: &'static str| text.bytes().map(|bit| bit == b'1');
@@ -148,7 +147,7 @@ pub enum Attack {
     BrokenHandshakes,
 }
 
-/// How many times an attack ran, and how many times the node terminated it.
+/// How many times an attack ran, and how many times the node ended the attack.
 #[derive(Debug)]
 pub struct AttackCounts {
     pub attack: Attack,
@@ -241,8 +240,8 @@ impl Attack {
                     .await
             }
             Attack::MalformedFrames => {
-                // Settings with an odd length, a frame of an unknown stream, a frame that is too long, and
-                // garbage.
+                // Send a SETTINGS frame with an invalid length, a frame of an unknown stream, a frame that is too long,
+                // and garbage.
                 for frame in [
                     &[0, 0, 5, 4, 0, 0, 0, 0, 0, 1, 2, 3, 4, 5][..],
                     &[0, 0, 1, 0, 0, 0, 0, 0, 9, 1],

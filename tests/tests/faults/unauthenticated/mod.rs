@@ -1,7 +1,7 @@
 //! Callers without credentials try to exhaust the memory of a node, to fill its log, or to overload it.
 //!
-//! Memory and log must stay within their limits, and other callers must be served. A control run without the
-//! limits must fail.
+//! The node's memory and log must stay within their limits, and the node must serve other callers. A control run
+//! disables the node's protections and must exceed the memory limit.
 //!
 //! `ELASTICKV_SCALE=full cargo test --release --workspace --test faults unauthenticated -- --nocapture` runs for ten
 //! minutes with TLS and ten minutes without. It needs an idle machine, because it also checks the latency of
@@ -30,9 +30,9 @@ use attacks::{Attack, AttackCounts, AttackTarget};
 const QUIET_SECONDS: (u64, u64) = (1, 60);
 const ATTACK_SECONDS: (u64, u64) = (4, 600);
 const FLOOD_SECONDS: (u64, u64) = (4, 15);
-/// The pause between two runs of an attack, as over a network. In the flood, there is no pause.
+/// The pause between two runs of an attack. It simulates network latency. The flood phase has no pause.
 const ROUND_TRIP: Duration = Duration::from_millis(10);
-/// The control run ends as soon as it has exceeded the limit.
+/// Time limit of the control run. The run ends earlier if the node exceeds the memory limit.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(30);
 const MIB: u64 = 1 << 20;
 /// A call takes more memory in a debug build.
@@ -61,7 +61,8 @@ async fn unauthenticated_callers_cannot_exhaust_memory_or_fill_the_log() -> Resu
     Ok(())
 }
 
-/// The writes of the regular client need memory too. `twin` gets such writes but no attacks, and shows how much.
+/// The regular client also increases the node's memory usage. To measure this increase, a second cluster (`twin`) gets
+/// regular writes but no attacks.
 async fn check_attacks(cluster: &Cluster, twin: &Cluster) -> Result<()> {
     let node = &cluster.nodes()[0];
     let serve_quietly =
@@ -88,12 +89,13 @@ async fn check_attacks(cluster: &Cluster, twin: &Cluster) -> Result<()> {
         twin_memory / MIB,
         p99(&after)
     );
-    // The usual latency changes over time, with the size of the store and the speed of the disk.
+    // The normal latency changes with the size of the store and the speed of the disk. So the baseline includes the
+    // periods before and after the attacks.
     let slowdown = p99_under_attack.div_duration_f64(p99(&(before + after)));
     let log_growth = node.process.log().len() - log;
     println!("p99 under attack: {slowdown:.2} times its usual value; {} KiB of log", log_growth >> 10);
     ensure!(log_growth < MAX_LOG_GROWTH, "the log grew too much");
-    // The short run has too few calls for a p99, and does not wait for the allocator.
+    // The short run has too few calls for a p99 latency. It also does not wait for the allocator to release memory.
     if scale::pick(false, true) {
         ensure!(slowdown <= MAX_SLOWDOWN, "other callers were too slow");
         ensure!(memory < twin_memory + MAX_MEMORY_KEPT, "the memory was not released");
@@ -112,7 +114,7 @@ async fn control_without_limits_unauthenticated_callers_exhaust_memory() -> Resu
     cluster.finish().await
 }
 
-/// A node with encryption locks its memory if it may, which makes it harder to return memory.
+/// Use encryption, because it is the harder case. An encrypted node locks its memory, which makes releasing it harder.
 fn config() -> ClusterConfig {
     ClusterConfig::new("strangers").nodes(1).encrypted()
 }
@@ -153,8 +155,8 @@ async fn run_attacks(
     Ok((peak?, p99(&latencies?)))
 }
 
-/// Real attackers do not share a thread with the regular client, and use the CPUs of another machine. These get a
-/// thread of their own, which runs only while a CPU is idle.
+/// Real attackers use the CPUs of another machine. To simulate this, the attackers get their own thread, which runs
+/// only while a CPU is idle.
 fn start_attackers(
     target: &AttackTarget,
     pause: Duration,

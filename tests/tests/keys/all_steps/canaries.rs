@@ -1,4 +1,4 @@
-//! Write canaries with every kind of write: puts, overwrites, deletes and transactions.
+//! Write canaries (unique byte strings) with every kind of write: puts, overwrites, deletes and transactions.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,7 +12,7 @@ use elastickv_tests::scale;
 use elastickv_tests::wait::{self, TIMEOUT};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-/// The size of a large value. The canary is in its middle.
+/// The size of a large value, in the short run and in the full run. The canary is in the middle of the value.
 const LARGE_VALUE_BYTES: (usize, usize) = (4 << 10, 16 << 10);
 /// Canaries that are written at the same time.
 const CONCURRENCY: usize = 32;
@@ -38,7 +38,6 @@ const WRITE_METHODS: [WriteMethod; 5] = [
 /// The canaries that were written, and the values that their keys should have.
 #[derive(Debug)]
 pub struct WrittenCanaries {
-    /// The prefix of the keys.
     prefix: &'static str,
     pub canaries: Vec<Canary>,
     expected: BTreeMap<Bytes, Option<Bytes>>,
@@ -128,7 +127,7 @@ async fn commit(clients: &[Client], key: &Bytes, value: &Bytes) -> Result<()> {
     retry_until_acknowledged(clients, async |client| client.commit(request.clone()).await).await
 }
 
-/// Send the same write to one node after the other until it is acknowledged.
+/// Send the same write to each node in turn until the write is acknowledged.
 async fn retry_until_acknowledged<T>(
     clients: &[Client],
     write: impl AsyncFn(&Client) -> CallResult<T>,

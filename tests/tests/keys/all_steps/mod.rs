@@ -1,9 +1,10 @@
-//! All steps from a plaintext cluster to an encrypted one whose keys have been replaced. An operator runs
-//! them on three nodes and a learner, while clients write and read. After each step, all acknowledged writes
-//! must be there.
+//! Runs all steps that encrypt a plaintext cluster and then replace its keys. The cluster has three voters and a
+//! learner, and clients write and read during the steps. After each step, the cluster must contain all acknowledged
+//! writes.
 //!
-//! After the second cutover, canaries are written. When the nodes have stopped, no file may contain a canary. The
-//! control run repeats the test without encryption, and must find the canaries.
+//! After both cutovers (which enable encryption for rows and for log entries), the test writes canaries (unique byte
+//! strings). When the nodes have stopped, no file may contain a canary. The control run repeats the test without
+//! encryption, and must find the canaries.
 //!
 //! `ELASTICKV_SCALE=full cargo test --release -p elastickv-tests --test keys all_steps` writes ten thousand
 //! canaries.
@@ -31,19 +32,18 @@ use canaries::WrittenCanaries;
 /// The number of writing and of reading clients.
 const CLIENTS: usize = 32;
 const READERS: (usize, usize) = (8, 32);
-/// The number of canaries, and in how many parts they are written.
+/// The number of canaries, in the short run and in the full run.
 const CANARIES: (usize, usize) = (1_000, 10_000);
 const CANARY_PARTS: usize = 4;
-/// Written before the first cutover.
+/// The number of canaries that are written before the first cutover.
 const EARLY_CANARIES: usize = 100;
 /// Writes that must be acknowledged before and after each step.
 const WRITES_PER_STEP: (u64, u64) = (150, 1_000);
-/// Larger than the number of writes that a client makes in one step.
+/// The gap between the write numbers of two steps. No client makes this many writes in one step.
 const WRITE_NUMBER_STRIDE: u64 = 1 << 32;
-/// The search must find this percentage of the canaries in plaintext files.
+/// In unencrypted files, the search must find at least this percentage of the canaries.
 const MIN_FOUND_PERCENT: f64 = 99.0;
 
-/// A cluster during these steps, and everything that was written to it.
 struct StepsRun {
     cluster: Cluster,
     encrypted: bool,
@@ -65,8 +65,8 @@ async fn encryption_loses_no_write_and_leaves_no_new_plaintext() -> Result<()> {
     Ok(())
 }
 
-/// Run all steps. The control run has the same restarts and snapshots, but no encryption. Returns the
-/// canaries from after the cutovers that are in the files.
+/// Run all steps. The control run has the same restarts and snapshots, but no encryption. Then search the files for the
+/// canaries that were written after the cutovers, and return the matches.
 async fn run(encrypted: bool) -> Result<FoundCanaries> {
     let mut run = StepsRun::start(encrypted).await?;
     run.step("plaintext", 0, async |_| Ok(())).await?;
@@ -161,8 +161,7 @@ impl StepsRun {
         Ok(())
     }
 
-    /// Compare the data of the leader with all acknowledged writes, and compare the data of the other nodes with
-    /// the leader's data.
+    /// Check that the leader has all acknowledged writes, and that the other nodes have the same data as the leader.
     async fn verify(&self, history: &WriteHistory) -> Result<()> {
         let content = leader_client(&self.cluster).await?.scan_all(Linearizable).await?;
         let findings = verify(history, &content);
@@ -180,7 +179,7 @@ impl StepsRun {
         rolling_restart(&self.cluster).await
     }
 
-    /// Log entries from before the rewrap still need the previous KEK.
+    /// Purge the logs, because entries from before the rewrap still need the previous KEK.
     async fn purge_logs(&self) -> Result<()> {
         admin(&self.cluster, "cluster snapshot --all --purge", 0).await?;
         if !self.encrypted {

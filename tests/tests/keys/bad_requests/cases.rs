@@ -31,7 +31,7 @@ const UNKNOWN_MEMBER: ExpectedError = (NotFound, "UnknownMember");
 
 const UNKNOWN_NODE: u64 = 0x0123_4567_89ab_cdef;
 const HOUR_MS: u64 = 3_600_000;
-/// The epoch of a node that was restarted twice after the keys were created.
+/// The epoch of a node that has restarted twice since the keys were created.
 const RESTARTED_EPOCH: u32 = 2;
 
 fn rotate() -> RotateDekRequest {
@@ -95,8 +95,8 @@ pub async fn after_the_cutovers(cluster: &Cluster, member: u64) -> Result<()> {
     other_requests(cluster, member).await
 }
 
-/// Restart a follower until even its previous epoch is above zero. In a request, zero would mean "no epoch". Returns
-/// the id of the follower.
+/// Restart a follower twice, and return its id. The tests need its current epoch and its previous epoch. Neither may be
+/// zero, because zero means "no epoch" in a request.
 async fn restart_a_follower(cluster: &Cluster, key_id: u32) -> Result<u64> {
     let index = any_follower(cluster).await?;
     for _ in 0..RESTARTED_EPOCH {

@@ -60,7 +60,8 @@ pub async fn check_progress(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Wait until all nodes have the same keys and stage. Returns the index of their last change, and their fingerprint.
+/// Wait until all nodes have the same keys and stage. Returns the log index of the last change to this state, and the
+/// fingerprint of the state.
 pub async fn wait_for_same_keys(cluster: &Cluster) -> Result<(Option<u64>, Bytes)> {
     wait::until("all nodes to agree on keys and stage", TIMEOUT, || async {
         let mut reported = Vec::new();

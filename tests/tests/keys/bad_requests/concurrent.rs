@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use super::checks::{check_progress, key_count, wait_for_same_keys};
 use crate::common::leader_client;
 
-/// On a busy machine, one request may end before the next one arrives. Then the test is repeated.
+/// On a busy machine, one request may end before the next request arrives. In that case, the test tries again.
 const ATTEMPTS: usize = 10;
 const STEP_DUE: &str = "step-due";
 
@@ -51,8 +51,8 @@ pub async fn check_concurrent_rotations(cluster: &Cluster) -> Result<()> {
     bail!("the requests never overlapped in {ATTEMPTS} attempts")
 }
 
-/// An operation is rejected while another one is running, and succeeds afterwards. Members cannot be added or
-/// removed during the cutover of the log, because the preflight checks covered only the current members.
+/// An operation is rejected while another operation is running, and succeeds afterwards. Members cannot be added or
+/// removed during the raft cutover, because the preflight checks covered only the current members.
 pub async fn check_concurrent_operations(cluster: &Cluster) -> Result<()> {
     let node = cluster.node(cluster.leader(TIMEOUT).await?);
     let leader = node.client();

@@ -53,7 +53,7 @@ async fn invalid_requests_are_rejected_without_side_effects() -> Result<()> {
     cluster.finish().await
 }
 
-/// A new key that the client has wrapped, like older clients do.
+/// Returns a new key that is wrapped on the client side. Older clients send such keys.
 async fn wrapped_key(cluster: &Cluster, kek_file: &Path, id: u32, purpose: Purpose) -> Result<Bytes> {
     let facts = leader_client(cluster).await?.encryption_status().await?.facts.context("no facts")?;
     let cluster_id = ClusterId::from_slice(&facts.cluster_id).context("the node has no cluster")?;
@@ -62,7 +62,7 @@ async fn wrapped_key(cluster: &Cluster, kek_file: &Path, id: u32, purpose: Purpo
     Ok(kek.wrap(cluster_id, &material, tokio::time::Instant::now() + TIMEOUT).await?.key.as_bytes().clone())
 }
 
-/// A bootstrap request with keys of the client.
+/// Returns a bootstrap request that contains keys from the client.
 async fn bootstrap_with_keys(
     cluster: &Cluster,
     storage: u32,
@@ -95,8 +95,8 @@ async fn check_idempotent_rotation(cluster: &Cluster) -> Result<()> {
     check_applied_index(cluster, &request.operation_id).await
 }
 
-/// `History` and `GetOperation` report the last entry that the node has applied. A write has followed the operation,
-/// so this entry is after the end of the operation.
+/// `History` and `GetOperation` report the index of the node's last applied entry. The test has written a value after
+/// the operation, so this index must be higher than the operation's last index.
 async fn check_applied_index(cluster: &Cluster, operation_id: &Bytes) -> Result<()> {
     for client in all_clients(cluster) {
         // The node may apply further entries between the calls.
@@ -113,7 +113,6 @@ async fn check_applied_index(cluster: &Cluster, operation_id: &Bytes) -> Result<
     Ok(())
 }
 
-/// The encryption metrics of each node, read after the node has counted its values.
 const METRICS: [&str; 15] = [
     "stage{stage=",
     "active_dek_id{purpose=\"storage\"}",
@@ -157,8 +156,8 @@ async fn check_metrics(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// If the history no longer contains an operation, its id is rejected, as are all older ids. The test runs more
-/// operations than the history keeps. All replicas must remove the same operations.
+/// The history keeps a limited number of operations, and the test runs more than that number. All replicas must drop
+/// the same old operations. A request must be rejected if it has the id of a dropped operation or an older id.
 #[tokio::test(flavor = "multi_thread")]
 async fn ids_of_forgotten_operations_are_rejected() -> Result<()> {
     let operations = scale::pick(0, 20_000);
@@ -173,7 +172,7 @@ async fn ids_of_forgotten_operations_are_rejected() -> Result<()> {
     let case = ("rewrap without keys", oldest.clone(), (Code::FailedPrecondition, "NotBootstrapped"));
     check_rejected(&cluster, Client::rewrap_with, &[case]).await?;
     let mut finished = 0;
-    // Allow twice as many rounds as the test needs without leader changes.
+    // Leader changes can make operations fail, so allow twice as many rounds as the test normally needs.
     for _ in 0..2 * operations / CONCURRENCY {
         if finished >= operations {
             break;

@@ -1,5 +1,5 @@
-//! All combinations of current, old and missing parts of a data directory. The member must either serve all data or
-//! refuse to start with a specific error. It must never use the same epoch in two runs.
+//! Each part of a data directory can be current, old or missing, and this test tries all combinations. The member must
+//! either serve all data or refuse to start with a specific error. It must never use the same epoch in two runs.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -32,10 +32,9 @@ const SIDECAR: &str = "encryption";
 const LOAD_MARK: &str = "groups/1/log-load";
 const SNAPSHOTS: &str = "groups/1/snapshots";
 const PARTS: [&str; 5] = [SIDECAR, LOAD_MARK, STORE, LOG, SNAPSHOTS];
-/// The member must serve or refuse within this time.
+/// Within this time, the member must either serve requests or refuse to start.
 const START_LIMIT: Duration = Duration::from_secs(10);
 
-/// The version of each part.
 type PartVersions = BTreeMap<&'static str, PartVersion>;
 
 fn all_combinations() -> Vec<PartVersions> {
@@ -50,8 +49,8 @@ fn all_combinations() -> Vec<PartVersions> {
     all
 }
 
-/// Whether sidecar and load mark have the same load token, and the store has it too or is missing. The server
-/// detects all other combinations by comparing these tokens.
+/// Each start of the node writes a new token to the sidecar, the log and the store. Returns whether these parts have
+/// the same token. A missing store is ignored. The server must detect every mismatch.
 fn has_matching_tokens(versions: &PartVersions) -> bool {
     let sidecar = versions[SIDECAR];
     versions[LOAD_MARK] == sidecar && [sidecar, PartVersion::Missing].contains(&versions[STORE])
@@ -71,7 +70,8 @@ fn place_part(part: &str, from: Option<&PathBuf>, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Start the member and wait until it serves or refuses to start. If it refuses, returns the name of the error.
+/// Start the member, and wait until it serves requests or refuses to start. If it refuses, returns the name of the
+/// error.
 async fn start(cluster: &Cluster, index: NodeIndex) -> Result<Option<String>> {
     let node = cluster.node(index);
     let committed_index = control_group(&leader_client(cluster).await?.describe().await?)?.committed_index;

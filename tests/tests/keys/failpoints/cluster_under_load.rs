@@ -1,4 +1,4 @@
-//! A cluster with running clients, whose nodes fail at failpoints of its operations.
+//! A cluster with running clients. Tests make its nodes fail at failpoints during encryption operations.
 
 use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt;
@@ -33,16 +33,15 @@ const WRITES_BETWEEN_FAILURES: u64 = 5;
 /// How many times the test tries to inject a failure. An attempt can fail because another node has become the leader.
 const ATTEMPTS: usize = 5;
 const SIGKILL: i32 = 9;
-/// How long to wait, after the command has ended, for a node to reach the failpoint.
+/// The command may end before the node reaches the failpoint. The test then waits this much longer.
 const FAILPOINT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// What happens to the node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FailureKind {
-    /// It is killed.
+    /// The node is killed.
     Kill,
-    /// It is paused until another node has become the leader.
+    /// The node is paused until another node has become the leader.
     ChangeLeader,
 }
 
@@ -53,14 +52,14 @@ pub struct NodeFailure {
     pub command: KeyCommand,
     pub role: NodeRole,
     pub point: Failpoint,
-    /// The failure happens at the nth hit of the failpoint.
+    /// The node fails when it reaches the failpoint for the nth time.
     pub nth: usize,
 }
 
 pub struct ClusterUnderLoad {
     pub cluster: Cluster,
     writers: WorkloadWriters,
-    /// Clients whose results show whether a write was lost or applied twice.
+    /// Clients that run transactions. Their results show whether a write was lost or applied twice.
     transactions: Option<HistoryClients>,
     pub failures: Vec<InjectedFault>,
 }
@@ -78,14 +77,12 @@ impl ClusterUnderLoad {
         Ok(Self { writers, transactions: None, cluster, failures: Vec::new() })
     }
 
-    /// A fully encrypted cluster.
     pub async fn start_encrypted(label: &str) -> Result<Self> {
         let running = Self::start(label).await?;
         run_once_commands(&running.cluster).await?;
         Ok(running)
     }
 
-    /// A cluster in which transactions run as well.
     pub async fn start_with_transactions(label: &str, seed: u64) -> Result<Self> {
         let mut running = Self::start(label).await?;
         let nodes = running.cluster.nodes().iter().map(|node| node.new_client()).collect::<Result<_>>()?;
@@ -124,7 +121,7 @@ impl ClusterUnderLoad {
         Ok(counts)
     }
 
-    /// Run a command to its end. An operation must take effect.
+    /// Run a command to its end. If the command is an encryption operation, it must take effect.
     async fn run_command(&self, command: KeyCommand, follower: NodeIndex) -> Result<()> {
         if command.is_operation() {
             let outcome = command.run_until_done(&self.cluster).await?;
@@ -170,8 +167,8 @@ impl ClusterUnderLoad {
         Ok(())
     }
 
-    /// For each command, take one failure from `remaining` and inject it. If there is none, run the command only if
-    /// later commands depend on it.
+    /// For each command, take one matching failure from `remaining` and inject it. If no failure matches, run the
+    /// command only if later commands depend on it.
     pub async fn inject_one_per_command(
         &mut self,
         commands: &[KeyCommand],
@@ -222,7 +219,7 @@ impl ClusterUnderLoad {
             let client = cluster.node(leader).client();
             Some(tokio::spawn(async move {
                 drop(command.send(&client, Some(id)).await);
-                // The members prove that they can unwrap the rewrapped keys only when the status is requested.
+                // Request the status. This request makes the members prove that they can unwrap the rewrapped keys.
                 drop(client.encryption_status().await);
             }))
         } else {
@@ -251,7 +248,7 @@ impl ClusterUnderLoad {
         Ok(has_failed)
     }
 
-    /// Repeat the command, first with its operation id and then without one. All replicas must end in the same state.
+    /// Repeat the command, first with its operation id and then without an id. All replicas must end in the same state.
     async fn finish_command(&self, command: KeyCommand, id: Uuid, before: &EncryptionState) -> Result<()> {
         let cluster = &self.cluster;
         let mut expected_new_keys = 0;
@@ -310,8 +307,8 @@ impl ClusterUnderLoad {
     }
 }
 
-/// Wait until the node has reached the failpoint. If the request ends first, remove the action of the failpoint and
-/// return `false`.
+/// Wait until the node has reached the failpoint. If the request ends first, cancel the planned failure and return
+/// `false`.
 async fn wait_for_failpoint(
     node: &Node,
     point: &str,
@@ -337,7 +334,6 @@ fn was_killed(node: &Node) -> Result<bool> {
     Ok(true)
 }
 
-/// Make another node the leader.
 async fn change_leader(cluster: &Cluster, leader: NodeIndex) -> Result<NodeIndex> {
     let others = cluster.others(leader);
     wait::until("another node to become the leader", TIMEOUT, || async {

@@ -16,7 +16,7 @@ use crate::common::leader_client;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum KeyCommand {
-    /// Restart a follower before there are keys.
+    /// Restart a follower before the cluster has keys.
     RestartClear,
     Bootstrap,
     EnableStorage,
@@ -26,16 +26,15 @@ pub enum KeyCommand {
     Rewrap,
     /// Restart a follower, which then registers as a writer.
     Restart,
-    /// A follower was down when a key was installed, and receives it through a snapshot.
+    /// A follower is down while a key is installed. Later, the follower receives the key through a snapshot.
     Snapshot,
 }
 
 use KeyCommand::*;
 
-/// The result of an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeyCommandOutcome {
-    /// It took effect at this index, possibly in an earlier attempt.
+    /// The operation took effect at this index, possibly in an earlier attempt.
     Done {
         first: u64,
         changed: bool,
@@ -43,7 +42,7 @@ pub enum KeyCommandOutcome {
     Refused,
 }
 
-/// These errors are recorded, so a retry of the operation returns the same result.
+/// The cluster records these errors, so a retry of the operation returns the same result.
 const RECORDED_ERRORS: [&str; 3] = ["GateRefused", "Refused", "DeadlinePassed"];
 /// Errors that fail the test, because a retry is useless.
 const PERMANENT_ERRORS: [&str; 4] =
@@ -69,7 +68,7 @@ impl KeyCommand {
         !matches!(self, RestartClear | Restart | Snapshot)
     }
 
-    /// The number of keys that are added if the command takes effect once.
+    /// The number of keys that the command adds.
     pub fn new_keys(self) -> usize {
         match self {
             Bootstrap => 2,
@@ -78,7 +77,7 @@ impl KeyCommand {
         }
     }
 
-    /// Send the request to a node, either with an operation id or, like most operators, without one.
+    /// Send the request to a node. `id` is the optional operation id, which most operators omit.
     pub async fn send(self, client: &Client, id: Option<Uuid>) -> CallResult<KeyCommandOutcome> {
         let operation_id = id.map(|id| Bytes::copy_from_slice(id.as_bytes())).unwrap_or_default();
         let operation = match self {

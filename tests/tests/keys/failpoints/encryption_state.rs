@@ -42,8 +42,8 @@ impl EncryptionState {
         self.keys.values().filter(|key| **key == (purpose, state)).count()
     }
 
-    /// Check that no key is missing, and that the state is valid. Valid states are those before the command, after
-    /// the command, and between the installation of a key and its activation.
+    /// Check that no key is missing and that the state is valid. Three states are valid: the state before the command,
+    /// the state after the command, and a new key that is installed but not yet active.
     pub fn check_between(&self, before: &EncryptionState, command: KeyCommand) -> Result<()> {
         let stages = [before.stage, stage_after(before.stage, command)];
         ensure!(stages.contains(&self.stage), "{command:?} led from {before:?} to {self:?}");
@@ -77,8 +77,8 @@ pub fn stage_after(before: Name, command: KeyCommand) -> Name {
     }
 }
 
-/// Wait until all nodes have the same stage and keys, have unwrapped all keys, and are registered for each key with
-/// their current epoch.
+/// Wait until all nodes have the same stage and keys. Each node must also have unwrapped all keys, and must be
+/// registered for each key with its current epoch.
 pub async fn wait_for_same_state(cluster: &Cluster) -> Result<EncryptionState> {
     wait::until("the same keys on every node", TIMEOUT, || async {
         let mut first: Option<(EncryptionState, _, _)> = None;

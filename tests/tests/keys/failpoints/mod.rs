@@ -1,9 +1,9 @@
-//! A node is killed at every failpoint of every command that changes keys, as leader and as follower.
-//! Repeating the command must complete it, without any manual repair.
+//! Kills the leader or a follower at every failpoint of every command that changes keys. Running the command again must
+//! complete the change, without any manual repair.
 //!
-//! First, all commands run without failures, and the failpoints that they pass are compared with [`table`]. Then a
-//! node is killed at each failpoint. By default, one failpoint of each step is tested; `ELASTICKV_SCALE=full cargo
-//! test -p elastickv-tests --test keys failpoints` tests all failpoints.
+//! First, all commands run without failures, and the test compares the failpoints that were reached with [`table`].
+//! Then a node is killed at each failpoint. By default, one failpoint of each step is tested.
+//! `ELASTICKV_SCALE=full cargo test -p elastickv-tests --test keys failpoints` tests all failpoints.
 
 pub mod cluster_under_load;
 pub mod command;
@@ -34,12 +34,13 @@ const DEFAULT_FAILURES: &[(KeyCommand, NodeRole, Failpoint)] = &[
     (KeyCommand::Snapshot, NodeRole::Follower, Failpoint::SnapshotKeysAdopted),
 ];
 
-/// One key for each purpose.
+/// A cluster has at least one storage key and one raft key.
 const MIN_KEYS: usize = 2;
 /// Commands that are possible only once in a cluster, in their order.
 const ONCE_IN_ORDER: [KeyCommand; 4] =
     [KeyCommand::RestartClear, KeyCommand::Bootstrap, KeyCommand::EnableStorage, KeyCommand::EnableRaft];
-/// Each failure during a rotation adds up to two keys, and each starting node must register for all keys.
+/// This limit keeps restarts fast. Each failure during a rotation adds up to two keys, and a starting node must
+/// register for all keys.
 const MAX_FAILURES_PER_CLUSTER: usize = 24;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -98,7 +99,8 @@ fn all_failures(passed: &[(KeyCommand, FailpointCounts)]) -> Vec<NodeFailure> {
     passed.iter().flat_map(failures_of).collect()
 }
 
-/// One failure for each time that the command passed a failpoint. Only failpoints in the table are used.
+/// Returns one failure for each time that the command reached a failpoint. Failpoints that are not in the table are
+/// ignored.
 pub fn failures_at_each_hit(
     command: KeyCommand,
     role: NodeRole,
@@ -106,8 +108,8 @@ pub fn failures_at_each_hit(
 ) -> Vec<NodeFailure> {
     let hits = |point| {
         let times = counts.get(&(role, point)).copied().unwrap_or_default();
-        // A starting node registers once per key. The clusters that run these failures may have fewer keys than the
-        // cluster in which the hits were counted.
+        // Some failpoints are reached once per key, because a starting node registers for each key. `counts` comes from
+        // another cluster, which may have more keys. So limit the count to the minimum number of keys.
         let per_key = command == KeyCommand::Restart
             && points_of(command, NodeRole::Leader).any(|other| other == point);
         let times = if per_key { times.min(MIN_KEYS) } else { times };
@@ -116,8 +118,8 @@ pub fn failures_at_each_hit(
     points_of(command, role).flat_map(hits).collect()
 }
 
-/// A node that starts or installs a snapshot may pass more failpoints than the table lists, because the number of
-/// replayed log entries varies. This number depends on what the store has persisted and on when the snapshot was taken.
+/// A node that starts or installs a snapshot may reach more failpoints than the table lists. The node replays log
+/// entries, and their number differs between runs.
 fn compare_with_table(command: KeyCommand, counts: &FailpointCounts) -> Result<()> {
     for role in NodeRole::ALL {
         let expected: BTreeSet<_> = points_of(command, role).collect();
@@ -132,7 +134,8 @@ fn compare_with_table(command: KeyCommand, counts: &FailpointCounts) -> Result<(
     Ok(())
 }
 
-/// Check that each failpoint was tested in each role, unless the table explains why the role never passes it.
+/// Check that each failpoint was tested in each role. A role is skipped if the table says that it never reaches the
+/// failpoint.
 fn check_all_tested(tested: &[NodeFailure]) -> Result<()> {
     for row in TABLE {
         for role in NodeRole::ALL {

@@ -16,12 +16,12 @@ use super::cluster_under_load::ClusterUnderLoad;
 use super::command::{KeyCommand, register_all};
 use super::encryption_state::wait_for_same_state;
 
-/// All nodes are killed together once in this number of rounds.
+/// One in this many rounds kills all nodes together.
 const KILL_ALL_INTERVAL: usize = 10;
 /// At least one command must finish within this number of rounds. On a slow machine, the test waits for the command.
 const MAX_ROUNDS_PER_COMMAND: usize = 4;
-/// Rounds in which nodes are killed. The first rounds affect the creation of keys and the cutovers, which happen
-/// only once in a cluster.
+/// The number of rounds in which nodes are killed. The first rounds interrupt the creation of keys and the cutovers,
+/// because these steps happen only once in a cluster.
 const KILLS: usize = 20;
 const CLUSTERS: (usize, usize) = (1, 10);
 /// The longest time between the restart of the last node and the next kill.
@@ -64,7 +64,8 @@ async fn run_one_cluster(random: &mut StdRng) -> Result<()> {
     })
 }
 
-/// In each round, kill one node, or sometimes all nodes. The next round begins shortly after these nodes respond again.
+/// In each round, kill one node, or sometimes all nodes. The next round begins shortly after the restarted nodes
+/// respond.
 async fn kill(
     running: &ClusterUnderLoad,
     random: &mut StdRng,
@@ -99,7 +100,7 @@ async fn kill(
     Ok(failures)
 }
 
-/// An operator who does not know what has happened, and repeats each command until it is done.
+/// Simulates an operator who does not know about the kills and repeats each command until it is done.
 async fn operate(cluster: &Cluster, stop: &AtomicBool, done: &AtomicUsize) -> Result<()> {
     use KeyCommand::*;
     for command in KeyCommand::ONCE {

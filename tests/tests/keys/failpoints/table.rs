@@ -1,15 +1,14 @@
-//! Which command passes which failpoint on the leader and on a follower. If no command passes a failpoint, the
-//! table gives the reason.
+//! Lists the failpoints that each command reaches on the leader and on a follower. If no command reaches a failpoint,
+//! the table gives the reason.
 
 use elastickv_sys::failpoints::Failpoint;
 
 use super::command::KeyCommand::{self, *};
 
-/// The role of a node in the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum NodeRole {
     Leader,
-    /// Any other node. Commands that restart a node restart this follower.
+    /// A node that is not the leader. If a command restarts a node, it restarts this follower.
     Follower,
 }
 
@@ -41,7 +40,8 @@ impl FailpointRow {
 
 /// Commands that are encryption operations.
 const OPERATIONS: &[KeyCommand] = &[Bootstrap, EnableStorage, EnableRaft, RotateStorage, RotateRaft, Rewrap];
-/// The operations, and the registration of a starting node.
+/// Commands that write log entries. These are all operations and the restart, because a restarted node registers as a
+/// writer.
 const WRITE_ENTRIES: &[KeyCommand] =
     &[Bootstrap, EnableStorage, EnableRaft, RotateStorage, RotateRaft, Rewrap, Restart];
 /// Commands that write small files on a follower.
@@ -58,12 +58,12 @@ const WRONG_FORM: Occurrence = Occurrence::Never("only leader changes cause entr
 const ONLY_REWRITES: Occurrence =
     Occurrence::Never("only rewrites pass this failpoint; they have their own test");
 
-/// A failpoint that only the leader passes.
+/// A failpoint that only the leader reaches.
 const fn leader_only(point: Failpoint, commands: &'static [KeyCommand]) -> FailpointRow {
     FailpointRow { point, leader: Occurrence::By(commands), follower: NOT_EXECUTED }
 }
 
-/// A failpoint that all nodes pass when they apply entries.
+/// A failpoint that all nodes reach when they apply entries.
 const fn on_apply(point: Failpoint, commands: &'static [KeyCommand]) -> FailpointRow {
     FailpointRow { point, leader: Occurrence::By(commands), follower: Occurrence::By(commands) }
 }
@@ -72,7 +72,7 @@ const fn on_start(point: Failpoint) -> FailpointRow {
     FailpointRow { point, leader: NOT_LEADING, follower: Occurrence::By(&[RestartClear, Restart]) }
 }
 
-/// A failpoint that a node passes when it starts with keys.
+/// A failpoint that a node reaches when it starts with keys.
 const fn on_start_with_keys(point: Failpoint) -> FailpointRow {
     FailpointRow { point, leader: NOT_LEADING, follower: Occurrence::By(&[Restart]) }
 }
@@ -81,7 +81,7 @@ const fn on_snapshot_install(point: Failpoint) -> FailpointRow {
     FailpointRow { point, leader: NO_SNAPSHOT, follower: Occurrence::By(&[Snapshot]) }
 }
 
-/// A failpoint that a node passes when it applies entries, and when it writes files at its start.
+/// A failpoint that a node reaches when it applies entries, and when it writes files during startup.
 const fn on_file_replace(point: Failpoint) -> FailpointRow {
     FailpointRow { point, leader: Occurrence::By(OPERATIONS), follower: Occurrence::By(REPLACE_FILES) }
 }
@@ -129,7 +129,7 @@ pub const TABLE: &[FailpointRow] = &[
     FailpointRow { point: Failpoint::StoreErased, leader: ONLY_REWRITES, follower: ONLY_REWRITES },
 ];
 
-/// The failpoints that a command passes in this role.
+/// The failpoints that a command reaches on a node in this role.
 pub fn points_of(command: KeyCommand, role: NodeRole) -> impl Iterator<Item = Failpoint> {
     let is_hit = move |row: &&FailpointRow| match row.of(role) {
         Occurrence::By(commands) => commands.contains(&command),

@@ -1,4 +1,4 @@
-//! `kms check` accepts a good key of each service, and names the problem of each bad input.
+//! `kms check` must accept a valid key of each service. For each invalid input, it must name the problem.
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
@@ -39,7 +39,8 @@ const BAD_KEYS: [(&[KmsService], &str, KmsProblem); 14] = [
     (&[Pkcs11], "twice", Ambiguous),
 ];
 
-/// How the identity and the key state begin. The policy of the Vault role does not allow `lookup-self`.
+/// The expected prefixes of the fields `identity` and `key_state`. Vault reports an unknown identity, because the
+/// policy of its role does not allow `lookup-self`.
 const DESCRIPTIONS: [(KmsService, &str, &str); 4] = [
     (Aws, "arn:aws:sts::123456789012:assumed-role/node", "Enabled, SYMMETRIC_DEFAULT"),
     (Gcp, "node@p.iam.gserviceaccount.com", "ENABLED, GOOGLE_SYMMETRIC_ENCRYPTION"),
@@ -50,7 +51,7 @@ const DESCRIPTIONS: [(KmsService, &str, &str); 4] = [
 #[tokio::test(flavor = "multi_thread")]
 async fn kms_check_names_each_problem_and_no_output_contains_a_secret() -> Result<()> {
     let Some(mut servers) = KmsServers::start(&KmsService::ALL).await? else { return Ok(()) };
-    // These checks are part of this test, because starting all servers takes several seconds.
+    // One test runs all these checks, because starting the servers takes several seconds.
     secrets::check_all(&servers).await?;
     check_descriptions(&servers).await?;
     check_static_vault_token(&servers).await?;
@@ -81,12 +82,13 @@ async fn check_descriptions(servers: &KmsServers) -> Result<()> {
         let begins_with =
             |field: &str, text: &str| report[field].as_str().is_some_and(|it| it.starts_with(text));
         ensure!(begins_with("identity", identity) && begins_with("key_state", key_state), "{report}");
-        // The last call belongs to the description, so its failure must not fail the command.
+        // The last KMS call only fetches details for the report. If that call fails, the command must still succeed.
         servers.set_fault(service, "echo", servers.calls(service).await?.0 - 1).await?;
         let document = expect_status(servers.admin(&line)?, 0).await?;
         let is_unknown =
             |field: &str| document["data"][field].as_str().is_some_and(|it| it.starts_with("unknown ("));
-        // Some providers make both calls at the same time. The identity in Vault is always unknown.
+        // Some providers fetch the key state and the identity concurrently, so either call can be the last one. With
+        // Vault, the identity is always unknown, so only the key state shows the failure.
         ensure!(is_unknown("key_state") || (service != Vault && is_unknown("identity")), "{document}");
         let document = document.to_string();
         let secrets: Vec<String> = servers.control("secrets").await?;
@@ -96,7 +98,7 @@ async fn check_descriptions(servers: &KmsServers) -> Result<()> {
     Ok(())
 }
 
-/// The command names the alternatives to a static token, before and after the token expires.
+/// With a static Vault token, `kms check` must suggest AppRole, even if the token has not expired yet.
 async fn check_static_vault_token(servers: &KmsServers) -> Result<()> {
     let token: String = servers.control("vault-token").await?;
     for (token, status, text) in
@@ -113,7 +115,7 @@ async fn check_static_vault_token(servers: &KmsServers) -> Result<()> {
 async fn check_hsm(servers: &KmsServers) -> Result<()> {
     let uri = servers.uri(Pkcs11, KEK);
     let check = async |uri: &str| expect_status(servers.admin(&format!("kms check {uri}"))?, 0).await;
-    // The permanent id must select the same key as the label.
+    // A URI can name the key by its label or by its id. Both URIs must select the same key.
     let id = check(&uri).await?["data"]["kek"]["key"].as_str().unwrap_or_default().to_owned();
     ensure!(id.starts_with("token=ekv;id=%"), "{id}");
     ensure!(check(&uri.replace("token=ekv;object=kek", &id)).await?["data"]["kek"]["key"] == id);
@@ -127,7 +129,7 @@ async fn check_hsm(servers: &KmsServers) -> Result<()> {
     servers.hsm().set_pin(WRONG_PIN)?;
     check_problem(servers, &uri, None, WrongPin).await?;
     servers.hsm().set_pin(PIN)?;
-    // A plain debug build has no optional features.
+    // The debug build of `elastickv-admin` has no PKCS#11 support.
     if workspace::profile() == "debug" && std::env::var_os("ELASTICKV_ADMIN_BIN").is_none() {
         let mut plain = Command::new(workspace::admin()?);
         plain.args(["kms", "check", &uri]);
@@ -169,7 +171,7 @@ async fn check_bad_variables(servers: &KmsServers) -> Result<()> {
     check_token_outages(servers, &metadata("down")).await
 }
 
-/// Without a client secret, Azure uses the identity of App Service, or the login of `az`.
+/// If no client secret is set, the Azure provider uses the App Service identity or the login of the `az` program.
 async fn check_azure_logins(servers: &KmsServers) -> Result<()> {
     const CANARY: &str = "canary-of-a-failed-login";
     let bin = servers.dir().join("azure-cli");
@@ -194,7 +196,7 @@ async fn check_azure_logins(servers: &KmsServers) -> Result<()> {
     Ok(())
 }
 
-/// An outage of a token service is temporary, unlike missing credentials.
+/// If a token service is down, the problem must be reported as `Unreachable` and not as missing credentials.
 async fn check_token_outages(servers: &KmsServers, failing_metadata: &str) -> Result<()> {
     for (service, name, value) in [
         (Aws, "AWS_CONTAINER_CREDENTIALS_FULL_URI", CLOSED_PORT),
@@ -209,7 +211,7 @@ async fn check_token_outages(servers: &KmsServers, failing_metadata: &str) -> Re
     Ok(())
 }
 
-/// `variable` is set, or removed if it has no value.
+/// `variable` is the name and the value of an environment variable. If the value is `None`, the variable is removed.
 async fn check_problem(
     servers: &KmsServers,
     uri: &str,

@@ -1,4 +1,5 @@
-//! A cluster uses a KMS from its bootstrap to the restore of a backup, and moves from one KMS to the next.
+//! Tests a cluster that uses a KMS for all operations, including backup and restore. Also tests switching to another
+//! KMS.
 
 use std::ffi::OsString;
 use std::fs;
@@ -44,7 +45,7 @@ async fn a_cluster_under_load_uses_a_kms_from_bootstrap_to_restore() -> Result<(
     replace_key_in_hsm(&servers).await
 }
 
-/// `--kek` and `--kek-previous` use the same module, through different paths.
+/// `--kek` and `--kek-previous` name the same PKCS#11 module, but with different paths.
 async fn replace_key_in_hsm(servers: &KmsServers) -> Result<()> {
     let cluster = servers.start_cluster(ClusterConfig::new("hsm-keys").nodes(1), Pkcs11).await?;
     encrypt(&cluster).await?;
@@ -174,7 +175,7 @@ async fn move_through(
         match previous {
             Some(Pkcs11) => servers.hsm().set_pin("")?,
             Some(service) => servers.set_fault(service, "cut-off", 0).await?,
-            // The last step uses a new KEK in the same place.
+            // Replace the old KEK file with a new KEK. The last rotation switches to this new KEK.
             None => {
                 fs::remove_file(&file)?;
                 kek::create(&file)?;

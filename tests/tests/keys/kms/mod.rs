@@ -1,4 +1,4 @@
-//! KEKs in a key management service (KMS). `tests/python/kms_server.py` describes the servers of these tests.
+//! Tests KEKs in a key management service (KMS). See `tests/python/kms_server.py` for the KMS servers.
 
 mod checks;
 mod lifecycle;

@@ -1,4 +1,4 @@
-//! The KMS fails during a start or an operation, or its alias points to another key.
+//! Tests KMS failures during node startup and during operations. Also tests a key alias that was moved to another key.
 
 use std::cell::Cell;
 use std::fs;
@@ -23,13 +23,13 @@ use crate::common::{
 };
 
 const FAULTS: [&str; 5] = ["slow", "cut-off", "throttle", "garbage", "wrong-bytes"];
-/// The proxy delays a slow call for this long.
+/// The fault `slow` delays each call by this duration.
 const SLOW_OUTAGE: Duration = Duration::from_secs(30);
 const CHECKS_PER_OUTAGE: u32 = 10;
-/// Longer than the time limit of an operation.
+/// This timeout is longer than the time limit of an operation.
 const CALL_TIMEOUT: Duration = Duration::from_secs(240);
 
-/// Together, these make every kind of call: login, reading the key, encrypt and decrypt.
+/// What the node does during an outage. Together, the activities cover every kind of KMS call.
 #[derive(Clone, Copy, Debug)]
 enum Activity {
     Start,
@@ -38,7 +38,7 @@ enum Activity {
     Rewrap,
 }
 
-/// An outage that begins after a number of calls.
+/// An outage that begins after `after` successful KMS calls.
 #[derive(Clone, Copy, Debug)]
 struct Outage {
     service: KmsService,
@@ -54,13 +54,13 @@ async fn starts_and_operations_survive_each_fault_at_each_call() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let all_outages = async {
         let outages = stream::iter(list_outages(&servers, services).await?).map(Ok);
-        // The cases mostly wait, so many can run at the same time.
+        // The cases spend most of their time waiting, so many cases can run at the same time.
         outages.try_for_each_concurrent(scale::pick(4, 32), |outage| outage.inject(&servers)).await
     };
     tokio::try_join!(all_outages, rotate_with_distant_kms(&servers)).map(drop)
 }
 
-/// Counts the calls of each activity, and combines them with the faults.
+/// Runs each activity once to count its KMS calls. Returns the combinations of call and fault to test.
 async fn list_outages(servers: &KmsServers, services: &[KmsService]) -> Result<Vec<Outage>> {
     let mut outages = Vec::new();
     for &service in services {
@@ -72,24 +72,24 @@ async fn list_outages(servers: &KmsServers, services: &[KmsService]) -> Result<V
             println!("{service:?}, {activity:?}: {calls} calls");
             ensure!(calls >= min_calls, "{no_outage:?}: only {calls} calls");
             for (number, fault) in FAULTS.into_iter().enumerate() {
-                // The short version gives each fault one call, from the first call to the last.
+                // The short run tests each fault at only one call. The faults are spread evenly over the calls.
                 let call = number * (calls - 1) / (FAULTS.len() - 1);
                 let calls = scale::pick(call..call + 1, 0..calls);
                 outages.extend(calls.map(|after| Outage { fault, after, ..no_outage }));
             }
         }
     }
-    // The short version has only one case for a bootstrap and one for a rewrap.
+    // The short run has only one case for a bootstrap and one case for a rewrap.
     outages.retain(|outage| {
         let is_basic = matches!(outage.activity, Activity::Start | Activity::Rotation);
         scale::pick(is_basic || outage.fault == "garbage", true)
     });
-    // The longest cases start first.
+    // Run the slowest cases first.
     outages.sort_by_key(|outage| outage.fault != "slow");
     Ok(outages)
 }
 
-/// Each call takes more than a second, so a wrap takes more than two.
+/// Rotates a key while each KMS call takes more than a second. Wrapping a key then takes more than two seconds.
 async fn rotate_with_distant_kms(servers: &KmsServers) -> Result<()> {
     let servers = servers.with_new_proxy().await?;
     let cluster = servers.start_cluster(ClusterConfig::new("kms-distant").nodes(1), Aws).await?;
@@ -100,7 +100,8 @@ async fn rotate_with_distant_kms(servers: &KmsServers) -> Result<()> {
 }
 
 impl Outage {
-    /// Retries can inflate the count of calls. If the activity ends before the fault, its last call gets the fault.
+    /// Runs the activity with this outage. The first count of the calls may have included retries, so the activity may
+    /// end before the outage begins. In that case, the activity is repeated with an outage at its last call.
     async fn inject(mut self, servers: &KmsServers) -> Result<()> {
         while let Some(calls) = self.run(servers).await? {
             ensure!((1..=self.after).contains(&calls), "{self:?}: no fault in {calls} calls");
@@ -109,7 +110,7 @@ impl Outage {
         Ok(())
     }
 
-    /// Returns the number of calls if the activity has ended without a fault.
+    /// Returns `None` if the outage has affected the activity. Otherwise, returns the number of KMS calls.
     async fn run(self, servers: &KmsServers) -> Result<Option<usize>> {
         let case = async {
             let servers = servers.with_new_proxy().await?;
@@ -135,7 +136,8 @@ impl Outage {
         let node = &cluster.nodes()[0];
         stop_all(cluster).await?;
         servers.set_fault(self.service, self.fault, self.after).await?;
-        // Without the checksums of Google Cloud, a wrong plaintext looks like a damaged wrapped key.
+        // Only Google Cloud sends checksums. With other services, a corrupted response looks like a damaged wrapped
+        // key.
         let calls = if self.fault == "wrong-bytes" && self.service != Gcp {
             refused_start(&node.process, EXIT_START_REFUSED, "KekMismatch").await?;
             servers.set_fault(self.service, "pass", 0).await?;
@@ -151,8 +153,8 @@ impl Outage {
         cluster.settle(TIMEOUT).await.map(|_| calls)
     }
 
-    /// An unknown error code of a login can mean a wrong PIN. A process never repeats such a PIN, because the HSM would
-    /// lock it. So the error tells the operator to restart the node.
+    /// If a login fails with an unknown error code, the PIN may be wrong. The node then never sends that PIN again,
+    /// because repeated attempts would lock the token. The error message tells the operator to restart the node.
     async fn restart_if_pin_may_be_wrong(self, cluster: &Cluster) -> Result<()> {
         if (self.service, self.fault) == (Pkcs11, "garbage") {
             restart(cluster, cluster.nodes()[0].index).await?;
@@ -170,7 +172,7 @@ impl Outage {
         let old_keys = sidecar_keys(cluster)?;
         let client = leader_client(cluster).await?.with_deadline(CALL_TIMEOUT);
         let operation = async || match self.activity {
-            // The first cutover includes the bootstrap.
+            // The first cutover also creates the first keys.
             Activity::Bootstrap => client.enable_storage().await.map(drop),
             Activity::Rewrap => client.rewrap().await.map(drop),
             _ => client.rotate(DekPurpose::Storage).await.map(drop),
@@ -207,8 +209,8 @@ impl Outage {
         check_value(cluster, "after", "value").await.map(|()| calls)
     }
 
-    /// Waits for the first failed call, repeats `check` during the outage, and ends the outage.
-    /// Returns the number of calls if the activity has ended without a fault.
+    /// Waits for the first failed call, repeats `check` during the outage, and then ends the outage. If the activity
+    /// ends before any call has failed, returns the number of KMS calls.
     async fn check_until_end(
         self,
         servers: &KmsServers,
@@ -236,7 +238,7 @@ impl Outage {
     }
 }
 
-/// The keys in the sidecar of the first node, by id. Fails if the file is half-written.
+/// Returns the keys in the sidecar of the first node, by id. Fails if the file is incomplete.
 fn sidecar_keys(cluster: &Cluster) -> Result<Map<String, Value>> {
     let path = cluster.nodes()[0].data_dir.join("encryption/keys.json");
     if !path.exists() {
@@ -271,7 +273,7 @@ async fn a_node_serves_without_its_hsm_and_a_start_waits_for_it() -> Result<()> 
     cluster.finish().await
 }
 
-/// Wait until the node reports that it waits for a key, for this reason. Returns the report.
+/// Waits until `/readyz` reports that the node is waiting for a key because of `reason`. Returns the response body.
 pub async fn wait_for_reason(node: &Node, reason: &str) -> Result<String> {
     wait::until(&format!("{} to report {reason:?}", node.name), TIMEOUT, || async {
         ensure!(node.process.ended().is_none(), PermanentError(node.process.log_tail()));
@@ -301,8 +303,9 @@ async fn nodes_wait_for_an_unreachable_kms_but_refuse_a_moved_alias() -> Result<
     cluster.finish().await
 }
 
-/// The cluster moves from a file to the KMS. A node misses the rewrap, and starts without the file during an outage.
-/// Only the wrapped keys of the other members match its KEK, so it must wait for the KMS.
+/// The cluster switches from a KEK file to the KMS, and one node misses the rewrap. That node then starts during a KMS
+/// outage, without the KEK file. So the node cannot unwrap its own copies of the keys. The other members have copies
+/// that the KMS has wrapped. The node needs those copies, so it must wait for the KMS.
 async fn start_after_missed_rewrap(servers: &KmsServers, cluster: &Cluster) -> Result<()> {
     let flags =
         [format!("--kek={}", uri(Aws, KEK)), format!("--kek-previous={}", kek::uri(&cluster.kek_file()))];
@@ -311,7 +314,7 @@ async fn start_after_missed_rewrap(servers: &KmsServers, cluster: &Cluster) -> R
     cluster.start_all()?;
     let leader = cluster.node(cluster.settle(TIMEOUT).await?);
     let (client, follower) = (leader.client().with_deadline(CALL_TIMEOUT), any_follower(cluster).await?);
-    // The preflight checks need all members, so the follower stops after them.
+    // The preflight checks need all members, so stop the follower only after these checks.
     let point = Failpoint::GateJudged.name();
     leader.fault_points.pause_at(point, 1)?;
     let stop_follower = async {
@@ -345,7 +348,7 @@ async fn start_during_outage(servers: &KmsServers, cluster: &Cluster) -> Result<
     servers.set_fault(Aws, "pass", 0).await?;
     cluster.settle(TIMEOUT).await?;
     let calls = failed + servers.calls(Aws).await?.0;
-    // A node has two keys. It retries about ten times quickly, and then after 2.5 to 5 seconds.
+    // A node unwraps two keys. For each key, it makes about ten quick retries, and then one every 2.5 to 5 seconds.
     let limit = cluster.nodes().len() * 2 * (15 + started_at.elapsed().as_secs() as usize * 2 / 5);
     println!("calls during the start: {calls}, of which {failed} failed");
     ensure!(calls <= limit, "{calls} calls, expected at most {limit}");

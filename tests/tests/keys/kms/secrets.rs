@@ -16,12 +16,12 @@ use super::softhsm::{PIN, WRONG_PIN};
 use crate::admin::{endpoints, output_of};
 use crate::common::{encrypt, stop_all};
 
-/// The fault `echo` puts this text before the request.
+/// With the fault `echo`, the KMS returns an error that contains this text and a copy of the request.
 const ECHO: &str = "cannot handle";
-/// At most this many calls come before the first call that contains a key: a login, and reading the type of the key.
+/// Up to two calls precede the first call that contains a key. One call logs in, and the other reads the key type.
 const CALLS_BEFORE_ENCRYPT: usize = 2;
 
-/// Texts, and where they come from.
+/// Pairs of a source (such as a command line) and the text that it produced.
 type Outputs = Vec<(String, String)>;
 
 pub async fn check_all(servers: &KmsServers) -> Result<()> {
@@ -54,7 +54,7 @@ pub async fn check_all(servers: &KmsServers) -> Result<()> {
     secrets.extend([PIN, WRONG_PIN, &static_token].map(String::from));
     let leaks = find(&secrets, &outputs);
     ensure!(leaks.is_empty(), "secrets were found: {leaks:#?}");
-    // As a control, the search must find the credentials that the clients were given.
+    // Control: the search must find credentials that the test has put into a text on purpose.
     for name in ["AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "VAULT_SECRET_ID", "AZURE_CLIENT_SECRET"] {
         let planted =
             vec![("control".to_owned(), format!("a line with {} in it", servers.environment[name]))];
@@ -63,7 +63,7 @@ pub async fn check_all(servers: &KmsServers) -> Result<()> {
     Ok(())
 }
 
-/// The lines that contain a secret.
+/// Returns the lines that contain a secret.
 fn find(secrets: &[String], outputs: &Outputs) -> Vec<String> {
     let mut found = Vec::new();
     for (source, text) in outputs {
@@ -85,7 +85,8 @@ async fn text_of(command: Command) -> Result<String> {
     Ok(String::from_utf8([output.stdout, output.stderr].concat())?)
 }
 
-/// The node first uses the KMS successfully, and then restarts while the KMS quotes all requests, or with a wrong PIN.
+/// Collects the output of a node. The node first uses the KMS successfully. Then it restarts with the fault `echo`, or
+/// with a wrong PIN if the KMS is an HSM.
 async fn collect_from_node(servers: &KmsServers, service: KmsService, outputs: &mut Outputs) -> Result<()> {
     let filter = "info,elastickv=trace,ureq=trace,reqsign=trace";
     let config = ClusterConfig::new("kms-secrets").nodes(1).setting("log-level", filter);
@@ -96,7 +97,7 @@ async fn collect_from_node(servers: &KmsServers, service: KmsService, outputs: &
         servers.hsm().set_pin(WRONG_PIN)?;
         "does not try the same PIN again"
     } else {
-        // The first call is the login, so that the quoted requests contain a token.
+        // Let the first call (the login) succeed, so that the later requests contain a token.
         servers.set_fault(service, "echo", 1).await?;
         ECHO
     };
@@ -117,7 +118,7 @@ async fn collect_from_node(servers: &KmsServers, service: KmsService, outputs: &
         _ => servers.set_fault(service, "pass", 0).await?,
     }
     cluster.settle(TIMEOUT).await?;
-    // This library logs raw requests in rows of 16 bytes, where the search would not find a secret.
+    // `ureq_proto` logs raw requests in rows of 16 bytes. The search would miss a secret that is split across rows.
     ensure!(!node.process.log().contains("ureq_proto"), "the log contains raw HTTP traffic");
     outputs.push(("the log".to_owned(), node.process.log()));
     cluster.finish().await

@@ -1,4 +1,4 @@
-//! Starts the KMS servers for a test, and controls their faults.
+//! Starts the KMS servers for a test. A proxy in front of the HTTP servers injects faults.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -19,12 +19,12 @@ use serde::de::DeserializeOwned;
 use super::softhsm::SoftHsm;
 use crate::common::replace_flags;
 
-/// The name of the key that works.
+/// The name of a valid key that exists in every service.
 pub const KEK: &str = "kek";
 
 pub const HTTP_SERVICES: [KmsService; 4] = [Aws, Gcp, Vault, Azure];
 
-/// For one of [`HTTP_SERVICES`]. [`KmsServers::uri`] works for all services.
+/// Returns the URI of a key in one of [`HTTP_SERVICES`]. For PKCS#11, use [`KmsServers::uri`].
 pub fn uri(service: KmsService, name: &str) -> String {
     let parent = match service {
         Aws => "arn:aws:kms:eu-west-1:123456789012:alias",
@@ -37,7 +37,7 @@ pub fn uri(service: KmsService, name: &str) -> String {
 }
 
 pub struct KmsServers {
-    /// The endpoints and credentials of all services. The endpoints belong to the fault proxy.
+    /// Environment variables with the credentials and endpoints of all services. The endpoints point to the proxy.
     pub environment: BTreeMap<String, String>,
     proxy_address: String,
     vault_url: String,
@@ -58,7 +58,8 @@ impl KmsServers {
             processes: Vec::new(),
             scratch: Arc::new(Scratch::new("kms")?),
         };
-        // With the final slash, the scratch directory recognizes the servers and kills them if the test is killed.
+        // If the test is killed, the scratch directory kills all processes whose command line contains this path. The
+        // final slash is required for the match.
         let dir = format!("{}/", servers.dir().display());
         if services.contains(&Vault) {
             let Some(vault) = vault::program()? else { return Ok(None) };
@@ -84,7 +85,7 @@ impl KmsServers {
             let policy = run(self.admin(&format!("kms policy {}", uri(Vault, name)))?.env("HOME", dir))?;
             fs::write(format!("{dir}{name}.policy"), policy)?;
         }
-        // Otherwise, Vault also listens on the next port.
+        // With clustering enabled, Vault would also listen on a second port.
         fs::write(format!("{dir}vault.hcl"), "disable_clustering = true")?;
         let mut arguments = ["server", "-dev-tls", "-dev-no-store-token", "-dev-root-token-id=root"]
             .map(String::from)
@@ -94,7 +95,7 @@ impl KmsServers {
         self.spawn("vault", vault, arguments, "Root Token").await
     }
 
-    /// Start a server, and wait until its log contains `ready`.
+    /// Start a server, and wait until its log contains the text in `ready`.
     async fn spawn(
         &mut self,
         name: &str,
@@ -145,7 +146,7 @@ impl KmsServers {
         self.scratch.path()
     }
 
-    /// Let new clients connect to Vault with TLS, instead of to the fault proxy.
+    /// Make new clients bypass the proxy and connect directly to Vault, with TLS.
     pub fn connect_to_vault_directly(&mut self) {
         self.environment.insert("VAULT_ADDR".to_owned(), self.vault_url.clone());
     }
@@ -155,18 +156,19 @@ impl KmsServers {
         serde_json::from_str(&response.body).with_context(|| format!("{page}: {response:?}"))
     }
 
-    /// Pass `after` calls, and inject the fault into all later calls. Resets the counters of [`Self::calls`].
+    /// Let `after` calls succeed, and inject the fault into all later calls. Also reset the counters of
+    /// [`Self::calls`].
     pub async fn set_fault(&self, service: KmsService, fault: &str, after: usize) -> Result<()> {
         let page = format!("fault?service={}&fault={fault}&after={after}", service.scheme());
         self.control::<(usize, usize)>(&page).await.map(drop)
     }
 
-    /// The number of all calls, and of the calls with a fault.
+    /// Returns the total number of calls, and the number of calls that got a fault.
     pub async fn calls(&self, service: KmsService) -> Result<(usize, usize)> {
         self.control(&format!("calls?service={}", service.scheme())).await
     }
 
-    /// `elastickv-admin`, with no other credentials than those of these servers.
+    /// Prepares an `elastickv-admin` command. Its environment contains only the variables for these servers.
     pub fn admin(&self, line: &str) -> Result<Command> {
         let program = if line.contains("pkcs11:") { workspace::testing_admin() } else { workspace::admin() };
         let mut command = Command::new(program?);

@@ -1,4 +1,4 @@
-//! A SoftHSM token with the key "kek", and with keys that are named after their problem.
+//! A SoftHSM token with a valid key named "kek". Each invalid key is named after its problem.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -58,14 +58,14 @@ impl SoftHsm {
         Ok(Self { dir, module: MODULE.into() })
     }
 
-    /// Each login rewrites a file of the token, so processes that run at the same time get their own copies.
+    /// Copies the token. Each login rewrites a file of the token, so concurrent processes need separate copies.
     pub fn copy_to(&self, dir: PathBuf) -> Result<Self> {
         let copy = Self::configure(dir)?;
         run(Command::new("cp").arg("-r").arg(self.dir.join("tokens")).arg(&copy.dir))?;
         Ok(copy)
     }
 
-    /// The environment variable that lets the module find the token.
+    /// The environment variable that tells the PKCS#11 module where the token is.
     pub fn variable(&self) -> (String, String) {
         (CONFIG_VARIABLE.to_owned(), self.dir.join("conf").display().to_string())
     }
@@ -75,7 +75,7 @@ impl SoftHsm {
         format!("pkcs11:token=ekv;object={name}?module-path={module}&pin-source={dir}/pin")
     }
 
-    /// Replace the PIN in the file that the URIs name.
+    /// Replace the content of the PIN file.
     pub fn set_pin(&self, pin: &str) -> Result<()> {
         fs::write(self.dir.join("pin.new"), format!("{pin}\n"))?;
         Ok(fs::rename(self.dir.join("pin.new"), self.dir.join("pin"))?)

@@ -1,4 +1,4 @@
-//! A storage key, and everything that can prevent its retirement.
+//! Tests every condition that can prevent the retirement of a storage key.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,7 +12,7 @@ use super::{LEADER, PAUSED, RetirementTest, WITH_LEFTOVERS, on_all_members, on_m
 use crate::admin::{CONFIRM_FLAGS, admin, admin_command, blocker, encryption, only_key, output_of};
 use crate::common::start_and_settle;
 
-/// At this point, a snapshot has opened its view of the rows, but is not written yet.
+/// At this failpoint, the content of a snapshot is fixed, but no row is written yet.
 const SNAPSHOT_BEGUN: &str = "snapshot-begun";
 const ROWS_CHECK: &str = "no-row-under-it";
 const READS_CHECK: &str = "no-older-read";
@@ -20,7 +20,7 @@ const REWRITE_CHECK: &str = "no-rewrite-at-work";
 const SNAPSHOT_CHECK: &str = "snapshot-from-since";
 const LEFTOVERS_CHECK: &str = "nothing-set-aside";
 
-/// Leftover files of earlier failures, in the data directory of one member.
+/// Files that earlier failures could have left behind. The test puts them into the data directory of one member.
 const LEFTOVER_FILES: [&str; 4] = [
     "encryption/keys.json.aside-1",
     "groups/1/snapshots/0123456789abcdef0123456789abcdef.incoming",
@@ -54,7 +54,6 @@ pub async fn storage(test: &mut RetirementTest) -> Result<()> {
     test.check_all_values().await
 }
 
-/// Unknown keys, and the active key.
 async fn check_unknown_and_active_keys(test: &RetirementTest, active: u32) -> Result<()> {
     for unknown in [0, active ^ 1] {
         for flags in ["--simulate", CONFIRM_FLAGS] {
@@ -65,13 +64,13 @@ async fn check_unknown_and_active_keys(test: &RetirementTest, active: u32) -> Re
         union([on_member("", "key-closed", "KeyInUse"), on_all_members("not-the-seal-key", "SealsUnderKey")]);
     let simulated = test.simulate(active).await?;
     ensure!(simulated.is_superset(&in_use), "{simulated:?}");
-    // The members may soon encrypt with another key, so the command tries for a while before it refuses.
+    // The command waits for a while before it refuses, because the members might switch to another key soon.
     ensure!(test.try_retire(active).await? == in_use);
     Ok(())
 }
 
-/// Many problems together: counts and snapshots from before the key was closed, a snapshot that is being
-/// created, leftover files, and a paused rewrite.
+/// Create many problems at once. The row counts and snapshots are too old, because the key was closed after them. Also,
+/// a snapshot is being created, leftover files exist, and a rewrite is paused.
 async fn check_all_problems(test: &RetirementTest, old: u32) -> Result<JoinHandle<Result<()>>> {
     let cluster = &test.cluster;
     admin(cluster, "cluster snapshot --all", 0).await?;
@@ -98,8 +97,8 @@ async fn check_all_problems(test: &RetirementTest, old: u32) -> Result<JoinHandl
     ensure!(found == expected, "found {found:?}, expected {expected:?}");
     check_text_output(cluster, old, &found).await?;
 
-    // Now the key is closed. The next count finds values that are encrypted with it. The snapshot opened its view of
-    // the rows before this count.
+    // The key is now closed, so no new data uses it. The next row count still finds old values with this key. The
+    // paused snapshot is a problem too, because it reads an older version of the rows.
     test.run("status --verify").await?;
     let found = test.try_retire(old).await?;
     let older = on_member("n3", READS_CHECK, "OlderReads");
@@ -108,7 +107,7 @@ async fn check_all_problems(test: &RetirementTest, old: u32) -> Result<JoinHandl
     let expected = union([before, counted, older]);
     ensure!(found == expected, "found {found:?}, expected {expected:?}");
 
-    // It is unknown how far each member gets before the rewrite is paused, but at least one member has not finished.
+    // Each member makes a different amount of progress before the pause. At least one member has not finished.
     encryption(cluster, "rewrite --rate 1KiB/s --no-wait --reason rest", 8).await?;
     test.run("rewrite pause").await?;
     let found = test.simulate(old).await?;
@@ -119,7 +118,6 @@ async fn check_all_problems(test: &RetirementTest, old: u32) -> Result<JoinHandl
     Ok(snapshot_task)
 }
 
-/// Check the text output and the exit status.
 async fn check_text_output(cluster: &Cluster, key: u32, found: &super::RetireBlockers) -> Result<()> {
     let line = format!("encryption retire-dek --simulate --key-id {key}");
     let mut command = admin_command(&cluster.node(LEADER).address.to_string(), &line)?;
@@ -142,7 +140,7 @@ fn shown_name(file: &str) -> Option<&str> {
     file.split('/').find(|part| part.contains("aside") || part.contains("0123456789abcdef"))
 }
 
-/// Check that the command finds a backup that needs the key, and that the command fails if there is no backup.
+/// Check that the command finds a backup that needs the key. Also check that the command fails if there is no backup.
 async fn check_backup(test: &RetirementTest, old: u32, backup: &std::path::Path) -> Result<()> {
     let line = format!("retire-dek --key-id {old} --simulate --backup {}", backup.display());
     let document = encryption(&test.cluster, &line, 3).await?;
@@ -172,7 +170,7 @@ async fn solve_problems(
     cluster.node(PAUSED).fault_points.release(SNAPSHOT_BEGUN)?;
     snapshot_task.await??;
     test.run("rewrite cancel").await?;
-    // The view of that snapshot is from before the key was closed, so another snapshot is needed.
+    // The paused snapshot began before the key was closed, so another snapshot is needed.
     admin(cluster, "cluster snapshot --all", 0).await?;
     let expected =
         union([on_all_members(ROWS_CHECK, "RowsLeft"), on_member("n2", LEFTOVERS_CHECK, "Leftovers")]);
@@ -198,8 +196,8 @@ async fn solve_problems(
     Ok(())
 }
 
-/// After everything was prepared, a member installs a snapshot. This replaces its rows, so its row count is no longer
-/// valid.
+/// After all preparations for the retirement, a member installs a snapshot. The snapshot replaces the member's rows, so
+/// its row count is no longer valid.
 async fn install_snapshot(test: &mut RetirementTest, old: u32) -> Result<()> {
     let process_id = test.cluster.node(PAUSED).process.id().context("the member is not running")?;
     test.cluster.node(PAUSED).process.suspend()?;
@@ -224,7 +222,7 @@ async fn install_snapshot(test: &mut RetirementTest, old: u32) -> Result<()> {
     cluster.transfer_leadership(LEADER, TIMEOUT).await
 }
 
-/// While the member is suspended, the other members write, and then purge the log entries that the suspended member
+/// While one member is suspended, the other members write. Then they purge the log entries that the suspended member
 /// needs.
 async fn purge_needed_log(test: &mut RetirementTest) -> Result<u64> {
     test.write().await?;

@@ -1,7 +1,8 @@
-//! A raft key is retired while a leader still holds writes that were encrypted with it.
+//! A raft key is retired while a leader still holds writes that were encrypted with this key.
 //!
-//! The key floor makes this safe: an entry that was encrypted with the retired key is rejected because of its header,
-//! which can be read without the key. The entry is then encrypted with another key and proposed again.
+//! The *key floor* is the set of keys that new log entries must not use. Nodes reject an entry that uses one of these
+//! keys. They do not need the key for this check, because the plaintext header of the entry contains the key id. The
+//! leader then encrypts the entry with another key and proposes it again.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -15,7 +16,7 @@ use super::{
 use crate::admin::{CONFIRM_FLAGS, only_key};
 use crate::common::{replace_flags, start_and_settle};
 
-/// At this point, a leader has encrypted writes, but no other node has received them.
+/// At this failpoint, the leader has encrypted some writes but has not sent them to any other node.
 const WRITES_ENCRYPTED: &str = "writes-sealed";
 const COMMITTED: &str = "entry-committed";
 const STEP_DUE: &str = "step-due";
@@ -49,7 +50,6 @@ pub async fn raft(test: &mut RetirementTest) -> Result<()> {
     test.retire(old, " --prepare --deadline 180s").await?;
     test.check_not_in_memory(&secret).await?;
     release_write(test, paused_write).await?;
-    // A restarted node applies this entry again.
     test.cluster.kill(&[PAUSED])?;
     start_and_settle(&test.cluster, PAUSED).await?;
     test.cluster.transfer_leadership(LEADER, TIMEOUT).await?;
@@ -57,15 +57,15 @@ pub async fn raft(test: &mut RetirementTest) -> Result<()> {
     test.check_all_values().await
 }
 
-/// Try to retire the key; the attempt closes the key. At first, the key floor does not cover the key. Then the leader
-/// raises the floor, but one member is paused before it applies the new floor. Returns the problems that the attempt
-/// reports while this member is paused.
+/// Try to retire the key. The leader first closes the key, and then adds it to the key floor. One member is paused
+/// before it applies the second step. Returns the problems that the command reports during this pause.
 async fn check_key_floor(test: &RetirementTest, old: u32) -> Result<RetireBlockers> {
     let (leader, paused) = (&test.cluster.node(LEADER).fault_points, &test.cluster.node(PAUSED).fault_points);
     let before = (leader.count(STEP_DUE, "held")?, paused.count(COMMITTED, "held")?);
-    // The first step closes the key, the second one raises the key floor.
+    // The first step closes the key, and the second step adds the key to the key floor.
     leader.pause_at(STEP_DUE, 2)?;
-    // The entries that begin the operation, close the key, and raise the key floor.
+    // Pause at the third entry, which adds the key to the key floor. The first two begin the operation and close the
+    // key.
     paused.pause_at(COMMITTED, 3)?;
     let expected =
         union([on_member("", "key-closed", "NotInKeyFloor"), on_all_members(LOG_CHECK, "LogFromBefore")]);
@@ -85,7 +85,7 @@ async fn check_key_floor(test: &RetirementTest, old: u32) -> Result<RetireBlocke
 
 pub type PausedWrite = tokio::task::JoinHandle<Result<()>>;
 
-/// Start a write, and pause the leader when it has encrypted the write with the active key.
+/// Start a write, and pause the leader after it has encrypted the write with the active key.
 pub async fn pause_write(test: &mut RetirementTest) -> Result<PausedWrite> {
     let node = test.cluster.node(LEADER);
     let before = node.fault_points.count(WRITES_ENCRYPTED, "held")?;
@@ -98,7 +98,7 @@ pub async fn pause_write(test: &mut RetirementTest) -> Result<PausedWrite> {
     Ok(paused_write)
 }
 
-/// Let the paused write enter the log, although the cluster no longer has the key that encrypted it.
+/// Let the leader append the paused write to the log. The write is encrypted with a key that the cluster no longer has.
 pub async fn release_write(test: &mut RetirementTest, paused_write: PausedWrite) -> Result<()> {
     let nodes = test.cluster.nodes();
     let count_wrong_forms =

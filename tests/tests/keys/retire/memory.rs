@@ -1,13 +1,12 @@
 //! Searches the memory of a running server for a data key.
 //!
-//! An unwrapped key is in memory as the key schedule of the cipher: the key itself, followed by the round keys.
-//! Next to the schedule is the tag key, an encrypted block of zeros that is used for authentication tags. The
-//! search looks for both halves of the key, the next two round keys, and the tag key in each known form. Any
-//! forgotten copy, on a stack or in freed memory, contains at least one of these pieces.
+//! The cipher stores an unwrapped key as a key schedule: the key itself, followed by the round keys. It also stores the
+//! *tag key*, which is used for authentication tags. The tag key is an encrypted block of zeros. The search looks for
+//! several pieces: both halves of the key, the next two round keys, and each known form of the tag key. Any leftover
+//! copy of the key, on a stack or in freed memory, contains at least one of these pieces.
 //!
-//! The server is suspended during the search, which reads all pages that the server has ever written. Most of the
-//! server's reserved memory was never used. Reading the unused memory as well would take seconds, and the server
-//! would lose its leadership.
+//! The server is suspended during the search. The search reads only pages that the server has written. Reading all
+//! reserved memory would take seconds, and the server would lose its leadership.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -27,7 +26,7 @@ use crate::data_directory::{DataDirectory, key};
 
 const KEY_BYTES: usize = 32;
 const PIECE_BYTES: usize = 16;
-/// The size of a read. Reads overlap, so that no piece is split.
+/// The size of one read. Reads overlap, so that a piece at the boundary between two reads is still found.
 const READ_BYTES: usize = 1 << 20;
 
 /// The bytes of a data key, unwrapped with the KEK.
@@ -60,8 +59,8 @@ impl DataKeyBytes {
         Ok(Self(secret))
     }
 
-    /// The first words of the key schedule, and three forms of the tag key: unchanged, with reversed bytes, and
-    /// multiplied by x.
+    /// Returns the first words of the key schedule, and three forms of the tag key. The forms are: unchanged, with
+    /// reversed bytes, and multiplied by x (see [`multiply_by_x`]).
     fn pieces(&self) -> [[u8; PIECE_BYTES]; 7] {
         let words = key_schedule(&self.0);
         let mut pieces = [[0; PIECE_BYTES]; 7];
@@ -118,7 +117,6 @@ impl DataKeyBytes {
 }
 
 impl FoundPieces {
-    /// Whether all pieces were found.
     pub fn is_complete(&self) -> bool {
         self.schedule.iter().all(|count| *count > 0) && self.tags > 0
     }
@@ -128,13 +126,13 @@ impl FoundPieces {
     }
 }
 
-/// Multiply by x in the field of the tag key, as in RFC 8452, appendix A.
+/// Multiply by the polynomial x in the finite field of the tag key (RFC 8452, appendix A).
 fn multiply_by_x(element: u128) -> u128 {
     const FIELD: u128 = 0xc200_0000_0000_0000_0000_0000_0000_0001;
     element << 1 ^ if element >> 127 == 1 { FIELD } else { 0 }
 }
 
-/// The range in a line of the memory map, if it can be read and written.
+/// Parses a line of the memory map. Returns its address range if the range is readable and writable.
 fn writable(line: &str) -> Option<(u64, u64)> {
     let (range, rest) = line.split_once(' ')?;
     let (from, to) = range.split_once('-')?;
@@ -143,10 +141,10 @@ fn writable(line: &str) -> Option<(u64, u64)> {
     searchable.then_some((u64::from_str_radix(from, 16).ok()?, u64::from_str_radix(to, 16).ok()?))
 }
 
-/// The parts of a range whose pages are in memory or in swap. All others were never written.
+/// Returns the parts of a range whose pages are in memory or in swap. The other pages were never written.
 fn written_parts(pages: &File, (from, to): (u64, u64)) -> Result<Vec<(u64, u64)>> {
     const PAGE: u64 = 4096;
-    /// In memory, or in swap (the kernel's admin-guide/mm/pagemap).
+    /// The bits for "page is in memory" and "page is in swap" (see admin-guide/mm/pagemap in the kernel documentation).
     const PRESENT_OR_SWAPPED: u64 = 0b11 << 62;
     let mut entries = vec![0; ((to - from) / PAGE * 8) as usize];
     pages.read_exact_at(&mut entries, from / PAGE * 8).context("cannot read the page map")?;

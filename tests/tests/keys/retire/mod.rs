@@ -1,12 +1,12 @@
-//! Retirement of replaced keys. As long as anything needs the key, the retirement is refused and the error lists
-//! all reasons. Afterwards, the key is gone, even from the memory of the servers.
+//! Retirement of replaced keys. As long as anything needs a key, the retirement is refused and the error lists all
+//! reasons. After the retirement, the key must be gone, even from the memory of the servers.
 //!
-//! One cluster runs all parts. First, the test creates every condition that can block the retirement of a storage key
-//! ([`blockers`]). Then a raft key is retired while the leader still holds writes that were encrypted with it
-//! ([`late`]). Then keys are replaced many times; the amount of key data that a node stores and loads must not grow
-//! ([`rounds`]). Before and after a retirement, the memory of all servers is searched for the key ([`memory`]).
+//! All parts of the test use one cluster. First, the test creates every condition that can block the retirement of a
+//! storage key ([`blockers`]). Then a raft key is retired while the leader still holds writes that were encrypted with
+//! that key ([`late`]). Then keys are replaced many times. The amount of key data that a node stores and loads must not
+//! grow ([`rounds`]). Before and after a retirement, the memory of all servers is searched for the key ([`memory`]).
 //!
-//! Each possible reason for a refusal must occur ([`REASONS`]).
+//! The test must trigger each possible reason for a refusal ([`REASONS`]).
 //!
 //! `ELASTICKV_SCALE=full` replaces the keys twenty times.
 
@@ -32,14 +32,13 @@ use crate::admin::{Blocker, CONFIRM_FLAGS, blocker, blockers_in, encryption, onl
 use crate::common::{put, rolling_restart};
 use memory::DataKeyBytes;
 
-/// The leader, the member with leftover files, and the member that is paused.
 const LEADER: NodeIndex = NodeIndex(0);
 const WITH_LEFTOVERS: NodeIndex = NodeIndex(1);
 const PAUSED: NodeIndex = NodeIndex(2);
-/// The check whether a member has the same keys and stage as the leader.
+/// The name of the check that compares a member's keys and stage with those of the leader.
 const IN_SYNC_CHECK: &str = "state-in-sync";
-/// All reasons against retiring a key that can occur if all members work correctly. `MalformedRows` would
-/// need a damaged store, and is covered by unit tests.
+/// All reasons for which a cluster with healthy members can refuse a retirement. `MalformedRows` is not listed, because
+/// it needs a damaged store. Unit tests cover that reason.
 const REASONS: [&str; 15] = [
     "BeforeKeyFloor",
     "CountedBefore",
@@ -64,7 +63,6 @@ const VALUES: usize = 40;
 
 type RetireBlockers = BTreeSet<Blocker>;
 
-/// The same problem on all members.
 fn on_all_members(check: &str, reason: &str) -> RetireBlockers {
     ["n1", "n2", "n3"].into_iter().map(|name| blocker(name, check, reason)).collect()
 }
@@ -77,7 +75,7 @@ fn on_member(member: &str, check: &str, reason: &str) -> RetireBlockers {
     [blocker(member, check, reason)].into()
 }
 
-/// The problems in a JSON document. Its findings and its error must list the same problems.
+/// Returns the problems in a JSON document. The document's findings and its error must list the same problems.
 fn problems_in(document: &Value) -> Result<RetireBlockers> {
     let blocking = blockers_in(document)?;
     let in_error = document["error"]["blocking"].as_array().map_or(0, Vec::len);
@@ -94,10 +92,9 @@ struct RetirementTest {
 }
 
 impl RetirementTest {
-    /// A fully encrypted cluster.
     async fn start_encrypted(config: ClusterConfig) -> Result<Self> {
         let config = config.encrypted().with_fault_points().election_timeout(Duration::from_millis(2500));
-        // Writes may be paused for a long time, and only the test takes snapshots.
+        // The test may pause writes for a long time, so use a long timeout. Also disable automatic snapshots.
         let config = config.setting("request-timeout", "120s").setting("snapshot-entries", 0);
         let test = Self { cluster: config.start().await?, values: 0, occurred: RefCell::default() };
         test.cluster.transfer_leadership(LEADER, TIMEOUT).await?;
@@ -120,7 +117,6 @@ impl RetirementTest {
         Ok(())
     }
 
-    /// Check that all members have all values.
     async fn check_all_values(&self) -> Result<()> {
         let leader = self.cluster.settle(TIMEOUT).await?;
         let content = self.cluster.node(leader).client().scan_all(Linearizable).await?;
@@ -154,7 +150,6 @@ impl RetirementTest {
         Ok(found)
     }
 
-    /// Check that every reason has occurred.
     fn check_all_reasons_occurred(&self) -> Result<()> {
         let occurred = self.occurred.borrow();
         let missing: Vec<_> = REASONS.into_iter().filter(|reason| !occurred.contains(*reason)).collect();
@@ -189,7 +184,7 @@ impl RetirementTest {
         DataKeyBytes::of(self.cluster.node(LEADER), &self.cluster.kek_file(), key)
     }
 
-    /// A server that was suspended for the search may have lost the leadership.
+    /// Make the original node the leader again. It may have lost the leadership during the memory search.
     async fn restore_leader(&self) -> Result<()> {
         self.cluster.settle(TIMEOUT).await?;
         self.cluster.transfer_leadership(LEADER, TIMEOUT).await
@@ -204,8 +199,7 @@ impl RetirementTest {
         self.restore_leader().await
     }
 
-    /// Check that no server has any part of the key in memory, once the last requests with this key have
-    /// ended.
+    /// Check that no server has any part of the key in memory. Requests that still use the key get some time to end.
     async fn check_not_in_memory(&self, secret: &DataKeyBytes) -> Result<()> {
         wait::until("the key to be removed from memory", IN_FLIGHT_TIMEOUT, || async {
             for node in self.cluster.nodes() {

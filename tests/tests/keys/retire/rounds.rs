@@ -1,6 +1,6 @@
-//! Each of many rounds replaces both keys, rewrites old values, and retires the old keys. Each round also delays a
-//! write that was encrypted with an old key. The number of keys that a node stores, or unwraps at its start, must not
-//! grow.
+//! This test runs many rounds. Each round replaces both keys, rewrites old values, and retires the old keys. Each round
+//! also delays a write that was encrypted with an old key. The number of keys that a node stores, or unwraps at its
+//! start, must not grow.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ use crate::common::stop;
 const ROUNDS: (usize, usize) = (3, 20);
 /// The allowed variation in the time that a node needs to start.
 const START_TIME_TOLERANCE: Duration = Duration::from_millis(250);
-/// One key for each purpose.
+/// A cluster has one active storage key and one active raft key.
 const KEYS: usize = 2;
 
 pub async fn run(test: &mut RetirementTest) -> Result<()> {
@@ -29,8 +29,8 @@ pub async fn run(test: &mut RetirementTest) -> Result<()> {
         test.run("rotate-dek --purpose raft").await?;
         let storage = only_key(&test.cluster, "storage", "retiring").await?;
         let raft = only_key(&test.cluster, "raft", "retiring").await?;
-        // This attempt closes the key. Row counts and snapshots are valid for the retirement only if they are made
-        // after the key was closed.
+        // This attempt fails, but it closes the key. Row counts and snapshots are accepted only if they are made
+        // afterwards.
         test.try_retire(storage).await?;
         test.run("rewrite --reason old").await?;
         test.run("status --verify").await?;
@@ -57,8 +57,8 @@ fn median(durations: &[Duration]) -> Option<Duration> {
     sorted.get(sorted.len() / 2).copied()
 }
 
-/// Restart a node, which must have only the active keys. Returns the size of its sidecar without numbers, and the time
-/// until it responds.
+/// Restart a node, which must have only the active keys. Returns the size of its sidecar and the time until the node
+/// responds. Numbers in the sidecar are replaced before its size is measured.
 async fn measure_restart(test: &RetirementTest) -> Result<(usize, Duration)> {
     let cluster = &test.cluster;
     stop(cluster, PAUSED).await?;
@@ -78,7 +78,7 @@ async fn measure_restart(test: &RetirementTest) -> Result<(usize, Duration)> {
     Ok((bytes, took))
 }
 
-/// Replace all numbers, because ids, indexes and epochs can have more or fewer digits.
+/// Replace all numbers, because the length of ids, indexes and epochs varies.
 fn without_numbers(value: Value) -> Value {
     match value {
         Value::Number(_) => Value::from(0),
@@ -87,7 +87,7 @@ fn without_numbers(value: Value) -> Value {
             let replace = |(number, (name, value)): (usize, (String, Value))| {
                 let is_id = name.bytes().all(|byte| byte.is_ascii_digit());
                 let name = if is_id { format!("{number}") } else { name };
-                // The time can have more or fewer digits as well.
+                // The length of the creation time varies too.
                 let value = if name == "created" { Value::from("then") } else { without_numbers(value) };
                 (name, value)
             };
@@ -102,7 +102,7 @@ async fn check_key_list(test: &RetirementTest, rounds: usize) -> Result<()> {
     let document = test.run("keys list --all").await?;
     let keys = document["data"]["keys"].as_array().context("no keys")?;
     let retired = keys.iter().filter(|key| key["state"] == "retired").count();
-    // One key of each purpose was retired before the rounds.
+    // One storage key and one raft key were retired before the first round.
     ensure!(retired == KEYS * (rounds + 1) && keys.len() == retired + KEYS, "{document}");
     Ok(())
 }

@@ -1,7 +1,8 @@
-//! Keeps a timestamp readable while older versions are collected.
+//! Keeps a timestamp readable while garbage collection removes older versions.
 //!
-//! Only the leader knows the hold on this timestamp, and a new leader starts without it. To renew the hold, the test
-//! repeatedly asks all nodes for the first page of a scan at this timestamp.
+//! A scan puts a *hold* on its timestamp, which keeps the timestamp readable. Only the leader knows this hold, so a
+//! leader change loses it. To renew the hold, the test repeatedly asks all nodes for the first page of a scan at this
+//! timestamp.
 
 use std::time::Duration;
 

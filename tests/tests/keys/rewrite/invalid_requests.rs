@@ -34,7 +34,8 @@ async fn job(cluster: &Cluster) -> Result<Value> {
     Ok(encryption(cluster, "rewrite status", 0).await?["data"]["job"].clone())
 }
 
-/// Invalid requests that any client could send: an unknown job, an invalid id, no change, and another cluster's id.
+/// Send four invalid requests: with an unknown job, with an invalid id, without any change, and with the id of another
+/// cluster.
 async fn check_invalid_requests(cluster: &Cluster) -> Result<()> {
     let before = job(cluster).await?;
     let mut jobs = JobsClient::new(cluster.nodes()[0].client().channel());

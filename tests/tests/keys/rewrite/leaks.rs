@@ -13,7 +13,6 @@ use super::setup::number;
 use crate::admin::{admin_command, endpoints, json_output};
 use crate::common::stop_all;
 
-/// The result for one node.
 #[derive(Debug)]
 pub struct LeakScan {
     pub status: i32,
@@ -27,7 +26,7 @@ impl std::fmt::Display for LeakScan {
     }
 }
 
-/// Stop all nodes, and search the files of some of them.
+/// Stop all nodes, and search the files of the nodes in `indexes`.
 pub async fn scan(cluster: &Cluster, indexes: &[NodeIndex], canaries: &[Canary]) -> Result<Vec<LeakScan>> {
     stop_all(cluster).await?;
     let file = write_canary_file(cluster, canaries)?;

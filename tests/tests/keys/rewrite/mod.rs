@@ -1,12 +1,14 @@
 //! Rewrite old rows while nodes fail repeatedly, and check that no old bytes are left.
 //!
-//! Half of the rows are plaintext, and half are encrypted with a replaced key. Each key has several versions, and
-//! one in five versions is a deletion or an expired value. Then everything happens at once. The rows are rewritten,
-//! clients overwrite them, and old versions are collected. Nodes are killed, also while they erase old bytes. A
-//! member joins, and the active key is replaced. The rewrite ends on its own. Afterwards, the data at one timestamp
-//! must be unchanged on all members, and all rows must be encrypted with the newest key. Canaries were written
-//! before, between and after the cutovers, and `scan leak` must not find any of them. As a control, the scan must
-//! find canaries before the rewrite, and after a rewrite that does not erase.
+//! Half of the rows are plaintext, and half are encrypted with a replaced key. Each key has several versions, and one
+//! in five versions is a deletion or an expired value. Canaries (unique byte strings) are written before, between and
+//! after the cutovers.
+//!
+//! While the rows are rewritten, clients overwrite them, and garbage collection removes old versions. Nodes are killed,
+//! sometimes while they erase old bytes. A member joins, and the active key is replaced. The rewrite must still
+//! complete. Afterwards, a read at a fixed timestamp must return the same data as before on all members. All rows must
+//! be encrypted with the newest key, and `scan leak` must not find any canary. Two controls prove that the scan works.
+//! The scan must find canaries before the rewrite, and also after a rewrite that does not erase old bytes.
 //!
 //! One member rewrites its rows in small steps, as if it was slow. The other members rewrite their rows during
 //! compaction.
@@ -44,21 +46,20 @@ const KEYS: (u64, u64) = (50_000, 500_000);
 const CANARIES: (usize, usize) = (200, 10_000);
 /// This member rewrites its rows in small steps.
 const SLOW_MEMBER: NodeIndex = NodeIndex(0);
-/// Slow enough that the rewrite does not end before the last failure.
+/// These rates are so low that the rewrite is still running at the last failure.
 const SLOW_RATE: (&str, &str) = ("256KiB/s", "1MiB/s");
 /// Rounds of kills before and after a member joins.
 const KILLS_BEFORE_JOIN: (usize, usize) = (1, 6);
 const KILLS_AFTER_JOIN: (usize, usize) = (1, 4);
 const WRITES_BETWEEN_KILLS: u64 = 200;
-/// Nodes that are killed at these failpoints, after they have rewritten all rows.
+/// Each of these nodes is killed at its failpoint, after the node has rewritten all rows.
 const KILLED_WHILE_ERASING: [(NodeIndex, Failpoint); 2] =
     [(NodeIndex(0), Failpoint::EraseDue), (NodeIndex(1), Failpoint::StoreErased)];
-/// Old versions are collected as soon as no read needs them.
 const RETENTION: &str = "6s";
 const GC_ROWS_PER_SECOND: (u64, u64) = (4_000, 15_000);
-/// Keys whose versions are counted. All others are overwritten.
+/// The test counts the versions of these keys. Clients overwrite all other keys.
 const SAMPLE: Range<u64> = 0..50;
-/// The rewrite must end within this time once it has no rate limit.
+/// The time limit for the rewrite after its rate limit is removed.
 const REWRITE_DEADLINE: &str = "1800s";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -98,7 +99,7 @@ async fn a_rewrite_during_failures_keeps_all_data_and_erases_old_bytes() -> Resu
     test.cluster.finish().await
 }
 
-/// The control run: the same search for the same canaries, but without erasing.
+/// Control run: if the rewrite does not erase old bytes, the search must find the canaries.
 #[tokio::test(flavor = "multi_thread")]
 async fn control_old_bytes_are_found_if_erasing_is_disabled() -> Result<()> {
     let _slot = test_slots::acquire().await?;
@@ -122,8 +123,8 @@ async fn check_canaries_found(test: &RewriteTest, indexes: &[NodeIndex], when: &
     Ok(())
 }
 
-/// Restart the nodes with a short retention, and keep `ts` readable. From then on, garbage collection removes the
-/// versions that only reads before `ts` would need.
+/// Restart the nodes with a short retention period, and keep `ts` readable. Garbage collection then removes the
+/// versions that are visible only before `ts`.
 async fn collect_old_versions(test: &RewriteTest, ts: u64) -> Result<HoldRenewer> {
     let rate = scale::pick(GC_ROWS_PER_SECOND.0, GC_ROWS_PER_SECOND.1);
     for index in test.cluster.node_indexes() {
@@ -138,7 +139,8 @@ async fn collect_old_versions(test: &RewriteTest, ts: u64) -> Result<HoldRenewer
     test.cluster.start_all()?;
     test.cluster.settle(TIMEOUT).await?;
     let hold = HoldRenewer::at(ts, &test.clients());
-    // Garbage collection first finishes its current pass, which removes only what was old when that pass began.
+    // This can take a while. Garbage collection must first finish its current pass, which does not remove these
+    // versions.
     wait::until("old versions to be collected", scale::pick(TIMEOUT, TIMEOUT * 6), || async {
         let page = test.cluster.nodes()[0].http("/metrics").await?.body;
         let line = page.lines().find(|line| line.starts_with("elastickv_gc_collected_rows{"));
@@ -151,7 +153,7 @@ async fn collect_old_versions(test: &RewriteTest, ts: u64) -> Result<HoldRenewer
 }
 
 impl RewriteTest {
-    /// Run everything at once. The rewrite ends on its own when its rate limit is removed.
+    /// Run the rewrite together with clients and failures. The rewrite completes after the test removes its rate limit.
     async fn rewrite_during_failures(&mut self) -> Result<()> {
         let writers = WorkloadWriters::start(&self.clients(), setup::LOAD);
         let rate = scale::pick(SLOW_RATE.0, SLOW_RATE.1);
@@ -196,10 +198,11 @@ impl RewriteTest {
         Ok(failures)
     }
 
-    /// Remove the rate limit. One node is killed before it erases old bytes. Another node is killed after it has erased
-    /// the old bytes in its store, but before it erases those in its log. Neither node remembers how far it got. Before
-    /// the kills, another key is activated, so that members that have already finished repeat the rewrite and reach
-    /// these failpoints.
+    /// Remove the rate limit, and kill two nodes. The first node is killed before it erases old bytes. The second node
+    /// is killed after it has erased its store, but before it erases its log. Neither node remembers how far it got.
+    ///
+    /// A member may have finished the rewrite already, and then it would never reach these failpoints. So the test
+    /// first activates another key, which makes all members repeat the rewrite.
     async fn kill_while_erasing(&self) -> Result<Vec<InjectedFault>> {
         for (index, point) in KILLED_WHILE_ERASING {
             self.cluster.node(index).fault_points.kill_at(point.name(), 1)?;
@@ -229,7 +232,7 @@ impl RewriteTest {
         progress.wait_for_acknowledged(1, TIMEOUT).await
     }
 
-    /// Failures after the end of the rewrite would prove nothing.
+    /// Check that the rewrite is still running, because failures after its end would prove nothing.
     async fn check_still_running(&self) -> Result<()> {
         self.cluster.settle(TIMEOUT).await?;
         let status = self.run("rewrite status").await?;

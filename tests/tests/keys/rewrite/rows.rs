@@ -1,4 +1,4 @@
-//! Many rows, written in batches: several versions of each key, of which one in five is a deletion or an expired
+//! Writes many rows in batches. Each key has several versions, and one in five versions is a deletion or an expired
 //! value.
 
 use std::ops::Range;
@@ -18,10 +18,10 @@ use tokio::task::JoinHandle;
 
 pub const VERSIONS: u64 = 4;
 const VALUE_BYTES: usize = 100;
-/// The number of keys in a batch, and of concurrent batches.
+/// The number of keys in a batch.
 const BATCH_KEYS: u64 = 2_000;
 const CONCURRENCY: usize = 4;
-/// Pauses between batches leave room for other clients.
+/// The pause between batches gives other clients time to run.
 const BATCH_PAUSE: Duration = Duration::from_millis(200);
 
 /// Write all versions of these keys.

@@ -22,12 +22,11 @@ pub const LOAD: WriterConfig = WriterConfig {
     first: 0,
 };
 
-/// The amount of data.
 #[derive(Clone, Copy, Debug)]
 pub struct DataSize {
-    /// Keys, half of them written as plaintext. Each has several versions.
+    /// The number of keys. Half of the keys are written as plaintext. Each key has several versions.
     pub keys: u64,
-    /// Canaries, written in four parts.
+    /// The number of canaries. They are written in four parts.
     pub canaries: usize,
 }
 
@@ -64,7 +63,6 @@ impl RewriteTest {
         all_clients(&self.cluster)
     }
 
-    /// Run a command that must succeed.
     pub async fn run(&self, line: &str) -> Result<Value> {
         encryption(&self.cluster, line, 0).await
     }
@@ -78,7 +76,6 @@ impl RewriteTest {
         only_key(&self.cluster, "storage", "active").await
     }
 
-    /// Check that everything that was acknowledged is there.
     pub async fn verify(&self) -> Result<()> {
         let leader = self.cluster.settle(TIMEOUT).await?;
         let content = self.cluster.node(leader).client().scan_all(Linearizable).await?;

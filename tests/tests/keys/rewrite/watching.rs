@@ -1,5 +1,5 @@
-//! Without a terminal, watching a rewrite prints plain lines, and SIGINT only stops watching. The transcript tests
-//! cover terminals.
+//! Without a terminal, the command that watches a rewrite prints plain lines. SIGINT stops the command but not the
+//! rewrite. The transcript tests cover terminals.
 
 use std::fs::{self, File};
 use std::process::Stdio;

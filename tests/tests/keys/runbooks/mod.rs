@@ -1,8 +1,9 @@
 //! Run every runbook to its successful end on a cluster of real processes. For two runbooks, a member fails in the
 //! middle, and the runbook is then run again.
 //!
-//! The cluster starts with plaintext. The runbooks encrypt it, recover a lost sidecar, replace the keys, the KEK and a
-//! node, restart all nodes, and restore a backup. At the end, the cluster must still have the data from the beginning.
+//! The cluster starts with plaintext. The runbooks encrypt the cluster and recover a lost sidecar. They replace the
+//! keys, the KEK and a node. They also restart all nodes and restore a backup. At the end, the cluster must still have
+//! the data from the beginning.
 
 pub mod node_control;
 mod style;
@@ -122,7 +123,6 @@ async fn recover_sidecar_offline(control: &NodeControl<'_>, data_dir: &Path) -> 
     wait::until("the node to serve", TIMEOUT, || check_all_pairs(&client)).await
 }
 
-/// The id and the state of each key.
 async fn keys(cluster: &Cluster) -> Result<BTreeMap<String, String>> {
     let keys = listed_keys(cluster).await?;
     Ok(keys.iter().map(|key| (key["key_id"].to_string(), key["state"].to_string())).collect())
@@ -138,7 +138,7 @@ async fn rotate_key(cluster: &Cluster, control: &NodeControl<'_>) -> Result<()> 
     control.run("rotate.sh", &[CLUSTER, "1"], 3).await.map(drop)
 }
 
-/// This runbook also calls the runbook for the KEK rotation.
+/// The runbook for a leaked KEK also calls the runbook for the KEK rotation.
 async fn replace_leaked_kek(cluster: &Cluster, control: &NodeControl<'_>) -> Result<()> {
     let second = cluster.scratch().join("kek-2");
     kek::create(&second)?;
@@ -151,12 +151,12 @@ async fn replace_leaked_kek(cluster: &Cluster, control: &NodeControl<'_>) -> Res
             .check_refused("kek-rotation.sh", &[CLUSTER, same, &old], "both are the same wrapping key")
             .await?;
     }
-    // If the arguments for the old and the new KEK are swapped, the rotation seems to be complete. The runbook must not
-    // tell the operator to delete the KEK that is in use.
+    // Swap the arguments for the old and the new KEK. The runbook then sees a rotation that is already complete. The
+    // runbook must not tell the operator to delete the KEK that is in use.
     let swapped = control.run("kek-rotation.sh", &[CLUSTER, &old, &new], 0).await?;
     let last = format!("nothing was changed\nkek-rotation: every data key needs {old}: KEEP IT\n");
     ensure!(swapped.ends_with(&last) && control.restarts() == 0, "{swapped}");
-    // The state after a run that was aborted while a node was being restarted.
+    // Simulate an earlier run that was aborted during the restart of a node.
     cluster.kill(&[any_follower(cluster).await?])?;
     let leaked = control.run("kek-leak.sh", &[CLUSTER, &new, &old], 0).await?;
     ensure!(leaked.contains(&format!("destroy {old}\n")), "{leaked}");
@@ -179,7 +179,7 @@ async fn replace_node(cluster: &Cluster, control: &NodeControl<'_>, new_node: No
     let mistyped = [CLUSTER, "n77", &new_node.name, &address];
     control.check_refused("replace-node.sh", &mistyped, "neither n77 nor").await?;
     let (lost, other) = (&cluster.node(lost).name, &cluster.node(any_follower(cluster).await?).name);
-    for (replacement, message) in [(lost, "can not take its own place"), (other, "is already a member")] {
+    for (replacement, message) in [(lost, "cannot replace itself"), (other, "is already a member")] {
         control.check_refused("replace-node.sh", &[CLUSTER, lost, replacement, &address], message).await?;
     }
     let line = [CLUSTER, lost, &new_node.name, &address];
@@ -188,14 +188,14 @@ async fn replace_node(cluster: &Cluster, control: &NodeControl<'_>, new_node: No
     let members = report["data"]["members"].as_array().context("no members")?;
     let names: Vec<&str> = members.iter().filter_map(|argument| argument["name"].as_str()).collect();
     ensure!(names.len() == 3 && names.contains(&new_node.name.as_str()), "{names:?}");
-    // By now, the lost machine is gone.
+    // Run the runbook again. This time, the machine of the replaced node is unreachable.
     control.set_unreachable(true)?;
     let result = control.run("replace-node.sh", &line, 0).await?;
     ensure!(result.contains("could not be stopped"), "{result}");
     control.set_unreachable(false)
 }
 
-/// After the first member was restarted, another member hangs. No further member may be stopped.
+/// After the first member was restarted, another member hangs. The runbook must not stop any further member.
 async fn upgrade_with_hanging_member(cluster: &Cluster, control: &NodeControl<'_>) -> Result<()> {
     // If the runbook cannot restart a drained node, the node must become available again.
     control.set_unreachable(true)?;
@@ -213,7 +213,7 @@ async fn upgrade_with_hanging_member(cluster: &Cluster, control: &NodeControl<'_
     ensure!(control.restarts() == before + 1, "{:?}", control.requests.borrow());
     cluster.node(hanging).process.resume()?;
     wait_until_ready(cluster.node(hanging)).await?;
-    // The state after a run that was killed in the middle.
+    // Simulate an earlier run that was killed after it had drained a node.
     let drained = &cluster.node(any_follower(cluster).await?).name;
     admin(cluster, &format!("cluster drain {drained}"), 0).await?;
     control.run("rolling-upgrade.sh", &[CLUSTER], 0).await?;
@@ -225,7 +225,7 @@ async fn upgrade_with_hanging_member(cluster: &Cluster, control: &NodeControl<'_
     Ok(())
 }
 
-/// Prepare a node of another cluster, and let the following runbooks connect to it. Returns its data directory.
+/// Prepare a node of another cluster, and make later runbooks connect to this node. Returns the node's data directory.
 fn use_other_node(
     cluster: &Cluster,
     control: &mut NodeControl<'_>,
@@ -281,7 +281,7 @@ async fn restore_backup(cluster: &Cluster, control: &mut NodeControl<'_>) -> Res
     }
     let requests = control.requests.borrow().clone();
     let source = &cluster.nodes()[0];
-    for (name, message) in [("r1", "is that of"), (source.name.as_str(), "that the backup was taken of")] {
+    for (name, message) in [("r1", "belongs to the node"), (source.name.as_str(), "original cluster")] {
         let line = [CLUSTER, text(&backup), &kek, name, &endpoint, text(&source.data_dir)];
         control.check_refused("restore.sh", &line, message).await?;
     }

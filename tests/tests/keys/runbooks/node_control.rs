@@ -1,5 +1,5 @@
-//! Stops and starts nodes for runbooks. A runbook calls a script, which writes the request to a file and waits
-//! until this module has performed the request.
+//! Stops and starts nodes on behalf of runbooks. To make such a request, a runbook calls a script. The script writes
+//! the request to a file and waits until this module has performed the request.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ use crate::admin::endpoints;
 use crate::common::replace_flags;
 
 pub const LONG_TIMEOUT: &str = "120s";
-/// For waits that are expected to fail.
+/// The timeout for waits that are expected to fail.
 pub const SHORT_TIMEOUT: &str = "6s";
 
 const SCRIPT: &str = r#"#!/bin/sh
@@ -162,7 +162,6 @@ impl<'a> NodeControl<'a> {
         Ok(())
     }
 
-    /// Check that every runbook has succeeded.
     pub fn check_all_succeeded(&self) -> Result<()> {
         let succeeded = self.succeeded.borrow();
         for entry in fs::read_dir(workspace::root().join("docs/runbooks"))? {
@@ -178,7 +177,6 @@ impl<'a> NodeControl<'a> {
     }
 }
 
-/// Wait until a node is ready.
 pub async fn wait_until_ready(node: &Node) -> Result<()> {
     wait::until(&format!("{} to be ready", node.name), TIMEOUT, || async {
         let page = node.http("/readyz").await?;
@@ -188,8 +186,8 @@ pub async fn wait_until_ready(node: &Node) -> Result<()> {
     .await
 }
 
-/// Replace the KEK flags of a node. A flag without a value, such as `--join`, is ignored, because new nodes already
-/// have it.
+/// Replace the KEK flags of a node. `settings` contains pairs of a flag and its value. The flag `--join` has no value
+/// and is ignored, because new nodes already have it.
 fn set_kek_flags(process: &Process, settings: &[&str]) {
     let (pairs, _) = settings.as_chunks::<2>();
     if !pairs.is_empty() {

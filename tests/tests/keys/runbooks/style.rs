@@ -29,8 +29,8 @@ fn shellcheck_reports_no_problems() -> Result<()> {
     Ok(())
 }
 
-/// Restarts of learners affect the cluster least, because they have no vote. The leader is restarted last, so
-/// that the leader changes only once.
+/// Learners are restarted first, because they have no vote and so affect the cluster least. The leader is restarted
+/// last, so that the leadership changes only once.
 #[test]
 fn learners_are_restarted_first_and_the_leader_last() -> Result<()> {
     let common = workspace::root().join("docs/runbooks/common.sh");

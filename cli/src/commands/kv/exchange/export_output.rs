@@ -1,4 +1,4 @@
-//! The destination of an export: a file that can be resumed, or standard output.
+//! Writes an export to a file or to standard output. An export to a file can be resumed.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Seek, Write};
@@ -147,7 +147,6 @@ mod tests {
         PartialExport::read(file.path())
     }
 
-    /// No matter where a file is truncated, resuming the export produces the complete file.
     #[test]
     fn resumes_a_truncated_file_after_its_last_complete_line() {
         let lines = [begin(), pair("a"), pair("b"), pair("c"), end(3)];

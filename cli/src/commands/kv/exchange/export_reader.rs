@@ -1,7 +1,7 @@
 //! Reads an exported file in batches. The import sends each batch as one write.
 //!
-//! Each batch has a digest of the file up to the end of the batch. The digest shows whether a resumed import reads the
-//! same file.
+//! Each batch has a digest (hash) of the file from its beginning to the end of the batch. A resumed import uses this
+//! digest to check that the file has not changed.
 
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::path::Path;
@@ -14,10 +14,10 @@ use super::{ExportHeader, ExportLine, ExportedPair, SentBatch, invalid_line};
 use crate::error::CliError;
 use crate::local_files;
 
-/// A batch ends with the pair that reaches one of these limits.
+/// A batch ends as soon as it reaches one of these limits.
 const BATCH_PAIRS: usize = 500;
 const BATCH_BYTES: usize = 1 << 20;
-/// Longer than any pair in Base64.
+/// This limit is larger than the largest key-value pair in Base64.
 const LONGEST_LINE: u64 = local_files::LONGEST_INPUT;
 
 /// A position between two lines.
@@ -37,7 +37,7 @@ pub struct ExportReader {
     last: Option<Vec<u8>>,
 }
 
-/// The SHA-256 of the beginning of a file.
+/// The SHA-256 of a file up to a certain position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FileDigest(#[serde(with = "hex")] [u8; 32]);
 
@@ -61,7 +61,7 @@ pub struct ImportBatch {
 pub enum BatchEnd {
     /// There may be more pairs.
     Open,
-    /// The last line, which contains the number of pairs.
+    /// The reader has reached the last line, which contains the number of pairs.
     Told(u64),
     /// The file has no end line, or the end line is incomplete.
     CutShort,
@@ -73,8 +73,8 @@ impl ExportReader {
         Ok(Self::of(path.display().to_string(), Box::new(BufReader::new(file))))
     }
 
-    /// Continues with the last batch of an earlier import. Returns `None` if this batch or an earlier part of the file
-    /// has changed.
+    /// Reopens the file at the last batch that an earlier import sent. Returns `None` if the file has changed anywhere
+    /// before the end of that batch.
     pub fn again(path: &Path, sent: &SentBatch) -> Result<Option<Self>, CliError> {
         let open = || -> io::Result<_> {
             let mut file = BufReader::new(local_files::open(path)?);
@@ -106,7 +106,6 @@ impl ExportReader {
         self.position
     }
 
-    /// The first line.
     pub fn begin(&mut self) -> Result<ExportHeader, CliError> {
         let raw = self.raw_line()?.filter(|raw| raw.ends_with(b"\n")).unwrap_or_default();
         self.digest.update(&raw);
@@ -139,7 +138,7 @@ impl ExportReader {
         let (mut pairs, mut bytes) = (Vec::new(), 0);
         let mut ending = BatchEnd::Open;
         while ending == BatchEnd::Open && self.wants_more(until, pairs.len(), bytes) {
-            // If an incomplete line is completed later, it belongs to a new batch.
+            // An incomplete line is not part of this batch. A resumed export may complete the line later.
             let Some(raw) = self.raw_line()?.filter(|raw| raw.ends_with(b"\n")) else {
                 ending = BatchEnd::CutShort;
                 break;
@@ -194,7 +193,7 @@ mod tests {
 
     const BEGIN: &str = r#"{"schema":"elastickv.export/v1","kind":"begin","cluster_id":"c","read_ts":"1","start":"","end":""}"#;
 
-    /// A file with this number of pairs, from which the last `cut` bytes were removed.
+    /// Writes an export with `pairs` pairs, and removes its last `cut` bytes.
     fn export(pairs: usize, cut: usize) -> tempfile::TempPath {
         let pairs = (0..pairs).map(|number| format!("{{\"key\":\"{number:04}\",\"value\":\"v\"}}\n"));
         let mut text = format!("{BEGIN}\n") + &pairs.collect::<String>();

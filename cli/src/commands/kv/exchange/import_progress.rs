@@ -1,7 +1,7 @@
 //! The progress of an import, stored next to the input file.
 //!
-//! The progress file is written before each batch is sent, and contains the request id of the batch. A resumed import
-//! sends this batch again with the same id, so that the batch takes effect only once.
+//! Before the import sends a batch, it writes the request id of the batch to the progress file. A resumed import sends
+//! this batch again with the same id, so that the batch takes effect only once.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,17 +21,17 @@ const SCHEMA: &str = "elastickv.import/v1";
 #[serde(deny_unknown_fields)]
 struct Record {
     schema: String,
-    /// The first line of the imported file, to detect another export with the same file name.
+    /// The first line of the imported file. It is used to detect a different export with the same file name.
     begin: ExportHeader,
     /// The start and the end of the last batch that was sent.
     from: DecimalString,
     from_line: DecimalString,
     until: DecimalString,
     until_line: DecimalString,
-    /// The SHA-256 of the file up to the end of that batch, to detect changes.
+    /// The SHA-256 of the imported file up to the end of the last batch.
     digest: FileDigest,
     request_id: RequestId,
-    /// The number of pairs before that batch.
+    /// The number of pairs before the last batch.
     pairs: DecimalString,
     /// How many of these pairs were skipped because they have expired.
     over: DecimalString,
@@ -63,7 +63,7 @@ impl ImportProgress {
         }
     }
 
-    /// Reads the progress of an earlier import. `None` if there was none or it has finished.
+    /// Reads the progress file. The returned batch is `None` if there is no unfinished import.
     pub fn resume(source: &Path, begin: &ExportHeader) -> Result<(Self, Option<SentBatch>), CliError> {
         let path = source.with_added_extension("progress");
         let progress = Self { path, begin: begin.clone() };
@@ -79,7 +79,7 @@ impl ImportProgress {
         }
     }
 
-    /// The error if the file differs from the one that the earlier import has read.
+    /// The error for an input file that has changed since the earlier import.
     pub fn foreign(&self) -> CliError {
         let text = format!("{} does not belong to this version of the file", self.path.display());
         CliError::new(Code::BadInput, text).hint("delete it, and import the whole file without --resume")
@@ -104,7 +104,6 @@ impl ImportProgress {
         noted.map_err(file_error(self.path.display()))
     }
 
-    /// Removes the progress file.
     pub fn finish(self) -> Result<(), CliError> {
         local_files::remove(&self.path).map_err(file_error(self.path.display()))
     }

@@ -6,8 +6,9 @@
 //! last   {"kind":"end","pairs":"…"}
 //! ```
 //!
-//! Keys and values are strings if they are UTF-8, else {"base64":"…"}. Keys are sorted and unique. A file without its
-//! last line is incomplete. Such an export can be resumed, because the first line contains the range and the timestamp.
+//! Keys and values are JSON strings if they are UTF-8, and {"base64":"…"} otherwise. Keys are sorted and unique. A file
+//! without the "end" line is incomplete. An incomplete export can be resumed, because the first line contains the range
+//! and the timestamp.
 
 mod export_output;
 mod export_reader;
@@ -25,7 +26,7 @@ use crate::error::{CliError, Code};
 
 pub const SCHEMA: &str = "elastickv.export/v1";
 
-/// The first line: what was exported.
+/// The first line of an export. It describes the exported data.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExportHeader {

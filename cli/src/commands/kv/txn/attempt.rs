@@ -17,11 +17,10 @@ pub struct TxnAttempt<'a> {
     pub args: &'a TxnArgs,
     pub plan: CallPlan,
     pub steps: &'a [ScriptStep],
-    /// The same id for all attempts, because failed attempts had no effect.
+    /// All attempts use the same id. This is safe, because a failed attempt has no effect.
     pub op_id: RequestId,
 }
 
-/// The results of reads, by key.
 type Read = BTreeMap<Vec<u8>, v1::ReadResult>;
 /// The last write of each key.
 type Written = BTreeMap<Vec<u8>, v1::Mutation>;

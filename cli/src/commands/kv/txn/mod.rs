@@ -1,7 +1,7 @@
 //! `kv txn`: executes a script as one transaction.
 //!
-//! The transaction uses optimistic concurrency control. It reads at a start timestamp, and commits only if the keys
-//! that it has read are still unchanged. After a conflict, the transaction is repeated with a newer timestamp.
+//! The transaction uses optimistic concurrency control. It reads all keys at one start timestamp. It commits only if
+//! these keys are still unchanged. After a conflict, the transaction is retried with a newer timestamp.
 
 mod attempt;
 mod script;
@@ -16,7 +16,7 @@ use crate::error::Code;
 use crate::model::{CommandOutput, TxnReport};
 use attempt::TxnAttempt;
 
-/// Two conflicting transactions would conflict again if both were retried immediately.
+/// The backoff between retries. Without a pause, two conflicting transactions would conflict again.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 

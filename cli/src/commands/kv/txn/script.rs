@@ -1,10 +1,14 @@
 //! Parses the script of a transaction.
 //!
 //! ```text
-//! line    get KEY · check KEY (absent | exists | TIMESTAMP) · put KEY VALUE [ttl=TIME] · delete KEY
-//! word    either "quoted", with the escapes \xNN, \n, \t, \\ and \", or characters without blanks, which are
-//!         parsed in the notation of keys or values
+//! get KEY
+//! check KEY (absent | exists | TIMESTAMP)
+//! put KEY VALUE [ttl=TIME]
+//! delete KEY
 //! ```
+//!
+//! A key or value in double quotes may contain blanks and the escapes `\xNN`, `\n`, `\t`, `\\` and `\"`. An unquoted
+//! key or value is parsed in the notation that `--keys` or `--values` selects.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -33,13 +37,12 @@ pub enum ScriptAction {
     Delete,
 }
 
-/// A word, and whether it was quoted.
 struct Word {
     bytes: Vec<u8>,
     quoted: bool,
 }
 
-/// Parses a script. Errors contain the line number but no text, which may be secret.
+/// Parses a script. An error names the line number but never quotes the line, because the line may be secret.
 pub fn read(script: &[u8], notation: &NotationArgs) -> Result<Vec<ScriptStep>, CliError> {
     let mut steps = Vec::new();
     for (at, line) in script.split(|byte| *byte == b'\n').enumerate() {
@@ -126,7 +129,7 @@ fn bare(text: &[u8]) -> (Word, &[u8]) {
     (Word { bytes: word.to_vec(), quoted: false }, after)
 }
 
-/// Parses a word that starts with a quote. It uses the escaped notation, and `\"` for a quote.
+/// Parses a quoted word. The word may contain backslash escapes, including `\"` for a quote.
 fn quoted(text: &[u8]) -> Result<(Word, &[u8]), String> {
     let mut inside = Vec::new();
     let mut rest = text.get(1..).unwrap_or_default();

@@ -6,7 +6,7 @@ use super::GroupHandle;
 use crate::group::TakeSnapshotError;
 use crate::snapshots::{SnapshotBytes, SnapshotId, SnapshotsError};
 
-/// A snapshot that can be downloaded until a newer one is taken.
+/// A snapshot that can be downloaded until a newer snapshot is taken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SnapshotForBackup {
     pub id: SnapshotId,
@@ -27,7 +27,8 @@ impl GroupHandle {
                 self.inner.snapshot_failed.notify_one();
             }
             let verified = verified?;
-            // If the snapshot was damaged, it has been replaced: verify the new one.
+            // `None` means that the snapshot was damaged and has been replaced. The loop then verifies the new
+            // snapshot.
             if let Some((file, _, crc32c)) = verified {
                 let last = file.last().ok_or(SnapshotsError::Nothing)?;
                 return Ok(SnapshotForBackup { id: file.id, bytes: file.bytes, crc32c, last });
@@ -35,7 +36,7 @@ impl GroupHandle {
         }
     }
 
-    /// Opens a snapshot for reading. `None` if it is no longer the current one.
+    /// Opens a snapshot for reading. Returns `None` if a newer snapshot has replaced it.
     pub fn snapshot_bytes(&self, id: SnapshotId) -> Result<Option<SnapshotBytes>, SnapshotsError> {
         self.inner.snapshots.bytes_of(id)
     }

@@ -1,4 +1,4 @@
-//! Removes old plaintext from the files of this node, after encryption was enabled and the old rows were rewritten.
+//! Removes old plaintext from the files of this node. This is the last step after old rows were encrypted.
 //!
 //! Overwriting or deleting data does not remove it from disk at once. Old rows remain in the journals and
 //! tables of the store, and in old snapshots. A purge of the log only deletes whole segments. Damaged files
@@ -11,9 +11,9 @@
 //! leftovers  delete damaged snapshots, stores and sidecars that were set aside, and interrupted transfers
 //! ```
 //!
-//! A plaintext command can be in the log even after the cutover, if it came from a leader that did not know of the
-//! cutover. The command has no effect, but its bytes are on the disk. So the entries that arrive during the purge
-//! are checked for plaintext.
+//! Plaintext can reach the log even after the cutover (the entry that turns encryption on). This happens if a leader
+//! does not know of the cutover yet. Its plaintext command has no effect, but the bytes are on the disk. So this module
+//! also checks whether a plaintext entry has arrived during the purge.
 
 use std::time::Duration;
 
@@ -31,11 +31,11 @@ use crate::log_store::entries_from;
 use crate::replica::{CompactionPacer, CompactionRewrite, RewriteError, RewriteProgress};
 use crate::watchdog::report_fault;
 
-/// How long to wait for a purge. Another member may still need the entries.
+/// How long to wait for a purge. A purge is delayed while another member still needs the entries.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(20);
-/// How often to check whether the awaited entry is still in the log.
+/// How often a wait for an entry checks that the entry has not been truncated.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
-/// Prefix of the directories of stores that could not be opened.
+/// A store that cannot be opened is renamed to a directory with this prefix.
 const SET_ASIDE_PREFIX: &str = "state.aside-";
 
 #[derive(Debug, thiserror::Error)]
@@ -110,7 +110,7 @@ impl GroupHandle {
         Ok(cleaned.await.map_err(stopped)??)
     }
 
-    /// Encrypts all rows and removes their old form while the store compacts its tables. Blocks the thread.
+    /// Encrypts all rows during a compaction of the store, which also removes the old bytes. Blocks the thread.
     pub fn rewrite_by_compaction(
         &self,
         from: RewriteProgress,
@@ -131,8 +131,8 @@ impl GroupHandle {
         }
     }
 
-    /// Runs work that closes and reopens the store. If reopening fails, the group stops; a restart repairs the
-    /// store.
+    /// Runs work that closes and reopens the store. If reopening fails, the group stops. A restart of the node then
+    /// repairs the store.
     fn reopening_store<T, E>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
         let done = work();
         if done.is_err()
@@ -150,8 +150,8 @@ impl GroupHandle {
         let (rolled, done) = oneshot::channel();
         log.roll(Box::new(move |result| drop(rolled.send(result))));
         done.await.map_err(stopped)??;
-        // Entries may have arrived before the log started a new segment. The old segment is deleted only once these
-        // entries are purged too.
+        // More entries may have reached the old segment before the new segment started. The purge must include these
+        // entries, or the old segment cannot be deleted.
         let last_in_old_segment = log.last_id().unwrap_or(end);
         self.wait_applied_or_truncated(last_in_old_segment.index).await?;
         let taken = self.take_snapshot().await?;
@@ -177,8 +177,7 @@ impl GroupHandle {
         }
     }
 
-    /// Returns true if the cutover is before the index `from`, and no entry at or after that index is a plaintext
-    /// command. After the cutover, a plaintext command cannot take effect.
+    /// Returns true if the cutover is before the index `from`, and the log has no plaintext command at or after `from`.
     async fn is_log_encrypted_from(&self, from: LogIndex) -> Result<bool, EraseError> {
         let cutover = self.applied().state.raft.cutover;
         if cutover.is_none_or(|cutover| cutover >= from) {
@@ -189,7 +188,7 @@ impl GroupHandle {
         Ok(!found?)
     }
 
-    /// Deletes the files that were set aside or were left by interrupted transfers. Returns their names.
+    /// Deletes damaged files that were set aside, and the files of interrupted transfers. Returns their names.
     pub async fn erase_leftovers(&self) -> Result<Vec<String>, EraseError> {
         let handle = self.clone();
         task::blocking(move || handle.remove_leftovers()).await.map_err(stopped)?
@@ -210,14 +209,13 @@ impl GroupHandle {
         Ok(removed)
     }
 
-    /// Names of stores that could not be opened and were set aside.
     fn set_aside_stores(&self) -> std::io::Result<Vec<String>> {
         let names = self.inner.files.list(&self.inner.dir)?;
         Ok(names.into_iter().filter(|name| name.starts_with(SET_ASIDE_PREFIX)).collect())
     }
 
-    /// Names of files that may contain old rows or keys. If a directory cannot be read, the error is in the list as
-    /// well, because an empty list would wrongly report that no files are left.
+    /// Names of files that may contain old rows or keys. If a directory cannot be read, the error text is added to the
+    /// list. Otherwise the caller could wrongly conclude that no files are left.
     pub fn leftovers(&self) -> Vec<String> {
         let failed = |error: &dyn std::fmt::Display| vec![error.to_string()];
         let stores = self.set_aside_stores().unwrap_or_else(|error| failed(&error));

@@ -20,7 +20,7 @@ use crate::peer_transport::{
 use crate::snapshots::{SnapshotId, SnapshotsError};
 use crate::state_machine::raft_snapshot;
 
-/// How often to check whether an installation is still running.
+/// How often to check whether a snapshot is still being installed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, thiserror::Error)]
@@ -34,7 +34,7 @@ pub enum InboundError {
     /// The call had no effect and may be retried later.
     #[error("no free disk space for the entries")]
     Full,
-    /// The call had no effect and may be retried after this node has installed a new enough snapshot.
+    /// The call had no effect. It may be retried after this node has installed a snapshot that includes index `least`.
     #[error(
         "this node has joined an encrypted group, and must start with a snapshot up to index {least} or later"
     )]
@@ -48,7 +48,6 @@ fn stopped(error: impl std::fmt::Display) -> InboundError {
     InboundError::Stopped(error.to_string())
 }
 
-/// The answer to the announcement of a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SnapshotOfferAnswer {
     ContinueAt(u64),
@@ -75,7 +74,7 @@ impl GroupHandle {
         }
         match answer {
             AppendEntriesResponse::Success => Ok(AppendAnswer::Matched),
-            // This node accepts all entries of a call or none.
+            // A partial success is unexpected, because this node never accepts only some entries of a call.
             AppendEntriesResponse::PartialSuccess(last) => {
                 Err(InboundError::Invalid(format!("only some of the entries were accepted, up to {last:?}")))
             }
@@ -93,8 +92,8 @@ impl GroupHandle {
         self.inner.raft.pre_vote(vote_request(call)).await.map(vote_answer).map_err(stopped)
     }
 
-    /// Starts an election if the leader hands over to this node. If the leader hands over to another node, this
-    /// node starts no election, but stops waiting for the old leader. A draining node refuses to take over.
+    /// Handles a leadership transfer. The chosen successor starts an election, unless it is draining. Every other node
+    /// only stops waiting for the old leader.
     pub async fn handle_take_leadership(
         &self,
         call: TakeLeadershipCall,
@@ -135,7 +134,6 @@ impl GroupHandle {
         Ok(task::blocking(move || snapshots.receive(id, offset, &data)).await.map_err(stopped)??)
     }
 
-    /// Verifies and installs a received snapshot.
     pub async fn handle_snapshot_install(&self, offer: &SnapshotOffer) -> Result<Vote, InboundError> {
         let own_vote = self.current_vote();
         if own_vote.term > offer.vote.term {
@@ -168,8 +166,7 @@ impl GroupHandle {
         Ok(convert::vote(&answer.vote))
     }
 
-    /// Waits for the installation that an earlier call has started. Returns `false` if no installation is running,
-    /// or if the installation failed.
+    /// Waits if an earlier call is already installing this snapshot. Returns true only if that call has installed it.
     async fn wait_for_running_install(&self, id: SnapshotId, last: LogIndex) -> Result<bool, InboundError> {
         while self.inner.snapshots.has_arrived(id) {
             if let Ok(applied) = tokio::time::timeout(CHECK_INTERVAL, self.wait_applied(last)).await {
@@ -179,14 +176,14 @@ impl GroupHandle {
         Ok(false)
     }
 
-    /// Copies the keys of a received snapshot into the keystore, so that they can be unwrapped before the
-    /// installation. Once the library has the snapshot, the installation can no longer be delayed.
+    /// Copies the keys of a received snapshot into the keystore, which then unwraps them. Unwrapping may take time. So
+    /// it must happen before the Raft library gets the snapshot, because the library installs the snapshot at once.
     fn adopt_keys_of(&self, id: SnapshotId) -> Result<(), InboundError> {
         let Some(head) = self.inner.snapshots.incoming_head(id)? else { return Ok(()) };
         let replica = self.replica();
         {
             let applied = replica.hold_applying();
-            // An outdated snapshot is not installed, and its keys are outdated as well.
+            // An outdated snapshot is not installed, so its keys are not needed.
             if head.applied.last <= applied.last {
                 return Ok(());
             }

@@ -21,11 +21,11 @@ use reconfiguration::MembershipChange;
 /// How often a leader checks for an unfinished membership change.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Proof that a node passed the checks for new members. It is valid until keys or the encryption stage
-/// change.
+/// Proof that a node passed the checks for new members. A change of the keys or of the encryption stage makes the proof
+/// invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MemberAdmission {
-    /// The last change of keys or stage at the time of the check.
+    /// The log index of the last change to the keys or the stage, at the time of the checks.
     pub control_index: Option<LogIndex>,
 }
 
@@ -67,7 +67,7 @@ impl From<GroupError> for MembershipChangeError {
 }
 
 impl MembershipChangeError {
-    /// Whether the change could be possible if more members answered.
+    /// Whether the change failed because too few members answered.
     fn lacks_responses(&self) -> bool {
         matches!(self, Self::Group(GroupError::NoQuorum) | Self::QuorumLoss { .. } | Self::SilentLearner(_))
     }
@@ -130,8 +130,8 @@ impl GroupHandle {
         self.change(MembershipChange::Remove(id), expected, None).await
     }
 
-    /// Runs in a separate task. A change consists of two entries, and must not stop between the two entries if the
-    /// caller is cancelled.
+    /// Runs the change in a separate task, so that the change continues if the caller is cancelled. This matters
+    /// because a change of voters consists of two log entries, and both entries must be written.
     async fn change(
         &self,
         change: MembershipChange,
@@ -154,7 +154,8 @@ impl GroupHandle {
     }
 
     /// Waits until all entries of earlier leaders are applied, and then checks that the admission is still valid.
-    /// The admission then stays valid in the returned term, as long as this leader proposes no change of keys.
+    /// Returns the current term. During that term, the admission stays valid unless this leader itself changes the
+    /// keys.
     async fn check_admission(&self, admission: MemberAdmission) -> Result<Term, MembershipChangeError> {
         let term = self.wait_until_ready_to_lead().await?;
         let control = self.applied().state.control.clone();
@@ -164,7 +165,6 @@ impl GroupHandle {
         }
     }
 
-    /// Makes a change in the given term, or in any term if no term is given.
     async fn run_change(
         &self,
         change: MembershipChange,
@@ -195,8 +195,8 @@ impl GroupHandle {
         Ok(LogIndex::new(response.log_id.index))
     }
 
-    /// Runs the [safety check](reconfiguration) and counts only the members that answer during this call. An
-    /// earlier answer does not count, because the member may have stopped since.
+    /// Runs the [safety check](reconfiguration). A member is considered alive only if it answers during this call.
+    /// Earlier answers are ignored, because the member may have stopped in the meantime.
     async fn check_majority(
         &self,
         change: &MembershipChange,
@@ -221,15 +221,16 @@ impl GroupHandle {
         }
     }
 
-    /// This node, and all members that have answered a message sent within the last `age`.
+    /// The ids of this node and of the responsive members. A member is responsive if it has answered a message that is
+    /// at most `age` old.
     fn answered_within(&self, age: Duration) -> BTreeSet<FullNodeId> {
         let members = progress(&self.metrics()).into_iter();
         let answered = members.filter(|member| member.last_contact.is_some_and(|last| last <= age));
         answered.map(|member| member.id).chain([self.inner.me]).collect()
     }
 
-    /// Finishes changes that an earlier leader has left in the joint phase. A change of voters consists of two
-    /// entries. While the second entry is missing, no other change is possible.
+    /// Finishes a membership change that an earlier leader left incomplete. A change of voters consists of two log
+    /// entries (joint consensus). While the second entry is missing, no other change is possible.
     pub(super) fn finish_changes(&self) {
         let (group, mut faults) = (self.clone(), self.faults());
         task::spawn(async move {
@@ -245,7 +246,7 @@ impl GroupHandle {
         if !unfinished() {
             return;
         }
-        // If the lock is taken, the change is still running on this node and will write the second entry itself.
+        // If the lock is held, another task on this node is still running the change and will write the second entry.
         let Ok(_guard) = self.inner.membership_lock.try_lock() else { return };
         let status = self.status();
         if !unfinished() {
@@ -254,7 +255,8 @@ impl GroupHandle {
         let unchanged = Precondition::LastMembershipLogId {
             last_membership_log_id: status.membership_id.map(convert::raft_log_id),
         };
-        // An empty change only writes the missing second entry. A removed voter must not stay as a learner.
+        // An empty change makes the Raft library write the missing second entry. The argument `false` keeps a removed
+        // voter from becoming a learner.
         let no_voters = ChangeMembers::AddVoterIds(BTreeSet::new());
         let finished = self.inner.raft.change_membership_if(no_voters, false, [unchanged]);
         let group = self.group().get();
@@ -310,9 +312,9 @@ impl GroupHandle {
         candidates.iter().map(|member| member.id).collect()
     }
 
-    /// Hands leadership to a voter, and waits until that voter leads. If the voter does not take over, this node
-    /// starts an election itself, because the library never cancels a transfer. The transfer runs in a separate
-    /// task, so it ends properly even if the caller is cancelled.
+    /// Transfers the leadership to a voter, and waits until that voter is the leader. If the voter does not take over,
+    /// this node starts an election, because the Raft library cannot cancel a transfer. The transfer runs in a separate
+    /// task, so it finishes even if the caller is cancelled.
     pub async fn transfer_leadership_to(&self, to: FullNodeId) -> Result<(), LeaderTransferError> {
         let group = self.clone();
         let done = task::spawn(async move { group.run_transfer(to).await });
@@ -335,7 +337,6 @@ impl GroupHandle {
         let transferred = metrics.wait_until(|now| now.current_leader == Some(to.get()));
         let transferred = tokio::select! {
             result = tokio::time::timeout(timeout, transferred) => result.ok(),
-            // Stop waiting if the node refuses or cannot be reached.
             _ = declined_successor.wait_for(|by| *by == Some(to)) => None,
         };
         if let Some(transferred) = transferred {
@@ -345,12 +346,11 @@ impl GroupHandle {
         Err(LeaderTransferError::TookTooLong { to })
     }
 
-    /// Hands leadership to the most suitable voter.
     pub async fn transfer_leadership(&self) -> Result<FullNodeId, LeaderTransferError> {
         self.transfer_to_first(&self.transfer_candidates()).await
     }
 
-    /// Hands leadership to the first of these nodes that accepts it.
+    /// Tries the candidates in order until one of them accepts the leadership.
     pub(super) async fn transfer_to_first(
         &self,
         candidates: &[FullNodeId],

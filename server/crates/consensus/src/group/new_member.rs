@@ -1,12 +1,12 @@
 //! A new member of an encrypted group starts with a snapshot.
 //!
-//! The log may still contain plaintext entries from before the cutovers, and a new member must not store them. So
-//! the invitation tells the member which index its first snapshot must reach. Until the member has installed that
-//! snapshot, it accepts no entries. The rows in a snapshot are encrypted by the sender of the snapshot.
+//! The log may still contain plaintext entries from the time before encryption was enabled, and a new member must not
+//! store them. So the new member accepts no entries until it has installed a snapshot. The leader tells the member the
+//! minimum index of that snapshot. The leader encrypts the rows of the snapshot.
 //!
-//! The leader takes a new snapshot if the new member rejects entries, or if the current snapshot was taken before
-//! the member joined. The leader then purges its log up to the new snapshot, so it has to send the snapshot instead
-//! of the old entries.
+//! The leader takes a new snapshot in two cases: the new member rejects entries, or the current snapshot is older than
+//! the member's admission. The leader then purges its log up to the new snapshot. This forces the Raft library to send
+//! the snapshot instead of the old entries.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -19,19 +19,18 @@ use tokio::sync::Notify;
 use super::{GroupHandle, InboundError};
 use crate::peer_transport::AppendCall;
 
-/// Value of `required_snapshot` if no snapshot is required.
 const NO_SNAPSHOT: u64 = 0;
 /// Pause after a failed attempt. An immediate retry could fill an almost full disk.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 impl GroupHandle {
-    /// Rejects entries until a snapshot has brought the group at least to index `least`.
+    /// Makes this node reject entries until it has installed a snapshot that includes index `least`.
     pub fn require_snapshot(&self, least: LogIndex) {
         self.inner.required_snapshot.fetch_max(least.get(), SeqCst);
     }
 
-    /// Rejects entries that arrive before the required snapshot. If the entries do not follow an entry of this log,
-    /// they are passed to the library. The library does not store them, and tells the leader where the log ends.
+    /// Rejects entries that arrive before the required snapshot. There is one exception: the entry `call.previous` is
+    /// missing in this log. Then the Raft library stores nothing, and only tells the leader where the log ends.
     pub(crate) fn check_required_snapshot(&self, call: &AppendCall) -> Result<(), InboundError> {
         let raw = self.inner.required_snapshot.load(SeqCst);
         if raw == NO_SNAPSHOT {
@@ -39,7 +38,8 @@ impl GroupHandle {
         }
         let least = LogIndex::new(raw);
         if self.inner.replica.applied().last.is_some_and(|id| id.index >= least) {
-            // If the required index was raised meanwhile, it stays set, and the next call checks it.
+            // `compare_exchange` fails if another task has raised the required index meanwhile. The next call then
+            // checks the new index.
             let reached = self.inner.required_snapshot.compare_exchange(raw, NO_SNAPSHOT, SeqCst, SeqCst);
             tracing::debug!(least = raw, reached = reached.is_ok(), "the required snapshot is applied");
             return Ok(());
@@ -60,7 +60,7 @@ impl GroupHandle {
                         if !handle.snapshot_and_purge(0).await {
                             tokio::time::sleep(RETRY_DELAY).await;
                         }
-                        // Requests that arrived meanwhile are satisfied by this snapshot.
+                        // This snapshot also serves the requests that arrived meanwhile.
                         let _ = wanted.notified().now_or_never();
                     }
                     _ = faults.changed() => return,

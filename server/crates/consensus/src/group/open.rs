@@ -1,4 +1,4 @@
-//! Opens a group. Its log, store and snapshots must match before the group communicates with other members.
+//! Opens a group. Checks that its log, store and snapshots are consistent before it contacts other members.
 
 use std::iter::successors;
 use std::path::{Path, PathBuf};
@@ -28,15 +28,14 @@ use crate::snapshots::{self, Snapshots, SnapshotsError};
 use crate::state_machine::StateMachine;
 use crate::watchdog;
 
-/// Everything that a group needs.
 #[derive(Debug)]
 pub struct GroupParts {
     pub group: GroupId,
     pub me: FullNodeId,
-    /// Contains the log and `snapshots/`.
+    /// The directory that contains the log and `snapshots/`.
     pub dir: PathBuf,
     pub engine: SharedEngine,
-    /// Opened with [`open_log`].
+    /// The result of [`open_log`].
     pub log: Log,
     pub keys: NodeKeys,
     pub files: SharedFiles,
@@ -64,7 +63,6 @@ pub enum OpenGroupError {
          entries are missing"
     )]
     LogBehindStore { file: String, dir: String, last_log: String, applied: LogId },
-    /// The log lacks the entries that the store must apply next.
     #[error(
         "the log in {dir} starts at index {first}, but the store has applied {applied}: the entries between \
          them are missing; {snapshot}"
@@ -87,7 +85,7 @@ impl From<ReplicaError> for OpenGroupError {
     }
 }
 
-/// A group that is opened and checked but does not communicate yet.
+/// A group that has been opened and checked, but does not contact other members yet.
 #[derive(Debug)]
 pub struct PreparedGroup {
     parts: GroupParts,
@@ -96,8 +94,7 @@ pub struct PreparedGroup {
     raft_config: Arc<openraft::Config>,
 }
 
-/// Observes a group during its start, while the group applies the rest of the log. Applying may have to wait, for
-/// example for a key.
+/// Reports why the startup of a group is blocked, for example by a missing key.
 #[derive(Clone, Debug)]
 pub struct StartProgress(pub(super) Arc<Replica>);
 
@@ -111,7 +108,7 @@ fn display_id(id: Option<LogId>) -> String {
     id.map_or_else(|| "nothing".to_owned(), |id| id.to_string())
 }
 
-/// Fails if log, store and snapshots cannot come from the same history.
+/// Fails if the log, the store and the snapshots contradict each other.
 pub(super) fn check_consistency(
     log_dir: &Path,
     log: &Log,
@@ -129,7 +126,7 @@ pub(super) fn check_consistency(
         return Err(OpenGroupError::StoreBehindLog { dir, first, applied, snapshot });
     }
     if let Some(applied) = covered.filter(|_| log.vote().is_none()) {
-        // A node always saves a vote before it writes anything to its store.
+        // A node always saves a vote before it writes to its store. So a log without a vote has lost data.
         return Err(log_behind(&dir, log, applied));
     }
     let Some(applied) = applied else { return Ok(()) };
@@ -146,9 +143,9 @@ pub(super) fn check_consistency(
 
 /// Removes the log entries that contradict the latest snapshot.
 ///
-/// A received snapshot is complete on the disk before the library truncates the log. If the node stops in between,
-/// the library cannot start, because the log and the snapshot contradict each other. A snapshot contains only
-/// committed entries, so an entry that contradicts it was never committed.
+/// A received snapshot is saved first, and then the Raft library truncates the log. If the node crashes between these
+/// two steps, the log can contradict the snapshot, and the library cannot start. Removing the conflicting entries is
+/// safe: the snapshot contains only committed entries, so the conflicting entries were never committed.
 pub(super) fn truncate_conflicting(
     log: &Log,
     replica: &Replica,
@@ -181,7 +178,7 @@ pub(super) fn log_dir(group_dir: &Path) -> PathBuf {
     group_dir.join("log")
 }
 
-/// Opens the log of a group. The checks at startup read the log before the rest of the group is opened.
+/// Opens the log of a group. This is a separate step, because the startup checks must read the log first.
 pub fn open_log(
     files: &SharedFiles,
     group_dir: &Path,
@@ -279,8 +276,8 @@ impl PreparedGroup {
 }
 
 impl GroupHandle {
-    /// Reports a fault when the library stops. If the log has failed, the log's error is reported, because that
-    /// error is the cause.
+    /// Reports a fault when the Raft library stops. If the log has failed, reports the error of the log as the root
+    /// cause.
     fn watch_for_faults(&self) {
         let mut metrics = self.inner.raft.metrics();
         let (faults, log) = (self.inner.faults.clone(), self.inner.log.clone());
@@ -288,7 +285,7 @@ impl GroupHandle {
             let fault = loop {
                 let stopped = metrics.borrow_watched().running_state.clone().err();
                 match (stopped, log.fault()) {
-                    // A regular shutdown, not a fault.
+                    // A regular shutdown is not a fault.
                     (Some(openraft::errors::Fatal::Stopped), None) => return,
                     (_, Some(error)) => break error.to_string(),
                     (Some(error), None) => break error.to_string(),

@@ -1,8 +1,8 @@
 //! Linearizable reads (the read index of the Raft paper), in batches.
 //!
-//! Before a leader answers a read, it confirms with a majority that it still leads, and waits until everything
-//! committed by then is applied. One confirmation serves all reads that arrived before that confirmation started.
-//! Reads that arrive during a confirmation wait for the next one.
+//! Before a leader answers a read, it confirms with a majority that it is still the leader. It then waits until it has
+//! applied all entries that were committed at that time. One confirmation serves all reads that arrived before the
+//! confirmation started. A read that arrives later waits for the next confirmation.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::convert;
 
 type Waiter = oneshot::Sender<Result<LogId, GroupError>>;
 
-/// Maximum length of the queue. Further reads wait until they can enter it.
+/// The maximum number of queued reads. If the queue is full, new reads wait.
 const QUEUE_CAPACITY: usize = 65_536;
 
 #[derive(Clone, Debug)]
@@ -39,8 +39,8 @@ impl ReadIndex {
         Self { queue }
     }
 
-    /// Returns the last entry that must be applied before a read that starts now may be answered. The entry's term
-    /// is the term of the confirmed leader.
+    /// Confirms the leadership and returns the read index as a log id. The caller may answer its read once that entry
+    /// is applied. The term in the log id is the term of the confirmed leader.
     pub async fn confirm(&self) -> Result<LogId, GroupError> {
         let stopped = || GroupError::Stopped("it accepts no more reads".to_owned());
         let (tx, rx) = oneshot::channel();

@@ -4,8 +4,8 @@
 //! of the last entries were committed. Any of them may have been acknowledged to a client, so a recovery
 //! applies all of them.
 //!
-//! The replay works on a copy of the member's files. If the lost members come back, the surviving member must still
-//! be able to remove entries that were never committed.
+//! The replay works on a copy of the member's files, because the lost members may come back. In that case, the member
+//! continues with its original files, and can still discard entries that were never committed.
 
 use std::io;
 use std::path::PathBuf;
@@ -29,11 +29,11 @@ use crate::replica::Replica;
 use crate::snapshots::{self, Snapshots, SnapshotsError};
 use crate::state_machine::StateMachine;
 
-/// The files of a group of a stopped member, and what is needed to open them.
+/// The files of one group on a stopped member, and the objects that are needed to open them.
 #[derive(Debug)]
 pub struct ReplayParts {
     pub group: GroupId,
-    /// Holds the log and `snapshots/`.
+    /// The directory that contains the log and `snapshots/`.
     pub dir: PathBuf,
     pub engine: SharedEngine,
     pub keys: NodeKeys,
@@ -42,7 +42,6 @@ pub struct ReplayParts {
     pub random: SharedRandom,
 }
 
-/// The log and the store of a group, opened for a replay.
 #[derive(Debug)]
 pub struct GroupReplay {
     log: Log,
@@ -70,7 +69,6 @@ impl GroupReplay {
         Ok(Self { log, replica, snapshots: Arc::new(snapshots) })
     }
 
-    /// Shows what the replay waits for.
     pub fn progress(&self) -> StartProgress {
         StartProgress(self.replica.clone())
     }

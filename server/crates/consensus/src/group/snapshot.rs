@@ -11,9 +11,9 @@ use crate::snapshots::{LogHold, SnapshotsError};
 
 /// How often to check whether a snapshot is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long to wait for the library to accept a snapshot, before the request is repeated.
+/// How long to wait for the Raft library to accept a snapshot, before the request is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// How long to wait for a purge before the next snapshot may be taken.
+/// How long to wait for a purge. After the timeout, an unfinished purge no longer delays the next snapshot.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, thiserror::Error)]
@@ -35,15 +35,15 @@ fn stopped(error: impl std::fmt::Display) -> TakeSnapshotError {
 }
 
 impl GroupHandle {
-    /// Takes a snapshot of the current state. The file is complete before the library gets the snapshot, so on a
-    /// full disk this call fails, but the group keeps running.
+    /// Takes a snapshot of the current state. The file is written before the Raft library is involved. So a full disk
+    /// only makes this call fail, and the group keeps running.
     pub async fn take_snapshot(&self) -> Result<SnapshotTaken, TakeSnapshotError> {
         self.take_snapshot_with_reserve(self.inner.snapshots.reserve).await
     }
 
-    /// Takes a snapshot in order to purge the log, which frees space. This snapshot may therefore use more of the
-    /// disk: only `reserve` bytes must stay free. If a new snapshot still does not fit, returns the current
-    /// snapshot, so that at least the log up to the current snapshot can be purged.
+    /// Takes a snapshot so that the log can be purged. The purge will free disk space, so this snapshot only has to
+    /// leave `reserve` bytes free. If a new snapshot still does not fit, returns the existing snapshot. The caller can
+    /// then purge the log up to the existing snapshot.
     pub async fn take_snapshot_to_purge(&self, reserve: u64) -> Result<SnapshotTaken, TakeSnapshotError> {
         match self.take_snapshot_with_reserve(reserve).await {
             Err(TakeSnapshotError::Snapshots(error)) if error.is_full() => {
@@ -68,7 +68,7 @@ impl GroupHandle {
         Ok(taken)
     }
 
-    /// The lowest index that the snapshot in progress can have.
+    /// A lower bound for the index of the snapshot that is being built.
     pub fn building_snapshot(&self) -> Option<LogIndex> {
         self.inner.snapshots.building()
     }
@@ -78,7 +78,7 @@ impl GroupHandle {
         self.inner.snapshots.oldest_sent()
     }
 
-    /// Hands a snapshot to the library. The library ignores the request while it is still busy with an earlier
+    /// Hands a snapshot to the Raft library. The library ignores the request while it is still busy with an earlier
     /// snapshot, so the request is repeated until it succeeds.
     async fn hand_to_library(&self, last: LogId) -> Result<(), TakeSnapshotError> {
         let taken_over = self
@@ -95,8 +95,8 @@ impl GroupHandle {
         }
     }
 
-    /// Purges the entries that the snapshot covers, except for the last `keep` of them, and waits until the purge
-    /// is done. The store is persisted first. Keeps entries that a member will need after it has received a
+    /// Persists the store, purges the log up to the snapshot, and waits until the purge is done. Keeps the last `keep`
+    /// entries up to the snapshot. If a member is receiving an older snapshot, also keeps all entries after that
     /// snapshot.
     pub async fn purge(&self, snapshot: LogId, keep: u64) -> Result<LogIndex, TakeSnapshotError> {
         let engine = self.inner.replica.engine.clone();
@@ -114,8 +114,8 @@ impl GroupHandle {
         Ok(self.inner.log.first_index())
     }
 
-    /// The index of the oldest snapshot that a member is receiving. Ignores a snapshot if the entries after that
-    /// snapshot have become larger than a new snapshot would be.
+    /// The highest index that may be purged while members receive snapshots. A member needs the entries after the
+    /// snapshot that it is receiving. If these entries have become larger than a snapshot, they may be purged anyway.
     fn purge_limit_of_transfers(&self) -> LogIndex {
         let log = &self.inner.log;
         let last = LogIndex::of(log.last_id());
@@ -155,21 +155,20 @@ impl GroupHandle {
         if applied.get().saturating_sub(taken.get()) >= max_entries {
             return true;
         }
-        // While the new entries are smaller than the last snapshot, another snapshot costs more disk space than the
-        // purge frees.
+        // Wait until the new entries are at least as large as the last snapshot. Before that, a new snapshot would use
+        // more space than the purge frees.
         let max_bytes = self.inner.config.snapshot_bytes.max(current.map_or(0, |file| file.bytes));
         self.inner.log.bytes_between(taken, applied) >= max_bytes
     }
 
-    /// How many entries fit into `bytes` bytes, counted backwards from the snapshot.
+    /// The number of entries up to `snapshot` that lie within the last `bytes` bytes of the log.
     fn entries_within(&self, bytes: u64, snapshot: LogIndex) -> u64 {
         let first = self.inner.log.first_within(bytes);
         (snapshot.get() + 1).saturating_sub(first.get())
     }
 
-    /// How many of the entries that the snapshot covers are still needed by a reachable member. Ignores members
-    /// that are too far behind to catch up from this log. Zero on followers, because only the leader knows the
-    /// progress of the others.
+    /// How many entries the slowest reachable member is behind the snapshot. Ignores members that are too far behind to
+    /// catch up from this log. A follower returns zero, because it does not know the progress of other members.
     fn needed_by_followers(&self, snapshot: LogIndex) -> u64 {
         let status = self.status();
         let max_age = self.inner.config.longest_election_timeout();
@@ -191,8 +190,7 @@ impl GroupHandle {
             }
         };
         let (last, bytes) = (taken.last.index, self.inner.config.snapshot_bytes);
-        // Keep the log for members that are catching up, unless a snapshot would be smaller than the entries that
-        // they need.
+        // Keep the entries that slow members need, as long as these entries are smaller than a snapshot.
         let missing = self.needed_by_followers(last).min(self.entries_within(taken.bytes.max(bytes), last));
         let keep = if keep > 0 { keep.min(self.entries_within(bytes, last)).max(missing) } else { 0 };
         // The Raft library delays a purge while it sends the affected entries to a member. If the leader changes,

@@ -1,9 +1,10 @@
-//! A leader that is stuck hands its leadership over.
+//! A leader that cannot make progress transfers its leadership to another voter.
 //!
-//! A leader is stuck if it waits for a key, because then the whole group waits. It is also stuck if a member needs
-//! a snapshot and the leader's store is too damaged to send one. Another voter may be able to continue. The leader
-//! does not check this before it hands over: if the new leader is stuck too, the new leader hands over again. Each
-//! node first tries the voter that it has not chosen for the longest time, so that two stuck nodes do not pass the
+//! This happens in two cases. In the first case, the leader waits for a key, which blocks the whole group. In the
+//! second case, a member needs a snapshot, but the leader's store is too damaged to provide it.
+//!
+//! The leader does not check whether its successor can make progress. A blocked successor simply transfers the
+//! leadership again. A node chooses its successors in rotation. This keeps two blocked nodes from passing the
 //! leadership back and forth.
 
 use std::time::Duration;
@@ -20,7 +21,7 @@ impl GroupHandle {
     pub(super) fn step_down_while_waiting_for_a_key(&self) {
         let (handle, mut faults) = (self.clone(), self.faults());
         elastickv_sys::task::spawn(async move {
-            // If the wait is shorter than this, a change of leader would take longer than the wait.
+            // Step down only if the wait for the key lasts longer than an election would.
             let threshold = handle.config().longest_election_timeout();
             let mut ticks = tokio::time::interval(CHECK_INTERVAL);
             let mut waited = Duration::ZERO;
@@ -46,8 +47,8 @@ impl GroupHandle {
             || !replica.keys.can_seal(&replica.applied().state)
     }
 
-    /// Hands leadership over if a member needs a snapshot that this node cannot send. The other members may have
-    /// the same damage, so each node hands over for this reason at most once per `DAMAGE_RETRY_INTERVAL`.
+    /// Transfers the leadership if a member needs a snapshot and the store of this node is damaged. The stores of the
+    /// other members may be damaged too. So each node does this at most once per `DAMAGE_RETRY_INTERVAL`.
     pub(super) fn step_down_if_snapshots_fail(&self) {
         let (handle, mut faults) = (self.clone(), self.faults());
         elastickv_sys::task::spawn(async move {

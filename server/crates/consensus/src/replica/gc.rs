@@ -6,9 +6,9 @@
 //! 01 ‖ generation u64 ‖ collected u64 ‖ cursor        no cursor between two rounds
 //! ```
 //!
-//! A round visits all rows once. It uses the watermark from the start of the round. `collected` is the watermark of
-//! the last complete round. After a snapshot has replaced the rows, collection starts again from zero, because the
-//! snapshot does not contain the progress of its sender.
+//! A round visits all rows once. At its start, the round reads the watermark (the oldest readable timestamp), and uses
+//! that value for all rows. `collected` is the watermark of the last complete round. A snapshot does not contain this
+//! record. So after a snapshot is installed, garbage collection starts from the beginning.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use elastickv_engine::{Batch, View};
@@ -25,14 +25,13 @@ const FIXED_BYTES: usize = 17;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct GcStepResult {
-    /// Rows visited; zero if there was nothing to collect.
+    /// The number of visited rows. Zero if there was nothing to collect.
     pub visited: usize,
     pub deleted: usize,
-    /// Rows that are kept because they cannot be decrypted, although their header allows their removal.
+    /// The number of obsolete rows that were kept because they cannot be decrypted.
     pub unopened: usize,
 }
 
-/// Progress of the garbage collection in one generation of rows.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GcProgress {
     generation: Generation,
@@ -93,8 +92,8 @@ impl GcProgress {
 }
 
 impl Replica {
-    /// Removes versions that no read can see. A version is kept if a read at or above the oldest readable timestamp
-    /// can see it, or if the owner of a pin can see it.
+    /// Removes versions that no read can see. Keeps every version that is visible at a timestamp in `pins`, or at any
+    /// timestamp from the oldest readable timestamp on.
     pub fn gc_step(&self, pins: &ReadPins, budget: GcBudget) -> Result<GcStepResult, RowError> {
         let latch = self.latch.hold();
         // The latch also prevents a change of the generation.
@@ -116,7 +115,6 @@ impl Replica {
         Ok(GcStepResult { visited: step.visited, deleted: step.deletions.len(), unopened: step.unopened })
     }
 
-    /// Whether a step would visit any rows.
     pub fn needs_gc(&self, pins: &ReadPins) -> bool {
         let applied = self.applied();
         let progress = self.gc_progress.lock();

@@ -1,8 +1,8 @@
 //! Counts the open read views that are older than the last scan of all rows.
 //!
-//! A view keeps showing old versions of rows. Before a key is retired, all views that show rows encrypted with this
-//! key must be closed. Time is therefore divided into eras. Each view belongs to the era in which it was opened,
-//! and a completed scan starts a new era.
+//! A view keeps showing old versions of rows. These versions may be encrypted with a replaced key, and that key cannot
+//! be retired while the view is open. To find such views, this module divides time into *eras*. Each completed scan
+//! starts a new era, and each view belongs to the era in which it was opened.
 
 use std::sync::{Arc, Weak};
 
@@ -22,8 +22,9 @@ struct Eras {
 pub struct Era(Arc<()>);
 
 impl OpenReads {
-    /// Call this before opening the view. Then a view may count as older than it is, which only delays the
-    /// retirement of a key. If a view counted as newer than it is, the retirement would not wait for that view.
+    /// Returns the current era. Call this function before opening the view, never after. An era that is too old is
+    /// harmless: it only delays the retirement of a key. An era that is too new is dangerous: a key could be retired
+    /// while the view needs it.
     pub fn begin(&self) -> Era {
         self.0.lock().current.clone()
     }

@@ -41,15 +41,15 @@ impl Snapshots {
                 }
                 built => return built,
             }
-            // Wait until the applied state contains the newer key. The wait is short after a key command, but long
-            // if a received snapshot is being installed.
+            // Wait until the applied state contains the newer key. This is usually quick, but can take long while a
+            // received snapshot is being installed.
             std::thread::sleep(STATE_RETRY_INTERVAL);
         }
     }
 
     fn try_build(&self, replica: &Replica, reserve: u64) -> Result<SnapshotFile, SnapshotsError> {
-        // Estimate the size from the last snapshot. If the store is smaller, because much was deleted, use the size
-        // of the store.
+        // Estimate the size from the last snapshot. After many deletions the store can be smaller than that snapshot,
+        // so use the smaller size.
         let last_size = self.current().map_or(0, |file| file.bytes);
         self.check_free_space(last_size.min(replica.engine.disk_bytes()?), reserve)?;
         let id = SnapshotId(self.random.bytes16());
@@ -117,9 +117,9 @@ impl Snapshots {
     }
 }
 
-/// The form of a row in the snapshot. A plaintext row may have to be encrypted first, and the sealer uses the
-/// latest key for that. This key can be newer than the state in the snapshot. In that case this function fails: the
-/// receiver takes its keys from that state and could not decrypt the row.
+/// Returns the bytes of a row for the snapshot. A plaintext row may have to be encrypted first, with the latest key.
+/// The receiver knows only the keys that the snapshot contains. So this function fails if the latest key is missing in
+/// the snapshot.
 fn row_for_snapshot(read: &ReadView, row_key: &[u8], value: Bytes) -> Result<Bytes, SnapshotsError> {
     let value = read.sealer.prepare_outgoing(row_key, value)?;
     let control = read.applied.state.control.as_deref();

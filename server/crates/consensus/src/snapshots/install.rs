@@ -1,4 +1,4 @@
-//! Installs a snapshot: writes its rows to a new generation, and then switches to that generation.
+//! Installs a snapshot. The rows go into new keyspaces (a new *generation*), and the replica then switches to them.
 
 use elastickv_engine::{Batch, EngineError, KeyspaceName};
 use elastickv_fsm::{
@@ -16,16 +16,14 @@ const BATCH_BYTES: usize = 4 << 20;
 const RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
 
 impl Snapshots {
-    /// Replaces the state of the group by a snapshot.
+    /// Replaces the state of the group with a snapshot. First copies the keys of the snapshot into the keystore, so
+    /// that the rows can be stored encrypted.
     ///
-    /// If a crash or an error happens before the switch, the old state is intact, and the next start removes the
-    /// unfinished generation. If a crash or an error happens after the switch, the next start finds either the new
-    /// state, or the old state and the snapshot. In the second case it installs the snapshot again.
-    ///
-    /// The keys of the snapshot are copied into the keystore first, so that the rows can be stored encrypted.
+    /// If the installation fails before the switch to the new generation, the old state is intact. The node removes the
+    /// unfinished generation when it restarts. If the installation fails later, the store has either the new state or
+    /// the old state. A node with the old state installs the snapshot again when it restarts.
     pub fn install(&self, replica: &Replica, file: SnapshotFile) -> Result<(), SnapshotsError> {
-        // The sidecar may drop keys in the next step. The rows that were re-encrypted with newer keys must be
-        // durable first.
+        // The next step may remove old keys from the sidecar. So rows that were re-encrypted must be durable first.
         wait_for_space(replica, || replica.engine.persist())?;
         replica.adopt_keys(&file.head.applied.state)?;
         failpoint!(SnapshotKeysAdopted);
@@ -61,8 +59,8 @@ impl Snapshots {
         let tables = read_tables(&*replica.engine.view()?, keyspaces, next)?;
         let head = reader.head();
         let applied = AppliedState { generation: next, ..head.applied.clone() };
-        // After the switch, the store may be ahead of the log. The next start accepts this only if it finds
-        // the snapshot. So from here on the snapshot must be kept, even if a later step fails.
+        // At startup, a store that is ahead of the log is accepted only if the snapshot exists. The switch below can
+        // put the store ahead of the log. So the snapshot must be kept from now on, even if a later step fails.
         self.make_current(file)?;
         // Garbage collection and rewrites must not run during the switch.
         let latch = replica.latch.hold();
@@ -89,7 +87,7 @@ fn put_rows(
     Ok(())
 }
 
-/// Retries while a key is missing, and reports this as waiting.
+/// Retries while a key is missing, and reports the wait in the status.
 fn wait_for_key<T>(replica: &Replica, attempt: impl Fn() -> Result<T, RowError>) -> Result<T, RowError> {
     let mut waited = false;
     loop {
@@ -111,7 +109,7 @@ fn write(replica: &Replica, batch: Batch) -> Result<(), SnapshotsError> {
     wait_for_space(replica, || replica.engine.write(batch.clone()))
 }
 
-/// Retries while the disk is full, and reports this as waiting. Blocks the thread.
+/// Retries while the disk is full, and reports the wait in the status. Blocks the thread.
 fn wait_for_space<E: Into<SnapshotsError>>(
     replica: &Replica,
     attempt: impl Fn() -> Result<(), E>,

@@ -22,8 +22,8 @@ pub struct IncomingSnapshot {
 }
 
 impl Snapshots {
-    /// Whether this snapshot was received completely. The sender may not know this, because it missed the
-    /// answer or because this node has restarted.
+    /// Whether this snapshot was received completely. The sender may offer it again if the answer was lost or if this
+    /// node has restarted.
     pub fn has_arrived(&self, id: SnapshotId) -> bool {
         self.received_files.contains(id) || self.current().is_some_and(|current| current.id == id)
     }
@@ -71,12 +71,12 @@ impl Snapshots {
         match read_snapshot_head(&*self.files, &transfer.path, self.group) {
             Ok(head) => Ok(Some(head)),
             Err(error @ SnapshotError::Io { .. }) => Err(error.into()),
-            // `complete` will find the wrong checksum.
+            // `complete` will detect and report the damage.
             Err(_) => Ok(None),
         }
     }
 
-    /// Bytes of received snapshots since the start of this node, including unfinished transfers.
+    /// The number of snapshot bytes that this node has received since it started, including unfinished transfers.
     pub fn received_bytes(&self) -> u64 {
         self.received.load(Ordering::Relaxed)
     }

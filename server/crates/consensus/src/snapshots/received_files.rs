@@ -1,9 +1,8 @@
-//! The files of received snapshots, until their installation.
+//! Tracks the files of received snapshots until they are installed.
 //!
-//! Not every received snapshot is installed. The snapshot may differ from its announcement, or this node may have
-//! newer entries by then. The sender may also have lost its leadership, or the call may be cancelled. The unused
-//! file may contain plaintext rows and must not stay on the disk. So the last owner of a file removes it, unless
-//! the file has become the current snapshot.
+//! Not every received snapshot is installed. For example, this node may have newer entries by then, or the sender may
+//! have lost its leadership. An unused file may contain plaintext rows and must not stay on the disk. So the files are
+//! reference-counted. The last owner removes the file, unless the file has become the current snapshot.
 //!
 //! The same snapshot can arrive twice, if the first call was not answered in time. Both calls then share one file.
 //! Owners are therefore counted by path, and one lock protects the creation and the removal of files.
@@ -48,8 +47,7 @@ impl ReceivedFiles {
         Ok(Arc::new(ReceivedFile { files: self.clone(), path }))
     }
 
-    /// Whether this snapshot is complete on this node: it is about to be installed, or it is the last snapshot that
-    /// was installed.
+    /// Whether this snapshot was received and its file still has an owner.
     pub(super) fn contains(&self, id: SnapshotId) -> bool {
         let owners = self.owners.lock();
         let names = owners.counts.keys().filter_map(|path| path.file_name()?.to_str());
@@ -86,7 +84,7 @@ impl ReceivedFiles {
     }
 }
 
-/// An owner of one file.
+/// A counted reference to one file.
 #[derive(Debug)]
 pub(super) struct ReceivedFile {
     files: Arc<ReceivedFiles>,

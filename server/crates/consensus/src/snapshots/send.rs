@@ -1,8 +1,7 @@
 //! Snapshots that are being sent to another member or into a backup.
 //!
-//! The file of a snapshot stays readable until the transfer ends, even if a newer snapshot has replaced it. So this
-//! node may still be sending an old snapshot after the file was deleted. The erasure of old rows has to take such
-//! transfers into account.
+//! A transfer keeps its snapshot file open. So the transfer continues even if a newer snapshot is taken and the old
+//! file is deleted. For this reason, old rows are completely erased only after such transfers have ended.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +13,6 @@ use elastickv_types::LogIndex;
 
 use super::{CHUNK_BYTES, SnapshotFile, SnapshotId, Snapshots, SnapshotsError};
 
-/// The content of a snapshot file.
 #[derive(Clone, Debug)]
 pub struct SnapshotBytes {
     pub(super) file: Arc<dyn File>,
@@ -22,7 +20,7 @@ pub struct SnapshotBytes {
 }
 
 impl SnapshotBytes {
-    /// Reads one chunk; empty at the end of the file. Blocks while reading.
+    /// Reads one chunk, and blocks the thread meanwhile. Returns an empty chunk at the end of the file.
     pub fn read_chunk(&self, offset: u64) -> io::Result<Bytes> {
         let part = self.len.saturating_sub(offset).min(CHUNK_BYTES);
         let mut bytes = vec![0; usize::try_from(part).map_err(io::Error::other)?];
@@ -31,15 +29,13 @@ impl SnapshotBytes {
     }
 }
 
-/// While a member receives a snapshot, this hold keeps the entries that follow the snapshot in the log. Without
-/// these entries, the member would immediately need another snapshot. The hold takes effect only when the member
-/// accepts the transfer, so a member that is down does not prevent a purge. The verification before a transfer has
-/// a hold of its own.
+/// Prevents a purge of the entries after a snapshot while a member receives that snapshot. Without these entries, the
+/// member would immediately need another snapshot. The hold takes effect only when the member accepts the transfer. So
+/// a member that is down does not prevent a purge.
 #[derive(Debug)]
 pub struct LogHold {
     pub snapshot: LogIndex,
-    /// The size of the snapshot. Keeping more log than this is not worthwhile, because sending a new snapshot
-    /// is cheaper.
+    /// The size of the snapshot. If the held entries grow beyond this size, sending a new snapshot is cheaper.
     pub bytes: u64,
     accepted: AtomicBool,
 }
@@ -66,18 +62,18 @@ impl Snapshots {
         alive.filter(|hold| hold.accepted.load(Ordering::Relaxed)).collect()
     }
 
-    /// Opens a snapshot for reading. `None` if it is no longer the current one.
+    /// Opens a snapshot for reading. Returns `None` if a newer snapshot has replaced it.
     pub fn bytes_of(&self, id: SnapshotId) -> Result<Option<SnapshotBytes>, SnapshotsError> {
         let is_current = |found: &SnapshotFile| found.id == id;
         let Some(found) = self.current().filter(is_current) else { return Ok(None) };
         let file = match self.files.open(&found.path, OpenMode::Read) {
-            // Replaced by a newer one in the meantime.
+            // A newer snapshot has just replaced this snapshot.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file.map_err(|error| self.dir_error(error))?,
         };
         self.track(LogIndex::of(found.last()), &file);
-        // Check again after `track` that this snapshot is still current. A caller of `oldest_sent` that has seen a
-        // newer snapshot assumes that no transfer of an older snapshot starts afterwards.
+        // Check again, after `track`, that this snapshot is still current. Otherwise the transfer of an old snapshot
+        // could start just after a caller of `oldest_sent` has seen no such transfer.
         let still_current = self.current().as_ref().is_some_and(is_current);
         Ok(still_current.then_some(SnapshotBytes { file, len: found.bytes }))
     }

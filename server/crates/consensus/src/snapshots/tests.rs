@@ -18,7 +18,7 @@ use super::*;
 use crate::node_keys::NodeKeys;
 use crate::tests::{log_id, node_keys, open_replica, put_raw, put_version, rows};
 
-/// A group other than the control group, because a snapshot of the control group must contain the keys of its rows.
+/// These tests avoid the control group, because a snapshot of that group must contain the encryption keys.
 fn group() -> GroupId {
     GroupId::from_u64(2).unwrap()
 }
@@ -47,14 +47,13 @@ fn value_of(replica: &Replica, key: &[u8]) -> Option<Bytes> {
     read.view.get(&read.rows, &key).unwrap().map(|row| read.sealer.open(&key, row).unwrap().body)
 }
 
-/// A replica that encrypts its rows.
 fn sealing_replica(node: &str) -> Replica {
     let keys = test_keys::keystore(node);
     test_keys::adopt(&keys, &test_keys::table(keys.load_token(), Some(LogIndex::new(5))));
     replica(node_keys(keys, node))
 }
 
-/// A snapshot that another member has built after `entries` entries.
+/// Builds a snapshot as another member would, after `entries` log entries.
 fn built(remote: &Snapshots, entries: u64) -> SnapshotFile {
     built_of(&replica(NodeKeys::none()), remote, entries)
 }
@@ -88,7 +87,6 @@ fn a_received_snapshot_that_is_not_installed_leaves_no_file() {
     let ((_remote_dir, remote), (dir, local)) = (temp_snapshots(), temp_snapshots());
     let file = received(&local, &built(&remote, 10));
     assert_eq!(single_file(dir.path()), file.path);
-    // The installation uses clones.
     let last = file.clone();
     drop(file);
     assert_eq!(single_file(dir.path()), last.path);
@@ -157,7 +155,7 @@ fn a_transfer_holds_the_log_only_after_the_member_accepts_it() {
     assert!(local.log_holds().is_empty());
 }
 
-/// The sender started again, because the first answer came too late.
+/// A sender repeats the transfer if the first answer arrives too late.
 #[test]
 fn a_snapshot_received_twice_is_kept_until_its_last_owner_is_dropped() {
     for first_is_installed in [true, false] {
@@ -177,7 +175,7 @@ fn a_snapshot_received_twice_is_kept_until_its_last_owner_is_dropped() {
 fn the_largest_value_fits_into_a_snapshot_when_encrypted() {
     let ((_remote_dir, remote), (_dir, local)) = (temp_snapshots(), temp_snapshots());
     let (sender, receiver) = (sealing_replica("n1"), sealing_replica("n2"));
-    // Random, because values are compressed.
+    // The value is random, so that compression cannot shrink it.
     let mut value = vec![0; MAX_VALUE_BYTES];
     SystemRandom.fill(&mut value);
     assert!(put(&sender, b"k", &value) > MAX_VALUE_BYTES);
@@ -185,8 +183,8 @@ fn the_largest_value_fits_into_a_snapshot_when_encrypted() {
     assert!(value_of(&receiver, b"k").unwrap() == value);
 }
 
-/// In this test, the log always ends at the last entry of the old state. So a store with the new state is ahead of
-/// the log, which is valid only if the snapshot exists.
+/// The test keeps the log at the old state. So after a successful installation, the store is ahead of the log. That is
+/// valid only if the snapshot file still exists.
 #[test]
 fn an_installation_that_fails_at_any_point_leaves_the_old_state_or_the_new_one() {
     let remote_dir = tempfile::tempdir().unwrap();
@@ -220,7 +218,7 @@ fn an_installation_that_fails_at_any_point_leaves_the_old_state_or_the_new_one()
                 let value: &[u8] = if is_new { b"new" } else { b"old" };
                 assert_eq!(value_of(&member, b"k").unwrap(), value, "after {passes}: {installed:?}");
                 assert!(snapshot.last() >= applied, "after {passes}: no snapshot: {installed:?}");
-                // The library does this at startup.
+                // Install the newer snapshot, as the Raft library does at startup.
                 if snapshot.last() > applied {
                     local.install(&member, snapshot).unwrap();
                     assert_eq!(value_of(&member, b"k").unwrap(), &b"new"[..]);
@@ -257,15 +255,14 @@ fn a_damaged_row_is_never_sent() {
     assert!(message.starts_with("RowKey(6 bytes at 1) in the keyspace"), "{message}");
     assert_eq!(single_file(dir.path()), file.path, "the snapshot still allows a purge of the log");
 
-    // The row in the store is intact, so a new snapshot is built.
+    // Repair the row in the store. Now only the snapshot is damaged, so a new snapshot is built.
     flip_a_bit_of(&sender, b"secret");
     assert!(local.verify_current(&sender).unwrap().is_none());
     assert!(local.verify_current(&sender).unwrap().is_some());
     assert_ne!(single_file(dir.path()), file.path);
 }
 
-/// Prints how much the verification of rows slows down the reading of a snapshot. With `ELASTICKV_SCALE=full`, it
-/// uses 256 MiB for each size of values.
+/// Prints how much slower a snapshot is read when its rows are verified. `ELASTICKV_SCALE=full` uses 256 MiB per run.
 #[test]
 fn cost_of_verifying_rows() {
     let full = std::env::var("ELASTICKV_SCALE").is_ok_and(|scale| scale == "full");

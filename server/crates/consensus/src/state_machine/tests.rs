@@ -30,14 +30,14 @@ fn state_machine(engine: &Arc<ModelEngine>) -> StateMachine {
     }
 }
 
-/// A node without keys cannot write a sidecar, so it stops exactly at this point.
+/// The node in this test has no keys. So `flush` fails exactly when it tries to write the sidecar.
 #[tokio::test(flavor = "multi_thread")]
 async fn earlier_writes_are_durable_before_the_sidecar_can_drop_a_key() {
     let engine = Arc::new(ModelEngine::default());
     let mut machine = state_machine(&engine);
     let replica = machine.replica.clone();
     engine.persist().unwrap();
-    // Like a step of a rewrite: the row is written but not durable.
+    // Write a row without making it durable, as a rewrite does.
     put_raw(&replica, "row", "under the new key");
     assert_eq!(engine.unpersisted(), 1);
     let mut pending = PendingBatch::begin(&replica, machine.rules).unwrap();

@@ -1,5 +1,6 @@
-//! Timing that is robust on a shared machine. The compared functions (contenders) take turns in short runs, in forward
-//! and then in reverse order. The result of a contender is its median run. Ratios compare runs of one process.
+//! Timing that is robust on a shared machine. A *contender* is one of the functions to compare. The contenders take
+//! turns in short runs, first in forward order and then in reverse order. The result of a contender is the median time
+//! of its runs.
 
 #![allow(dead_code, reason = "each benchmark uses its part")]
 
@@ -41,7 +42,7 @@ fn median(mut runs: Vec<f64>) -> f64 {
     runs[runs.len() / 2]
 }
 
-/// Incompressible bytes, the same in every run.
+/// Returns incompressible bytes, which are the same in every run.
 pub fn random(len: usize) -> Vec<u8> {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let next = || {
@@ -59,7 +60,7 @@ const WORDS: &str = "the of and to in a is that for it as was with be by on not 
     like my now over such our man me even most made after also well years through where state people great \
     system right government world house public under national power history water almost company example";
 
-/// Sentences of common words with a realistic frequency.
+/// Returns English text in which each word has a realistic frequency.
 pub fn text(len: usize) -> Vec<u8> {
     let words: Vec<&str> = WORDS.split_whitespace().collect();
     let picks = random(len + 16);

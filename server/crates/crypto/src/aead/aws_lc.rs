@@ -1,5 +1,5 @@
-//! The `aws-lc-rs` implementation. The library selects the fastest assembly at run time. It zeroes its keys
-//! itself, but not the copy of the GHASH key that a call leaves on the stack.
+//! The `aws-lc-rs` implementation. The library selects the fastest assembly code at run time, and zeroes its own keys.
+//! However, each call leaves GCM's authentication key (the GHASH key) on the stack. This crate zeroes that copy.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, UnboundKey};
 

@@ -35,7 +35,7 @@ impl Cipher for RustCrypto {
 mod tests {
     use super::*;
 
-    /// Fails to compile if the `zeroize` feature of a dependency is lost.
+    /// This test fails to compile if the `zeroize` feature of a dependency gets disabled.
     #[test]
     fn keys_are_cleared_when_dropped() {
         fn cleared<T: zeroize::ZeroizeOnDrop>() {}

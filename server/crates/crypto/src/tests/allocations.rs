@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Allocations of the second and the third call. The first one may grow the buffer.
+/// Counts the allocations of the second and the third call. The first call may grow the buffer.
 fn steady_allocations(mut call: impl FnMut()) -> u64 {
     call();
     allocation_counter::measure(|| (0..2).for_each(|_| call())).count_total

@@ -23,7 +23,7 @@ fn compressed_seeds() -> Vec<Vec<u8>> {
     values.iter().map(compress).collect()
 }
 
-/// A seed with some bytes replaced and sometimes truncated, or random bytes.
+/// Generates random bytes, or a seed with some bytes replaced. The seed is sometimes also truncated.
 fn mutated(seeds: Vec<Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
     let changes = prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4);
     let almost = (prop::sample::select(seeds), changes, prop::option::of(any::<prop::sample::Index>()));
@@ -63,7 +63,7 @@ proptest! {
     }
 }
 
-/// A block that claims an enormous uncompressed length is refused before memory is allocated.
+/// If a block states an enormous uncompressed length, the decoder must refuse it before allocating memory.
 #[test]
 fn decompression_bombs_are_refused() {
     let one_too_long = vec![0; MAX_VALUE_BYTES + 1];
@@ -71,7 +71,7 @@ fn decompression_bombs_are_refused() {
     fuzz::compressed_value(&[&[0xff, 0xff, 0xff, 0xff, 0x0f][..], &[0xfe; 70_000]].concat());
 }
 
-/// Control test: a fuzz target can fail. The target gets a valid wrapped key, which makes it panic.
+/// Control test: a fuzz target can fail. This target expects invalid input, so a valid wrapped key must make it panic.
 #[test]
 fn control_a_fuzz_target_can_fail() {
     let cluster = ClusterId::from_bytes([2; 16]);

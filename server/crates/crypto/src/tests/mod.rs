@@ -29,7 +29,7 @@ pub(crate) fn wrapping_key(byte: u8) -> WrappingKey {
     loaded.unwrap()
 }
 
-/// Incompressible bytes, the same in every run.
+/// Returns incompressible bytes, which are the same in every run.
 pub(crate) fn random(len: usize) -> Vec<u8> {
     let mut state = 1_u64;
     let next = || {

@@ -12,7 +12,7 @@ fn load(epoch: u16, salt: u32) -> TestKey<Storage> {
     TestKey::of(material(1, Purpose::Storage), epoch, salt)
 }
 
-/// Simulates starts with these epochs and salts, each with 500 encryptions. Returns the number of repeated nonces.
+/// Simulates one process for each pair of epoch and salt, with 500 encryptions each. Counts the repeated nonces.
 fn repeated_nonces(starts: &[(u16, u32)]) -> usize {
     let mut seen = HashSet::new();
     for (epoch, salt) in starts {
@@ -73,8 +73,7 @@ fn restarts_and_restored_disks_never_repeat_a_nonce() {
     assert_eq!(repeated_nonces(&starts), 0);
 }
 
-/// Control test. With a fixed salt, nonces must repeat whenever a simulated restart reuses an epoch. If the epoch is
-/// fixed as well, they must repeat after every restart.
+/// Control test: if two processes use the same salt and the same epoch, their nonces repeat.
 #[test]
 fn control_without_salt_and_epoch_nonces_repeat() {
     assert_eq!(repeated_nonces(&[0, 1, 2, 1, 2, 0xffff, 0xffff].map(|epoch| (epoch, 1))), 3 * 500);

@@ -1,4 +1,4 @@
-//! Round trips of values and commands of every length, compressible or not.
+//! Values and commands of every length are encrypted and then decrypted.
 
 use proptest::prelude::*;
 
@@ -23,7 +23,7 @@ fn round_trip_command(command: &[u8]) {
     assert!(&opened[6..] == command);
 }
 
-/// Random bytes, repeating patterns, or both.
+/// Generates random bytes, a repeating pattern, or random bytes followed by a pattern.
 fn bytes() -> impl Strategy<Value = Vec<u8>> {
     let random = prop::collection::vec(any::<u8>(), 0..6000);
     let repeating = (prop::collection::vec(any::<u8>(), 1..40), 1..300_usize)

@@ -1,5 +1,4 @@
-//! Every bit of an envelope and of its context is authenticated. Flipping any bit gives an error, which names
-//! the cause as far as possible.
+//! Every bit of an envelope and of its context is authenticated: flipping any bit causes an error.
 
 use super::*;
 
@@ -24,8 +23,8 @@ fn expected_error(at: usize, flipped: &[u8], key: KeyId, flags: u8) -> CryptoErr
     }
 }
 
-/// Flips each bit of a row's header, key and envelope in turn, and decrypts. Returns the flips that went unnoticed.
-/// If `bound` is false, decryption gets the original header and key.
+/// Flips each bit of a row's header, key and envelope in turn, and decrypts. Returns the positions of the flips that
+/// caused no error. If `bound` is false, decryption always gets the original header and key.
 fn undetected_flips(value: &[u8], bound: bool) -> Vec<usize> {
     let key = TestKey::<Storage>::new(1);
     let intact = [&HEADER[..], ROW.row_key, &key.sealed(value)].concat();
@@ -57,7 +56,7 @@ fn every_flipped_bit_of_a_row_is_detected() {
     }
 }
 
-/// Control test: without the binding to the row, the same procedure must find undetected flips.
+/// Control test: if the envelope is not bound to its row, changes to the header and the key are not detected.
 #[test]
 fn control_without_the_row_binding_flips_are_undetected() {
     assert_eq!(undetected_flips(b"v", false), Vec::from_iter(0..8 * CONTEXT_BYTES));
@@ -99,7 +98,7 @@ fn truncated_and_extended_envelopes_are_refused() {
     assert_eq!(refused, Err(CryptoError::Integrity { key: key.dek.id() }));
 }
 
-/// Even if one key had both purposes, a row envelope could not be decrypted as a log entry, nor the reverse.
+/// A row cannot be decrypted as a log entry, and a log entry cannot be decrypted as a row, even with the same key.
 #[test]
 fn envelopes_are_refused_for_the_other_purpose() {
     let (storage, raft) = (TestKey::<Storage>::new(1), TestKey::<Raft>::new(1));

@@ -1,8 +1,8 @@
 //! Published test vectors, run against both implementations of the cipher.
 //!
-//! The vectors of NIST's validation program are stored here. They are the sections with 96-bit nonces and
-//! 128-bit tags from `gcmDecrypt256.rsp` and `gcmEncryptExtIV256.rsp`. From Project Wycheproof's set for
-//! AES-GCM, the test uses the vectors with 256-bit keys and the same nonce and tag lengths.
+//! The NIST vectors are stored in `vectors/`. They are the sections with 96-bit nonces and 128-bit tags from
+//! `gcmDecrypt256.rsp` and `gcmEncryptExtIV256.rsp`. The test also uses the AES-GCM vectors of Project Wycheproof that
+//! have 256-bit keys, 96-bit nonces and 128-bit tags.
 
 use wycheproof::TestResult;
 use wycheproof::aead::{TestName, TestSet};

@@ -1,8 +1,8 @@
 //! Background compactions, which keep the number of tables low.
 //!
-//! fjall's own compactions are disabled ([`disabled_strategy`]) for two reasons. They run on fjall's only background
-//! thread, so flushes are delayed until writers are blocked. They also move tables into an empty level even if another
-//! compaction is about to fill it. After such a move, lsm-tree may return an outdated value. So this module and the
+//! fjall's own compactions are disabled ([`disabled_strategy`]) for two reasons. First, they run on fjall's only
+//! background thread, so they delay flushes and finally block writers. Second, they can move tables into an empty level
+//! while another compaction is writing to that level. A read may then return an outdated value. So this module and the
 //! `erase` module run all compactions, at most one per keyspace at a time.
 
 use std::sync::Arc;
@@ -22,15 +22,17 @@ use crate::Result;
 
 /// How often to check for a finished flush or compaction.
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
-/// More bytes than any keyspace holds.
+/// A size that no keyspace ever reaches.
 const UNREACHABLE_BYTES: u64 = 1 << 40;
 
-/// The strategy for fjall's own thread: it may move tables into free ranges, but never compacts them.
+/// The compaction strategy for fjall's own thread. The strategy never merges tables. It may only move a table to a
+/// level in which the table overlaps no other table.
 pub(super) fn disabled_strategy() -> Leveled {
     Leveled::default().with_l0_threshold(u8::MAX).with_table_target_size(UNREACHABLE_BYTES)
 }
 
-/// Values overwritten before this sequence number are not visible to any view.
+/// Returns the watermark, a sequence number. Values that were overwritten before the watermark are invisible to all
+/// views.
 type Watermark = Box<dyn Fn() -> SeqNo + Send + Sync>;
 
 pub(super) struct BackgroundCompaction {
@@ -70,7 +72,7 @@ impl BackgroundCompaction {
         }
     }
 
-    /// Whether a flush or a compaction may be running. The thread runs until both have ended.
+    /// Whether a flush or a compaction may be running. The thread runs until all flushes and compactions have ended.
     pub(super) fn is_running(&self) -> bool {
         self.queue.lock().thread.is_some()
     }
@@ -105,8 +107,7 @@ impl BackgroundCompaction {
         Some(std::mem::take(&mut queue.keyspaces))
     }
 
-    /// Compacts until nothing is due and no flush is in progress, or until other keyspaces are scheduled. A
-    /// keyspace that is being erased is skipped.
+    /// Compacts until there is no more work and no flush is running. Returns early if `schedule` is called again.
     fn compact_while_needed(&self, keyspaces: &[Keyspace]) -> Result<()> {
         loop {
             let mut compacted = false;
@@ -125,12 +126,12 @@ impl BackgroundCompaction {
         }
     }
 
-    /// Runs the most urgent compaction and returns whether any compaction was due. A keyspace that is being erased
-    /// is skipped, because the eraser also compacts its newly flushed tables.
+    /// Runs the most urgent compaction, and returns whether there was any work. Skips a keyspace that is being erased,
+    /// because the erasure itself compacts the newly flushed tables.
     ///
-    /// lsm-tree may choose a deeper level instead of level 0, and then find no part of that level small enough to
-    /// compact. This happens, for example, after a full compaction was aborted before its last step. Writers would then
-    /// be blocked forever, so this function compacts level 0 explicitly.
+    /// lsm-tree sometimes chooses a deeper level instead of level 0, and then does nothing because that level is too
+    /// large. This happens, for example, after an aborted full compaction. Level 0 would stay full and block writers
+    /// forever. So in that case this function compacts level 0 explicitly.
     fn compact_once(&self, keyspace: &Keyspace) -> Result<bool> {
         let lock = self.control.keyspace_lock(keyspace.name());
         let Some(_locked) = lock.try_lock() else { return Ok(false) };
@@ -159,8 +160,8 @@ fn bytes_by_level(keyspace: &Keyspace) -> Vec<u64> {
     keyspace.tree.current_version().iter_levels().map(|level| level.size()).collect()
 }
 
-/// The deepest non-empty level that is directly above an empty level. lsm-tree expects the levels to be filled from the
-/// last one upwards.
+/// The deepest non-empty level that is directly above an empty level. Such a gap must be closed, because lsm-tree
+/// expects the levels to be filled from the bottom up.
 fn level_above_gap(bytes: &[u64]) -> Option<u8> {
     let gap = |level: &u8| matches!(bytes.get(usize::from(*level)..), Some([size, 0, ..]) if *size > 0);
     (1..LAST_LEVEL).rev().find(gap)

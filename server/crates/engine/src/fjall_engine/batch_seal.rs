@@ -1,20 +1,20 @@
 //! The record that each batch adds to its own changes.
 //!
-//! fjall's journal cannot show that a batch is missing, and its checksum does not cover the sequence number. Each
-//! batch therefore also writes one row to a keyspace of this module. This row, the *seal*, contains the consecutive
-//! number of the batch and a lower bound of its sequence number. See docs/formats/state-store.md.
+//! fjall cannot detect that a whole batch is missing from its journal. Also, fjall's checksum does not cover the
+//! sequence number of a batch. So each batch writes one extra row, the *seal*. (The name has nothing to do with
+//! encryption.) The seal contains the number of the batch (1, 2, 3, …) and a lower bound for fjall's sequence number.
+//! See docs/formats/state-store.md.
 
-/// The keyspace of the seals. Its name is not a valid `KeyspaceName`, so there can be no conflict.
+/// The keyspace of the seals. The name cannot conflict with other keyspaces, because `KeyspaceName` forbids `_`.
 pub(super) const KEYSPACE: &str = "_batches";
 pub(super) const KEY: &[u8] = b"last";
 pub(super) const LENGTH: usize = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct BatchSeal {
-    /// Batches are numbered from 1.
     pub(super) number: u64,
-    /// The sequence number of the batch is this number or slightly higher, because background work uses some
-    /// numbers too.
+    /// A lower bound for fjall's sequence number of the batch. The real number can be slightly higher, because
+    /// background work also consumes sequence numbers.
     pub(super) floor: u64,
 }
 

@@ -1,12 +1,12 @@
-//! Controls compactions through lsm-tree's compaction filter: cancels, pauses and throttles them, and
-//! rewrites values.
+//! A compaction filter for lsm-tree that can cancel, pause and throttle a compaction, and can rewrite values.
 //!
 //! A compaction can take minutes in a large keyspace, and delays closing the store. lsm-tree has no call to cancel it.
 //! However, lsm-tree passes every key-value pair to a filter, and aborts the compaction if the filter fails. The input
 //! tables then stay unchanged, and incomplete output tables are removed when the store is opened.
 //!
-//! The filter can also replace values (*rewriting*). While rewriting is on, all compactions rewrite values,
-//! including background compactions. Otherwise a value could be copied unchanged and never be compacted again.
+//! The filter can also replace values (*rewriting*). While rewriting is on, all compactions rewrite values, including
+//! background compactions. Otherwise a background compaction could copy an old value unchanged, and the rewrite would
+//! miss that value.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -30,7 +30,6 @@ thread_local! {
 
 pub(super) type KeyspaceLock = Arc<Mutex<()>>;
 
-/// The state shared by all compactions of an open store.
 #[derive(Default)]
 pub(super) struct CompactionControl {
     /// One lock per keyspace, held while the keyspace is compacted.
@@ -44,7 +43,7 @@ pub(super) struct CompactionControl {
     pub(super) paused: super::tests::PausedCompactions,
 }
 
-/// None of the fields can be left half changed by a panic.
+/// A panic cannot leave any field in an inconsistent state.
 impl std::panic::RefUnwindSafe for CompactionControl {}
 
 impl CompactionControl {
@@ -81,14 +80,13 @@ impl CompactionControl {
         keyspace_locks.iter().for_each(|lock| drop(lock.lock()));
     }
 
-    /// Stops rewriting values without waiting, because the store is about to close and cancels its
-    /// compactions.
+    /// Stops rewriting values without waiting for running compactions. Use this only when the store is about to close.
     pub(super) fn remove_rewriter_without_waiting(&self) {
         *self.rewriter.lock() = None;
     }
 
-    /// The lock of a keyspace, so that only one task compacts the keyspace at a time. That task may also compact
-    /// newly flushed tables in parallel.
+    /// The lock of a keyspace. Only the holder of the lock may compact the keyspace. The holder may run several
+    /// compactions in parallel.
     pub(super) fn keyspace_lock(&self, keyspace: &str) -> KeyspaceLock {
         Arc::clone(self.keyspace_locks.lock().entry(keyspace.to_owned()).or_default())
     }
@@ -97,7 +95,7 @@ impl CompactionControl {
         self.closing.load(Ordering::Acquire)
     }
 
-    /// Disables throttling of erasing compactions while other work waits for them.
+    /// Turns the throttling of an erasure off or on. Throttling must be off while other work waits for the erasure.
     pub(super) fn disable_throttle(&self, throttle_disabled: bool) {
         self.throttle_disabled.store(throttle_disabled, Ordering::Relaxed);
     }

@@ -1,16 +1,16 @@
-//! Changes the store, and recovers it after the disk was full.
+//! Applies changes to the store, and recovers the store after the disk was full.
 //!
-//! If fjall's background thread or a write to the journal finds the disk full, fjall refuses further writes until
-//! the store is reopened. Reads still work. Nothing that was visible is lost, because it is in the tables or in the
-//! journal.
+//! If fjall's background thread or a write to the journal finds the disk full, fjall refuses further writes until the
+//! store is reopened. Reads still work. No visible data is lost, because all of it is in the tables or in the journal.
 //!
-//! The store is reopened for the next write, once there is free space and no view is open. The store must then hold
-//! exactly the same batches as before. A refused batch may have reached the journal, because buffered data is
-//! written when the journal is closed. Such a batch is removed. Reopening also deletes incomplete tables, which
-//! frees space. So reopening is attempted now and then even while space is short.
+//! The next write reopens the store if there is free space and no view is open. The store must then hold exactly the
+//! same batches as before. However, a refused batch can still reach the journal, because fjall writes its buffer when
+//! it closes. The engine removes that batch from the journal. Reopening also deletes incomplete tables, which frees
+//! space. So the engine sometimes reopens the store even while space is low.
 //!
-//! fjall does not report why its background thread failed. The engine assumes a full disk only if it has seen a
-//! shortage since the disk last had ample space. Any other cause, such as a failed sync, is a permanent fault.
+//! fjall does not report why its background thread failed, so the engine has to guess. If disk space was low recently,
+//! the engine assumes a full disk. Otherwise it assumes another cause, such as a failed sync, and reports a permanent
+//! fault.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -22,8 +22,7 @@ use crate::{EngineError, Result};
 
 /// How long a writer waits for views to close before reopening the store.
 const VIEW_WAIT_TIMEOUT: Duration = Duration::from_millis(100);
-/// Writers are blocked if flushes or compactions fall behind and the unflushed data reaches this multiple of
-/// `memtable_bytes`.
+/// Limit for unflushed data, as a multiple of `memtable_bytes`. At this limit, writers wait for background work.
 const MAX_UNFLUSHED_MEMTABLES: u64 = 4;
 
 impl FjallEngine {
@@ -42,7 +41,7 @@ impl FjallEngine {
         Ok(changed)
     }
 
-    /// `None` if fjall refuses writes because of an earlier failure.
+    /// Tries a change once. Returns `None` if fjall refuses writes because of an earlier failure.
     fn attempt<T>(&self, change: &impl Fn(&mut FjallStore) -> CommitResult<T>) -> Result<Option<T>> {
         let mut slot = self.slot.write();
         let StoreSlot::Open(store) = &mut *slot else { return Ok(None) };
@@ -92,12 +91,11 @@ impl FjallEngine {
         let mut slot = self.without_views(deadline).map_err(waiting)?;
         tracing::info!(dir = %self.context.0, "reopening a store after its disk was full");
         self.reopen(&mut slot, || Ok(())).map_err(|error| self.disk_reserve.note(error))?;
-        // A later failure of fjall must not be attributed to this shortage.
+        // Forget the shortage of disk space, so that a later failure of fjall is not mistaken for a full disk.
         self.disk_reserve.resolve_shortage();
         Ok(())
     }
 
-    /// Blocks while too much data is unflushed.
     fn wait_for_flush(&self) {
         let limit = self.options.memtable_bytes * MAX_UNFLUSHED_MEMTABLES;
         let must_wait = |store: &FjallStore| {

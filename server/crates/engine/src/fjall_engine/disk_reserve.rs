@@ -1,7 +1,7 @@
 //! Keeps disk space in reserve.
 //!
-//! fjall stops working when a write finds the disk full. The reserve is left to fjall's background tasks. A write
-//! that would use the reserve is rejected in advance.
+//! fjall stops working when a write finds the disk full. So only flushes and compactions may use the reserve. A write
+//! that would need the reserve is rejected before it reaches fjall.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,11 +15,10 @@ use super::error_context::ErrorContext;
 use super::options::{DiskShortageCounter, FjallOptions};
 use crate::{EngineError, Result};
 
-/// There is ample space if at least this much is free above the reserve. With less, a background task may
-/// already have failed.
+/// The disk has *ample* space if at least this many bytes are free in addition to the reserve. With less free space,
+/// the engine records a *shortage*, because a background task may already have found the disk full.
 const MIN_AMPLE: u64 = 64 * 1024 * 1024;
-/// The free space that the operating system reports is cached for this time, and for a limited number of written
-/// bytes.
+/// A measurement of the free space is reused for this time, or until `CACHE_BYTES` bytes have been written.
 const CACHE_TIME: Duration = Duration::from_millis(20);
 const REOPEN_INTERVAL: Duration = Duration::from_secs(1);
 const CACHE_BYTES: u64 = 4 * 1024 * 1024;
@@ -35,7 +34,7 @@ pub(super) struct DiskReserve {
     ample: u64,
     shortage: AtomicBool,
     shortages: DiskShortageCounter,
-    /// The number of shortages that the disk monitor had reported when the disk last had ample space.
+    /// The value of `shortages` at the last moment when the disk had ample space.
     resolved_shortages: AtomicU64,
     last_reopen: Mutex<Option<MonotonicTime>>,
 }
@@ -64,7 +63,7 @@ impl DiskReserve {
         }
     }
 
-    /// Accounts for `bytes` bytes, or fails if they would use the reserve.
+    /// Subtracts `bytes` from the known free space. Fails if the remaining space would be less than the reserve.
     pub(super) fn take(&self, bytes: u64) -> Result<()> {
         let mut sample = self.sample.lock();
         let cached = sample.filter(|sample| self.is_fresh(*sample, bytes) && self.has_space(*sample, bytes));
@@ -85,8 +84,8 @@ impl DiskReserve {
         sample.free.saturating_sub(sample.taken) >= self.reserve.saturating_add(bytes)
     }
 
-    /// Whether the store may be reopened now while the disk is almost full. Reopening removes the leftover files of
-    /// failed background tasks. Reopening is allowed once per interval.
+    /// Whether the store may be reopened now, although the disk is almost full. Reopening frees the space that failed
+    /// background tasks have used. Reopening is allowed once per `REOPEN_INTERVAL`.
     pub(super) fn may_reopen(&self) -> bool {
         let (mut last_reopen, now) = (self.last_reopen.lock(), self.clock.now());
         let due = last_reopen.is_none_or(|before| now.since(before) >= REOPEN_INTERVAL);
@@ -96,7 +95,7 @@ impl DiskReserve {
         due
     }
 
-    /// Whether there was a shortage of disk space since the disk last had ample space.
+    /// Whether a shortage was recorded and has not been resolved yet.
     pub(super) fn had_shortage(&self) -> bool {
         self.shortage.load(Ordering::Relaxed)
             || self.shortages.count() > self.resolved_shortages.load(Ordering::Relaxed)
@@ -110,7 +109,7 @@ impl DiskReserve {
         }
     }
 
-    /// Remembers whether the error was caused by a full disk.
+    /// Records a shortage if the error was caused by a full disk.
     pub(super) fn note(&self, error: EngineError) -> EngineError {
         if matches!(error, EngineError::Full { .. }) {
             self.shortage.store(true, Ordering::Relaxed);

@@ -1,8 +1,8 @@
 //! Erases overwritten and deleted values from the files.
 //!
-//! fjall keeps an overwritten value in the journal until the journal is full and flushed. The value stays in a
-//! table until the table is compacted and no view refers to the table. fjall has no call to remove a journal.
-//! However, once all its content is also in tables, a journal can be emptied while the store is closed.
+//! fjall keeps an overwritten value in the journal until the journal is full and flushed. A table keeps the value until
+//! the table is compacted and no view refers to the table. fjall has no call to remove a journal. So this module first
+//! flushes all data to tables, and then empties the journals while the store is closed.
 //!
 //! Erasing therefore has these steps:
 //!
@@ -12,13 +12,12 @@
 //! 3. Close the store, empty its journals and reopen the store. fjall then removes the old tables.
 //! 4. Repeat the last step until the old tables are gone.
 //!
-//! Compaction takes long in a large store, and other tasks keep reading and writing meanwhile. Values that they
-//! overwrite during the compaction need not be erased. Writers are blocked only briefly, before and after the
+//! Compaction takes long in a large store, and other tasks keep reading and writing meanwhile. The erasure does not
+//! cover values that are overwritten during the compaction. Writers are blocked only briefly, before and after the
 //! compaction. Readers are blocked only while the store is reopened. If views stay open too long, readers and writers
 //! are unblocked, and the step is retried later.
 //!
-//! If values are to be rewritten, this happens during the same compaction, so each value is read and written
-//! only once.
+//! The same compaction can also rewrite values, so that each value is read and written only once.
 //!
 //! A power loss at any point leaves the store intact, because journals are emptied only after their content
 //! was synced to tables.
@@ -37,27 +36,27 @@ use super::levels::CompactedTables;
 use super::{CancellationCheck, FjallEngine, KEYSPACE_BYTES, POLL_INTERVAL, check};
 use crate::{Batch, Cancellation, EngineError, Result, SharedValueRewriter};
 
-/// A compaction drops an overwritten value only if at least this many later batches exist.
+/// A compaction drops an overwritten value only after this many further batches have been written.
 const BATCHES_BEHIND: usize = 2;
 
-/// The maximum time for which writers are blocked. The pause between attempts starts at the same value, and doubles up
-/// to `MAX_BACKOFF`.
+/// The maximum time for which one attempt blocks writers. This is also the first pause between two attempts. The pause
+/// doubles up to `MAX_BACKOFF`.
 const MAX_BLOCKING: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(4);
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// When to start the compaction, which needs space for the new tables before the old ones are deleted.
+/// How much free space a compaction requires. It writes the new tables before it deletes the old tables.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SpacePolicy {
-    /// Only if there is space for a second copy of the largest keyspace.
+    /// Start only if there is space for a second copy of the largest keyspace.
     RequireFullCopy,
-    /// Even if space is short. The compaction stops when there is not enough space.
+    /// Start even if space is low, and stop when the space runs out.
     BestEffort,
 }
 
 impl FjallEngine {
-    /// Waits for open views and for the background thread, each time up to a deadline. Compaction has no time
-    /// limit.
+    /// Runs all steps of an erasure. The compaction has no time limit. Waits for open views or for a flush can time
+    /// out.
     pub(super) fn erase_everything(
         &self,
         cancellation: CancellationCheck<'_>,
@@ -65,8 +64,7 @@ impl FjallEngine {
         space_policy: SpacePolicy,
     ) -> Result<()> {
         let _erasing = self.erasing.lock();
-        // If views were open, an earlier attempt could not remove its output. That output may still occupy the disk
-        // space that is needed now.
+        // An earlier attempt may have left its output on disk because views were open. Try to free that space first.
         if space_policy == SpacePolicy::BestEffort
             && cancellation() == Cancellation::Requested
             && self.disk_reserve.take(0).is_ok()
@@ -82,7 +80,8 @@ impl FjallEngine {
             None => self.compact_all(cancellation, None, space_policy),
             Some(rewriter) => self.compact_rewriting(cancellation, rewriter, space_policy),
         }?;
-        // The remaining steps free disk space, so a lack of space is no reason to stop here.
+        // The caller may cancel because disk space is low. Ignore that request here, because the remaining steps free
+        // space.
         let finishing = || match cancellation() {
             Cancellation::Requested if space_policy == SpacePolicy::BestEffort => Cancellation::NotRequested,
             other => other,
@@ -99,7 +98,6 @@ impl FjallEngine {
         }
     }
 
-    /// The deadline of a wait that begins now.
     pub(super) fn deadline(&self) -> MonotonicTime {
         self.options.clock.now().after(self.options.erase_deadline)
     }
@@ -113,8 +111,8 @@ impl FjallEngine {
         }
     }
 
-    /// Runs `work` while writers are blocked for a short time. If open views prevent the work, it is retried later.
-    /// Each attempt flushes before it blocks the writers, so that little is left to flush.
+    /// Blocks writers for a short time and runs `work`. If open views make `work` time out, retries later. Before each
+    /// attempt, the store is flushed while writers still run. This keeps the blocking time short.
     fn while_writers_blocked<T>(
         &self,
         deadline: MonotonicTime,
@@ -138,7 +136,6 @@ impl FjallEngine {
         }
     }
 
-    /// Flushes everything written so far, without blocking writers.
     fn flush_without_blocking(&self, deadline: MonotonicTime) -> Result<()> {
         {
             let _writer = self.writer_lock.lock();
@@ -153,13 +150,13 @@ impl FjallEngine {
         Ok(())
     }
 
-    /// Writes further batches, so that fjall considers the older ones unreachable.
+    /// Writes empty batches, so that fjall allows a compaction to drop all values that were overwritten earlier.
     fn write_later_batches(&self, deadline: MonotonicTime) -> Result<()> {
         drop(self.without_views(deadline)?);
         for _ in 0..BATCHES_BEHIND {
             self.apply_change(|store| store.commit(&Batch::default()))?;
         }
-        // fjall updates its record of unreachable batches only when a flush starts.
+        // Start a flush, because fjall advances its garbage collection watermark only when a flush starts.
         let slot = self.without_views(deadline)?;
         self.context.guard(|| slot.store(&self.context)?.start_flush())
     }
@@ -177,7 +174,7 @@ impl FjallEngine {
         }
     }
 
-    /// When this returns, no compaction rewrites values any more.
+    /// Compacts all keyspaces and rewrites their values. Rewriting is turned off again before this function returns.
     fn compact_rewriting(
         &self,
         cancellation: CancellationCheck<'_>,
@@ -185,7 +182,7 @@ impl FjallEngine {
         space_policy: SpacePolicy,
     ) -> Result<CompactedTables> {
         let compacted = self.compact_all(cancellation, Some(rewriter), space_policy);
-        // If the store was reopened meanwhile, no earlier compaction is running.
+        // If the store was reopened meanwhile, all earlier compactions have already ended.
         let control = self.with_store(|store| Ok(Arc::clone(&store.control)))?;
         match cancellation() {
             Cancellation::StoreClosing => control.remove_rewriter_without_waiting(),
@@ -200,7 +197,7 @@ impl FjallEngine {
         rewriter: Option<SharedValueRewriter>,
         space_policy: SpacePolicy,
     ) -> Result<CompactedTables> {
-        // Counts as an open view, so that the store is not reopened meanwhile.
+        // The store treats this guard like an open view, so it cannot be reopened during the compaction.
         let view_guard = Arc::clone(&self.views);
         let (keyspaces, control) = self.with_store(|store| {
             let keyspaces: Vec<Keyspace> = store.all().cloned().collect();
@@ -233,7 +230,7 @@ impl FjallEngine {
             let name = keyspace.name().to_string();
             match (FullCompaction { engine: self, keyspace, control, cancellation }).run() {
                 Ok(tables) => drop(compacted.insert(name, tables)),
-                // The files of a dropped keyspace are removed completely.
+                // The keyspace was dropped meanwhile. All its files are removed anyway, so the error does not matter.
                 Err(_)
                     if !self.with_store(|store| Ok(store.all().any(|other| **other.name() == *name)))? => {}
                 Err(error) => return Err(error),
@@ -248,7 +245,7 @@ impl FjallEngine {
         let opened = self.while_writers_blocked(deadline, &|| Cancellation::NotRequested, |until| {
             let mut slot = self.without_views(until)?;
             match slot.store(&self.context)?.is_poisoned() {
-                // The next write reopens the store.
+                // A failed store needs no action here, because the next write reopens it.
                 true => Ok(()),
                 false => self.reopen(&mut slot, || Ok(())),
             }

@@ -28,7 +28,7 @@ impl ErrorContext {
         EngineError::TimedOut { dir: self.0.to_string(), waits_for: waits_for.to_string() }
     }
 
-    /// An error while the store was in use.
+    /// Converts an error of an open store.
     pub(super) fn runtime_error(&self, error: &fjall::Error) -> EngineError {
         match system_error(error) {
             Some(system) if is_full(system) => self.full(system),
@@ -36,8 +36,8 @@ impl ErrorContext {
         }
     }
 
-    /// An error while opening the store. Only invalid content makes the store unopenable. System errors, such as
-    /// too many open files, say nothing about the store.
+    /// Converts an error that occurred while opening the store. Only invalid content gives `Unopenable`. A system
+    /// error, such as too many open files, does not mean that the store is damaged.
     pub(super) fn opening(&self, part: impl Display, error: impl Into<fjall::Error>) -> EngineError {
         let error = error.into();
         let reason = format!("{part}: {error}");
@@ -61,7 +61,7 @@ impl ErrorContext {
         catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(self.fault(text_of(&*panic))))
     }
 
-    /// Runs fjall code that opens a store. A panic there means that the content is invalid.
+    /// Runs fjall code that opens a store. A panic in that code means that the content is invalid.
     pub(super) fn guard_opening<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(self.unopenable(text_of(&*panic))))
     }

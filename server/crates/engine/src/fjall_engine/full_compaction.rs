@@ -1,4 +1,4 @@
-//! Compacts all tables of a keyspace while it is being written.
+//! Compacts all tables of a keyspace while writes to the keyspace continue.
 //!
 //! ```text
 //! level 0   newly flushed tables, which may overlap  ─┐
@@ -7,13 +7,13 @@
 //! level 6   the oldest                                ◀─┘
 //! ```
 //!
-//! An overwritten value is dropped when it is compacted together with the newer value of its key. Data only moves
-//! down. So this module compacts each level into the next level, and finally merges the last two levels. In this
-//! way every old value meets the newer value.
+//! An overwritten value is dropped when it is compacted together with the newer value of its key. Data only moves down.
+//! So this module compacts each level into the next level, and finally merges the last two levels. In this way, every
+//! old value is compacted together with its newer value at some point.
 //!
 //! lsm-tree can also compact everything with one call. During that call, however, newly flushed tables pile up in level
-//! 0, and writers are eventually blocked. Compacting two levels at a time does not occupy the upper levels, so newly
-//! flushed tables can be compacted there.
+//! 0, and writers are eventually blocked. This module therefore works on only two levels at a time. The levels above
+//! them stay free for compacting new tables.
 
 use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, channel};
@@ -29,18 +29,16 @@ use super::store::FjallStore;
 use super::{CancellationCheck, FjallEngine};
 use crate::{Cancellation, Result};
 
-/// If a step compacts this level or a deeper level, newly flushed tables can be compacted in the levels above at
-/// the same time.
+/// If a step compacts this level or a deeper level, the levels above it are free. Newly flushed tables can then be
+/// compacted in parallel.
 const MIN_CONCURRENT_LEVEL: u8 = 2;
-/// The number of runs in level 0 that triggers a compaction of level 0 during a step. At twelve runs, writers are
-/// blocked.
+/// While a step runs, level 0 is compacted when it has this many sorted runs. At twelve runs, writers are blocked.
 const MAX_RUNS_DURING_STEP: usize = 8;
 /// How often to check whether the compaction is still wanted, and how full level 0 is.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The longest pause before a step is retried.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// The complete compaction of one keyspace.
 pub(super) struct FullCompaction<'a> {
     pub(super) engine: &'a FjallEngine,
     pub(super) keyspace: Keyspace,
@@ -67,7 +65,6 @@ impl FullCompaction<'_> {
         Ok(compacted)
     }
 
-    /// Repeats steps until a condition holds.
     fn repeat_until(&self, is_done: impl Fn() -> bool, step: impl Fn() -> CompactionStep) -> Result<()> {
         let (deadline, mut pause) = (self.engine.deadline(), CHECK_INTERVAL);
         while !is_done() {
@@ -97,7 +94,8 @@ impl FullCompaction<'_> {
         self.engine.check_cancelled(self.cancellation)?;
         let lock = self.control.keyspace_lock(self.keyspace.name());
         let _locked = self.lock_keyspace(&lock)?;
-        // Choose the step only now: the previous holder of the lock may have filled an empty level.
+        // Choose the step after taking the lock, because the previous holder of the lock may have filled an empty
+        // level.
         let step = step();
         let watermark = self.engine.with_store(|store| Ok(store.watermark()))?;
         let (context, keyspace) = (self.engine.context.clone(), self.keyspace.clone());
@@ -105,7 +103,7 @@ impl FullCompaction<'_> {
         let work = move || {
             mark_thread_as_erasing();
             let result = compact(&context, &keyspace, step.strategy(), watermark);
-            // The thread must release the keyspace before the waiting task continues.
+            // Release the keyspace before sending the result, because the receiver continues at once.
             drop(keyspace);
             let _ = result_sender.send(result);
         };
@@ -131,16 +129,16 @@ impl FullCompaction<'_> {
         self.engine.check_cancelled(&|| Cancellation::Requested)
     }
 
-    /// Whether the store has failed, possibly because the disk was full. The store is reopened when there is space,
-    /// but not during this compaction.
+    /// Whether the store has failed, possibly because the disk was full. A failed store cannot be reopened until this
+    /// compaction has ended.
     fn is_poisoned(&self) -> bool {
         self.engine.with_store(|store| Ok(store.is_poisoned())).unwrap_or(true)
     }
 
     /// Does periodic work while a step runs.
     ///
-    /// This function must not wait for writers, because they may be waiting for this compaction. The compaction is
-    /// cancelled if the disk gets full, since its output takes up space.
+    /// This function must not wait for writers, because writers may be waiting for this compaction. If the disk becomes
+    /// full, this function cancels the compaction to free the space of its output.
     fn do_periodic_work(&self, step: CompactionStep) {
         let failed = self.engine.try_with_store(|store| store.is_poisoned()).unwrap_or(false);
         if failed
@@ -155,9 +153,9 @@ impl FullCompaction<'_> {
         }
     }
 
-    /// Compacts newly flushed tables into the first level, and compacts each oversized level into the next level. Uses
-    /// only the levels above the running step. If there is no free level between level 0 and the step, this function
-    /// only disables the throttling of the step.
+    /// Compacts newly flushed tables into level 1, and compacts each oversized level into the next level. Uses only the
+    /// levels above the level that `step` is compacting. If there are too few such levels, this function only turns off
+    /// throttling, so that `step` ends sooner.
     fn compact_new_tables(&self, step: CompactionStep) -> Result<()> {
         let (CompactionStep::Merge(level) | CompactionStep::Move(level)) = step;
         let level0_is_full = self.keyspace.tree.l0_run_count() >= MAX_RUNS_DURING_STEP;
@@ -165,8 +163,8 @@ impl FullCompaction<'_> {
         if level < MIN_CONCURRENT_LEVEL || !level0_is_full {
             return Ok(());
         }
-        // Use the current watermark. The step may run for hours, and its own watermark would keep everything
-        // overwritten since it began.
+        // Read the watermark again, because the step may have started hours ago. With an old watermark, the compaction
+        // would keep all values that were overwritten in these hours.
         let Some(watermark) = self.engine.try_with_store(FjallStore::watermark) else { return Ok(()) };
         let large = |level: &u8| self.bytes_on(*level) > max_level_bytes(*level);
         let mut steps = (1..level - 1).rev().filter(large).chain([0]).map(CompactionStep::Merge);

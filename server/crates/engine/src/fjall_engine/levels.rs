@@ -1,4 +1,4 @@
-//! The levels of a keyspace, and how data moves down from one to the next.
+//! The levels of an LSM tree, and the steps that move data down one level.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,28 +9,28 @@ use lsm_tree::compaction::{CompactionStrategy, MoveDown, PullDown};
 use super::error_context::ErrorContext;
 use crate::Result;
 
-/// The target size of a table, equal to the size of a flush. Level 0 is compacted when it has four tables, and the next
-/// level holds about the same amount of data. With fjall's default size of 64 MiB, the next level would hold eight
-/// times as much data, and every compaction would rewrite all of it. Tests use small tables to reach every level.
+/// The target size of a table, equal to the size of a flush. With this size, level 1 holds about as much data as level
+/// 0. With fjall's default of 64 MiB, level 1 would be much larger. Each compaction of level 0 rewrites all of level 1,
+/// so a large level 1 is expensive. Tests use small tables to reach every level.
 pub(super) const TABLE_BYTES: u64 = if cfg!(test) { 128 * 1024 } else { 16 * 1024 * 1024 };
-/// The number of runs in level 0 that triggers a compaction into the next level.
+/// Level 0 is compacted into the next level when it has this many sorted runs.
 pub(super) const LEVEL0_TRIGGER_RUNS: u8 = 4;
 /// The size ratio of consecutive levels.
 const GROWTH: u64 = 10;
 
 pub(super) const LAST_LEVEL: u8 = 6;
 
-/// The maximum size of a level before parts of it are compacted into the next one.
+/// The maximum size of a level. Above this size, parts of the level are compacted into the next level.
 pub(super) fn max_level_bytes(level: u8) -> u64 {
     TABLE_BYTES * u64::from(LEVEL0_TRIGGER_RUNS) * GROWTH.pow(u32::from(level.saturating_sub(1)))
 }
 
 pub(super) type TableIds = BTreeSet<u64>;
 
-/// The tables of each keyspace that were compacted into others.
+/// For each keyspace, the ids of the input tables of a compaction.
 pub(super) type CompactedTables = BTreeMap<String, TableIds>;
 
-/// Moves a level down to the next one.
+/// Moves the data of one level to the next level.
 #[derive(Clone, Copy)]
 pub(super) enum CompactionStep {
     Merge(u8),
@@ -39,8 +39,8 @@ pub(super) enum CompactionStep {
 }
 
 impl CompactionStep {
-    /// Tables are moved without rewriting if the next level is empty and they do not overlap each other.
-    /// Overlapping tables would lose their order within one level.
+    /// Chooses `Move` if the next level is empty and the tables do not overlap each other. Overlapping tables must be
+    /// merged, because only level 0 may contain overlapping tables.
     pub(super) fn down(keyspace: &Keyspace, level: u8) -> Self {
         let version = keyspace.tree.current_version();
         let runs = |level: u8| version.level(level.into()).map_or(0, |level| level.run_count());

@@ -1,17 +1,16 @@
-//! The storage engine based on fjall: one log-structured merge tree (LSM tree) per keyspace, and one journal
-//! for all.
+//! The storage engine based on fjall: one log-structured merge tree (LSM tree) per keyspace, and one shared journal.
 //!
-//! fjall is fast and survives a killed process. This module adds what else we need:
+//! fjall is fast and survives a killed process. This module adds the following parts:
 //!
 //! - `check` verifies the files before fjall opens them, because fjall does not detect all damage.
 //! - `disk_reserve` keeps disk space in reserve, because fjall stops working when a write finds the disk
 //!   full. If this happens nevertheless, `disk_full_recovery` reopens the database.
-//! - `erase` removes overwritten values from the files, and can rewrite values on the way. `full_compaction`
-//!   does the main part without blocking writers.
+//! - `erase` removes overwritten values from the files, and can rewrite values at the same time. `full_compaction` runs
+//!   the necessary compaction without blocking writers.
 //! - `compaction_filter` cancels and throttles compactions, so that closing the store does not wait for them.
 //! - `background_compaction` replaces fjall's own compactions, which delay flushes and conflict with other
 //!   compactions. `levels` has the steps that full and background compactions share.
-//! - `store` keeps fjall from waiting for its background thread. If that thread has died, the wait would never end.
+//! - `store` ensures that no write waits for fjall's background thread. If that thread died, the wait would never end.
 
 mod background_compaction;
 mod batch_seal;
@@ -57,11 +56,12 @@ const BATCH_BYTES: u64 = 128;
 const OP_BYTES: u64 = 32;
 /// Bytes written when a keyspace is created or removed.
 const KEYSPACE_BYTES: u64 = 64 * 1024;
-/// A larger batch is never written on a worker of the runtime.
+/// The limit for a write that runs directly on a worker thread of the async runtime.
 const QUICK_WRITE_BYTES: u64 = 256 * 1024;
-/// How often to check a condition that sends no notification.
+/// How often to poll when a wait has no notification.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// How long to wait for a flush when the store is closed. An unfinished flush is repeated from the journal.
+/// How long to wait for a flush when the store is closed. After a timeout, the data is recovered from the journal when
+/// the store is opened again.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(derive_more::Debug)]
@@ -73,14 +73,15 @@ pub struct FjallEngine {
     disk_reserve: DiskReserve,
     /// The number of unflushed bytes that triggers the next flush.
     flush_at: AtomicU64,
-    /// Held while erasing; only one task may erase at a time.
+    /// Ensures that only one task erases at a time.
     erasing: Mutex<()>,
-    /// Held by the current writer, also while it waits for memory or for views to close.
+    /// The current writer holds this lock, even while it waits for a flush or for views to close.
     writer_lock: Mutex<()>,
-    /// Write-locked while a batch becomes visible. Otherwise a view opened at that moment could see half of the
-    /// batch, because fjall's background thread advances the visible sequence number.
+    /// A writer holds the write lock while it commits a batch, so no view can be opened during the commit. Without the
+    /// lock, a new view could see half of the batch. The reason is that fjall's background thread may advance the
+    /// visible sequence number at any time.
     slot: RwLock<StoreSlot>,
-    /// One clone per open view.
+    /// Each open view holds a clone, so the reference count shows how many views are open.
     views: Arc<()>,
 }
 
@@ -107,8 +108,9 @@ impl FjallEngine {
         self.context.guard(|| read(slot.store(&self.context)?))
     }
 
-    /// Whether a write only copies a few bytes, and does not wait for a sync, a flush or a recovery. Flushes and
-    /// compactions hold locks of the trees while they sync, so the trees are only asked if neither is running.
+    /// Whether a write will finish at once, without waiting for a sync, a flush or a recovery. Reading the size of the
+    /// trees could block, because flushes and compactions lock the trees. So this function first checks that no
+    /// background work is running.
     fn is_quick_write(&self, bytes: u64) -> bool {
         let is_calm = |store: &FjallStore| {
             !store.has_background_work()
@@ -121,7 +123,7 @@ impl FjallEngine {
             && self.try_with_store(is_calm) == Some(true)
     }
 
-    /// `None` if the store is being changed or is not open.
+    /// Like `with_store`, but never waits. Returns `None` if the store is being changed or is closed.
     fn try_with_store<T>(&self, read: impl FnOnce(&FjallStore) -> T) -> Option<T> {
         let slot = self.slot.try_read()?;
         slot.store(&self.context).ok().map(read)
@@ -160,7 +162,8 @@ impl Engine for FjallEngine {
             self.reserve_space(bytes)?;
             self.apply_change(|store| store.commit(&batch))
         };
-        // Moving the other tasks to another thread takes longer than most writes.
+        // `in_place` moves the other async tasks to another thread. That takes longer than most writes, so a quick
+        // write does not use `in_place`.
         match self.writer_lock.try_lock() {
             Some(writer) if self.is_quick_write(bytes) => write(writer),
             writer => task::in_place(|| write(writer.unwrap_or_else(|| self.writer_lock.lock()))),

@@ -9,7 +9,7 @@ use elastickv_sys::files::{SharedFiles, SystemFiles};
 
 const MIB: u64 = 1024 * 1024;
 
-/// A cache for blocks read from tables. Stores opened with clones of one cache share it.
+/// A cache for the blocks of tables. All clones share the same memory.
 #[derive(Clone, derive_more::Debug)]
 #[debug("BlockCache({} bytes)", _0.capacity())]
 pub struct BlockCache(pub(super) Arc<lsm_tree::Cache>);
@@ -20,8 +20,8 @@ impl BlockCache {
     }
 }
 
-/// Counts the shortages of disk space that a disk monitor has seen. The store itself checks free space only when it is
-/// written to, and its background work may fail in between.
+/// Counts how often a disk monitor has seen low disk space. The store itself checks the free space only during writes.
+/// Without this counter, the store might not know that a full disk caused a failed flush or compaction.
 #[derive(Clone, Default, Debug)]
 pub struct DiskShortageCounter(Arc<AtomicU64>);
 
@@ -37,21 +37,21 @@ impl DiskShortageCounter {
 
 #[derive(Clone, Debug)]
 pub struct FjallOptions {
-    /// How many written bytes are kept in memory before they are flushed to tables. During a flush, the store accepts
-    /// up to three times as many additional bytes before writers have to wait.
+    /// How many written bytes are kept in memory before they are flushed to tables. During a flush, writers have to
+    /// wait when the new data reaches four times this size.
     pub memtable_bytes: u64,
-    /// The first flush starts this many bytes before `memtable_bytes` is reached. All members hold the same data and
-    /// would otherwise flush at the same time, which would delay the whole majority.
+    /// The first flush starts this many bytes before `memtable_bytes` is reached. Each member should use a different
+    /// value. All members receive the same writes, so with equal values they would all flush and slow down at the same
+    /// time.
     pub first_flush_early: u64,
     pub cache: BlockCache,
     /// The number of table files kept open.
     pub open_files: usize,
-    /// Free disk space kept in reserve for background work: flushes and compactions. All stores on a disk share the
-    /// reserve, so it must be large enough for all stores that may flush at the same time.
+    /// Free disk space kept in reserve for flushes and compactions. All stores on a disk share the reserve. So the
+    /// reserve must be large enough for simultaneous flushes of these stores.
     pub reserve_bytes: u64,
-    /// Shortages recorded by a disk monitor.
     pub shortages: DiskShortageCounter,
-    /// While erasing, the time limit of each wait for open views or for background work.
+    /// How long an erasure may wait for open views or for background work. The limit applies to each wait separately.
     pub erase_deadline: Duration,
     pub files: SharedFiles,
     pub clock: SharedClock,

@@ -12,15 +12,14 @@ use super::wait_closed::wait_until_closed;
 use super::{FjallEngine, POLL_INTERVAL, check};
 use crate::{EngineError, Result};
 
-/// While the engine waits for views to close, it alternates between blocking and allowing new views. Each phase
-/// lasts this long.
+/// While the engine waits for views to close, it blocks new views for this time, and then allows them for this time.
 const VIEW_PAUSE: Duration = Duration::from_millis(10);
 
 pub(super) enum StoreSlot {
     Open(FjallStore),
-    /// Closed after a failed attempt to reopen it.
+    /// The store is closed, because reopening it has failed.
     Closed {
-        /// The last visible batch.
+        /// The number of the last visible batch.
         last: u64,
         /// Why the store is closed, and whether the disk was full.
         reason: String,
@@ -43,12 +42,12 @@ impl StoreSlot {
 }
 
 impl FjallEngine {
-    /// Waits until no view is open, and returns the lock that prevents new ones.
+    /// Waits until no view is open, and returns the lock that prevents new views.
     pub(super) fn without_views(&self, deadline: MonotonicTime) -> Result<RwLockWriteGuard<'_, StoreSlot>> {
         loop {
             let slot = self.slot.write();
-            // New views are blocked for a moment, so that short reads can finish. Otherwise some view would always
-            // be open.
+            // Block new views for a moment, so that the open views can finish. Otherwise a busy store would always have
+            // an open view.
             let block_until = self.options.clock.now().after(VIEW_PAUSE);
             let views = loop {
                 match Arc::strong_count(&self.views) - 1 {
@@ -101,7 +100,7 @@ impl FjallEngine {
         let (last, poisoned) = (store.last(), store.is_poisoned());
         drop(store);
         if poisoned && Arc::strong_count(&self.views) == 1 {
-            // A refused batch may have been written to the journal when the journal was closed.
+            // fjall may have written a refused batch to the journal while closing. `inspect` removes that batch.
             wait_until_closed(&self.dir, &self.context, &self.options)?;
             check::inspect(&self.dir, &self.context, &self.options, last)?;
         }

@@ -1,10 +1,12 @@
 //! An open fjall database.
 //!
-//! By default fjall flushes each keyspace on its own and blocks writers when one keyspace reaches its limits. Here all
-//! keyspaces are flushed together up to the same batch, and the keyspace of the seals is flushed last. This has three
-//! advantages. The newest seal in a table names a batch up to which all keyspaces are flushed. A full journal can be
-//! removed at once. Writers never wait inside fjall for its background thread; such a wait would never end if that
-//! thread has died.
+//! By default, fjall flushes each keyspace separately and blocks writers when one keyspace reaches its limits. This
+//! module instead flushes all keyspaces together. Each batch includes a *seal*, a row with the number of the batch. The
+//! keyspace of the seals is flushed last. This has three advantages:
+//!
+//! - If the seal of a batch is in a table, all keyspaces are flushed up to that batch.
+//! - A full journal can be removed at once.
+//! - Writers never wait inside fjall for its background thread. If that thread died, they would wait forever.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -29,20 +31,19 @@ use super::view::KeyspacesByName;
 use super::{POLL_INTERVAL, check};
 use crate::{Batch, BatchOp, EngineError, KeyspaceName, Result};
 
-/// One flushing thread, which preserves the order in which keyspaces are flushed.
+/// A single thread flushes the keyspaces, so that they are flushed in order.
 const WORKERS: usize = 1;
-/// After opening, fjall's sequence number may be too low by up to this much, because fjall ignores the tables
-/// with the keyspaces' names.
+/// When the store is opened, the sequence number is increased by this amount. The number that fjall restores can be too
+/// low by up to this amount, because fjall ignores its own keyspace of names.
 const SEQUENCE_GAP: u64 = 1 << 16;
-/// The number of runs in level 0 at which writers wait for compactions. At thirty runs, fjall itself would block
-/// writers, and after a failed compaction it would block them forever.
+/// Writers wait for compactions when level 0 has this many sorted runs. At thirty runs, fjall itself would block the
+/// writers. That must not happen, because fjall would never unblock them after a failed compaction.
 const MAX_LEVEL0_RUNS: usize = 12;
 /// The normal number of journals: one in use, one being flushed, and possibly the next one. If there are more,
 /// fjall is keeping journals that it does not need.
 const MAX_JOURNALS: usize = 3;
 const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Why a change was refused.
 pub(super) enum CommitError {
     /// After an earlier failure, fjall refuses all changes.
     Poisoned,
@@ -61,7 +62,7 @@ pub(super) struct FjallStore {
     context: ErrorContext,
     pub(super) control: Arc<CompactionControl>,
     background_compaction: Arc<BackgroundCompaction>,
-    // Declared before the database, whose drop waits for its threads.
+    // These fields are dropped before `db`, because dropping `db` waits for its threads.
     pub(super) named: Arc<KeyspacesByName>,
     seals: Keyspace,
     db: Database,
@@ -99,7 +100,8 @@ impl FjallStore {
         let mut store = Self { context, control, background_compaction, named, seals, db, last };
         store.schedule();
         if store.db.visible_seqno() == 0 {
-            // With a view at sequence number zero, fjall would lose track of other open views.
+            // Advance the sequence number. A view at sequence number zero would make fjall lose track of other open
+            // views.
             store.commit(&Batch::default()).map_err(|refused| match refused {
                 CommitError::Poisoned => store.context.fault("its background work failed"),
                 CommitError::Failed(error) => error,
@@ -112,7 +114,6 @@ impl FjallStore {
         self.db.snapshot()
     }
 
-    /// The number of the last batch.
     pub(super) fn last(&self) -> u64 {
         self.last
     }
@@ -145,9 +146,9 @@ impl FjallStore {
 
     /// Whether fjall keeps journals whose content was flushed long ago.
     ///
-    /// fjall removes a journal once the tables of every keyspace are at least as new as its content. A keyspace
-    /// with only tombstones may be empty after a compaction. If that keyspace is never written again, no journal
-    /// could ever be removed.
+    /// fjall removes a journal only when every keyspace has a table that is at least as new as the journal. But a
+    /// compaction can remove all tables of a keyspace that contains only tombstones. fjall then keeps all journals
+    /// until that keyspace gets a new write.
     pub(super) fn has_unneeded_journals(&self) -> bool {
         self.db.journal_count() > MAX_JOURNALS
     }
@@ -175,8 +176,8 @@ impl FjallStore {
         let mut named = BTreeMap::clone(&self.named);
         named.insert(name.clone(), created);
         self.named = Arc::new(named);
-        // fjall has used sequence numbers to store the name of the keyspace. These numbers become durable only with a
-        // batch.
+        // fjall has used sequence numbers to store the name of the keyspace. An empty batch makes the increased
+        // sequence number durable.
         self.commit(&Batch::default())?;
         self.persist()
     }
@@ -215,7 +216,7 @@ impl FjallStore {
         self.all().any(|keyspace| keyspace.tree.sealed_memtable_count() > 0)
     }
 
-    /// Whether compactions have fallen behind with newly flushed tables.
+    /// Whether level 0 of any keyspace is so full that writers must wait.
     pub(super) fn is_compaction_behind(&self) -> bool {
         self.all().any(|keyspace| keyspace.tree.l0_run_count() >= MAX_LEVEL0_RUNS)
     }
@@ -233,7 +234,7 @@ impl FjallStore {
         self.background_compaction.schedule(self.all().cloned().collect());
     }
 
-    /// Describes the compacted tables whose files still exist, if there are any.
+    /// Describes the input tables of the compaction that are still on disk. Returns `None` if all of them are removed.
     pub(super) fn remaining_tables(
         &self,
         compacted: &CompactedTables,
@@ -243,8 +244,8 @@ impl FjallStore {
             let Some(compacted) = compacted.get(&**keyspace.name()) else { continue };
             let tables = files.list(&keyspace.path().join(check::TABLES));
             let names = tables.map_err(|error| self.context.system("listing its tables", &error))?;
-            // If a keyspace becomes empty, its table ids can be used again, so a current table can have the id of a
-            // compacted table. Exclude the current tables.
+            // Exclude the current tables. Table ids are reused after a keyspace becomes empty, so a current table can
+            // have the id of an old table.
             let known: BTreeSet<u64> = keyspace.tree.current_version().iter_tables().map(Table::id).collect();
             let found: BTreeSet<u64> = names.iter().filter_map(|name| name.parse().ok()).collect();
             let left = found.difference(&known).filter(|number| compacted.contains(*number)).count();
@@ -255,7 +256,7 @@ impl FjallStore {
         Ok(None)
     }
 
-    /// Values overwritten before this sequence number are not visible to any view.
+    /// The watermark: values that were overwritten before this sequence number are invisible to all views.
     pub(super) fn watermark(&self) -> SeqNo {
         self.db.supervisor.snapshot_tracker.get_seqno_safe_to_gc()
     }
@@ -282,8 +283,8 @@ fn missing_key(keyspace: &Keyspace) -> fjall::Result<Vec<u8>> {
     Ok(key)
 }
 
-/// Verifies the files while holding the store's lock. A store that was just closed may still be locked for a
-/// moment. The holder is a thread that is ending, or a forked process before its `exec`.
+/// Verifies the files while holding the store's lock. A store that was just closed may still be locked for a moment.
+/// This happens if one of its threads is still ending, or if a forked process has not called `exec` yet.
 fn inspect_locked(
     dir: &Path,
     context: &ErrorContext,
@@ -325,8 +326,8 @@ fn open_database(
     Database::open(config)
 }
 
-/// Compression is disabled: encrypted values do not shrink, and with compression, a search of the files could not
-/// verify that values were erased.
+/// Compression is disabled for two reasons. First, encrypted values do not shrink. Second, erasure is verified by
+/// searching the files for old values, and the search would miss compressed values.
 fn keyspace_options() -> KeyspaceCreateOptions {
     KeyspaceCreateOptions::default()
         .data_block_compression_policy(CompressionPolicy::disabled())

@@ -1,8 +1,8 @@
 //! Finds out which table is damaged.
 //!
-//! The checksums of table blocks have two weaknesses. A mismatch does not tell which table the block belongs to. And if
-//! a table file was replaced by another table, all its blocks are still valid. So this module uses the checksum of the
-//! whole table, which is stored in the list of tables.
+//! The checksums of table blocks have two weaknesses. A mismatch does not tell which table the block belongs to. Also,
+//! block checksums cannot detect that a whole file was replaced with another valid table. So this module uses the
+//! checksum of the whole table, which is stored in the list of tables.
 
 use std::io;
 use std::path::Path;
@@ -12,10 +12,10 @@ use lsm_tree::{AbstractTree, AnyTree};
 use xxhash_rust::xxh3::Xxh3Default;
 
 const BUFFER_BYTES: usize = 1 << 20;
-/// Tables up to this size are always verified. This includes all tables that do not hold rows.
+/// Tables up to this size are always verified. Only tables with rows can be larger.
 const ALWAYS_VERIFIED_BYTES: u64 = 1 << 20;
 
-/// Verifies tables until `budget` bytes are read, and describes the first damaged one.
+/// Verifies tables until `budget` bytes are read, and describes the first damaged table.
 pub(super) fn first_damaged(
     files: &dyn Files,
     tree: &AnyTree,

@@ -1,4 +1,4 @@
-//! Hooks with which the tests of this crate observe the store and pause its compactions.
+//! Test hooks that observe the store and pause its compactions.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -7,7 +7,8 @@ use super::compaction_filter::CompactionControl;
 use super::store::FjallStore;
 
 impl FjallEngine {
-    /// Pauses erasing and background compactions, to simulate very long ones.
+    /// Pauses compactions to simulate that they take very long. `erasing` selects the compactions of an erasure, and
+    /// `background` selects the background compactions.
     pub(crate) fn pause_compactions(&self, erasing: bool, background: bool) {
         let set_paused = |store: &FjallStore| {
             let paused = &store.control.paused;
@@ -27,13 +28,11 @@ impl FjallEngine {
         self.with_store(|store| Ok(store.is_poisoned())).unwrap_or(true)
     }
 
-    /// The number of tables that belong to the store.
     pub(crate) fn known_tables(&self) -> usize {
         use fjall::AbstractTree;
         self.with_store(|store| Ok(store.all().map(|keyspace| keyspace.tree.table_count()).sum())).unwrap()
     }
 
-    /// Whether a compaction has been paused.
     pub(crate) fn has_paused_compaction(&self) -> bool {
         self.with_store(|store| Ok(store.control.paused.reached_pause.load(Ordering::Acquire))).unwrap()
     }
@@ -52,12 +51,10 @@ impl CompactionControl {
     }
 }
 
-/// Pauses compactions, to simulate very long ones.
 #[derive(Default)]
 pub(super) struct PausedCompactions {
-    /// Pause erasing compactions into the last level.
+    /// Whether an erasure pauses when it compacts into the last level.
     erasing: AtomicBool,
-    /// Pause background compactions.
     background: AtomicBool,
     reached_pause: AtomicBool,
 }

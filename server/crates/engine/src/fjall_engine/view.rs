@@ -23,7 +23,7 @@ pub(super) struct FjallView {
     /// The keyspaces at the time of the snapshot. fjall keeps the files of a keyspace as long as a handle to
     /// it exists.
     pub(super) named: Arc<KeyspacesByName>,
-    /// Counts the open views. It is the last field, so that it is dropped last.
+    /// This field counts the open views. It comes last, so that it is dropped last.
     pub(super) _open: Arc<()>,
 }
 
@@ -90,9 +90,8 @@ impl View for FjallView {
     }
 }
 
-/// fjall panics if a bound is longer than the maximum key length, so such a bound is truncated. The truncated key
-/// is smaller than the original: `truncated_bound` must exclude the truncated key at the start of a range, and
-/// include it at the end of a range.
+/// Truncates a bound that is longer than the maximum key length, because fjall would panic. The truncated key sorts
+/// before the original key. So the start of a range must exclude the truncated key, and the end must include it.
 fn truncate(bound: Bound<Bytes>, truncated_bound: fn(Bytes) -> Bound<Bytes>) -> Bound<Bytes> {
     match bound {
         Bound::Included(key) | Bound::Excluded(key) if key.len() > MAX_KEY_BYTES => {

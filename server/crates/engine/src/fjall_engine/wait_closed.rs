@@ -1,7 +1,7 @@
 //! Waits until a store is completely closed.
 //!
-//! When a fjall database is dropped, its threads may still be ending. One of them can hold the journal a moment longer.
-//! When that thread ends, it flushes and syncs the journal.
+//! When a fjall database is dropped, its threads may run a moment longer. Such a thread can keep the journal open and
+//! write to it one last time.
 
 use std::io;
 use std::path::Path;
@@ -32,6 +32,6 @@ pub(super) fn wait_until_closed(dir: &Path, context: &ErrorContext, options: &Fj
 fn is_open(dir: &Path, options: &FjallOptions) -> io::Result<bool> {
     let fd_dir = Path::new(OPEN_FILES);
     let names = options.files.list(fd_dir)?;
-    // A file that is closed between the two calls counts as closed.
+    // If `read_link` fails, the file was closed after `list`.
     Ok(names.iter().any(|name| std::fs::read_link(fd_dir.join(name)).is_ok_and(|path| path.starts_with(dir))))
 }

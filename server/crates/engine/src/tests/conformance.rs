@@ -28,7 +28,6 @@ conformance!(
     erasing_waits_for_open_views,
 );
 
-/// An engine with the keyspace `a`.
 fn prepared<S: TestEngine>() -> S {
     let subject = S::new();
     create(subject.engine(), &["a"]);
@@ -135,8 +134,7 @@ fn a_view_does_not_change<S: TestEngine>() {
     assert_eq!(keys(&*engine.view().unwrap(), KeyRange::ALL, Direction::Forward).len(), 201);
 }
 
-/// The first view is opened on a newly opened, empty store. This used to make the engine lose track of the
-/// other views.
+/// Regression test: a view on a new, empty store must not make fjall lose track of later views.
 fn many_views_do_not_change<S: TestEngine>() {
     let mut subject = S::new();
     subject.reopen();

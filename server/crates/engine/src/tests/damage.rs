@@ -1,8 +1,7 @@
 //! Damaged files: the store must either have the correct rows or refuse to open.
 //!
-//! The rows are correct if they match the state after some batch, in all keyspaces. If a journal is damaged, the
-//! rows may match an earlier batch, because the end of a journal may always be missing. If any other file is
-//! damaged, the rows must match the last batch.
+//! After the damage, the store must still have the state after the last batch. There is one exception: damage in a
+//! journal can look like a torn write. In that case, the state after an earlier batch is also correct.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -17,8 +16,8 @@ use super::*;
 const KEYSPACES: [&str; 2] = ["a", "b"];
 const CASES_PER_FILE: u32 = 24;
 
-/// Creates a closed store, and returns its state after each batch. Most of the content is in tables of several
-/// levels, the rest only in the journal.
+/// Creates a closed store, and returns its state after each batch. Most of the content is in tables on several levels.
+/// The rest is only in the journal.
 fn create_store(dir: &Path, batches: u64, random: &mut StdRng) -> Vec<Maps> {
     let engine = open_with(dir, small_options(), &KEYSPACES);
     let mut state = empty_maps(&KEYSPACES);
@@ -44,7 +43,7 @@ fn write(engine: &FjallEngine, number: u64, state: &mut Maps, random: &mut StdRn
                 batch.put(&name(keyspace), key, vec![random.random::<u8>(); random.random_range(0..600)]);
             }
         }
-        // The number makes each state unique. A batch may leave the other keyspace unchanged.
+        // The counter makes each state unique. Keyspace `b` has no counter, so that some batches leave `b` unchanged.
         if keyspace == "a" {
             batch.put(&name(keyspace), "counter", number.to_be_bytes().to_vec());
         }
@@ -76,7 +75,6 @@ fn written(path: &Path) -> usize {
     fs::read(path).unwrap().iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
-/// Damages a file and returns a description.
 fn damage(path: &Path, random: &mut StdRng) -> String {
     let length = written(path);
     let at = random.random_range(0..length);

@@ -1,4 +1,4 @@
-//! A disk that becomes full, on a small file system of its own.
+//! Tests with a full disk. Each test mounts its own small file system.
 
 use std::io::Write;
 use std::os::unix::fs::MetadataExt;
@@ -14,13 +14,12 @@ use super::*;
 const MIB: u64 = 1024 * 1024;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A file system in memory.
 struct SmallFileSystem {
     dir: tempfile::TempDir,
 }
 
 impl SmallFileSystem {
-    /// `None` if the user may not mount a file system. For root, mounting must succeed.
+    /// Returns `None` if the user may not mount a file system. Panics if mounting fails for root.
     fn new(bytes: u64) -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
         let size = format!("size={bytes}");
@@ -78,7 +77,7 @@ fn options(reserve: u64) -> FjallOptions {
     FjallOptions { memtable_bytes: MIB, reserve_bytes: reserve, ..small_options() }
 }
 
-/// Options with which the store does not notice a shortage in advance.
+/// Options that hide the real free space, so that the store cannot predict a full disk.
 fn without_space_checks() -> FjallOptions {
     FjallOptions { files: Arc::new(AlwaysFreeSpace), ..options(0) }
 }
@@ -90,7 +89,7 @@ fn write(engine: &FjallEngine, number: u64, bytes: usize) -> crate::Result<()> {
     engine.write(batch)
 }
 
-/// Asserts that the store holds exactly the batches with a number less than `below`.
+/// Asserts that the store holds exactly the batches `0..below`.
 fn assert_holds(engine: &FjallEngine, below: u64, bytes: usize) {
     let view = engine.view().unwrap();
     for number in 0..below {
@@ -155,7 +154,7 @@ fn writes_resume_when_there_is_free_space() {
     assert!(engine.view().unwrap().get(&name("rows"), &full.to_be_bytes()).unwrap().is_some());
 }
 
-/// Without a reserve, fjall itself finds the disk full, in the journal or in the background.
+/// The store has no reserve here. So a journal write or a background task of fjall fails on the full disk.
 fn survives_a_disk_filled_by_another_process(options: FjallOptions, leave: u64, bytes: usize) {
     let Some(small) = SmallFileSystem::new(48 * MIB) else { return };
     let engine = small.open_store(options.clone());
@@ -172,7 +171,7 @@ fn survives_a_disk_filled_by_another_process(options: FjallOptions, leave: u64, 
             next = write_until_full(&engine, next, bytes);
             let failure = engine.persist().err();
             if failure.is_none() {
-                // No flush was necessary at that moment.
+                // fjall has not failed, because it did not have to flush. Write more data and try again.
                 small.free();
                 for _ in 0..10 {
                     match write(&engine, next, bytes) {
@@ -203,7 +202,7 @@ fn survives_a_disk_filled_by_another_process(options: FjallOptions, leave: u64, 
 
 #[test]
 fn a_full_disk_during_a_journal_write_loses_nothing() {
-    // Nothing is flushed.
+    // The memtable is so large that nothing is flushed.
     let options = FjallOptions { memtable_bytes: 64 * MIB, ..without_space_checks() };
     survives_a_disk_filled_by_another_process(options, 100_000, 30_000);
 }
@@ -221,7 +220,7 @@ fn on_a_full_disk_persisting_works_but_erasing_does_not() {
     small.fill(0);
     let next = write_until_full(&engine, 1, 30_000);
     match engine.persist() {
-        // The disk became full again before the store noticed the free space.
+        // Both results are valid while the disk is full.
         Ok(()) | Err(EngineError::Full { .. }) => {}
         Err(error) => panic!("{error}"),
     }
@@ -235,7 +234,7 @@ fn on_a_full_disk_persisting_works_but_erasing_does_not() {
     assert_holds(&engine, next + 1, 1000);
 }
 
-/// The store can only be reopened while no compaction runs, and a compaction may take hours.
+/// Writes must not wait for the compaction, which may take hours. So the store must cancel the compaction to reopen.
 #[test]
 fn writes_resume_after_a_full_disk_during_a_compaction() {
     let Some(small) = SmallFileSystem::new(48 * MIB) else { return };
@@ -261,7 +260,7 @@ fn a_refused_batch_does_not_appear_after_a_reopening() {
         write(&engine, 0, 30_000).unwrap();
         small.fill(leave);
         let refused = write_until_full(&engine, 1, 30_000);
-        // After closing, fjall can write its buffered data.
+        // Free the space, so that fjall can write its buffer when it closes.
         small.free();
         drop(engine);
         let engine = small.open_store(options(0));
@@ -313,7 +312,7 @@ fn a_background_failure_without_a_shortage_is_permanent() {
     let engine = small.open_store(without_space_checks());
     (0..10).for_each(|number| write(&engine, number, 100_000).unwrap());
     small.fill(600_000);
-    // This write fills the memory. The flush then needs more space than there is.
+    // This write fills the memtable. The flush then needs more space than there is.
     write(&engine, 10, 100_000).unwrap();
     let error = wait_for("a fault", || engine.persist().err());
     assert!(matches!(error, EngineError::Fault { .. }), "{error}");
@@ -323,8 +322,9 @@ fn a_background_failure_without_a_shortage_is_permanent() {
     assert!(engine.view().unwrap().get(&name("rows"), &5_u64.to_be_bytes()).unwrap().is_some());
 }
 
-/// A clock that records a disk shortage whenever the store reads the time. The store reads the time just before it
-/// classifies a failure. A separate thread would not be reliable.
+/// A clock that also acts as the disk monitor. It records low disk space whenever the store reads the time. This works
+/// because the store reads the time just before it decides whether a failure was caused by a full disk. A monitor on a
+/// separate thread could report the shortage too late.
 #[derive(Debug)]
 struct ShortageRecordingClock {
     clock: SharedClock,
@@ -345,7 +345,7 @@ impl Clock for ShortageRecordingClock {
     }
 }
 
-/// The same failure as in the previous test, but a disk monitor has seen the shortage.
+/// A flush fails as in the previous test, but this time a disk monitor has seen the full disk.
 #[test]
 fn a_background_failure_is_not_a_fault_if_a_monitor_saw_a_full_disk() {
     let Some(small) = SmallFileSystem::new(48 * MIB) else { return };

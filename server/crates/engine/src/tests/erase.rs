@@ -1,4 +1,4 @@
-//! Erasing, verified by searching the files for known values.
+//! Tests of erasure. They write unique values (*canaries*), and later search the files for these values.
 
 use std::collections::HashMap;
 use std::io;
@@ -16,7 +16,7 @@ const KEPT: usize = 60;
 const ERASABLE: usize = 240;
 const LARGE_VALUE: usize = 64 << 10;
 
-/// The store may remove a file or a dropped keyspace after it was listed.
+/// Ignores `NotFound`, because the store may remove a file or a directory during the search.
 fn unless_removed<T>(read: io::Result<T>) -> Option<T> {
     read.inspect_err(|error| assert_eq!(error.kind(), io::ErrorKind::NotFound, "{error}")).ok()
 }
@@ -46,7 +46,7 @@ fn found(dir: &Path, canaries: &[Canary]) -> usize {
 
 fn random_canaries(count: usize) -> Vec<Canary> {
     let mut canaries: Vec<Canary> = (0..count).map(|_| rand::rng().random()).collect();
-    // No canary begins with zero, so that the search can skip unwritten parts.
+    // No canary begins with a zero byte, so that the search can skip the zeroed parts of files.
     canaries.iter_mut().for_each(|canary| canary[0] |= 1);
     canaries
 }
@@ -65,7 +65,8 @@ fn assert_holds(engine: &dyn Engine, values: &[impl AsRef<[u8]>]) {
     }
 }
 
-/// Generates rows with a total size of `mib` MiB. The keys are in pseudo-random order, because sequential ones would never need compaction.
+/// Generates rows with a total size of `mib` MiB. The keys are in pseudo-random order, because sequential keys would
+/// never need compaction.
 fn large_rows(mib: usize) -> impl Iterator<Item = (String, Vec<u8>)> {
     let rows = (mib << 20) / LARGE_VALUE;
     (0..rows).map(move |number| (format!("x{:05}", number * 7919 % rows), vec![number as u8; LARGE_VALUE]))
@@ -102,7 +103,7 @@ fn assert_erases_only_old_values(options: FjallOptions) {
     assert_eq!(found(subject.dir.path(), &erasable), 0);
     assert_eq!(found(subject.dir.path(), &kept), KEPT);
 
-    // Erasing also works for later values, and keeps all current ones readable.
+    // A second erasure removes values that were written later, and keeps all current values.
     let later = random_canaries(10);
     write(subject.engine(), "rows", 90_000, &later);
     subject.reopen();
@@ -128,11 +129,11 @@ fn unflushed_values_are_erased() {
 #[test]
 fn compressible_values_are_found_in_tables_until_they_are_erased() {
     let subject = TempFjallEngine::new();
-    // The canary repeats within itself, because otherwise compression would leave one copy intact.
+    // The canary consists of a repeated pattern, so that compression would change its bytes.
     let canary: Canary = random_canaries(1)[0][..8].repeat(4).try_into().unwrap();
     subject.engine().create_keyspace(&name("rows")).unwrap();
     put(subject.engine(), "rows", "00000", canary.repeat(1000));
-    // After this the value is only in tables, not in a journal.
+    // After the erasure, the value is in a table and no longer in a journal.
     subject.engine().erase().unwrap();
     assert_eq!(found(&subject.dir.path().join("keyspaces"), &[canary]), 1);
     write(subject.engine(), "rows", 0, &random_canaries(1));
@@ -156,7 +157,6 @@ fn values_are_erased_after_their_view_is_closed() {
     assert_eq!(found(subject.dir.path(), &erasable), 0);
 }
 
-/// Values overwritten before the call are erased, even while other threads read and write.
 #[test]
 fn erasing_does_not_block_readers_and_writers() {
     let mut subject = TempFjallEngine::with(FjallOptions { erase_deadline: TIMEOUT, ..small_options() });
@@ -184,7 +184,6 @@ fn erasing_does_not_block_readers_and_writers() {
         };
         more(0);
         let erased = engine.erase();
-        // The writer can continue.
         more(written.load(Ordering::Relaxed));
         stop.store(true, Ordering::Relaxed);
         erased.unwrap();
@@ -197,7 +196,7 @@ fn erasing_does_not_block_readers_and_writers() {
     assert_eq!(get(&*view, "busy", format!("{:03}", last % 100)).unwrap(), last.to_be_bytes());
 }
 
-/// Inverts the bits of canaries, once each.
+/// Inverts the bits of each canary exactly once.
 #[derive(Debug, Default)]
 struct BitInverter(AtomicUsize);
 
@@ -219,7 +218,7 @@ impl ValueRewriter for BitInverter {
     }
 }
 
-/// All values are rewritten by whichever compaction processes them, even while other threads write.
+/// Other threads write during the test, so background compactions must rewrite values too.
 #[test]
 fn rewritten_values_replace_the_old_ones_everywhere() {
     for _ in 0..5 {
@@ -260,7 +259,7 @@ fn store_to_erase() -> (tempfile::TempDir, Arc<FjallEngine>, Vec<Canary>) {
 fn table_files(dir: &Path) -> usize {
     let keyspaces = std::fs::read_dir(dir.join("keyspaces")).unwrap();
     let tables = keyspaces.map(|keyspace| keyspace.unwrap().path().join("tables"));
-    // The first keyspace is fjall's own.
+    // Keyspace 0 belongs to fjall itself.
     let tables = tables.filter(|tables| tables.parent().unwrap().file_name().unwrap() != "0");
     tables.map(|tables| std::fs::read_dir(tables).unwrap().count()).sum()
 }
@@ -274,9 +273,9 @@ fn cancel_erase(engine: &Arc<FjallEngine>, how: Cancellation) -> EngineError {
     erasing.recv_timeout(TIMEOUT).unwrap().unwrap_err()
 }
 
-/// During a very long compaction, newly written data is flushed and compacted, so that writers are not
-/// blocked. The test writes ten times the memory limit, and more tables than fjall allows in level 0.
-/// `ELASTICKV_SCALE=full` writes 256 MiB, so that the levels above the compaction grow large.
+/// Writers must not be blocked during a very long compaction. The test writes ten times the memory limit. That creates
+/// more tables than fjall allows in level 0, so new tables must be compacted in parallel. With `ELASTICKV_SCALE=full`,
+/// the test writes 256 MiB, so that the upper levels grow large.
 #[test]
 fn a_long_compaction_does_not_block_writers() {
     let full = std::env::var("ELASTICKV_SCALE").is_ok_and(|scale| scale == "full");
@@ -308,15 +307,15 @@ fn cancelled_erasing_aborts_its_compaction() {
     let error = cancel_erase(&engine, Cancellation::Requested);
     assert!(matches!(error, EngineError::Cancelled { .. }), "{error}");
     assert!(!engine.has_paused_compaction(), "the store was not reopened");
-    // The input tables still exist and can be compacted again; the output is removed.
+    // The output of the compaction is removed. The input tables still exist and can be compacted again.
     let known = engine.known_tables();
     assert_eq!(table_files(dir.path()), known);
     engine.erase().unwrap();
     assert_eq!(found(dir.path(), &erasable), 0);
 }
 
-/// An aborted compaction leaves a large level directly above the last level. No part of the large level is small
-/// enough for a background compaction. Writers must not wait for that level to be compacted.
+/// An aborted compaction leaves a large level directly above the last level. That level is too large for a background
+/// compaction. Writers must not wait for that level to be compacted.
 #[test]
 fn writes_continue_after_erasing_is_cancelled() {
     let write =
@@ -330,7 +329,7 @@ fn writes_continue_after_erasing_is_cancelled() {
     writing.recv_timeout(TIMEOUT).expect("writers wait for a compaction that never starts");
 }
 
-/// A stopping node does not reopen the store to clean up, since the next start does this.
+/// A node that shuts down skips the cleanup, because opening the store removes the leftover files.
 #[test]
 fn erasing_aborted_by_a_shutdown_is_cleaned_up_at_the_next_start() {
     let (dir, engine, erasable) = store_to_erase();
@@ -353,7 +352,7 @@ fn closing_a_store_cancels_compactions() {
     engine.pause_compactions(false, true);
     let mut parts = (0..100).step_by(5).cycle();
     while !engine.has_paused_compaction() {
-        // This data is small enough to fit into memory while a flush waits for the compaction.
+        // Write little data, so that it fits into memory even if a flush waits for the compaction.
         let first = parts.next().unwrap();
         write(&engine, "rows", first, &canaries[first..first + 5]);
         while engine.is_flushing() && !engine.has_paused_compaction() {

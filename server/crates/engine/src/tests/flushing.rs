@@ -1,4 +1,4 @@
-//! When memory is flushed to tables.
+//! Tests of the moment at which a flush starts.
 
 use super::*;
 

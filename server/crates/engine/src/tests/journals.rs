@@ -1,4 +1,4 @@
-//! Stores with several journals. fjall starts a new one after 64 MB.
+//! Stores with several journals. fjall starts a new journal after 64 MB.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -23,7 +23,7 @@ fn journals(dir: &Path) -> Vec<PathBuf> {
 
 fn write(engine: &FjallEngine, number: u64) {
     let mut batch = Batch::default();
-    // Few keys, so that the store stays small.
+    // Use few keys, so that the store stays small.
     batch.put(&name("rows"), vec![(number % 8) as u8], vec![number as u8; VALUE]);
     batch.put(&name("counter"), "last", number.to_be_bytes().to_vec());
     engine.write(batch).unwrap();
@@ -55,7 +55,7 @@ fn two_journals(dir: &Path) -> u64 {
             write(&engine, number);
         }
         drop(engine);
-        // If nothing was written while the journals were switched, the first journal is already removed.
+        // fjall may already have removed the first journal. In that case, try again.
         if journals(dir).len() == 2 {
             return number;
         }
@@ -81,14 +81,14 @@ fn journals_are_replayed_in_order_and_removed() {
     assert_holds(&engine, last + 399);
 }
 
-/// A keyspace with only tombstones may be empty after a compaction. Its tables then no longer show that a
-/// journal can be removed.
+/// A keyspace that contains only tombstones may have no table after a compaction. fjall then cannot tell that the
+/// keyspace is flushed, and would keep all journals.
 #[test]
 fn an_idle_empty_keyspace_does_not_prevent_journal_removal() {
-    // The first table is moved to the last level unchanged, and four more are compacted with it.
+    // After five flushes with deletions, a compaction removes all tables of the keyspace.
     const DELETIONS: u8 = 5;
     let dir = temp_dir();
-    // More than a journal holds, so that a new journal starts with each flush.
+    // The memtable is larger than a journal, so each flush starts a new journal.
     let engine = open_store(dir.path(), FjallOptions { memtable_bytes: 66 << 20, ..small_options() });
     create(&engine, &["locks", "rows"]);
     let mut max_journals = 0;
@@ -126,7 +126,7 @@ fn damage_in_an_older_journal_is_detected() {
         match FjallEngine::open(damaged.path(), options()) {
             Err(EngineError::Unopenable { reason, .. }) => assert!(reason.contains(".jnl"), "{reason}"),
             Err(error) => panic!("flipped at {at}: {error}"),
-            // The whole journal may already be in tables.
+            // Opening may succeed if the tables already contain all data of the damaged journal.
             Ok(engine) => assert_holds(&engine, last),
         }
     }

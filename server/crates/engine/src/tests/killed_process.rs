@@ -1,7 +1,7 @@
 //! Processes that are killed while they write.
 //!
-//! Data passed to the operating system survives a killed process. The store must therefore hold the last
-//! batch that the process reported, or a later one, in all keyspaces.
+//! Data survives a killed process once the operating system has received it. So every batch that the process reported
+//! as written must be in the store, in all keyspaces.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -18,7 +18,7 @@ const ROUNDS: u64 = 12;
 const KEYSPACES: [&str; 2] = ["a", "b"];
 const COUNTER: &str = "counter";
 
-/// The batch with this number. It is deterministic.
+/// Generates a batch. The same number always gives the same batch.
 fn batch(number: u64) -> Batch {
     let mut random = StdRng::seed_from_u64(number);
     let mut batch = Batch::default();
@@ -61,7 +61,8 @@ fn writes_until_it_is_killed() {
     }
 }
 
-/// Starts a writer, kills it after it has reported `batches` batches, and returns the last one reported.
+/// Starts a writer process and kills it after it has reported `batches` batches. Returns the number of the last
+/// reported batch.
 fn kill_after(batches: u64, store: &Path) -> u64 {
     let mut writer = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", WRITER, "--ignored", "--nocapture", "--test-threads=1"])

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use crate::test_support::{TempFjallEngine, TestEngine, open_store, small_options, temp_dir};
 use crate::*;
 
-/// Longer than any step takes.
+/// A test fails if one step takes longer than this.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The rows of each keyspace.
@@ -37,7 +37,6 @@ fn create(engine: &dyn Engine, keyspaces: &[&str]) {
     }
 }
 
-/// Opens a store and creates these keyspaces in it.
 fn open_with(dir: &Path, options: FjallOptions, keyspaces: &[&str]) -> FjallEngine {
     let engine = open_store(dir, options);
     create(&engine, keyspaces);
@@ -71,7 +70,7 @@ fn apply(maps: &mut Maps, batch: &Batch) {
     }
 }
 
-/// Asserts that the view has exactly these rows, in both directions and for point reads.
+/// Asserts that forward scans, backward scans and point reads all return exactly these rows.
 fn compare(view: &dyn View, maps: &Maps) {
     for (keyspace, map) in maps {
         let all = |direction| pairs(view, keyspace.as_str(), KeyRange::ALL, direction).into_iter();
@@ -90,7 +89,7 @@ fn wait_for_flush(engine: &FjallEngine) {
     }
 }
 
-/// Runs work on another thread. The result arrives after the work has dropped everything that it owns.
+/// Runs `work` on another thread. The result is sent after the variables that `work` has captured are dropped.
 fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Receiver<T> {
     let (sender, result) = channel();
     std::thread::spawn(move || sender.send(work()).is_ok());

@@ -1,4 +1,4 @@
-//! Random operations on an engine and on plain maps, which must always agree.
+//! Runs the same random operations on an engine and on plain maps, and compares the results.
 
 use std::ops::{Bound, RangeBounds};
 

@@ -15,7 +15,7 @@ use crate::command::{
 use crate::decode_fields::{self, DecodeError, FieldLimits};
 use crate::encode_fields::append_list;
 
-/// Bounds of the list of rewrapped keys. Each element has at least a key id and a commitment.
+/// Limits for the list of rewrapped keys. Each element contains at least a key id and a hash of the key.
 const REWRAPPED: FieldLimits = FieldLimits {
     field: 1,
     max_count: MAX_KEYS,
@@ -36,7 +36,7 @@ pub fn registration_from_wire(raw: &wire::Registration) -> FieldResult<WriterReg
     Ok(WriterRegistryRow { key: fields::key_id(raw.key)?, writer: fields::writer(writer)? })
 }
 
-/// Bootstrap has its own opcode. All other steps share one opcode.
+/// Encodes a step. The bootstrap step has its own opcode. All other steps share one opcode.
 pub fn put_step(command: &StepCommand, out: &mut BytesMut) {
     let StepCommand { origin, last, step } = command;
     let change = match step {

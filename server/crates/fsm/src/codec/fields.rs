@@ -1,4 +1,4 @@
-//! Message parts that several commands share.
+//! Encoding of the message parts that several commands have in common.
 
 use bytes::Bytes;
 use elastickv_types::{
@@ -65,9 +65,9 @@ pub fn commitment(raw: &[u8]) -> FieldResult<Commitment> {
     Commitment::from_slice(raw).ok_or("the commitment does not have 32 bytes")
 }
 
-/// Field number of the cohort, which is the last field of a new key.
+/// The number of the last field of a new key. This field lists the nodes that may encrypt with the key (the cohort).
 const COHORT: u8 = 5;
-/// Each writer has at least a node id: eight bytes and the field tag.
+/// Each element has at least a node id, which takes eight bytes and a field tag.
 const COHORT_WRITER: FieldLimits = FieldLimits {
     field: COHORT,
     max_count: Cohort::MAX_LEN,

@@ -1,4 +1,4 @@
-//! Fuzz test of the decoder with mutated valid payloads.
+//! Fuzzes the decoder: mutates valid payloads and decodes them.
 
 use elastickv_sys::random::SharedRandom;
 use elastickv_test_support::random::SeededRandom;
@@ -40,6 +40,6 @@ fn decoding_mutated_payloads_does_not_panic() {
         let outcome = std::panic::catch_unwind(|| crate::fuzz::payload(&bytes));
         assert!(outcome.is_ok(), "round {round}");
     }
-    // If the decoder rejected almost every input, then the code after its first checks was not tested.
+    // Many inputs must be accepted. Otherwise the test covers only the first checks of the decoder.
     assert!(decoded > 1000, "{decoded} were decoded");
 }

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Decoding is strict, because all replicas have to read the same command from an entry. An unknown format,
-//! opcode or version is an error, and so is an unknown field. A replica that skipped a field from a later
-//! software version would diverge from the replicas that know the field.
+//! opcode, version or field is an error. If a replica skipped an unknown field, it would diverge from the
+//! replicas that know the field.
 //!
 //! Each command also has exactly one valid encoding. After decoding, the message is encoded again and
 //! compared with the input. This comparison finds both unknown fields and non-canonical encodings.
@@ -27,7 +27,6 @@ const FORMAT: u8 = 0x01;
 const KIND_CLEAR: u8 = 0x00;
 const KIND_SEALED: u8 = 0x01;
 const COMMAND_VERSION: u8 = 0x01;
-/// Length of opcode and version.
 const HEAD_BYTES: usize = 2;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -79,7 +78,7 @@ pub enum CodecError {
 
 /// A payload whose body is not decoded yet.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
-// Prints no contents, since they are user data.
+// The debug output omits the contents, because they are user data.
 pub enum Payload {
     /// An encoded command, see [`decode_command`].
     #[debug("Clear({} bytes)", _0.len())]
@@ -111,8 +110,7 @@ pub fn encode_payload(command: &Command) -> Bytes {
     out.freeze()
 }
 
-/// The buffer capacity to reserve for a command. Write batches are the most frequent commands, and with this
-/// capacity they need only one allocation.
+/// The buffer capacity to reserve for a command. Only write batches are frequent enough to need an accurate value.
 fn capacity_for(command: &Command) -> usize {
     match command {
         Command::WriteBatch(batch) => HEAD_BYTES + batch.encoded_len(),
@@ -127,8 +125,8 @@ pub fn encode_command(command: &Command) -> Bytes {
     out.freeze()
 }
 
-/// Encodes a command as an encrypted payload. `seal` receives a function that writes the command, and must
-/// append an envelope that contains the command. `overhead` is the size that the envelope adds.
+/// Encodes a command as an encrypted payload. The callback `seal` receives the buffer and a function that produces the
+/// plaintext. It must append the ciphertext to the buffer. `overhead` is the size that encryption adds.
 pub fn encode_sealed<E>(
     command: &Command,
     overhead: usize,
@@ -160,7 +158,6 @@ fn put(opcode: Opcode, message: &impl Message, out: &mut BytesMut) {
     message.encode(after_head(opcode, out)).expect("the buffer grows as needed");
 }
 
-/// Writes opcode and version, and returns the buffer for the message.
 fn after_head(opcode: Opcode, out: &mut BytesMut) -> &mut BytesMut {
     out.put_slice(&[opcode as u8, COMMAND_VERSION]);
     out

@@ -102,8 +102,7 @@ fn truncated_payloads_are_rejected_unless_they_are_a_valid_shorter_batch() {
         let raw = documented(name);
         for cut in 0..raw.len() {
             let read = decode_payload(raw.slice(..cut));
-            // A batch that is truncated after its header or after its bounds is still valid. Every other
-            // truncation ends inside a field.
+            // Some commands are still valid if they are truncated exactly between two fields.
             let ends: &[usize] = match name {
                 "write-batch" => &[4, 13, 22],
                 "write-batch plain" => &[4],
@@ -117,7 +116,7 @@ fn truncated_payloads_are_rejected_unless_they_are_a_valid_shorter_batch() {
     }
 }
 
-/// A replica that skipped a field from a later software version would diverge.
+/// If a replica skipped an unknown field, it would diverge from the replicas that know the field.
 #[test]
 fn unknown_fields_are_rejected() {
     for (name, _) in samples() {
@@ -178,8 +177,7 @@ fn debug_output_contains_no_secrets() {
     }
 }
 
-/// An element of two bytes can decode to a struct of a hundred bytes. The decoder must reject a list of
-/// thousands of these elements.
+/// A list can need fifty times more memory after decoding. So the decoder must check the limits of a list first.
 #[test]
 fn list_limits_are_checked_before_decoding() {
     let rewrapped = wire::Rewrapped {

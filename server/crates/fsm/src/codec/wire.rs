@@ -1,4 +1,4 @@
-//! Protobuf messages of the commands, except for users' writes. Field numbers never change.
+//! Protobuf messages of all commands except user writes. Field numbers never change.
 //!
 //! The messages have no `Debug` output, since they hold user data, tokens and wrapped keys.
 
@@ -46,7 +46,7 @@ pub struct Wrapping {
     pub version: String,
 }
 
-/// The first fields of a new key. The cohort follows as field 5, a list of [`Writer`] messages.
+/// The first fields of a new key. Field 5 follows them: the cohort, which is a list of [`Writer`] messages.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 #[prost(skip_debug)]
 pub struct NewKeyHead {
@@ -76,7 +76,7 @@ pub struct Origin {
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 #[prost(skip_debug)]
 pub struct Bootstrap {
-    /// A [`NewKeyHead`] with its cohort.
+    /// An encoded [`NewKeyHead`], followed by its cohort.
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub storage: Option<Bytes>,
     #[prost(bytes = "bytes", optional, tag = "2")]
@@ -89,7 +89,7 @@ pub struct Bootstrap {
     pub origin: Option<Origin>,
 }
 
-/// The documentation calls the field number of `change` the sub-tag.
+/// In the format documentation, the field number of `change` is called the *sub-tag*.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 #[prost(skip_debug)]
 pub struct KeyChange {
@@ -106,7 +106,7 @@ pub struct KeyChange {
 pub enum Change {
     #[prost(message, tag = "1")]
     Install(Install),
-    /// [`Rewrapped`], repeated as field 1.
+    /// An encoded message whose field 1 is a list of [`Rewrapped`] messages.
     #[prost(bytes = "bytes", tag = "2")]
     Rewrap(Bytes),
     #[prost(message, tag = "3")]
@@ -130,7 +130,7 @@ pub enum Change {
 pub struct Install {
     #[prost(uint32, tag = "1")]
     pub purpose: u32,
-    /// A [`NewKeyHead`] with its cohort.
+    /// An encoded [`NewKeyHead`], followed by its cohort.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub key: Option<Bytes>,
     #[prost(fixed32, tag = "3")]
@@ -251,7 +251,7 @@ pub struct JobMessage {
     pub origin: Option<Origin>,
 }
 
-/// A rate is a message with one number as field 1: bytes per second, or zero for no limit.
+/// A rate is encoded as a message whose field 1 is the number of bytes per second. Zero means no limit.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 #[prost(skip_debug)]
 pub enum JobAction {

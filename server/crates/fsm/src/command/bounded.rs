@@ -28,7 +28,6 @@ impl<const MAX_LEN: usize> BoundedText<MAX_LEN> {
     }
 }
 
-/// A list of at most `MAX_LEN` elements.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BoundedList<T, const MAX_LEN: usize>(Vec<T>);
 
@@ -63,7 +62,6 @@ impl<T, const MAX_LEN: usize> Default for BoundedList<T, MAX_LEN> {
     }
 }
 
-/// A non-empty set of key ids.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeyIdSet(BTreeSet<KeyId>);
 

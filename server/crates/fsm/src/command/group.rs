@@ -1,4 +1,4 @@
-//! Changes to the encryption of a group's log. Each group plans them from its own state.
+//! Commands that change the encryption of a group's log. Each group checks them against its own state.
 
 use elastickv_types::LogId;
 
@@ -12,9 +12,9 @@ pub struct GroupCommand {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum GroupChange {
-    /// The cutover marker: all later entries of this group are encrypted. The entry names no key.
-    /// `membership` refers to the membership of this group.
+    /// The cutover marker: all later entries of this group are encrypted. `membership` identifies the expected
+    /// membership of this group.
     EnableRaft { membership: LogId },
-    /// Entries encrypted with these keys are rejected from now on.
+    /// From now on, the group rejects entries that are encrypted with one of these keys.
     RaiseFloor { keys: KeyIdSet },
 }

@@ -1,14 +1,14 @@
 //! Jobs: long-running work on all rows.
 //!
-//! Unlike an operation, a job has no deadline and does not block other operations. Each member does the work
-//! on its own rows and stores its own progress. Only the existence of the job, its rate limit and its end are
-//! replicated.
+//! Unlike a key operation, a job has no deadline and does not block operations. Each member works on its own
+//! rows and stores its own progress. The progress is not replicated. The log contains only the commands that
+//! start, change and end the job.
 
 use elastickv_types::{ByteRate, KeyId, LogId};
 
 use super::CommandOrigin;
 
-/// `origin.operation` is the job's id.
+/// A command for a job. `origin.operation` is the id of the job.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JobCommand {
     pub origin: CommandOrigin,
@@ -27,9 +27,9 @@ pub enum JobChange {
         rate: Option<ByteRate>,
     },
     Cancel,
-    /// The leader has found that every member of this membership has finished its part.
+    /// Every member of `membership` has finished its part of the job.
     Finish {
-        /// Whether all logs are now free of cleartext entries with user data.
+        /// Whether all user data in the Raft logs is encrypted.
         log_sealed: bool,
         membership: LogId,
         /// The storage key with which all members have encrypted their rows. If this key has been replaced in

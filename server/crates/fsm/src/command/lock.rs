@@ -6,7 +6,7 @@
 //! Resolve     fixed64 at = 1 · fixed64 start_ts = 2 · bool commit = 3 · repeated bytes keys = 4 (not empty)
 //! ```
 //!
-//! Encoded and decoded by hand, like write batches ([`write`](super::write)).
+//! These commands use a hand-written codec, like write batches ([`write`](super::write)).
 
 use bytes::{Bytes, BytesMut};
 use elastickv_types::Timestamp;
@@ -54,7 +54,7 @@ pub struct ResolveCommand {
     /// Time of the request according to the leader's clock. For a commit, this is the commit timestamp.
     pub at: Timestamp,
     pub commit: bool,
-    /// The commit is rejected unless the transaction holds locks on all these keys.
+    /// The transaction must hold a lock on each of these keys. Otherwise the commit is rejected.
     pub keys: KeyList,
 }
 
@@ -83,7 +83,7 @@ impl ResolveCommand {
 
 /// A list of non-empty keys in encoded form.
 #[derive(Clone, PartialEq, Eq, Default, derive_more::Debug)]
-// Prints no keys, since they are user data.
+// The debug output omits keys, because they are user data.
 #[debug("KeyList({})", self.iter().count())]
 pub struct KeyList(Bytes);
 

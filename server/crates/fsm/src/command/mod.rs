@@ -6,15 +6,15 @@
 //! PreWrite          locks keys and stores their new values                  any group
 //! Resolve           commits or rolls back a transaction                     any group
 //! RegisterWriter    registers a node to encrypt with a key                  control group
-//! Step              one step of an operation on keys or the stage           control group
-//! Group             a change that each group makes to its own log           any group
+//! Step              one step of an encryption operation                     control group
+//! Group             changes the encryption of the group's log               any group
 //! Operation         an operation begins or ends                             control group
 //! Job               a job on all rows begins, changes or ends               control group
 //! ```
 //!
-//! The types limit the size of all parts. So every command that can be built can be encoded, and every
-//! replica can decode it. A command that cannot be decoded is a fault, which stops the node. A command that
-//! is not allowed in the current state is only rejected.
+//! The types enforce the same size limits as the decoder. So a proposer cannot build a command that is too large to
+//! decode. If a node cannot decode a command, the node stops. If a command is not allowed in the current state, the
+//! command is rejected and the node continues.
 
 mod bounded;
 mod group;
@@ -45,7 +45,7 @@ pub use step::{
 };
 pub use write::{TimestampBounds, Write, WriteBatch, Writes, request_created_at};
 
-/// All commands. An entry with an unknown opcode is never skipped: it stops the node.
+/// A command in a log entry. A node never skips an entry with an unknown opcode. It stops instead.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Command {
     WriteBatch(WriteBatch),

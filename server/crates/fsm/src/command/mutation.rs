@@ -13,7 +13,7 @@ use crate::encode_fields::{
     fixed64_len, optional_part_len, part_len, put_fixed64, put_head, put_optional_part, put_part,
 };
 
-/// Field number in a write.
+/// The field number of the mutations in a `Write` message.
 const FIELD: u8 = 6;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -21,7 +21,7 @@ const FIELD: u8 = 6;
 pub struct EmptyKey;
 
 #[derive(Clone, Copy, PartialEq, Eq, derive_more::Debug)]
-// Prints no keys or values, since they are user data.
+// The debug output omits keys and values, because they are user data.
 pub enum Mutation<'a> {
     #[debug(
         "Put({} and {} bytes{})",
@@ -94,7 +94,7 @@ impl<'a> Mutation<'a> {
     }
 }
 
-/// An ordered list of mutations in encoded form. The last mutation of a key takes effect.
+/// An ordered list of mutations in encoded form. If a key occurs several times, its last mutation takes effect.
 #[derive(Clone, PartialEq, Eq, Default, derive_more::Debug)]
 #[debug("{:?}", self.iter().collect::<Vec<_>>())]
 pub struct Mutations(pub(super) Bytes);

@@ -28,7 +28,7 @@ impl UnixMillis {
         Self(self.0.saturating_sub(ms))
     }
 
-    /// Formats the time as RFC 3339 in UTC, or as a number if it is outside the range of the calendar.
+    /// Formats the time as RFC 3339 in UTC. A time outside the supported range is formatted as a number.
     pub fn utc(self) -> String {
         let time = i64::try_from(self.0).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
         time.map_or_else(|| self.to_string(), |time| format!("{time:.3}"))
@@ -53,7 +53,7 @@ pub(super) fn uuid_created_at(id: &[u8; 16]) -> Option<UnixMillis> {
     (version >> 4 == 7 && variant >> 6 == 0b10).then_some(UnixMillis::new(ms))
 }
 
-/// The operation that an entry belongs to, who requested it and why.
+/// Identifies the operation of an entry, the user who requested the operation, and the reason.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CommandOrigin {
     pub operation: OperationId,
@@ -86,8 +86,7 @@ impl OperationKind {
         Self::Retire,
     ];
 
-    /// The operation that enables storage encryption does not need an earlier bootstrap: it creates the keys
-    /// if necessary.
+    /// Whether encryption must already be bootstrapped. `EnableStorage` creates the first keys itself if necessary.
     pub fn needs_bootstrap(self) -> bool {
         !matches!(self, OperationKind::Bootstrap | OperationKind::EnableStorage)
     }
@@ -124,8 +123,7 @@ impl OperationKind {
     }
 }
 
-/// The kind of a step. Each value is the number that identifies the kind in log entries. Bootstrap is 0,
-/// since it has its own opcode.
+/// The kind of a step. The values identify the kinds in log entries. `Bootstrap` has its own opcode and uses 0.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum StepKind {
     Bootstrap = 0,
@@ -167,22 +165,22 @@ pub struct OperationCommand {
 pub enum OperationPhase {
     Begin {
         kind: OperationKind,
-        /// The purpose of the key that a rotation replaces. A new leader needs the purpose if the rotation
-        /// has not taken a step yet.
+        /// For a rotation: which key to replace, the storage key or the raft key. A new leader needs this field if the
+        /// rotation has no steps yet.
         purpose: Option<Purpose>,
         since: UnixMillis,
         deadline: UnixMillis,
-        /// The membership that was checked before the operation.
+        /// The membership for which the preflight checks were run.
         membership: LogId,
     },
     End(OperationEnd),
 }
 
-/// Ends an operation explicitly, if none of its steps has ended it.
+/// The explicit end of an operation. Usually the last step ends the operation, and this entry is not needed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum OperationEnd {
-    /// The operation succeeded. `changed` says whether it changed anything, and `first` is the index at which
-    /// it first took effect.
+    /// The operation succeeded. `changed` says whether it changed anything. `first` is the log index of the original
+    /// change.
     Done { changed: bool, first: LogIndex },
     /// A check before the operation failed, or the server could not continue the operation.
     Refused { name: RefusalName, text: ReasonText },

@@ -12,13 +12,13 @@ use super::EmptyKey;
 use crate::decode_fields::{DecodeError, FieldReader};
 use crate::encode_fields::{optional_part_len, put_head, put_optional_part, put_part};
 
-/// Field numbers in a write.
+/// The field numbers in a `Write` message.
 pub(super) const KEYS: u8 = 4;
 pub(super) const SPANS: u8 = 5;
 
 /// The half-open range of keys from `start` to `end`; an empty `end` means unbounded.
 #[derive(Clone, Copy, PartialEq, Eq, derive_more::Debug)]
-// Prints no keys, since they are user data.
+// The debug output omits keys, because they are user data.
 #[debug("KeySpan({} to {} bytes)", start.len(), end.len())]
 pub struct KeySpan<'a> {
     pub start: &'a [u8],
@@ -66,18 +66,16 @@ impl ReadSet {
         parts.map(|part| KeySpan::read(part).expect("the list was checked"))
     }
 
-    /// Length of the encoded lists.
     pub fn encoded_len(&self) -> usize {
         self.keys.len() + self.spans.len()
     }
 
-    /// Starts a new set with the contents of this one.
+    /// Returns a builder that starts with the contents of this read set.
     pub fn extend(&self) -> ReadSetBuilder {
         ReadSetBuilder { at: self.at, keys: self.keys[..].into(), spans: self.spans[..].into() }
     }
 }
 
-/// Encodes a read set part by part.
 #[derive(derive_more::Debug)]
 #[debug("ReadSetBuilder({} bytes at {at})", keys.len() + spans.len())]
 pub struct ReadSetBuilder {

@@ -4,7 +4,7 @@ use elastickv_types::{FullNodeId, KeyId, LoadToken, LocalEpoch};
 
 use super::BoundedList;
 
-/// A writer: one run of a node's process, which encrypts with a key.
+/// A *writer* is one run of a server process that encrypts with a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EncryptionWriter {
     pub node: FullNodeId,
@@ -19,5 +19,5 @@ pub struct WriterRegistryRow {
     pub writer: EncryptionWriter,
 }
 
-/// The writers that are registered together with a new key.
+/// The writers that are registered when a new key is created.
 pub type Cohort = BoundedList<EncryptionWriter, 1024>;

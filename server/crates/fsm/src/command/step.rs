@@ -8,7 +8,7 @@ use super::{BoundedList, Cohort, CommandOrigin, StepKind, UnixMillis};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeyWrapping {
     wrapped: WrappedKey,
-    /// Boxed to keep the struct small, since the label has three strings.
+    /// The label is boxed to keep the struct small.
     kek: Box<KekLabel>,
 }
 
@@ -16,8 +16,8 @@ impl KeyWrapping {
     /// Maximum length of each part of the label.
     pub const MAX_LABEL_LEN: usize = 512;
 
-    /// Returns `None` if a part of the label is too long or contains control characters. Control characters
-    /// are not allowed because each would take six bytes in JSON.
+    /// Returns `None` if a part of the label is too long or contains control characters. These limits keep the node's
+    /// JSON key file small. In JSON, a control character takes up to six bytes.
     pub fn new(wrapped: WrappedKey, kek: KekLabel) -> Option<Self> {
         let parts = [&kek.provider, &kek.key, &kek.version];
         let fits = |part: &&String| part.len() <= Self::MAX_LABEL_LEN && !part.contains(char::is_control);
@@ -33,8 +33,8 @@ impl KeyWrapping {
     }
 }
 
-/// The maximum number of keys in a cluster, not counting retired ones. Every node stores the keys in one file
-/// of limited size. If the keys did not fit into that file, all replicas would fail at the same entry.
+/// The maximum number of keys in a cluster, excluding retired keys. Every node stores the keys in one file of
+/// limited size. If the keys did not fit into that file, all replicas would fail at the same entry.
 pub const MAX_KEYS: usize = 256;
 
 /// The latest allowed creation time of a key, the beginning of the year 9999. RFC 3339 cannot represent times
@@ -54,7 +54,7 @@ pub struct NewKey {
 pub struct BootstrapStep {
     pub storage: NewKey,
     pub raft: NewKey,
-    /// The membership that was checked before the step.
+    /// The membership for which the preflight checks were run.
     pub membership: LogId,
 }
 
@@ -66,7 +66,8 @@ pub struct InstallStep {
     pub replaces: KeyId,
 }
 
-/// An existing key, encrypted with another KEK. The commitment proves that the key itself is unchanged.
+/// An existing key, encrypted with another KEK. The commitment (a hash of the key) proves that the key itself
+/// is unchanged.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RewrappedKey {
     pub key: KeyId,
@@ -77,8 +78,7 @@ pub struct RewrappedKey {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RetireStep {
     pub key: KeyId,
-    /// The index at which the key was closed. The checks before this step are valid only if the key was
-    /// closed at this index.
+    /// The expected log index at which the key was closed. If the actual index differs, the step is rejected.
     pub closed: LogIndex,
     pub membership: LogId,
 }
@@ -94,7 +94,7 @@ pub enum OperationStep {
     Close { key: KeyId },
 }
 
-/// A step, and whether it is the last one of its operation.
+/// A step of an operation. If `last` is set, the step ends the operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StepCommand {
     pub origin: CommandOrigin,
@@ -106,10 +106,10 @@ pub struct StepCommand {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StepId {
     pub kind: StepKind,
-    /// Set for a step with a new key. The new key's id would not identify the step, since each retry of the
-    /// step generates a different key.
+    /// The purpose of the new key, if the step installs one. The purpose is used instead of the key id, because each
+    /// retry generates a key with a different id.
     pub purpose: Option<Purpose>,
-    /// Set for a step that refers to an existing key.
+    /// The existing key that the step refers to, if any.
     pub key: Option<KeyId>,
 }
 

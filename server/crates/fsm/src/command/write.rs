@@ -6,9 +6,9 @@
 //!             · repeated bytes read_keys = 4 · repeated Span read_spans = 5 · repeated Mutation mutations = 6
 //! ```
 //!
-//! Most log entries are write batches, so they are encoded and decoded by hand. Building a batch copies each
-//! write once. Decoding validates the whole entry once and allocates nothing, even for long lists. The
-//! decoded batch refers to the bytes of the entry, and each iteration parses these bytes again.
+//! Most log entries are write batches, so they have a hand-written codec. Building a batch copies each write
+//! once. Decoding validates the whole entry once and allocates nothing, even for long lists. The decoded
+//! batch refers to the bytes of the entry, and each iteration parses these bytes again.
 
 use bytes::{Bytes, BytesMut};
 use elastickv_types::{RequestId, Timestamp};
@@ -17,10 +17,10 @@ use super::{KeySpan, Mutations, ReadSet, UnixMillis, read_set, uuid_created_at};
 use crate::decode_fields::{DecodeError, FieldReader};
 use crate::encode_fields::{fixed64_len, part_len, put_fixed64, put_head, put_part};
 
-/// Field number in a batch.
+/// The field number of the writes in a `WriteBatch` message.
 const FIELD: u8 = 3;
 
-/// The range of timestamps that the group may use. Zero means unchanged; neither bound ever decreases.
+/// The range of timestamps that the group may use. A value of zero leaves a bound unchanged. The bounds never decrease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct TimestampBounds {
     /// The leader promises to use no timestamp above the ceiling. The next leader starts above the ceiling.
@@ -80,7 +80,7 @@ impl WriteBatch {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Write {
     pub commit_ts: Timestamp,
-    /// A write whose request id is a UUIDv7 takes effect only once, even if it is proposed several times.
+    /// If the request id is a UUIDv7, the write is idempotent: a retry has no further effect.
     pub request_id: Option<RequestId>,
     /// The write is rejected if any of these keys or ranges changed since they were read.
     pub reads: Option<ReadSet>,
@@ -128,7 +128,7 @@ impl Writes {
     }
 }
 
-/// The fields of a write, with lists still encoded.
+/// The fields of a write. The lists are still encoded.
 struct EncodedWrite<'a> {
     commit_ts: Timestamp,
     request_id: Option<RequestId>,

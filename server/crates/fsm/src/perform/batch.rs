@@ -22,14 +22,14 @@ use crate::state::{
     TransactionOutcome,
 };
 
-/// The keyring updates to make before and after a batch is written. An entry that needs an update has to be
-/// the last entry of its batch, since later entries are encrypted with the keys that this entry publishes.
+/// Says how the node must update its encryption keys for a batch. An entry that changes the keys must be the last entry
+/// of its batch, because later entries need the new keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct KeyringUpdates {
-    /// Before the batch is written, the sidecar (the node's copy of keys and cutovers) has to contain the new
-    /// state and be durable. The batch itself has to be durable before any answer is sent.
+    /// Whether the sidecar (the node's key file) has to be updated and synced before the batch is written. In
+    /// this case, the batch also has to be durable before any answer is sent.
     pub sidecar: bool,
-    /// After the batch, the node has to switch to the keys of the new state.
+    /// Whether the node has to switch to the new keys after the batch is written.
     pub keyring: bool,
 }
 
@@ -92,8 +92,8 @@ impl<'a> ApplyBatch<'a> {
         }
     }
 
-    /// Starts a batch that replaces one state by another, as a snapshot does. The batch deletes all records
-    /// of the old state. The tables of the new generation have to be stored already.
+    /// Starts a batch that replaces the whole state, for example to install a snapshot. The batch deletes all records
+    /// of the old state. The caller must already have stored the new [`GroupTables`].
     pub fn replacing(
         store: GroupStore<'a>,
         replaced: &GroupState,
@@ -111,7 +111,6 @@ impl<'a> ApplyBatch<'a> {
         &self.applied.state
     }
 
-    /// The keyring updates that are needed by any of the collected entries.
     pub fn keyring_updates(&self) -> KeyringUpdates {
         self.keyring_updates
     }
@@ -165,9 +164,8 @@ impl<'a> ApplyBatch<'a> {
         Ok(())
     }
 
-    /// Decrypts the locks that were written by an earlier batch and are committed by these actions. A lock
-    /// may be encrypted with a replaced key that is not loaded yet. The caller then waits for the key and
-    /// tries again.
+    /// If an action commits a transaction, decrypts the stored locks of that transaction. Fails if the node has not
+    /// loaded the encryption key of a lock yet. The caller then waits for the key and tries again.
     pub fn open_locks(&mut self, actions: &[PlannedAction]) -> Result<(), PerformError> {
         for action in actions {
             let PlannedAction::EndTransaction { start_ts, outcome: TransactionOutcome::Committed(_) } =

@@ -1,4 +1,4 @@
-//! Tables that belong to one generation of rows.
+//! Tables that belong to one *generation* of a group's data. Installing a snapshot starts a new generation.
 //!
 //! ```text
 //! key   prefix 2 ‖ generation u64 ‖ …

@@ -1,9 +1,9 @@
 //! Storage of locks and ended transactions.
 //!
 //! ```text
-//! locks        lock key → row value          in their own keyspace, whose name has the generation
+//! locks        lock key → row value          stored in a separate keyspace for each generation
 //! ended        "t/" ‖ generation u64 ‖ start_ts u64 → kind u8 ‖ commit_ts u64 ‖ index u64
-//!              kind 00 rolled back (without numbers) · 01 committed      next to the group's records
+//!              kind 00 rolled back (without numbers) · 01 committed      stored in the keyspace gN.meta
 //! ```
 
 use bytes::Bytes;

@@ -1,10 +1,10 @@
-//! Performing planned actions: all changes and the applied index become one atomic batch of the engine.
+//! Performs planned actions. All changes and the applied index are written in one atomic batch.
 //!
 //! ```text
 //! keyspace gN.meta   key "applied"      → protobuf Applied
 //!                    key "membership"   → protobuf StoredMembership
 //!                    keys "e/…"         → the encryption state, one record per key, writer and operation
-//!                    keys "s/…"         → requests that took effect
+//!                    keys "s/…"         → results of requests
 //!                    keys "t/…"         → ended transactions
 //! keyspace gN.locks  lock keys          → the new values of locked keys
 //! ```
@@ -31,7 +31,7 @@ pub use requests::StoredRequests;
 pub(crate) use stored::admitted_from_wire;
 pub use stored::{read_applied, read_membership};
 
-/// A fault: this node can not perform what the group has decided.
+/// A local error: this node cannot apply a committed entry.
 #[derive(Debug, thiserror::Error)]
 pub enum PerformError {
     #[error(transparent)]
@@ -59,12 +59,12 @@ impl AppliedState {
     }
 }
 
-/// The membership in effect at the applied index, in the encoding of the consensus crate.
+/// The membership at the applied index. The consensus crate defines the encoding of `body`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MembershipRecord {
     pub id: Option<LogId>,
     pub body: Bytes,
-    /// Every node that was ever a member of this group. A removed node can not return.
+    /// Every node that was ever a member of this group. A removed node cannot return.
     pub admitted: BTreeSet<FullNodeId>,
 }
 

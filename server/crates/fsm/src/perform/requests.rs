@@ -1,7 +1,7 @@
-//! Storage of request results, which are kept to detect repeated requests.
+//! Stores the results of requests, so that a repeated request can be detected.
 //!
 //! ```text
-//! key    "s/" ‖ generation u64 ‖ request id 16        in the keyspace of the group's records
+//! key    "s/" ‖ generation u64 ‖ request id 16        stored in the keyspace gN.meta
 //! value  commit_ts u64 ‖ index u64
 //! ```
 

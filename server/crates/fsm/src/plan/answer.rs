@@ -10,13 +10,12 @@ use crate::state::{ChangeResult, EncryptionStage, PlannedAction, Rejection, Writ
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CommittedWrite {
     pub commit_ts: Timestamp,
-    /// The entry that committed the write.
+    /// The index of the entry that committed the write.
     pub index: LogIndex,
-    /// The request was a retry, and this is the result of its first attempt.
+    /// Whether the request was a retry. If so, this is the result of its first attempt.
     pub repeated: bool,
 }
 
-/// How a transaction ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TransactionResolution {
     Committed(CommittedWrite),
@@ -26,7 +25,7 @@ pub enum TransactionResolution {
     },
 }
 
-/// A successful registration, and whether it changed the registry of writers.
+/// The result of a successful registration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RegistryUpdate {
     pub changed: bool,
@@ -35,14 +34,14 @@ pub struct RegistryUpdate {
 /// The answer to the proposer of an entry.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum CommandAnswer {
-    /// For an entry without a command.
+    /// The entry contained no command.
     #[default]
     Nothing,
-    /// The proposer has to propose the command again in the right form.
+    /// The entry was not encrypted as required. The proposer has to propose the command again.
     WrongForm(WrongEntryForm),
     /// One result for each write of the batch.
     Writes(Vec<Result<CommittedWrite, WriteRejection>>),
-    /// The bounds in effect. They can be higher than the requested bounds.
+    /// The timestamp bounds after the entry. They can be higher than the requested bounds.
     Ceiling(TimestampBounds),
     /// The error case lists the conflicts of all keys.
     PreWritten(Result<(), Vec<LockRejection>>),
@@ -58,7 +57,7 @@ pub struct Decision {
 }
 
 impl Decision {
-    /// The decision for an entry in the wrong form, if the header alone shows the problem.
+    /// The decision for an entry that is not encrypted as required.
     pub fn wrong_form(wrong_form: WrongEntryForm) -> Self {
         Self::answer_only(CommandAnswer::WrongForm(wrong_form))
     }
@@ -80,9 +79,9 @@ impl Decision {
         Self::answer_only(CommandAnswer::Done(result))
     }
 
-    /// Adds [`PlannedAction::WriteSidecar`] and [`PlannedAction::PublishKeyring`] where necessary. A new
-    /// writer needs only `PublishKeyring`: the sidecar does not list writers, but the registration changes
-    /// the key that the node encrypts with.
+    /// Adds [`PlannedAction::WriteSidecar`] and [`PlannedAction::PublishKeyring`] where necessary. After a node has
+    /// registered for a key, it may encrypt with that key. So a registration needs `PublishKeyring`. It does not need
+    /// `WriteSidecar`, because the sidecar (the node's key file) contains no registrations.
     pub(super) fn with_keyring_updates(mut self) -> Self {
         let is_in_sidecar = |action: &PlannedAction| {
             matches!(action, PlannedAction::MoveControlIndex { .. } | PlannedAction::CutOver { .. })
@@ -105,7 +104,7 @@ impl From<PlannedChange> for Decision {
     }
 }
 
-/// The actions and the result of a step or of a change to a group's log.
+/// The actions and the result of one change, for example of a step of an operation.
 #[derive(Debug)]
 pub(super) struct PlannedChange {
     pub actions: Vec<PlannedAction>,
@@ -117,18 +116,18 @@ impl PlannedChange {
         Self { actions, done: ChangeResult { changed: true, first: at, key: None } }
     }
 
-    /// A change of keys also advances the control index and the keyring version.
+    /// Creates a change to the keys. It also advances the control index and the keyring version.
     pub fn of_keys(at: LogIndex, changes: impl IntoIterator<Item = PlannedAction>) -> Self {
         let moved = [PlannedAction::MoveControlIndex { at }, PlannedAction::MoveKeyringVersion { at }];
         Self::new(at, changes.into_iter().chain(moved).collect())
     }
 
-    /// A change of the stage advances only the control index, since the keys stay the same.
+    /// Creates a change to the encryption stage. It advances the control index, but not the keyring version.
     pub fn of_stage(at: LogIndex, stage: EncryptionStage) -> Self {
         Self::new(at, vec![PlannedAction::SetStage(stage), PlannedAction::MoveControlIndex { at }])
     }
 
-    /// The change was made earlier, at this index.
+    /// Creates the result for a change that was already made at index `first`.
     pub fn already_made(first: LogIndex) -> Self {
         Self { actions: Vec::new(), done: ChangeResult { changed: false, first, key: None } }
     }

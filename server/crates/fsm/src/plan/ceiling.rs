@@ -1,4 +1,4 @@
-//! The range of timestamps that the group may use. Both bounds only increase.
+//! Raises the bounds of the timestamps that the group may use. The bounds never decrease.
 
 use elastickv_types::Timestamp;
 

@@ -1,4 +1,4 @@
-//! Checks that several commands share.
+//! Checks that are common to several commands.
 
 use elastickv_types::{KeyId, LogId, Purpose};
 
@@ -8,7 +8,7 @@ pub fn control_group(state: &GroupState) -> Result<&ControlState, Rejection> {
     state.control.as_deref().ok_or(Rejection::NotControlGroup)
 }
 
-/// The checks before a step are valid only for the membership that was checked.
+/// Fails if the membership has changed since the leader ran its preflight checks.
 pub fn membership_in_effect(state: &GroupState, named: LogId) -> Result<(), Rejection> {
     match state.membership {
         Some(effective) if effective == named => Ok(()),
@@ -28,7 +28,7 @@ pub fn must_have_purpose(key: KeyId, row: &KeyRow, purpose: Purpose) -> Result<(
     if row.purpose == purpose { Ok(()) } else { Err(Rejection::KeyPurposeWrong { key, found: row.purpose }) }
 }
 
-/// The key to replace has to be active. Otherwise another rotation has already replaced it.
+/// Fails if the key is not active, for example because another rotation has already replaced it.
 pub fn must_be_active(control: &ControlState, key: KeyId) -> Result<&KeyRow, Rejection> {
     let found = row(control, key)?;
     match found.state {

@@ -1,4 +1,4 @@
-//! The committed rows, requests and locks that planning needs.
+//! Access to the committed rows, request results and locks, for planning a command.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -13,9 +13,9 @@ use crate::state::{CommitPosition, LockTable};
 /// A key and the commit timestamp of its latest version.
 pub type ChangedKey = (Bytes, Timestamp);
 
-/// The data that all earlier entries have produced. The methods return the same results on every replica,
-/// even if some replicas have garbage-collected more versions than others. Garbage collection removes only
-/// versions that no read set can refer to. An error is a fault of this node.
+/// The data that all earlier entries have produced. The methods return the same results on every replica. Garbage
+/// collection does not affect the results, because planning never needs the removed versions. If a method fails, this
+/// node stops.
 pub trait CommittedData {
     /// The result of an earlier request, if it is still stored.
     fn commit_position(&self, request: &RequestId) -> Option<CommitPosition>;
@@ -27,7 +27,7 @@ pub trait CommittedData {
     fn first_newer(&self, span: KeySpan<'_>, than: Timestamp) -> Result<Option<ChangedKey>, RowError>;
 }
 
-/// Behaves like an empty group. It is sufficient for commands that read no rows.
+/// The data of an empty group. It is sufficient for commands that read no rows.
 #[derive(Debug)]
 pub struct NoCommittedData;
 
@@ -49,7 +49,7 @@ impl CommittedData for NoCommittedData {
     }
 }
 
-/// Versions that are not written yet. They are later than all stored versions.
+/// Versions that are not in the store yet. Their timestamps are higher than those of all stored versions.
 #[derive(Default, Debug)]
 pub struct UnwrittenVersions(BTreeMap<Bytes, Timestamp>);
 

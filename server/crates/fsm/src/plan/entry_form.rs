@@ -1,12 +1,12 @@
-//! Which form of an entry is allowed: cleartext or encrypted.
+//! Checks whether an entry must be in plaintext or encrypted.
 //!
-//! Entries are in cleartext up to the group's cutover and encrypted after it. Two commands are always in
-//! cleartext: the cutover marker itself and the registration of a writer. The registration cannot be
-//! encrypted, because a new leader has to register before it can encrypt.
+//! Entries are in plaintext up to a special entry, the *cutover marker*. Later entries are encrypted. Two commands are
+//! always in plaintext: the marker itself and `RegisterWriter`. A node may encrypt only after its `RegisterWriter`
+//! command is applied, so it cannot encrypt that command.
 //!
-//! The header of an entry is never encrypted, and is checked first. It may name a key in the *key floor*, the
-//! set of raft keys that the group no longer accepts. If it does, the entry is rejected without decryption,
-//! since this replica may not have the key any more.
+//! The header of an entry is never encrypted, and it is checked first. The header contains the id of the encryption
+//! key. The *key floor* is the set of raft keys that the group no longer accepts. An entry with a key from this set is
+//! rejected. It is not decrypted, because this replica may no longer have the key.
 
 use elastickv_types::{KeyId, LogIndex};
 
@@ -14,7 +14,7 @@ use super::{EntryForm, EntryHeader, PlanningRule, PlanningRules};
 use crate::command::Command;
 use crate::state::{LogEncryption, PlannedAction};
 
-/// An entry in a form that is not allowed at its index. It counts as applied and has no effect.
+/// Why an entry is not encrypted as required. The command has no effect, but the applied index advances.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum WrongEntryForm {
     #[error("the entry is plaintext, but entries after {cutover} must be encrypted")]
@@ -51,7 +51,7 @@ pub(super) fn check(
     command: &Command,
 ) -> Result<(), WrongEntryForm> {
     check_entry_header(raft, rules, header)?;
-    // Only in tests that disable the rule: the cutover then applies to the marker itself.
+    // If a test disables this rule, the marker itself is rejected for being in plaintext.
     if command.is_marker() && !rules.is_enabled(PlanningRule::StrictlyAbove) {
         return Err(WrongEntryForm::ClearAboveCutover { cutover: header.index });
     }
@@ -64,7 +64,7 @@ pub(super) fn check(
     }
 }
 
-/// Records the key of an encrypted entry that was decrypted.
+/// If the entry was encrypted, returns an action that records its key.
 pub(super) fn record_key(header: EntryHeader) -> Option<PlannedAction> {
     match header.form {
         EntryForm::Clear => None,

@@ -1,8 +1,8 @@
 //! Job commands. Only one job exists at a time. A new job can start only after the previous job has ended.
 //!
-//! The replicated state contains only what all members need to know for their part of the work. Operations do
-//! not wait for a job. If an operation replaces a key while a job runs, the job also rewrites the rows that
-//! are encrypted with the replaced key.
+//! The replicated state contains only what all members need to know for their part of the work. Key
+//! operations do not wait for a job. So an operation may replace a key while a job runs. The job then also
+//! rewrites the rows that are encrypted with the replaced key.
 
 use elastickv_types::{LogIndex, OperationId, Purpose};
 

@@ -12,8 +12,8 @@ use super::register_writer;
 use crate::command::{InstallStep, MAX_KEY_CREATION_TIME, MAX_KEYS, NewKey, RetireStep, RewrappedKey};
 use crate::state::{ControlState, GroupState, KeyRow, KeyState, PlannedAction, Rejection, RequiredKeyState};
 
-/// Adds a key that did not exist before, with its cohort. All limits have to be checked here, since every
-/// node must be able to store the key later.
+/// Adds a new key and registers the nodes that may encrypt with it (its cohort). All limits have to be
+/// checked here, since every node must be able to store the key later.
 pub fn new_key(
     control: &ControlState,
     at: LogIndex,
@@ -43,10 +43,10 @@ pub fn new_key(
     Ok(actions)
 }
 
-/// First half of a rotation: installs a new key, which is not used for encryption yet.
+/// Installs a new key, which is not used for encryption yet. This is the first half of a rotation.
 ///
-/// The command names the key to be replaced. If another rotation has already replaced that key, the command
-/// is rejected. If a new key is already installed, the rotation continues with the installed key.
+/// The command names the key to be replaced. If another rotation has already replaced that key, the command is
+/// rejected. If an earlier attempt has already installed a new key, the rotation reuses that key.
 pub fn install(
     control: &ControlState,
     at: LogIndex,
@@ -61,7 +61,7 @@ pub fn install(
     Ok(PlannedChange::of_keys(at, changes).with_key(install.key.id))
 }
 
-/// Second half of a rotation: the installed key becomes active.
+/// Activates the installed key. This is the second half of a rotation.
 pub fn activate(
     control: &ControlState,
     at: LogIndex,
@@ -100,9 +100,9 @@ pub fn close(control: &ControlState, at: LogIndex, key: KeyId) -> Result<Planned
 
 /// Deletes a closed key from all keyrings.
 ///
-/// Before this step, the leader has checked with all members that nothing refers to the key any more. The
-/// command names the membership that was checked and the index at which the key was closed. If either differs
-/// from the current state, the check is not valid and the command is rejected.
+/// Before this step, the leader has checked with all members that no data needs the key any more. The command
+/// contains two values from that check: the membership, and the index at which the key was closed. If either
+/// value differs from the current state, the command is rejected.
 pub fn retire(
     state: &GroupState,
     control: &ControlState,
@@ -122,8 +122,8 @@ pub fn retire(
         return Err(Rejection::CloseIndexWrong { key, closed, named });
     }
     membership_in_effect(state, membership)?;
-    // The leader has checked the key floors of the other groups. The key floor of the control group can be
-    // checked here.
+    // The raft key must be in the key floor (the set of rejected keys) of every group. This code checks the control
+    // group. The leader has checked the other groups.
     if found.purpose == Purpose::Raft && !state.raft.floor.contains_key(&key) {
         return Err(Rejection::NotInKeyFloor { key });
     }

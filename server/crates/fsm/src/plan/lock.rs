@@ -1,9 +1,9 @@
 //! Two-phase transactions.
 //!
-//! The first phase (prewrite) locks the keys and stores their new values. No other write can change a locked
-//! key, so only this phase has to check that the keys have not changed since the transaction started. Reads
-//! ignore locks and see the values as of their read timestamp. This is safe because a transaction gets its
-//! commit timestamp only in the second phase.
+//! The first phase (prewrite) locks the keys and stores their new values. This phase also checks that the keys have not
+//! changed since the transaction started. The second phase does not repeat the check, because no other write can change
+//! a locked key. Readers ignore locks. This is safe because the commit timestamp is assigned in the second phase and is
+//! higher than all earlier read timestamps.
 //!
 //! The second phase (resolve) commits or rolls back all keys in one entry. If a write finds an expired lock,
 //! it rolls back the whole transaction that holds the lock. A later commit of that transaction is rejected.
@@ -55,7 +55,7 @@ pub fn plan_prewrite(
     Ok(Decision { actions, answer: CommandAnswer::PreWritten(Ok(())) })
 }
 
-/// Locks that the transaction already holds are renewed and not counted again.
+/// Whether the new locks would exceed a limit. Renewing an existing lock does not count as a new lock.
 fn exceeds_limits(locks: &LockTable, start_ts: Timestamp, mutations: &Mutations) -> bool {
     let is_new = |key: &&[u8]| locks.get(key).is_none_or(|lock| lock.start_ts != start_ts);
     let new_keys = || mutations.iter().map(|mutation| mutation.key()).filter(is_new);
@@ -128,8 +128,7 @@ pub fn plan_resolve(
                 PlannedAction::EndTransaction { start_ts, outcome: TransactionOutcome::Committed(position) };
             (vec![end, PlannedAction::AdvanceTimestamp { to: at }], committed(position, false))
         }
-        // An unknown transaction is also recorded as rolled back. If its prewrite arrives late, the prewrite
-        // is then rejected.
+        // Record the rollback even for an unknown transaction, so that a delayed prewrite is rejected.
         (false, None) => (vec![roll_back(start_ts)], rolled_back(locks.has_locks_of(start_ts))),
     };
     Ok(Decision { actions, answer: CommandAnswer::Resolved(Ok(resolution)) })

@@ -1,18 +1,16 @@
 //! Planning: deciding what a command does.
 //!
-//! Planning reads the group's state, the entry, and the rows that a write names. It uses nothing that can
+//! Planning reads the group's state, the entry, and the rows that a write refers to. It uses nothing that can
 //! differ between replicas, such as a clock or the state of other groups. So the result is the same on every
-//! replica. Planning fails only if the rows can not be read, which is a fault of this node.
+//! replica. Planning fails only if the rows cannot be read, and then this node stops.
 //!
-//! A command that is not allowed ends in one of two ways:
+//! A command can be refused in two ways:
 //!
-//! - [`WrongEntryForm`]: the form of the entry is not allowed at its index. The form says whether the entry
-//!   is encrypted, and with which key. The proposer did not know about the cutover or the key floor yet, and
-//!   proposes the command again in the right form. The request or operation does not count as rejected. The
-//!   state changes in only one case: if the entry had to be decrypted, its key is recorded, since a replica
-//!   needs the key to read the entry again.
-//! - [`Rejection`]: the state does not allow the change. A rejected operation has ended, and its record
-//!   contains the reason.
+//! - [`WrongEntryForm`]: the entry is not encrypted as required. For example, the proposer did not know yet that the
+//!   log is now encrypted. The request or operation continues, and the proposer proposes the command again. The state
+//!   does not change, with one exception: if the entry was decrypted, its key is recorded as still in use.
+//! - [`Rejection`]: the state does not allow the change. If an operation is rejected, it ends, and the
+//!   history records the reason.
 //!
 //! The result is a list of [`PlannedAction`]s in the order in which they have to be performed.
 
@@ -47,11 +45,11 @@ pub use lock_rejection::LockRejection;
 pub use rules::{PlanningRule, PlanningRules};
 pub use write_batch::check_request_age;
 
-/// The form of a log entry.
+/// Whether a log entry is in plaintext or encrypted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EntryForm {
     Clear,
-    /// Encrypted with this raft key.
+    /// The entry is encrypted with this raft key.
     Sealed(KeyId),
 }
 
@@ -72,7 +70,7 @@ pub fn plan(
 ) -> Result<Decision, RowError> {
     if let Err(wrong_form) = entry_form::check(&state.raft, rules, header, &command) {
         let mut decision = Decision::wrong_form(wrong_form);
-        // This entry was decrypted, so its key is needed as long as the entry is in the log.
+        // A replay of the log would decrypt this entry again. So record that its key is still in use.
         if wrong_form == WrongEntryForm::SealedAlthoughExempt {
             decision.actions.extend(entry_form::record_key(header));
         }
@@ -99,8 +97,7 @@ pub fn plan(
     Ok(decision.with_keyring_updates())
 }
 
-/// Converts a result into a decision. A rejection becomes a decision without actions, so it is not recorded
-/// in the history.
+/// Converts a result into a decision. An `Err` produces no actions, so it is not added to the history of operations.
 fn into_decision(result: Result<impl Into<Decision>, Rejection>) -> Decision {
     result.map_or_else(|rejection| Decision::done(Err(rejection)), Into::into)
 }

@@ -1,4 +1,4 @@
-//! Operations: only one runs at a time, and each takes effect once.
+//! Key operations. Only one operation runs at a time, and each operation takes effect only once.
 //!
 //! An operation begins with a log entry. It ends with its last step, with a rejection, or with an explicit
 //! end entry. If an operation is still running after its deadline, the leader proposes an end entry. Replicas
@@ -50,7 +50,7 @@ pub fn plan(state: &GroupState, at: LogIndex, command: &OperationCommand) -> Res
     }
 }
 
-/// The result of an operation that began earlier, or `None` for a new operation.
+/// The result of an earlier attempt of this operation, or `None` if the operation is new.
 fn earlier_result(
     control: &ControlState,
     origin: &CommandOrigin,
@@ -115,7 +115,6 @@ fn plan_end(
     Ok(end(control, running, at, origin.at, result))
 }
 
-/// The result of an operation that is not running.
 pub(super) fn result_of_ended(control: &ControlState, operation: OperationId) -> OperationResult {
     let is_expired = |created| control.history.may_have_forgotten(created);
     match control.history.record(operation) {
@@ -127,7 +126,7 @@ pub(super) fn result_of_ended(control: &ControlState, operation: OperationId) ->
     }
 }
 
-/// Like [`record_outcome`], but ends the running operation first.
+/// Ends the running operation and calls [`record_outcome`].
 pub(super) fn end(
     control: &ControlState,
     running: &RunningOperation,

@@ -1,15 +1,14 @@
-//! Raises the key floor, which is a set of raft keys. The group rejects new entries that are encrypted with a
-//! key in this set.
+//! Adds raft keys to the *key floor*: the set of keys that the group no longer accepts for new log entries.
 //!
-//! The floor must not contain a key that is still in use, since the group would then reject all further
-//! entries. The control group knows the state of all keys and adds a key to its floor only if the key has
-//! been closed. Other groups can only check their own log:
+//! The floor must not contain a key that is still in use. Otherwise the group would reject all further entries. The
+//! control group knows the state of all keys, so it adds only *closed* keys. No node encrypts with a closed key. Other
+//! groups can check only their own log:
 //!
-//! - Before the cutover, the log has no encrypted entries. A floor would be useless and might even block the
-//!   first raft key, so the command is rejected.
-//! - After the cutover, the entry with this command is itself encrypted. The key of that entry is in use and
-//!   must not be in the floor. The group cannot know whether *other* nodes still encrypt with a key that the
-//!   command names. So the proposer has to ask the control group whether these keys are closed.
+//! - If the log is not encrypted yet, the command is rejected. Otherwise the floor could contain the key that the group
+//!   will use first.
+//! - If the log is encrypted, the entry with this command is encrypted too. The key of that entry is in use,
+//!   so the command must not add it. The group cannot know which keys *other* nodes still use. So the
+//!   proposer must first ask the control group whether the keys in the command are closed.
 
 use elastickv_types::{KeyId, Purpose};
 

@@ -1,4 +1,4 @@
-//! Registers writers for a key: either a single writer, or the whole cohort of a new key.
+//! Registers *writers*: the server processes that may encrypt with a key.
 
 use elastickv_types::KeyId;
 
@@ -23,8 +23,7 @@ fn check(state: &GroupState, registration: &WriterRegistryRow) -> Result<bool, R
     control.writers.check(registration)
 }
 
-/// The registrations of a new key. The key has no writers yet, so the writers of the cohort can conflict only
-/// with each other.
+/// Registers the first writers (the cohort) of a new key. Checks that these writers do not conflict with each other.
 pub(super) fn cohort(key: KeyId, cohort: &Cohort) -> Result<Vec<PlannedAction>, Rejection> {
     let mut rows = WriterRegistry::default();
     let mut actions = Vec::new();

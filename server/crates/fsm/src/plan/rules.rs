@@ -1,6 +1,6 @@
 //! Rules that tests can disable.
 
-/// A rule of planning. Tests disable one rule at a time to prove that they detect the missing rule.
+/// A rule of planning. A test can disable a rule to prove that the test fails without the rule.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PlanningRule {
     /// A write is rejected if its read set has changed.
@@ -9,9 +9,9 @@ pub enum PlanningRule {
     Idempotency,
     /// Each write has a higher timestamp than the previous write.
     Timestamps,
-    /// Entries are encrypted after the cutover marker; the marker itself is not.
+    /// Only entries after the cutover marker are encrypted. The marker itself is in plaintext.
     StrictlyAbove,
-    /// An entry is rejected if its header names a key in the key floor.
+    /// An entry is rejected if it is encrypted with a key that the group no longer accepts.
     KeyFloor,
     /// Only the transaction that holds a lock can change the locked key.
     Locks,

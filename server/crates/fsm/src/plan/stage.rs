@@ -10,7 +10,7 @@ use crate::state::{
     ControlState, EncryptionMilestone, GroupState, KeyState, MilestoneReached, PlannedAction, Rejection,
 };
 
-/// Installs the first two keys, both active, with the writers that will use them.
+/// Creates the first storage key and the first raft key. Activates them and registers their writers.
 pub fn bootstrap(
     state: &GroupState,
     control: &ControlState,
@@ -21,8 +21,8 @@ pub fn bootstrap(
     let stage = match control.stage.reach(EncryptionMilestone::Bootstrap, at)? {
         MilestoneReached::Now(stage) => stage,
         MilestoneReached::Before(first) => {
-            // A repeated bootstrap must name the same keys as the first one. These keys do not have to be
-            // active any more.
+            // A repeated bootstrap must contain the keys of the first bootstrap. These keys may have been replaced
+            // since then.
             let same = keys.iter().all(|(purpose, key)| {
                 control.keys.get(key.id).is_some_and(|row| {
                     row.purpose == *purpose && row.created == first && row.commitment == key.commitment
@@ -45,8 +45,8 @@ pub fn bootstrap(
     Ok(PlannedChange::of_keys(at, changes))
 }
 
-/// Enables encryption of rows. Replicas do not wait for each other. Each replica encrypts a row if the entry
-/// that writes the row is applied while encryption is enabled.
+/// Enables encryption of rows. Replicas do not wait for each other. Each replica encrypts new rows as soon as
+/// it has applied this step.
 pub fn enable_storage(
     state: &GroupState,
     control: &ControlState,
@@ -62,11 +62,10 @@ pub fn enable_storage(
     }
 }
 
-/// The cutover marker: after it, this group's entries are encrypted.
+/// Plans the cutover marker. All entries of this group after the marker are encrypted.
 ///
-/// Each group has its own marker and plans it from its own state. Only the control group knows whether keys
-/// exist and whether the operation is still running. In the control group, the operation cannot begin without
-/// keys. The control group also rejects a marker that arrives after the operation has ended.
+/// Each group has its own marker and checks it against its own state. Only the control group knows whether keys exist
+/// and whether the operation is still running. So only the control group checks these two conditions.
 pub fn enable_raft(
     state: &GroupState,
     at: LogIndex,

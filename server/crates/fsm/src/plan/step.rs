@@ -1,8 +1,8 @@
-//! The common part of all steps.
+//! The logic that is common to all steps of a key operation.
 //!
-//! A step belongs to the running operation. A repeated step returns the result of its first attempt. If the
-//! operation has already ended, a step returns the result of the operation. The last step ends the operation,
-//! and a rejected step also ends it. The entry that ends the operation also writes its record in the history.
+//! A step belongs to the running operation. A repeated step returns the result of its first attempt. If the operation
+//! has already ended, a step returns the result of the operation. The last step ends the operation, and a rejected step
+//! also ends it. When the operation ends, its result is added to the history.
 
 use elastickv_types::LogIndex;
 

@@ -4,8 +4,7 @@ use crate::state::CompletedSteps;
 use crate::tests::fixtures::*;
 use crate::*;
 
-/// Without this check, a replica could store an operation with too many steps, and would then fail to load
-/// it.
+/// If a replica stored an operation with too many steps, it would fail to load the operation later.
 #[test]
 fn too_many_steps_end_an_operation() {
     let kind = OperationKind::Close;

@@ -1,14 +1,14 @@
-//! Users' writes. Each write of a batch is planned separately and sees the effects of the writes before it.
+//! Plans a batch of user writes. Each write is planned separately and sees the effects of the writes before it.
 //!
-//! The checks have this order:
+//! The checks run in this order:
 //!
 //! 1. A request that already took effect returns its first result.
-//! 2. A request is rejected if it is so old that its result may have been deleted.
-//! 3. The commit timestamp has to be higher than that of the last write.
+//! 2. A very old request is rejected. It may already have taken effect, and its result may have been deleted.
+//! 3. The commit timestamp has to be higher than the timestamp of the last write.
 //! 4. The read set must not have changed. This is optimistic concurrency control.
-//! 5. No key may be locked by a transaction.
+//! 5. A write is rejected if a transaction has locked one of its keys.
 //!
-//! A rejected write changes nothing and is checked again if it is proposed again.
+//! A rejected write changes nothing. If the write is retried, all checks run again.
 
 mod conflict;
 mod repeated_request;
@@ -53,7 +53,7 @@ pub fn plan(
     Ok(Decision { actions, answer: CommandAnswer::Writes(answers) })
 }
 
-/// The effects of the writes so far.
+/// Tracks the effects of the earlier writes in the batch.
 struct BatchPlanner<'a> {
     data: &'a dyn CommittedData,
     rules: PlanningRules,
@@ -63,7 +63,7 @@ struct BatchPlanner<'a> {
     horizon: Option<UnixMillis>,
     actions: Vec<PlannedAction>,
     committed_requests: BTreeMap<RequestId, CommitPosition>,
-    /// Rows written by this entry. Created only when a write with a read set needs it.
+    /// The rows that this entry writes. The map is created when the first read set is checked.
     unwritten: Option<UnwrittenVersions>,
     /// The transactions that this entry has rolled back because their locks had expired.
     rolled_back: Vec<Timestamp>,

@@ -38,7 +38,7 @@ pub struct SnapshotReader {
     checker: ContentChecker,
 }
 
-/// Checks the order and the number of elements across all sections that follow the state section.
+/// Checks the order and the number of the elements in all sections after the state section.
 #[derive(Debug, Default)]
 struct ContentChecker {
     last_kind: Option<SectionKind>,
@@ -52,10 +52,10 @@ struct ContentChecker {
     sections: u64,
 }
 
-/// The verified rows of one section, as keys and stored values. They are decoded one at a time, because a
-/// decoded list of very small rows would need seven times the memory of the section.
+/// The verified rows of one section, as keys and stored values. The rows are decoded one at a time. A decoded
+/// list of very small rows would need seven times as much memory as the section.
 #[derive(derive_more::Debug)]
-// Does not print user data.
+// The debug output omits user data.
 #[debug("SnapshotRows({} bytes)", _0.len())]
 pub struct SnapshotRows(Bytes);
 
@@ -71,7 +71,7 @@ impl Iterator for SnapshotRows {
 pub enum SnapshotSection {
     Requests(Vec<(RequestId, CommitPosition)>),
     Transactions(Vec<(Timestamp, TransactionOutcome)>),
-    /// Keys and stored values. Each key also contains the start timestamp and the expiry time of its lock.
+    /// The keys and stored values of locks. Each key contains the start timestamp and the expiry time of its lock.
     Locks(SnapshotRows),
     Rows(SnapshotRows),
 }
@@ -127,7 +127,6 @@ impl SnapshotReader {
         &self.head
     }
 
-    /// The position in the file, in bytes.
     pub fn offset(&self) -> u64 {
         self.offset
     }
@@ -154,7 +153,6 @@ impl SnapshotReader {
 }
 
 impl ContentChecker {
-    /// Checks the order of the section types.
     fn begin(&mut self, kind: SectionKind) -> Result<(), String> {
         if Some(kind) < self.last_kind {
             return Err("a section is out of order".to_owned());
@@ -232,7 +230,7 @@ impl ContentChecker {
         Ok(SnapshotRows(body))
     }
 
-    /// Counts the pairs and checks that their keys ascend over all sections of a type.
+    /// Counts the key-value pairs. Checks that the keys ascend across all sections of the same type.
     fn check_order(&mut self, body: &Bytes) -> Result<usize, String> {
         let (mut rest, mut count) = (body.clone(), 0);
         while rest.has_remaining() {
@@ -271,7 +269,7 @@ fn take_part(body: &mut Bytes) -> Result<Bytes, String> {
     Ok(body.split_to(len))
 }
 
-/// A file with a header and sections. Each read advances the `offset` of the caller.
+/// A file with a header and sections. Each method advances the `offset` that it receives.
 #[derive(Debug)]
 struct SectionFile {
     file: Arc<dyn File>,
@@ -280,7 +278,7 @@ struct SectionFile {
 }
 
 impl SectionFile {
-    /// Returns the ceiling and the cutover. Ignores additional fields of later versions.
+    /// Returns the timestamp ceiling and the raft cutover index. Ignores additional header fields from newer releases.
     fn header(&self, offset: &mut u64) -> Result<(u64, Option<LogIndex>), SnapshotError> {
         let magic = self.read(offset, 8, "the header")?.get_u64().to_be_bytes();
         match &magic {

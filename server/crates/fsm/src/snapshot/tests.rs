@@ -9,7 +9,6 @@ use super::*;
 use crate::state::{CommitPosition, LogEncryption, RequestTable, TransactionOutcome};
 use crate::tests::fixtures::*;
 
-/// The size of the end section.
 const END_BYTES: usize = 29;
 
 fn head() -> SnapshotHead {
@@ -50,7 +49,7 @@ fn locks() -> [(Bytes, Bytes); 2] {
     [b"a", b"b"].map(|key| (LockKey::encode(key, timestamp(6), 7), Bytes::from_static(b"sealed")))
 }
 
-/// The file of a snapshot whose content is added by `fill`.
+/// Writes a snapshot and returns its bytes. `fill` adds the content.
 fn write(head: &SnapshotHead, fill: impl FnOnce(&mut SnapshotWriter)) -> (Vec<u8>, SnapshotSummary) {
     let (files, path) = (MemoryFiles::default(), Path::new("/snapshot"));
     let mut writer = SnapshotWriter::create(&files, path, head).unwrap();
@@ -105,7 +104,7 @@ fn every_damaged_byte_and_every_truncation_is_detected() {
     assert!(read(&[&whole[..], b"x"].concat()).is_err(), "one extra byte");
 }
 
-/// The same snapshot for a group with a raft cutover.
+/// Like [`head`], but for a group whose log is encrypted.
 fn cut_over() -> SnapshotHead {
     let mut head = head();
     head.group = GroupId::from_u64(2).unwrap();
@@ -123,7 +122,7 @@ fn the_header_contains_the_raft_cutover() {
     let read = |file: &[u8]| open(file, head.group).map(|reader| reader.head().clone());
     assert_eq!(read(&whole).unwrap(), head);
 
-    // Additional fields of a later version are skipped.
+    // The reader skips additional header fields from newer releases.
     let later = [&whole[..8], &[0, 20], &whole[10..26], b"more", &whole[26..]].concat();
     assert_eq!(read(&later).unwrap(), head);
     for len in [0, 15, 17, 1025, 0xffff_u16] {
@@ -131,7 +130,7 @@ fn the_header_contains_the_raft_cutover() {
         assert!(matches!(read(&wrong), Err(SnapshotError::Damaged { .. })), "{len}");
     }
 
-    // The cutover in the header is missing, or differs from the cutover in the state.
+    // The header must agree with the state section.
     let mut other = whole.clone();
     other[25] ^= 1;
     assert!(read(&other).unwrap_err().to_string().ends_with("have different cutovers"));
@@ -234,7 +233,7 @@ fn sections_match_their_documentation() {
     assert_eq!(hex::encode(&whole[start..whole.len() - END_BYTES]), hex::encode(sections));
 }
 
-/// Encodes the state section of a group with a raft cutover, changes the bytes, and decodes them.
+/// Encodes a state section, modifies its bytes with `change`, and decodes the result.
 fn decoded(change: impl FnOnce(&mut Vec<u8>)) -> Result<SnapshotHead, String> {
     let mut raw = cut_over().encode();
     change(&mut raw);

@@ -21,7 +21,7 @@ pub struct SnapshotWriter {
     path: PathBuf,
     offset: u64,
     crc32c: u32,
-    /// The content of the next section, and its tag.
+    /// The content of the next section.
     section_body: BytesMut,
     section_tag: u8,
     rows: u64,
@@ -82,7 +82,6 @@ impl SnapshotWriter {
         self.append(tag, &[&key_len, key, &value_len, value])
     }
 
-    /// The number of bytes written so far.
     pub fn bytes(&self) -> u64 {
         self.offset
     }

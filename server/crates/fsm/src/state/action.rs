@@ -13,14 +13,18 @@ use crate::command::{Mutations, WriterRegistryRow};
 
 /// A planned change of the state or the store.
 ///
-/// The order of writing is fixed. First the sidecar file becomes durable, if the plan contains
-/// [`PlannedAction::WriteSidecar`]. Second, the batch with all changes and the applied index is written.
-/// Third, [`PlannedAction::PublishKeyring`] is performed. Last, the proposer gets its answer. After a crash
-/// between these steps, the entry is applied again.
+/// The actions of a plan are performed in this order:
+///
+/// 1. If the plan contains [`PlannedAction::WriteSidecar`], the sidecar (the node's key file) is synced.
+/// 2. One batch writes all changes and the applied index.
+/// 3. [`PlannedAction::PublishKeyring`] is performed.
+/// 4. The proposer gets its answer.
+///
+/// If a crash loses the batch, the entry is applied again.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
-// Prints no user data, wrapped keys or tokens.
+// The debug output omits user data, wrapped keys and tokens.
 pub enum PlannedAction {
-    /// Updates the node's copy of keys, stage and cutovers to the state after this entry.
+    /// Writes the new keys, encryption stage and cutover indexes to the sidecar.
     WriteSidecar,
 
     #[debug("PutRows({mutations:?} at {commit_ts})")]
@@ -71,12 +75,12 @@ pub enum PlannedAction {
     #[debug("MoveKeyringVersion({at})")]
     MoveKeyringVersion { at: LogIndex },
 
-    /// Switches the node's encryption keys to the state after this entry.
+    /// Switches the node to the new encryption keys.
     PublishKeyring,
 }
 
 impl GroupState {
-    /// Applies an action. Adds to `touched` the keys of the records that have to be written again.
+    /// Applies an action. Adds the keys of the changed records to `touched`.
     pub fn perform(&mut self, action: &PlannedAction, touched: &mut BTreeSet<StateRecordKey>) {
         match action {
             // These actions change only the tables, see [`GroupTables`](super::GroupTables).
@@ -148,7 +152,7 @@ impl GroupState {
         Arc::make_mut(&mut self.raft)
     }
 
-    /// Only plans of the control group contain actions that need the control state.
+    /// Only the control group calls this function.
     fn control_mut(&mut self) -> &mut ControlState {
         Arc::make_mut(self.control.get_or_insert_default())
     }

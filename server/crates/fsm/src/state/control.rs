@@ -16,9 +16,9 @@ pub struct ControlState {
     pub running: Option<RunningOperation>,
     pub job: Option<RewriteJob>,
     pub history: OperationHistory,
-    /// Index of the last entry that changed keys or the stage. A node compares this index with the index of
-    /// its own copy of the keys and the stage. The index does not change when an operation begins or ends,
-    /// when a writer registers, or when a command is rejected or repeated.
+    /// The index of the last entry that changed the keys or the encryption stage. A node uses this index to
+    /// check whether its local key file is up to date. Other entries, such as registrations and rejected
+    /// commands, do not change the index.
     pub control_index: Option<LogIndex>,
     /// Index of the last entry that changed the table of keys.
     pub keyring_version: Option<LogIndex>,
@@ -29,17 +29,17 @@ impl ControlState {
         self.running.as_ref().filter(|running| running.origin.operation == operation)
     }
 
-    /// Index of the entry that finished the last rewrite, if that rewrite removed all plaintext user data
-    /// from the files of all members. Only a rewrite that finished after both cutovers guarantees this.
-    /// Returns `None` if there was no such rewrite, or if a later rewrite is unfinished.
+    /// The log index at which the latest rewrite (re-encryption of old data) finished. Returns `None` if plaintext user
+    /// data may remain on a member. Plaintext may remain if the latest rewrite is unfinished. It may also remain if the
+    /// rewrite finished before both rows and log entries were encrypted.
     pub fn rewritten(&self) -> Option<LogIndex> {
         let cutover = self.stage.storage()?.max(self.stage.raft()?);
         let job = self.job.as_ref().filter(|job| job.changed > cutover)?;
         matches!(job.phase, JobPhase::Finished { log_sealed: true, .. }).then_some(job.changed)
     }
 
-    /// The stage as operators see it: a cluster is fully sealed only after a rewrite has encrypted the data
-    /// from before the cutovers.
+    /// The stage name for operators. A cluster is shown as `fully-sealed` only after a rewrite has encrypted
+    /// all older plaintext.
     pub fn stage_name(&self) -> &'static str {
         match self.stage {
             EncryptionStage::FullySealed { .. } if self.rewritten().is_none() => "new-data-sealed",
@@ -47,21 +47,20 @@ impl ControlState {
         }
     }
 
-    /// Checks the registrations that a node would propose when it starts. Returns a rejection if they
-    /// conflict with the registry, for example with a later start of the same node. The node must then not
-    /// start.
+    /// Checks the registrations that a node would propose at startup. Returns a rejection if they conflict
+    /// with the registry. For example, a copy of the node may already have registered a higher epoch. After a
+    /// rejection, the node must not start.
     pub fn later_start(&self, rows: impl IntoIterator<Item = WriterRegistryRow>) -> Option<Rejection> {
         let is_unretired =
             |row: &WriterRegistryRow| self.keys.get(row.key).is_some_and(|key| !key.state.is_retired());
         rows.into_iter().filter(is_unretired).find_map(|row| self.writers.check(&row).err())
     }
 
-    /// The key that a node encrypts with. This is the newest usable key that the node has loaded and is
-    /// registered for. A registration from an earlier start of the node also counts. So a new key takes
-    /// effect at once on the nodes of its cohort. Other nodes use the previous key until they have
-    /// registered.
+    /// Returns the key that a node encrypts with: the newest usable key. The node must have loaded the key and must be
+    /// registered for it. A registration from before the node's last restart is sufficient. After a rotation, a node
+    /// uses the previous key until it is registered for the new key.
     ///
-    /// `local_epoch` returns the local epoch of the current start for a loaded key.
+    /// `local_epoch` returns the node's current epoch for a key, or `None` if the key is not loaded.
     pub fn seal_key(
         &self,
         purpose: Purpose,
@@ -127,7 +126,7 @@ mod tests {
         let states = [CLOSED, KeyState::Retiring, KeyState::Active, KeyState::Installed];
         let control = control(states);
         assert_eq!(control.seal_key(Purpose::Storage, n1(), open), Some(key(3)));
-        // If the newest key is not loaded, or registered only for a later start, the previous key is used.
+        // The node falls back to key 2 if key 3 is not loaded, or if its epoch for key 3 is below the registered epoch.
         let closed_3 = |id| (id != key(3)).then_some(LocalEpoch::new(3));
         assert_eq!(control.seal_key(Purpose::Storage, n1(), closed_3), Some(key(2)));
         let late = |id| Some(LocalEpoch::new(if id == key(3) { 2 } else { 4 }));

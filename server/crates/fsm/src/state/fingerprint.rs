@@ -7,8 +7,8 @@
 //!                stage u8 ‖ for each cutover, storage then raft: 00 or 01 ‖ index u64
 //! ```
 //!
-//! Two fingerprints can be compared only if both are from the same log index of the control group. The raft
-//! cutover in the hash is the cutover of the control group, since each group has its own log indexes.
+//! Two fingerprints can be compared only if they were computed at the same log index of the control group.
+//! Each group has its own raft cutover. The hash contains only the raft cutover of the control group.
 
 use elastickv_types::{LogIndex, Purpose};
 use sha2::{Digest, Sha256};

@@ -1,12 +1,12 @@
 //! The history of operations.
 //!
-//! There is one record per operation. The last 10,000 records are kept. Earlier records are also kept for 90
-//! days, as long as the total number stays within a fixed limit. The age is calculated from the times in the
-//! log entries, so every replica deletes the same records at the same entry.
+//! There is one record per operation. The last 10,000 records are always kept. Earlier records are kept for
+//! 90 days, up to a total of 20,000 records. The age of a record is calculated from the times in the log
+//! entries. So every replica deletes the same records at the same entry.
 //!
-//! An operation takes effect only once, even after its record has been deleted. Its id contains the time at
-//! which it was created. An operation without a record may have run before, unless its id is newer than the
-//! ids of all deleted records. If it may have run before, it is rejected as expired.
+//! An operation takes effect only once, even after its record has been deleted. Each operation id contains its creation
+//! time. The history remembers the newest creation time among all deleted records. If an unknown operation was created
+//! at or before this time, it may already have run. So it is rejected as expired.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use crate::command::{ActorName, OperationKind, ReasonText, UnixMillis, operation
 
 const MIN_RECORDS: usize = 10_000;
 const RETENTION_MS: u64 = 90 * 24 * 3600 * 1000;
-/// The maximum number of records of any age. A snapshot stores all records in one section, and each record
-/// takes at most 1325 bytes.
+/// The maximum number of records, regardless of their age. A snapshot stores all records in one section, and
+/// each record takes at most 1325 bytes.
 const MAX_RECORDS: usize = 20_000;
 
 /// The result of an operation. It is returned again if the operation is repeated.
@@ -59,7 +59,6 @@ impl OperationHistory {
         self.records.get(&index).map(|record| &**record)
     }
 
-    /// All records, oldest first.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (LogIndex, &OperationRecord)> {
         self.records.iter().map(|(index, record)| (*index, &**record))
     }
@@ -77,7 +76,7 @@ impl OperationHistory {
         self.forgotten.is_some_and(|forgotten| created <= forgotten)
     }
 
-    /// The records to delete when a record with this time is added.
+    /// The old records to delete when a new record is added at time `at`.
     pub fn records_to_delete(&self, at: UnixMillis) -> Vec<LogIndex> {
         let horizon = self.newest.max(at).saturating_sub(RETENTION_MS);
         let surplus = (self.records.len() + 1).saturating_sub(MIN_RECORDS);

@@ -11,7 +11,7 @@ pub enum JobPhase {
     Cancelled,
     /// Every member has done its part.
     Finished {
-        /// Whether all logs were free of plaintext commands when the job finished.
+        /// Whether all user data in the Raft logs was encrypted when the job finished.
         log_sealed: bool,
         /// The active storage key when the job finished. All rows were encrypted with this key.
         under: KeyId,
@@ -60,7 +60,7 @@ pub struct RewriteJob {
     pub begun: LogIndex,
     pub rate: Option<ByteRate>,
     pub phase: JobPhase,
-    /// The entry that set the current phase.
+    /// The index of the entry that set the current phase.
     pub changed: LogIndex,
 }
 

@@ -5,8 +5,7 @@
 //! install ──▶ Installed ──▶
 //! ```
 //!
-//! Rows are never deleted. A retired key keeps its row without the wrapping, so that its id is never used
-//! again.
+//! A retired key stays in the table, so that its id is never used again. Only its key material is removed.
 
 use std::collections::BTreeMap;
 
@@ -17,16 +16,16 @@ use crate::command::{KeyWrapping, UnixMillis};
 #[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::Display)]
 #[display("{}", self.as_str())]
 pub enum KeyState {
-    /// Known to all nodes, but not used for encryption yet.
+    /// All nodes know the key, but they do not encrypt with it yet.
     Installed,
     Active,
-    /// Replaced. Nodes that are not registered for the new key still encrypt with this key.
+    /// The key was replaced. A node still encrypts with this key until it is registered for the new key.
     Retiring,
-    /// No node encrypts with it any more.
+    /// No node encrypts with the key any more.
     Closed {
         at: LogIndex,
     },
-    /// Deleted from all keyrings.
+    /// The key was deleted from all keyrings.
     Retired {
         closed: LogIndex,
         at: LogIndex,
@@ -94,7 +93,7 @@ pub struct KeyRow {
     /// Index of the entry that added the key. It orders keys by age.
     pub created: LogIndex,
     pub created_at: UnixMillis,
-    /// `None` for retired keys.
+    /// The wrapped key, or `None` for a retired key.
     pub wrapping: Option<KeyWrapping>,
 }
 
@@ -112,7 +111,6 @@ impl KeyRows {
         self.0.get(&key)
     }
 
-    /// All rows ordered by id, including retired keys.
     pub fn iter(&self) -> impl Iterator<Item = (KeyId, &KeyRow)> {
         self.0.iter().map(|(id, row)| (*id, row))
     }
@@ -125,7 +123,7 @@ impl KeyRows {
         self.in_state(purpose, KeyState::Active).next()
     }
 
-    /// The key that waits for activation. There is at most one.
+    /// The key that waits for activation. Each purpose has at most one installed key.
     pub fn installed(&self, purpose: Purpose) -> Option<KeyId> {
         self.in_state(purpose, KeyState::Installed).next()
     }

@@ -1,13 +1,13 @@
 //! Locked keys and ended transactions.
 //!
-//! Every write has to check whether its keys are locked, although usually no key is locked. To make this
-//! check fast, all locks are kept in memory, but without their new values. The number of locks and the total
+//! Every write has to check whether its keys are locked. To make this check fast, all locks are kept in
+//! memory. The new values of the locked keys are kept only in the store. The number of locks and the total
 //! size of their keys are limited.
 //!
-//! The results of ended transactions are kept by start timestamp, so that a delayed step of a transaction is
-//! rejected. If there are too many results, the oldest result is deleted and its start timestamp becomes the
-//! *horizon*. A transaction that has neither locks nor a stored result is rejected if it started at or before
-//! the horizon.
+//! A request may arrive after its transaction has ended. To reject that request, the table keeps the result of each
+//! transaction. If there are too many results, the oldest result is deleted. The start timestamp of that transaction
+//! becomes the *horizon*. An unknown transaction that started at or before the horizon may already have ended, so it is
+//! rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,6 @@ pub struct KeyLock {
     pub expires_at: UnixMillis,
 }
 
-/// How a transaction ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::Display)]
 pub enum TransactionOutcome {
     #[display("rolled back")]
@@ -33,7 +32,7 @@ pub enum TransactionOutcome {
 }
 
 impl TransactionOutcome {
-    /// The stored form: 00, or 01 and the commit position.
+    /// The stored form: 00 for a rollback, or 01 followed by the commit position.
     pub(crate) fn to_bytes(self) -> Vec<u8> {
         match self {
             Self::RolledBack => vec![0],
@@ -72,7 +71,6 @@ impl LockTable {
     /// Limits for the number of locks and for the total size of their keys.
     pub const MAX_LOCKS: usize = 65_536;
     pub const MAX_KEY_BYTES: usize = 16 << 20;
-    /// Maximum number of stored transaction results.
     pub const MAX_OUTCOMES: usize = 65_536;
 
     pub const fn new() -> Self {
@@ -156,8 +154,7 @@ impl LockTable {
         }
     }
 
-    /// Stores how a transaction ended. If another result is deleted to make room, returns the start timestamp
-    /// of its transaction.
+    /// Stores how a transaction ended. If the table is full, deletes the oldest result and returns its start timestamp.
     pub fn record_outcome(&mut self, start_ts: Timestamp, outcome: TransactionOutcome) -> Option<Timestamp> {
         self.outcomes.insert(start_ts, outcome);
         if self.outcomes.len() <= Self::MAX_OUTCOMES {

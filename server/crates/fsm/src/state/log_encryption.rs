@@ -6,14 +6,13 @@ use elastickv_types::{KeyId, LogIndex};
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LogEncryption {
-    /// Index of the cutover marker. Entries *after* it are encrypted, the marker itself is not.
+    /// The index of the cutover marker. Entries *after* the marker are encrypted. The marker itself is in plaintext.
     pub cutover: Option<LogIndex>,
-    /// For each raft key that the group no longer accepts, the index from which it rejects entries with that
-    /// key. Keys are never removed from this map. A single minimum id would not work, because key ids are
-    /// random.
+    /// The key floor: the raft keys that the group no longer accepts. Each key maps to the index at which it was added.
+    /// Keys are never removed. The floor is a set and not a minimum id, because key ids are random.
     pub floor: BTreeMap<KeyId, LogIndex>,
-    /// For each key, the index of the last entry that was encrypted with it. The key is needed until the log
-    /// has been truncated past that entry.
+    /// For each key, the index of the last entry that was encrypted with this key. The key is needed until
+    /// the log has been truncated past that entry.
     pub last_sealed: BTreeMap<KeyId, LogIndex>,
 }
 

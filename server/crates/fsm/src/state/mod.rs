@@ -43,15 +43,15 @@ pub use request_table::{CommitPosition, RequestTable};
 pub use restored::{FreshKey, RestoreError, RestoreParameters};
 pub use stage::{EncryptionMilestone, EncryptionStage, MilestoneReached};
 
-/// The large tables that planning reads. Unlike [`GroupState`], they are too large to be copied for every
-/// batch.
+/// The tables that planning reads. They are not part of [`GroupState`], because they are too large to copy
+/// for every batch.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct GroupTables {
     pub requests: RequestTable,
     pub locks: LockTable,
 }
 
-/// The part of a replica's state that planning depends on. It is the same on every replica at the same index.
+/// The state that planning depends on. All replicas have the same state at the same log index.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct GroupState {
     /// Timestamp of the last write. Later writes need a higher timestamp.
@@ -61,19 +61,19 @@ pub struct GroupState {
     /// The oldest timestamp that can be read. Versions that are visible only below this timestamp may have
     /// been garbage-collected.
     pub oldest: Timestamp,
-    /// The time in the newest request id whose result was deleted. `None` if no result was deleted.
+    /// The results of requests that were created up to this time may have been deleted. `None` if no result was
+    /// deleted.
     pub horizon: Option<UnixMillis>,
-    /// Start timestamp of the newest transaction whose result was deleted. `None` if no result was deleted.
+    /// The results of transactions that started up to this time may have been deleted. `None` if no result was deleted.
     pub transaction_horizon: Option<Timestamp>,
     /// Log id of the membership in effect.
     pub membership: Option<LogId>,
     pub raft: Arc<LogEncryption>,
-    /// Only set in the control group.
+    /// The state that only the control group has. It is `None` in all other groups.
     pub control: Option<Arc<ControlState>>,
 }
 
 impl GroupState {
-    /// The state of a group with an empty log.
     pub fn new(group: GroupId) -> Self {
         Self { control: (group == GroupId::CONTROL).then(Arc::default), ..Self::default() }
     }

@@ -4,7 +4,7 @@ use elastickv_types::{KeyId, LogIndex, Purpose};
 
 use crate::command::{BoundedList, CommandOrigin, MAX_KEYS, OperationKind, StepId, StepKind, UnixMillis};
 
-/// The result of a step or an operation. A retry returns the index of the first attempt.
+/// The result of a step or an operation. For a retry, `first` is the log index of the first attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ChangeResult {
     pub changed: bool,
@@ -13,15 +13,15 @@ pub struct ChangeResult {
     pub key: Option<KeyId>,
 }
 
-/// The steps that an operation has taken. An operation can have one step for each key.
+/// The completed steps of an operation. The limit allows one step for each key of the cluster.
 pub type CompletedSteps = BoundedList<(StepId, ChangeResult), MAX_KEYS>;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RunningOperation {
-    /// Copied from the entry that began the operation.
+    /// The origin of the entry that began the operation.
     pub origin: CommandOrigin,
     pub kind: OperationKind,
-    /// Only for rotations.
+    /// The purpose of the rotated key. It is `None` for other operations.
     pub purpose: Option<Purpose>,
     pub since: UnixMillis,
     pub deadline: UnixMillis,

@@ -1,8 +1,9 @@
-//! The registry of writers: which writer encrypts with which key. A writer is one run of a node's process.
+//! The registry records which writer encrypts with which key. A *writer* is one run of a server process.
 //!
-//! A nonce contains the short id of the node and the local epoch of the writer. Two writers must never use
-//! the same short id and epoch with the same key, since a repeated nonce breaks the encryption. So each
-//! writer has to register before it encrypts. The registry decides as follows:
+//! A nonce contains the short node id and the local epoch (a restart counter) of the writer. A repeated nonce
+//! breaks the encryption. So two writers of one key must never have the same short id and the same epoch. To
+//! ensure this, each writer registers before it encrypts. The registry looks up the row for the key and the
+//! short id, and then decides as follows:
 //!
 //! | existing row | proposed | result |
 //! |---|---|---|

@@ -8,15 +8,14 @@ use crate::state::KeyState;
 
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WriteRejection {
-    /// The request may have taken effect so long ago that its result is not stored any more.
+    /// The request is so old that its result may already have been deleted.
     #[error(
         "the request id was created at {}, but results up to {} are no longer stored",
         .created.utc(),
         .horizon.utc()
     )]
     RequestExpired { created: UnixMillis, horizon: UnixMillis },
-    /// The request id's time is too far in the future. Its result would be kept longer than the results of
-    /// later requests.
+    /// The time in the request id is too far in the future. The result of the request would be kept too long.
     #[error(
         "the request id was created at {}, which is ahead of the cluster's time, {}",
         .created.utc(),
@@ -35,7 +34,7 @@ pub enum WriteRejection {
     KeyLocked { key: Bytes, start_ts: Timestamp, expires_at: UnixMillis },
 }
 
-// Prints no keys, since they are user data.
+// The debug output omits keys, because they are user data.
 impl std::fmt::Debug for WriteRejection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         std::fmt::Display::fmt(self, f)
@@ -71,7 +70,7 @@ pub enum Rejection {
 
     // --- registry of writers
     #[error(
-        "node {node} proposed local epoch {proposed} under key {key}, but another start of it has used {last}"
+        "node {node} proposed local epoch {proposed} under key {key}, but another process has used {last}"
     )]
     LocalEpochRollback { key: KeyId, node: FullNodeId, proposed: LocalEpoch, last: LocalEpoch },
     #[error("node {node} has the same short id as node {holder}, which is a writer under key {key}")]
@@ -96,7 +95,7 @@ pub enum Rejection {
     OperationIdReused { operation: OperationId, kind: OperationKind },
     #[error("an operation of kind {kind} has no such step")]
     StepNotOfOperation { kind: OperationKind },
-    #[error("the deadline of the operation is {}, but it is only {}", .deadline.utc(), .at.utc())]
+    #[error("the deadline of the operation is {}, but the time is {}", .deadline.utc(), .at.utc())]
     DeadlineNotReached { deadline: UnixMillis, at: UnixMillis },
     #[error("the deadline of the operation, {}, has passed", .deadline.utc())]
     DeadlinePassed { deadline: UnixMillis },

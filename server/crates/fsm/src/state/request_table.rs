@@ -1,17 +1,17 @@
-//! Results of requests, which make writes idempotent: a retried request is applied only once.
+//! The table of request results. It makes writes idempotent: a retried request is applied only once.
 //!
-//! Only the commit timestamp and the log index of each request are stored. The table has a maximum size. If
-//! the table is full, the request with the smallest id is removed. This is the oldest request, since request
-//! ids begin with their creation time. The time of the removed request becomes the *horizon*. If a request is
-//! older than the horizon and has no stored result, it may already have taken effect. If the clock of a
-//! client is ahead, the results of its requests are kept longer. Such a client does not move the horizon
-//! forward for the other clients.
+//! The table stores the commit timestamp and the log index of each request. Request ids begin with their creation time.
+//! If the table is full, the oldest request (the request with the smallest id) is removed. Its creation time
+//! becomes the *horizon*. An unknown request that is older than the horizon may already have taken effect.
+//!
+//! A client whose clock is ahead cannot move the horizon forward early. Its request ids sort last, so they are removed
+//! last.
 
 use std::collections::BTreeMap;
 
 use elastickv_types::{LogIndex, RequestId, Timestamp};
 
-/// The result of a request when it first took effect.
+/// The commit timestamp and the log index at which a request took effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CommitPosition {
     pub commit_ts: Timestamp,
@@ -36,7 +36,6 @@ impl CommitPosition {
 pub struct RequestTable(BTreeMap<RequestId, CommitPosition>);
 
 impl RequestTable {
-    /// Maximum number of stored results.
     pub const MAX_LEN: usize = 262_144;
 
     pub fn commit_position(&self, request: &RequestId) -> Option<CommitPosition> {

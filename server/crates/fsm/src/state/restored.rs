@@ -1,9 +1,8 @@
 //! The state of a cluster that was restored from a backup of another cluster.
 //!
-//! Both clusters may run at the same time. They must not encrypt with the same keys, since both would use the
-//! same nonces. So the restored cluster uses its own data keys from the beginning. The inherited keys are
-//! closed: they only decrypt existing data. Log entries that are encrypted with an inherited raft key are
-//! always rejected.
+//! Both clusters may run at the same time. If they encrypted with the same keys, they would use the same nonces. So the
+//! restored cluster uses its own data keys from the beginning. The keys from the backup are closed: they only decrypt
+//! existing data. New log entries are rejected if they are encrypted with a raft key from the backup.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,14 +23,14 @@ pub struct FreshKey {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RestoreParameters {
-    /// The last entry of the backup. It also becomes the log id of the membership.
+    /// The log id of the last entry in the backup. The new cluster also uses this id for its membership.
     pub last: LogId,
-    /// The inherited keys, wrapped with the new cluster's KEK.
+    /// The keys from the backup, wrapped with the new cluster's KEK.
     pub wrapped: BTreeMap<KeyId, KeyWrapping>,
-    /// One key for each purpose, or none if the source had no keys.
+    /// One new key for each purpose. The list is empty if the backup has no keys.
     pub fresh: Vec<FreshKey>,
     pub made_at: UnixMillis,
-    /// The writer to register for the new keys. It belongs to the only member of the new cluster.
+    /// The only member of the new cluster. It is registered to encrypt with the new keys.
     pub writer: EncryptionWriter,
 }
 
@@ -41,13 +40,12 @@ pub enum RestoreError {
     KeyMissing(KeyId),
     #[error("key {0} already exists")]
     KeyKnown(KeyId),
-    #[error("a new {0} key is needed if the state has keys, and only then")]
+    #[error("the new {0} key is missing or unexpected")]
     Fresh(Purpose),
 }
 
 impl GroupState {
-    /// Converts the state of the control group, as stored in the backup, into the initial state of the new
-    /// cluster.
+    /// Converts the control group's state from a backup into the initial state of the new cluster.
     pub fn restored(mut self, restoring: &RestoreParameters) -> Result<Self, RestoreError> {
         let RestoreParameters { last, fresh, .. } = restoring;
         self.membership = Some(*last);
@@ -123,7 +121,7 @@ mod tests {
     use crate::state::{ControlState, EncryptionStage};
     use crate::tests::fixtures::{at, key, key_row, log_id, wrapping, writer};
 
-    /// Storage keys: 1 active, 2 retiring, 3 retired. Raft keys: 4 active, 5 closed.
+    /// Storage key 1 is active, 2 is retiring and 3 is retired. Raft key 4 is active and 5 is closed.
     fn source() -> GroupState {
         let stage = EncryptionStage::of(Some(at(1)), Some(at(2)), Some(at(4))).unwrap();
         let mut control = ControlState { stage, ..ControlState::default() };

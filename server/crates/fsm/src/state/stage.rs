@@ -8,14 +8,14 @@
 //!                             RaftSealed ──── seal storage ──▶ FullySealed
 //! ```
 //!
-//! There is no transition back. Repeating a milestone returns the index at which the milestone was first
-//! reached.
+//! Each transition is called a *milestone* and cannot be undone. Repeating a transition changes nothing and returns the
+//! log index of the original transition.
 
 use elastickv_types::LogIndex;
 
 use super::Rejection;
 
-/// The values are the indexes of the milestones in the control group's log.
+/// The stage of a cluster. The fields are the indexes of the milestones in the control group's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum EncryptionStage {
     #[default]
@@ -28,7 +28,7 @@ pub enum EncryptionStage {
         bootstrap: LogIndex,
         storage: LogIndex,
     },
-    /// Entries of the control group after index `raft` are encrypted. Each other group has its own cutover.
+    /// Entries of the control group after index `raft` are encrypted. Other groups start to encrypt at their own index.
     RaftSealed {
         bootstrap: LogIndex,
         raft: LogIndex,
@@ -54,7 +54,6 @@ pub enum MilestoneReached {
 }
 
 impl EncryptionStage {
-    /// The stage after reaching a milestone at this index.
     pub fn reach(self, milestone: EncryptionMilestone, at: LogIndex) -> Result<MilestoneReached, Rejection> {
         let (bootstrap, storage, raft) = (self.bootstrap(), self.storage(), self.raft());
         let (before, next) = match milestone {
@@ -131,7 +130,6 @@ mod tests {
     const MILESTONES: [EncryptionMilestone; 3] =
         [EncryptionMilestone::Bootstrap, EncryptionMilestone::SealStorage, EncryptionMilestone::SealRaft];
 
-    /// Tries every sequence of three milestones and checks each stage.
     #[test]
     fn all_sequences_of_milestones_are_valid() {
         let mut ends = Vec::new();

@@ -15,10 +15,10 @@ const PAGES: [&str; 6] = [
     include_str!("../../../../../docs/formats/state.md"),
 ];
 
-/// An encoded protobuf field that no message has.
+/// An encoded protobuf field that is unknown to all messages.
 pub const UNKNOWN_FIELD: [u8; 3] = [0x98, 0x06, 0x01];
 
-/// The bytes that the format documentation shows under this name, as a block of hexadecimal digits.
+/// Returns the bytes of the hexadecimal example with this name in the format documentation.
 pub fn documented(name: &str) -> Bytes {
     let mut blocks = PAGES.iter().flat_map(|page| page.split("```"));
     let block = blocks.find_map(|block| block.strip_prefix(&format!("hex {name}\n"))).expect(name);

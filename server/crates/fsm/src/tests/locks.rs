@@ -1,4 +1,4 @@
-//! Random two-phase transactions and plain writes, compared with a simple model.
+//! Runs random two-phase transactions and plain writes, and compares the results with a simple model.
 //!
 //! The test runs on both storage engines, with restarts. The model keeps all versions of all keys, the locks
 //! and the ended transactions.
@@ -56,7 +56,7 @@ struct Lock {
 struct Model {
     versions: BTreeMap<Key, BTreeMap<u64, Value>>,
     locks: BTreeMap<Key, Lock>,
-    /// The commit time of ended transactions, or `None` if they were rolled back.
+    /// For each ended transaction, its commit time, or `None` if it was rolled back.
     ended: BTreeMap<u64, Option<u64>>,
 }
 
@@ -74,7 +74,7 @@ impl Model {
         self.ended.insert(start, committed);
     }
 
-    /// The expired transactions that have to be rolled back, and the keys that are locked by others.
+    /// Returns two lists: the expired transactions, and the keys that are locked by other transactions.
     fn conflicts(&self, keys: &[(Key, Value)], now: u64, own: Option<u64>) -> (Vec<u64>, Vec<Key>) {
         let (mut expired, mut blocked) = (Vec::new(), Vec::new());
         for (key, _) in keys {
@@ -210,7 +210,7 @@ fn outcome_of(answer: CommandAnswer) -> Outcome {
     }
 }
 
-/// Generates operations that often succeed. Some are repeated, late or conflicting.
+/// Generates mostly valid operations. Some operations are duplicates, are delayed or cause conflicts.
 struct OperationGenerator {
     rng: SharedRandom,
     starts: Vec<u64>,
@@ -234,7 +234,7 @@ impl OperationGenerator {
         list
     }
 
-    /// A recent transaction, or a new one.
+    /// Returns the start time of a recent or a new transaction.
     fn start(&mut self, now: u64) -> u64 {
         let recent = self.starts.len().min(4) as u64;
         match self.below(recent + 1) {

@@ -1,4 +1,4 @@
-//! A replica on any storage engine, for the comparisons with models.
+//! A replica for the model tests. It works with any storage engine.
 
 use elastickv_engine::KeyspaceName;
 use elastickv_engine::test_support::TestEngine;
@@ -33,7 +33,6 @@ impl<S: TestEngine> Replica<S> {
         }
     }
 
-    /// Applies the commands in one batch.
     pub fn apply(&mut self, commands: &[Command]) -> Vec<CommandAnswer> {
         let engine = self.store.engine();
         let store = GroupStore { keyspaces: &self.keyspaces, engine, sealer: &CleartextSealer };
@@ -53,7 +52,7 @@ impl<S: TestEngine> Replica<S> {
         answers
     }
 
-    /// Replaces the state in memory with the state from the store. Both must be equal.
+    /// Reloads the state from the store, and checks that it equals the previous state in memory.
     pub fn restart(&mut self) {
         self.store.reopen();
         let view = self.store.engine().view().unwrap();

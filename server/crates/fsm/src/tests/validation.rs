@@ -1,8 +1,9 @@
-//! Random writes with read sets and request ids, compared with a simple model that keeps all versions.
+//! Runs random writes with read sets and request ids, and compares the results with a simple model.
 //!
-//! The test runs on both storage engines. One replica applies entries in batches of random size. A second
-//! replica applies one entry at a time, and collects garbage and restarts between entries. Both replicas have
-//! to give the same answers. If one rule is disabled, the test has to find a difference with the same seeds.
+//! The test runs on both storage engines. One replica applies entries in batches of random size. A second replica
+//! applies one entry at a time. Between entries, the second replica may collect garbage or restart. Both replicas have
+//! to give the same answers. Another test disables one rule at a time and checks that the comparison with the model
+//! then fails.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
@@ -184,7 +185,7 @@ impl Stats {
     }
 }
 
-/// Runs one seed. Returns the first entry whose answer differs from the model's.
+/// Runs one seed. Returns the first entry whose answer differs from the answer of the model.
 fn run<S: TestEngine>(seed: u64, rules: PlanningRules, stats: &mut Stats) -> Result<(), String> {
     let mut generator = WriteGenerator { rng: SeededRandom::shared(seed), now: 1, requests: 0 };
     let new_replica = || Replica::<S>::new(GroupId::from_u64(2).unwrap(), rules);

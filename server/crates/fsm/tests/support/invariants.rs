@@ -1,12 +1,12 @@
-//! Invariants of the control group. They compare each state with all later states. They are independent of
-//! the implementation of planning.
+//! Invariants of the control group. The checks compare each state with the earlier states. They do not use
+//! the code under test.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use elastickv_fsm::*;
 use elastickv_types::*;
 
-/// Everything that was observed about a control group.
+/// Everything that the checks have observed so far.
 #[derive(Default)]
 pub struct Invariants {
     milestones: BTreeMap<&'static str, LogIndex>,
@@ -21,7 +21,6 @@ pub struct Invariants {
 }
 
 impl Invariants {
-    /// Checks a decision and the state after it.
     pub fn check(
         &mut self,
         form: EntryForm,
@@ -125,7 +124,7 @@ impl Invariants {
             let Some(before) = self.writers.insert((key, row.node.short()), *row) else { continue };
             let same_load = before.epoch == row.epoch && before.token == row.token;
             if before.node != row.node || (before.epoch >= row.epoch && !same_load) {
-                return Err(format!("two loads under key {key} can have the same nonces"));
+                return Err(format!("two processes can use the same nonces with key {key}"));
             }
         }
         Ok(())

@@ -60,7 +60,7 @@ pub fn wrapping(by: &str) -> KeyWrapping {
 #[derive(Clone)]
 pub enum Logged {
     Membership,
-    /// Records of past operations, one per second. Each record counts as one entry.
+    /// Adds records of past operations to the history, one second apart. Each record uses one log index.
     Past {
         operations: u64,
         from_ms: u64,
@@ -84,7 +84,6 @@ fn membership(id: Option<LogId>) -> MembershipRecord {
     MembershipRecord { id, body: Bytes::from_static(b"members"), ..MembershipRecord::default() }
 }
 
-/// Plans a command and adds its actions to the batch.
 fn perform(
     batch: &mut ApplyBatch<'_>,
     header: EntryHeader,
@@ -142,7 +141,6 @@ impl TestReplica {
         GroupStore { keyspaces: &self.keyspaces, engine: &self.engine, sealer: &CleartextSealer }
     }
 
-    /// Appends an entry to the log and applies it.
     pub fn append(&mut self, entry: Logged) {
         self.apply_all(std::slice::from_ref(&entry));
         self.log.push(entry);
@@ -152,8 +150,8 @@ impl TestReplica {
         self.apply_hiding(HiddenState::Nothing, form, command)
     }
 
-    /// Applies a command after encoding and decoding it, while a part of the state is hidden from planning.
-    /// The command is planned and performed twice to check that the results are equal.
+    /// Encodes, decodes and applies a command. The planner does not see the part of the state given by `hidden`. The
+    /// command is planned and performed twice, to check that the results are equal.
     pub fn apply_hiding(&mut self, hidden: HiddenState, form: EntryForm, command: &Command) -> Decision {
         let command = decode_command(encode_command(command)).unwrap();
         let header = EntryHeader { index: self.next_index(), form };
@@ -173,7 +171,7 @@ impl TestReplica {
         decision
     }
 
-    /// Applies entries in one batch. Each command must get its logged answer.
+    /// Applies entries in one batch. Each command must get the same answer as the first time.
     fn apply_all(&mut self, entries: &[Logged]) {
         let tables = std::mem::take(&mut self.tables);
         let mut batch = ApplyBatch::new(self.store(), self.applied.clone(), tables);
@@ -229,7 +227,7 @@ impl TestReplica {
         self.pairs(&self.keyspaces.rows(self.applied.generation))
     }
 
-    /// Reads the state from the store, like at the start of the process.
+    /// Reads the state from the store, as a starting process does.
     pub fn stored(&self) -> (AppliedState, GroupTables) {
         let view = self.engine.view().unwrap();
         let applied = read_applied(&*view, &self.keyspaces).unwrap();
@@ -237,7 +235,6 @@ impl TestReplica {
         (applied, tables)
     }
 
-    /// Replaces the state in memory with the state from the store.
     pub fn restart(&mut self) {
         (self.applied, self.tables) = self.stored();
     }
@@ -246,8 +243,8 @@ impl TestReplica {
         self.engine.persist().unwrap();
     }
 
-    /// Simulates a power loss: only this percentage of the unpersisted writes remains. The lost writes are
-    /// replayed from the log.
+    /// Simulates a power loss in which only `share` percent of the unpersisted writes survive. Then replays
+    /// the lost entries from the log.
     pub fn crash(&mut self, share: u64) {
         let left = self.engine.unpersisted() * share as usize / 100;
         self.engine = self.engine.crash(left);

@@ -1,4 +1,4 @@
-//! Random commands that often succeed. Some are repeated, late or invalid.
+//! Generates mostly valid random commands. Some commands are duplicates, are delayed or are invalid.
 
 use std::sync::Arc;
 
@@ -34,7 +34,6 @@ impl CommandGenerator {
         from.get(self.below(from.len().max(1) as u64) as usize).copied()
     }
 
-    /// Generates the next entry for a control group in this state.
     pub fn entry(&mut self, state: &GroupState) -> (EntryForm, Command) {
         self.now_ms += self.below(3000);
         if !self.past.is_empty() && self.one_in(12) {
@@ -89,7 +88,7 @@ impl CommandGenerator {
         Command::RegisterWriter(WriterRegistryRow { key, writer: self.writer() })
     }
 
-    /// Uses few nodes, two of them with the same short id, and few epochs and tokens.
+    /// Chooses from few nodes, epochs and tokens, so that registrations conflict. Two nodes have the same short id.
     fn writer(&self) -> EncryptionWriter {
         let node = FullNodeId::from_u64([0x1_0001, 0x2_0001, 0x1_0002, 0x1_0003][self.below(4) as usize]);
         let (epoch, token) = (self.below(5) as u16, self.below(3));
@@ -209,7 +208,7 @@ impl CommandGenerator {
         }
     }
 
-    /// Uses few ids, so that some of them are already taken.
+    /// Chooses from few key ids, so that some ids are already in use.
     fn new_key(&self) -> NewKey {
         let id = key(1 + self.below(25) as u32);
         let commitment =
@@ -224,8 +223,7 @@ impl CommandGenerator {
     }
 }
 
-/// A part of the state that is hidden from planning. Hiding a part disables the rule that depends on that
-/// part.
+/// A part of the state that a test hides from the planner, in order to disable one rule.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HiddenState {
     Nothing,

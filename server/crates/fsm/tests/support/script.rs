@@ -3,12 +3,12 @@
 //! ```text
 //! group N                                       starts again with an empty group N
 //! membership                                    a membership entry
-//! begin KIND op=O                               and for each entry: at=MS membership=I sealed=KEY
+//! begin KIND op=O                               any entry also accepts: at=MS membership=I sealed=KEY
 //! end op=O done|refused|deadline
 //! bootstrap op=O storage=K raft=K [last]        cohort=NODE.EPOCH.TOKEN/… created=MS
 //! install PURPOSE op=O key=K replaces=K [last]  cohort=… created=MS
 //! activate op=O key=K replaces=K [last]
-//! rewrap op=O keys=K/… kek=NAME [last]          wrong=K for a key with another commitment
+//! rewrap op=O keys=K/… kek=NAME [last]          wrong=K gives key K a wrong commitment
 //! close op=O key=K [last]
 //! retire op=O key=K closed=I [last]
 //! enable-storage op=O [last]
@@ -19,7 +19,7 @@
 //! write ts=T                                    one put, or put=K@V/… delete=K/… expire=MS many=N
 //!                                               id=R issued=MS, read=T keys=K/… spans=K..K/…
 //!                                               ceiling=T oldest=T, nothing
-//! with ts=T …                                   a write in the same entry as the next one
+//! with ts=T …                                   adds a write to the entry of the next `write` command
 //! ceiling ceiling=T oldest=T
 //! requests N from=MS ts=T                       N writes with ids, one per millisecond
 //! prewrite start=T ts=T until=MS put=… delete=… locks keys at ts
@@ -35,13 +35,11 @@
 //! restart                                       reads the state from the store
 //! ```
 //!
-//! The name of an operation stands for its id. The creation time in the id is `issued=MS`, or by default the
-//! time of the entry. Without `at`, the entry with index N has the time N seconds. The name of a request
-//! stands for its id in the same way. The name `untimed` stands for an id without a time. A timestamp is MS
-//! or MS.COUNT.
+//! A script refers to operations and requests by name, and each name is mapped to an id. `issued=MS` sets the creation
+//! time in the id. The default is the time of the entry. The name `untimed` gives an id without a time. `at=MS` sets
+//! the time of an entry. By default, entry N has the time N seconds. A timestamp is written as MS or MS.COUNT.
 //!
-//! At the end of each script the log is replayed entry by entry and in batches, and the result has to be the
-//! same.
+//! At the end of each script, the log is replayed with several batch sizes. The result must always be the same.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -53,7 +51,7 @@ use goldenscript::{ArgumentConsumer, Context};
 use super::writes::{self, Result};
 use super::{Logged, TestReplica, commitment, key, new_key, operation, origin, refused, show, wrapping};
 
-/// With more stored results than this, expensive checks are skipped.
+/// If the replica stores more results than this limit, expensive checks are skipped.
 const MAX_CHECKED_RESULTS: usize = 50_000;
 
 #[derive(Default)]
@@ -61,7 +59,7 @@ pub struct Script {
     replica: TestReplica,
     operations: BTreeMap<String, OperationId>,
     requests: BTreeMap<String, RequestId>,
-    /// Writes for the next entry.
+    /// The writes that `with` has collected for the next entry.
     next_writes: Vec<Write>,
 }
 
@@ -355,7 +353,8 @@ fn cohort(args: &mut ArgumentConsumer<'_>) -> Result<Cohort> {
     Ok(Cohort::new(writers).ok_or("too many")?)
 }
 
-/// `n1` is a node name. `0x1d4c0` is a full id, to test nodes with the same short id.
+/// Parses NODE.EPOCH.TOKEN. NODE is a name such as `n1` or a full id such as `0x1d4c0`. Full ids let a script
+/// create two nodes with the same short id.
 fn writer(raw: &str) -> Result<EncryptionWriter> {
     let [node, epoch, token] =
         raw.split('.').collect::<Vec<_>>().try_into().map_err(|_| "not three parts")?;

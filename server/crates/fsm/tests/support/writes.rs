@@ -20,12 +20,12 @@ fn take_timestamp(args: &mut ArgumentConsumer<'_>, name: &str) -> Result<Option<
     args.take_key(name).map(timestamp).transpose()
 }
 
-/// The bytes of a short name as a number.
+/// Converts the bytes of a short name to a number.
 pub fn number_of(name: &str) -> u64 {
     name.bytes().fold(0, |number, byte| number << 8 | u64::from(byte))
 }
 
-/// The id that the name of an operation or a request stands for.
+/// Converts the name of an operation or a request to an id.
 pub fn id_of(name: &str, created_ms: u64) -> [u8; 16] {
     match name {
         "untimed" => [0x11; 16],

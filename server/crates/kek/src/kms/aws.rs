@@ -35,7 +35,7 @@ impl AwsKms {
         Ok(Self { arn: arn.to_owned(), endpoint, http, signer })
     }
 
-    /// The request always names the key. Otherwise, `Decrypt` would accept any key that the caller may use.
+    /// The request always names the key. Otherwise `Decrypt` would accept a ciphertext from any key of the caller.
     async fn call(&self, action: &str, field: &str, data: &str, context: WrapContext) -> KmsResult<Reply> {
         let body =
             json!({ "KeyId": self.arn, field: data, "EncryptionContext": encryption_context(context) });
@@ -63,7 +63,7 @@ impl AwsKms {
             return Ok(reply);
         }
         let code = reply.text("/__type").rsplit('#').next().unwrap_or_default();
-        // Further lines may quote the signed request.
+        // Keep only the first line, because further lines may quote the signed request.
         let message = [reply.text("/message"), reply.text("/Message")].concat();
         let message = message.lines().next().unwrap_or_default();
         Err(reply.error(
@@ -73,7 +73,7 @@ impl AwsKms {
         ))
     }
 
-    /// This call needs no permission.
+    /// Asks AWS for the ARN of the caller. This call needs no permission.
     async fn identity(&self) -> KmsResult<String> {
         let signer = self.signer.clone().with_request_signer(RequestSigner::new("sts", region(&self.arn)));
         let request =
@@ -107,7 +107,7 @@ fn service_endpoint(service: &str, variable: &str, arn: &str) -> KmsResult<Strin
     Ok(endpoint.unwrap_or_else(|| format!("https://{service}.{}.{domain}", region(arn))))
 }
 
-/// CloudTrail logs these fields, and policies can test them.
+/// CloudTrail logs these fields, and IAM policies can use them in conditions.
 fn encryption_context(context: WrapContext) -> Value {
     json!({
         "elastickv:cluster": context.cluster.to_string(),
@@ -128,7 +128,8 @@ fn problem(arn: &str, code: &str, message: &str) -> Option<KmsProblem> {
         | "UnrecognizedClientException"
         | "InvalidClientTokenId"
         | "ExpiredTokenException" => KmsProblem::CredentialsRejected,
-        // Access across accounts may be intended. Then the message names the caller's own policy if that is the cause.
+        // An operator may use a key from another account on purpose. If the message mentions an "identity-based"
+        // policy, the account is correct, and the caller only lacks a permission.
         "AccessDeniedException" if is_other_account && !message.contains("identity-based") => {
             KmsProblem::WrongAccount
         }
@@ -176,7 +177,7 @@ impl KmsClient for AwsKms {
     }
 }
 
-/// An IAM policy. The resource of a policy cannot be an alias, so an alias becomes a condition.
+/// Returns an IAM policy. IAM does not accept an alias as `Resource`, so an alias is put into a `Condition`.
 pub(super) fn policy(arn: &str) -> String {
     let actions = ["kms:Encrypt", "kms:Decrypt"];
     let statement = match arn.split_once(":alias/") {

@@ -1,6 +1,6 @@
 //! Azure Key Vault: `wrapkey` and `unwrapkey` with an RSA key.
 //!
-//! RSA-OAEP has no additional data. Only the one-time key binds a DEK to its context.
+//! RSA-OAEP cannot authenticate additional data. The one-time key (see `kms.rs`) authenticates the context instead.
 
 use std::process::Stdio;
 
@@ -31,7 +31,7 @@ pub(super) struct AzureKeyVault {
 }
 
 impl AzureKeyVault {
-    /// The vault is a name in the public cloud, or a host name.
+    /// The first part of `key` is a full host name, or the name of a vault in the public Azure cloud.
     pub fn new(key: &str) -> KmsResult<Self> {
         let (vault, path) = key.split_once('/').unwrap_or_default();
         let (vault, domain) = vault.split_once('.').unwrap_or((vault, "vault.azure.net"));
@@ -45,7 +45,7 @@ impl AzureKeyVault {
         })
     }
 
-    /// Uses a client secret, a workload identity, a managed identity or the login of the Azure CLI, in this order.
+    /// Tries these credentials in order: a client secret, a workload identity, a managed identity, the Azure CLI.
     async fn log_in(&self) -> KmsResult<HeaderValue> {
         let reply = if let Some(secret) = credential("AZURE_CLIENT_SECRET")? {
             self.request_token(&[("client_secret", &secret)], &secret).await?
@@ -55,13 +55,13 @@ impl AzureKeyVault {
                 .await?
         } else if let (Some(url), Some(secret)) = (variable("IDENTITY_ENDPOINT"), variable("IDENTITY_HEADER"))
         {
-            // App Service and Container Apps. Their endpoint may use plain HTTP on a link-local address.
+            // App Service and Container Apps set these variables. The endpoint may use plain HTTP.
             let request =
                 self.identity_request(&url, "2019-08-01").header("x-identity-header", sensitive(&secret)?);
             self.http.call(with_body(request, "")?, &[]).await?
         } else {
             return match self.request_managed_token().await.and_then(|reply| bearer(&reply)) {
-                // An outage must not change the identity of a node.
+                // After a temporary error, do not try the CLI, because the CLI may log in as a different identity.
                 Err(error) if !error.problem.is_transient() => self.cli_token().await.map_err(|cli| {
                     error.problem.because(format!("{}; Azure CLI: {}", error.detail, cli.detail))
                 }),
@@ -71,7 +71,7 @@ impl AzureKeyVault {
         bearer(&reply)
     }
 
-    /// Errors omit the output of `az`, because it may contain a token.
+    /// Gets a token from the Azure CLI. Errors do not quote the CLI's output, because it may contain a token.
     async fn cli_token(&self) -> KmsResult<HeaderValue> {
         let mut command = tokio::process::Command::new("az");
         command.args(["account", "get-access-token", "--query", "accessToken", "--output", "tsv"]);
@@ -121,7 +121,7 @@ impl AzureKeyVault {
         })
     }
 
-    /// An empty version means the newest version of the key.
+    /// If `version` is empty, Azure uses the newest version of the key.
     async fn call(&self, operation: &str, version: &str, value: &str) -> KmsResult<Reply> {
         let url = format!("{}/{version}/{operation}?api-version={API_VERSION}", self.key_url);
         let body = json!({ "alg": "RSA-OAEP-256", "value": value });
@@ -154,7 +154,7 @@ impl AzureKeyVault {
         Err(reply.error(operation, problem, &format!("{code} {message}")))
     }
 
-    /// The claims of the token, which is a JWT.
+    /// Reads the principal and the tenant from the claims of the token, which is a JWT.
     fn identity(&self) -> Option<String> {
         let claims = BASE64_URL.decode(self.token.get()?.to_str().ok()?.split('.').nth(1)?).ok()?;
         let claims: Value = serde_json::from_slice(&claims).ok()?;
@@ -173,17 +173,17 @@ impl AzureKeyVault {
     }
 }
 
-/// The `authorization` header with the token that a token service has returned.
+/// Builds the `authorization` header from the reply of a token service.
 fn bearer(reply: &Reply) -> KmsResult<HeaderValue> {
     if !reply.status.is_success() {
         let problem = match reply.status.as_u16() {
             400..=403 => Some(KmsProblem::CredentialsRejected),
-            // The metadata service returns these while it is being updated.
+            // The metadata service returns 404 or 410 while it is being updated.
             404 | 410 if reply.json.is_object() => Some(KmsProblem::Unreachable),
             404 => Some(KmsProblem::NoCredentials),
             _ => None,
         };
-        // App Service puts its text into `message`.
+        // App Service puts its error text into `message`.
         let message = format!("{} {}", reply.text("/error_description"), reply.text("/message"));
         return Err(reply.error("login", problem, &message));
     }
@@ -195,7 +195,7 @@ fn form(fields: &[(&str, &str)]) -> String {
 }
 
 impl KmsClient for AzureKeyVault {
-    /// The ciphertext is `KEY_ID VALUE`, because `unwrapkey` needs the version at the end of the key id.
+    /// The ciphertext has the form `KEY_ID VALUE`. `KEY_ID` ends with the key version, which `unwrapkey` needs.
     fn encrypt<'a>(&'a self, plaintext: &'a [u8], _: WrapContext) -> BoxFuture<'a, KmsResult<Encrypted>> {
         Box::pin(async move {
             let reply = self.call("wrapkey", "", &BASE64_URL.encode(plaintext)).await?;
@@ -210,7 +210,7 @@ impl KmsClient for AzureKeyVault {
             let (key_id, value) = ciphertext.split_once(' ').ok_or_else(foreign)?;
             let (key, version) =
                 key_id.rsplit_once('/').filter(|(_, version)| is_segment(version)).ok_or_else(foreign)?;
-            // Only the names are compared, because a key keeps its versions if it is restored into another vault.
+            // Compare only the key names, not the vaults. The key may have been restored into another vault.
             let name = |url: &str| url.rsplit('/').next().map(str::to_ascii_lowercase);
             if name(key) != name(&self.key_url) {
                 return Err(foreign());
@@ -221,7 +221,7 @@ impl KmsClient for AzureKeyVault {
 
     fn describe(&self) -> BoxFuture<'_, KmsDescription> {
         Box::pin(async move {
-            // This call comes first, because it gets the token.
+            // Call `key_state` first, because it logs in. `identity` needs the token from that login.
             let key_state = self.key_state().await.map_err(KmsError::cause);
             let identity = self
                 .identity()

@@ -11,7 +11,7 @@ pub struct KmsError {
 }
 
 impl KmsError {
-    /// The text without the remedy, for a call that a node does not need.
+    /// The error text without the remedy. Use it if an optional call fails, because that needs no remedy.
     pub(super) fn cause(self) -> String {
         format!("{}: {}", self.problem, self.detail)
     }

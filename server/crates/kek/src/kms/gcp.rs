@@ -1,4 +1,4 @@
-//! Google Cloud KMS: `encrypt` and `decrypt` with a symmetric key, and CRC32C checksums in both directions.
+//! Google Cloud KMS: `encrypt` and `decrypt` with a symmetric key. Requests and responses have CRC32C checksums.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -62,7 +62,7 @@ impl GcpKms {
         if let Some(email) = used.service_account.map(|account| account.client_email).or(used.signer_email) {
             return Some(email);
         }
-        // The account of the machine is the answer only if the token comes from the metadata server.
+        // Report the service account of the machine only if the token in use comes from the metadata server.
         let (provider, context) = (VmMetadataCredentialProvider::new(), signing::context(&self.http));
         if provider.provide_credential(&context).await.ok()??.token?.access_token != used.token?.access_token
         {

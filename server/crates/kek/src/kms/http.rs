@@ -1,4 +1,4 @@
-//! JSON over HTTPS, as all services use it. The proxy comes from `HTTPS_PROXY` and `NO_PROXY`.
+//! The HTTPS and JSON client for all KMS services. `HTTPS_PROXY` and `NO_PROXY` configure the proxy.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -26,8 +26,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: u64 = 1 << 20;
 const MAX_MESSAGE_CHARS: usize = 300;
 
-/// The default metadata services, and whether each has ever answered this process. They exist only in a cloud, so a
-/// failed request is an outage only after an answer.
+/// The default metadata services of the clouds. Each flag records whether the service has ever answered this process.
+///
+/// If a request fails after an earlier answer, the service has an outage. If the service has never answered, this
+/// machine is probably not in that cloud. The error is then "no credentials".
 static METADATA_HOSTS: [(&str, AtomicBool); 3] = [
     ("169.254.169.254", AtomicBool::new(false)),
     ("[fd00:ec2::254]", AtomicBool::new(false)),
@@ -42,7 +44,7 @@ pub(super) fn is_metadata_host(url: &Uri) -> bool {
 pub(super) struct HttpClient(Agent);
 
 impl HttpClient {
-    /// Trusts the CAs in the file that `ca_variable` names. By default, it trusts the CAs of the system.
+    /// `ca_variable` is an environment variable with the path of a CA file. If it is not set, the system CAs are used.
     pub fn new(ca_variable: &str) -> KmsResult<Self> {
         let roots = match variable(ca_variable) {
             None => rustls_native_certs::load_native_certs().certs,
@@ -70,7 +72,7 @@ impl HttpClient {
         Ok(Self(config.build().into()))
     }
 
-    /// Sends a request from a thread of its own, so that a slow request cannot delay the end of the process.
+    /// Sends a request from a separate thread, so that a slow request cannot delay the exit of the process.
     pub async fn send(&self, request: Request<Bytes>) -> KmsResult<Response<Bytes>> {
         let host = request.uri().host().unwrap_or_default().to_owned();
         let (agent, (sender, receiver)) = (self.0.clone(), oneshot::channel());
@@ -96,8 +98,8 @@ impl HttpClient {
         }
     }
 
-    /// Makes a call. `secrets` and sensitive headers are removed from the text of an error, because a service or a
-    /// proxy may quote the request.
+    /// Makes a call. Error messages do not contain `secrets` or the values of sensitive headers, even if a service or a
+    /// proxy quotes the request.
     pub async fn call(&self, request: Request<Bytes>, secrets: &[&str]) -> KmsResult<Reply> {
         let headers = request.headers().values().filter(|value| value.is_sensitive());
         let tokens = headers.filter_map(|value| value.to_str().ok()?.rsplit(' ').next());
@@ -109,7 +111,7 @@ impl HttpClient {
     }
 }
 
-/// Plain HTTP is for localhost and metadata services. It bypasses the proxy, which could read keys and tokens.
+/// Plain HTTP is only for localhost and metadata services. It bypasses the proxy, which could read the secrets.
 fn run(agent: &Agent, request: Request<impl AsSendBody>) -> Result<Response<Body>, ureq::Error> {
     match request.uri().scheme_str() {
         Some("https") => agent.run(request),
@@ -140,7 +142,7 @@ impl Reply {
         decoded.map_err(|_| KmsProblem::BadResponse.because(format!("{pointer} is not Base64")))
     }
 
-    /// The error of a failed call. If the service's own error is unknown, the HTTP status determines the problem.
+    /// Builds the error of a failed call. If `problem` is `None`, the HTTP status determines the problem.
     pub fn error(&self, call: &str, problem: Option<KmsProblem>, message: &str) -> KmsError {
         let problem = problem.unwrap_or(match self.status.as_u16() {
             429 => KmsProblem::Throttled,
@@ -160,7 +162,7 @@ impl Reply {
     }
 }
 
-/// The URL in the first of these variables that is set, without a final slash.
+/// Returns the URL in the first of these environment variables that is set, without a trailing slash.
 pub(super) fn endpoint(variables: &[&str]) -> KmsResult<Option<String>> {
     let Some((name, url)) = variables.iter().find_map(|name| Some((name, variable(name)?))) else {
         return Ok(None);

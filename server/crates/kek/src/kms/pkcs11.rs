@@ -1,6 +1,6 @@
 //! Hardware security modules (HSMs), through the PKCS#11 module of their vendor.
 //!
-//! Each call opens a session and logs in, so no handle becomes stale while the HSM restarts.
+//! Each call opens a new session and logs in. A restart of the HSM therefore leaves no stale handles.
 
 use std::collections::BTreeMap;
 
@@ -30,15 +30,15 @@ use super::{Encrypted, KmsClient, KmsDescription, Plaintext, read_credential};
 const NONCE_BYTES: usize = 12;
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
-/// A process can initialize a module only once, and all its sessions share one login. So calls run one at a time.
+/// This lock serializes all calls. A process may initialize a module only once, and its sessions share one login.
 static MODULES: Mutex<Modules> =
     Mutex::const_new(Modules { loaded: BTreeMap::new(), rejected_pins: BTreeMap::new() });
 
 struct Modules {
-    /// By path. Modules are never unloaded.
+    /// The loaded modules, by path. Modules are never unloaded.
     loaded: BTreeMap<String, Pkcs11>,
-    /// Login errors, by the hash of a token and a PIN.
-    /// A token locks itself after a few wrong PINs, so each PIN gets one attempt.
+    /// Failed logins. The map key is a hash of the HSM token and the PIN. A token locks itself after a few wrong PINs,
+    /// so this process tries each PIN only once.
     rejected_pins: BTreeMap<Vec<u8>, KmsError>,
 }
 
@@ -69,7 +69,7 @@ impl Modules {
                 "{detail}; this process does not try the same PIN again: restart the node if this PIN is now correct"
             )));
         }
-        // Other nodes and earlier processes may have used the other attempts.
+        // One more wrong PIN would lock the token, so do not try. Other processes may have used the earlier attempts.
         if token.user_pin_final_try() {
             return Err(KmsProblem::PinLocked.because("one attempt is left, and nodes do not use it"));
         }
@@ -77,7 +77,7 @@ impl Modules {
             Ok(()) | Err(Error::Pkcs11(RvError::UserAlreadyLoggedIn, _)) => return Ok(()),
             Err(error) => KmsError::from(error),
         };
-        // A vendor may report a wrong PIN with its own code.
+        // Treat `Rejected` like a wrong PIN, because a vendor may use its own error code for a wrong PIN.
         if matches!(error.problem, KmsProblem::WrongPin | KmsProblem::Rejected) {
             self.rejected_pins.insert(attempt, error.clone());
         }
@@ -153,8 +153,8 @@ impl HsmKey {
         self.session.decrypt(&aes_gcm(&mut nonce.to_vec(), aad)?, self.handle, ciphertext).map(Zeroizing::new)
     }
 
-    /// The path of a URI. It names the key by its id, because a label can move to another key. It omits the serial
-    /// number, which differs between the copies of a token.
+    /// Returns the path part of a URI for this key. It prefers the key's id to its label, because a label can move to
+    /// another key. It omits the token's serial number, because replicas of a token have different serial numbers.
     fn permanent_id(&self) -> KmsResult<String> {
         let attributes =
             self.session.get_attributes(self.handle, &[AttributeType::Id, AttributeType::Label])?;
@@ -196,7 +196,7 @@ impl Hsm {
         Self { uri: Pkcs11Uri::parse(key).unwrap_or_default(), random }
     }
 
-    /// A module can block forever. It then holds one thread, which does not delay the exit of the process.
+    /// Runs `work` on a separate thread, because a module can block forever. That thread does not delay process exit.
     async fn with_key<T: Send + 'static>(
         &self,
         work: impl FnOnce(HsmKey) -> KmsResult<T> + Send + 'static,
@@ -229,8 +229,8 @@ impl KmsClient for Hsm {
     ) -> BoxFuture<'a, KmsResult<Plaintext>> {
         let (encrypted, aad) = (BASE64_STANDARD.decode(ciphertext).unwrap_or_default(), context.aad());
         Box::pin(self.with_key(move |key| match key.decrypt(&encrypted, &aad) {
-            // Modules have no common error code for a wrong tag. If the key decrypts another ciphertext, and then fails
-            // again with this one, the HSM is not the cause.
+            // The error code does not show whether the ciphertext or the HSM is faulty. So check the HSM with a test
+            // message, and then retry. If only the retry fails, the ciphertext is faulty.
             Err(Error::Pkcs11(_, Function::Decrypt)) => {
                 key.decrypt(&key.encrypt(b"probe", &aad)?, &aad)?;
                 let foreign = |error| KmsProblem::ForeignCiphertext.because(KmsError::from(error).detail);

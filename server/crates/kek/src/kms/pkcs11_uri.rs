@@ -6,7 +6,7 @@ use percent_encoding::percent_decode_str;
 
 const PATH_ATTRIBUTES: [&str; 7] = ["token", "serial", "manufacturer", "model", "object", "id", "type"];
 const QUERY_ATTRIBUTES: [&str; 2] = ["module-path", "pin-source"];
-/// The shell draws the id, so each run of the same command creates a key with another id.
+/// A shell expression that generates a random key id. `policy` puts it into the command that creates a key.
 const RANDOM_ID: &str = "\"$(od -An -N8 -tx1 /dev/urandom | tr -d ' ')\"";
 
 /// The decoded attributes. Only `id` can be binary.
@@ -30,7 +30,7 @@ impl Pkcs11Uri {
             }
         }
         let is_valid = text.bytes().all(|byte| byte.is_ascii_graphic())
-            // Without a name for the token, the PIN could go to another token and lock it.
+            // The URI must name the token. Otherwise the PIN could be sent to the wrong token and lock that token.
             && uri.text("token").or(uri.text("serial")).is_some()
             && uri.bytes("object").or(uri.bytes("id")).is_some()
             && uri.text("type").is_none_or(|class| class == "secret-key")
@@ -56,7 +56,7 @@ impl Pkcs11Uri {
         source.strip_prefix("file://").or(source.strip_prefix("file:")).unwrap_or(source)
     }
 
-    /// The attributes of the key, and the command that creates it.
+    /// Returns instructions for the operator: the attributes that the key needs, and a command to create the key.
     pub fn policy(&self) -> String {
         let option = |(option, name)| {
             self.text(name).map(|value| format!(" --{option} '{}'", value.replace('\'', r"'\''")))

@@ -1,5 +1,5 @@
-//! Connects `reqsign`, which has the credential chains of AWS and Google Cloud, to the operating system, the HTTP
-//! client and the crypto library of this program.
+//! Adapters for the crate `reqsign`, which finds credentials for AWS and Google Cloud. It tries several credential
+//! sources in turn. The adapters give it access to the operating system, the HTTP client and the crypto library.
 
 use std::cell::Cell;
 
@@ -19,7 +19,7 @@ use super::error::{KmsError, KmsProblem, KmsResult};
 use super::http::{HttpClient, is_metadata_host};
 
 tokio::task_local! {
-    /// The error of [`sign`] if it gets no credentials. The credential chains discard the errors of token services.
+    /// The error of a token service. `reqsign` discards these errors, so [`sign`] reads the error from here.
     static TOKEN_ERROR: Cell<Option<KmsError>>;
 }
 
@@ -28,7 +28,7 @@ pub(super) fn context(http: &HttpClient) -> Context {
     context.with_file_read(System).with_command_execute(System).with_crypto(System)
 }
 
-/// Adds credentials to a request. `places` tells the operator where credentials are looked for.
+/// Adds credentials to a request. `places` lists the sources of credentials, for the error message.
 pub(super) async fn sign(
     signer: &Signer<impl SigningCredential>,
     request: Request<Bytes>,
@@ -50,14 +50,15 @@ pub(super) async fn sign(
     Ok(Request::from_parts(parts, body))
 }
 
-/// What a response means if the chain ends without credentials. `None` if this source has no credentials.
+/// Classifies the response of a token service. The result is reported only if all credential sources fail. `None` means
+/// that this source has no credentials.
 fn token_problem(url: &Uri, response: &Response<Bytes>) -> Option<KmsProblem> {
     let mentions = |text: &str| response.body().windows(text.len()).any(|window| window == text.as_bytes());
     Some(match response.status().as_u16() {
         200..300 => KmsProblem::BadResponse,
         429 => KmsProblem::Throttled,
         408 | 500.. => KmsProblem::Unreachable,
-        // The metadata service of another cloud may have the same address.
+        // This machine may be in another cloud, whose metadata service has the same address.
         _ if is_metadata_host(url) => return None,
         400 if mentions("Throttling") => KmsProblem::Throttled,
         400..=403
@@ -70,8 +71,9 @@ fn token_problem(url: &Uri, response: &Response<Bytes>) -> Option<KmsProblem> {
     })
 }
 
-/// Keeps the first failure, because the chain starts with the preferred source. A successful response counts only if
-/// it is the last response.
+/// Keeps the first failure, because the preferred source is tried first.
+///
+/// A successful response may still lack a token. So it is recorded as `BadResponse`, until another response arrives.
 fn record_token_error(error: Option<KmsError>) {
     let is_failure = |earlier: &KmsError| earlier.problem != KmsProblem::BadResponse;
     TOKEN_ERROR.try_with(|first| first.set(first.take().filter(is_failure).or(error))).ok();

@@ -7,7 +7,7 @@ use super::pkcs11_uri::Pkcs11Uri;
 const MAX_KEY_NAME_BYTES: usize = 400;
 const FINGERPRINT_BYTES: usize = 4;
 
-/// The numbers are stored in wrapped keys.
+/// A kind of KMS. The numbers must not change, because they are stored in wrapped keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum KmsService {
@@ -94,7 +94,7 @@ impl KmsUri {
         &self.key
     }
 
-    /// Distinguishes URIs, in the same form as the fingerprint of a KEK in a file.
+    /// A short hash of the URI. It has the same form as the fingerprint of a KEK in a file.
     pub(super) fn fingerprint(&self) -> String {
         let hash = digest(&SHA256, self.to_string().as_bytes());
         hex::encode(hash.as_ref().split_at(FINGERPRINT_BYTES).0)

@@ -14,14 +14,14 @@ use super::http::{HttpClient, Reply, endpoint, post_json, sensitive, with_body};
 use super::{Encrypted, KmsClient, KmsDescription, Plaintext, credential, read_credential, variable};
 
 const KUBERNETES_TOKEN_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
-/// Only these types of keys authenticate the context of a wrapped key.
+/// Only these key types support additional authenticated data, which the wrapping needs.
 const AEAD_KEY_TYPES: [&str; 4] = ["aes256-gcm96", "aes128-gcm96", "chacha20-poly1305", "xchacha20-poly1305"];
 const STATIC_TOKEN_ADVICE: &str =
     "nodes do not renew a static token: unless Vault Agent renews it, use AppRole or Kubernetes login";
 
 struct Token {
     header: HeaderValue,
-    /// The operator has supplied the token, so a new login cannot replace it.
+    /// Whether the operator supplied the token. If so, the node cannot get a new token by logging in.
     is_static: bool,
 }
 
@@ -126,8 +126,10 @@ impl VaultTransit {
         Ok(format!("version {}, {key_type}, deletion {deletion}", data["latest_version"]))
     }
 
-    /// `encrypt` creates a missing key if the token allows that, so a typo in the URI would go unnoticed. A token that
-    /// may not read the key is assumed to be too weak to create it.
+    /// Checks that the key exists and has a suitable type. If the key is missing, Vault's `encrypt` can create it. That
+    /// would hide a typo in the URI.
+    ///
+    /// If Vault forbids reading the key, the check passes. A token that cannot read keys probably cannot create them.
     async fn check_key(&self) -> KmsResult<()> {
         let path = self.path("keys");
         let reply = self.get(&path).await?;
@@ -150,7 +152,7 @@ impl VaultTransit {
             return Ok(reply);
         }
         let mut error = error(&path, &reply);
-        // Older servers report an expired token like a missing permission.
+        // Older Vault servers return the same error for an expired token and for a missing permission.
         if reply.status == StatusCode::FORBIDDEN && self.has_static_token() {
             error.detail += &format!("; the token may have expired, because {STATIC_TOKEN_ADVICE}");
         }

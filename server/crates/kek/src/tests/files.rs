@@ -1,4 +1,4 @@
-//! Key files, and files that are refused.
+//! Tests which files are accepted as key files.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -62,7 +62,7 @@ fn a_wrong_length_is_refused_without_reading_more() {
     let huge = key_file(&dir, "huge", b"", 0o600);
     fs::File::options().write(true).open(&huge).unwrap().set_len(1 << 40).unwrap();
     assert_eq!(reason(&huge), InvalidKeyFile::Length { len: 1 << 40 });
-    // Kernel files report a length of zero, so they are read up to the limit.
+    // Files in `/proc` report a length of zero, although they have content.
     assert!(matches!(open(Path::new("/proc/self/environ")), Err(KekError::File { .. })));
 }
 
@@ -87,8 +87,8 @@ fn a_file_of_another_user_is_refused() {
             Err(InvalidKeyFile::Owner { owner: 1000, expected: user })
         );
     }
-    // A systemd credential: owned by root and readable for one user through an access list, which appears as
-    // a group permission.
+    // A systemd credential is owned by root. An access control list lets one user read it, and that list sets the group
+    // read bit in the mode.
     assert_eq!(check(0, 0o440, 1000, true), Ok(()));
     assert_eq!(check(0, 0o440, 1000, false), Err(InvalidKeyFile::Mode { mode: 0o440 }));
     for (owner, mode) in [(0, 0o444), (0, 0o460), (0, 0o450), (0, 0o441), (1000, 0o440)] {

@@ -1,4 +1,4 @@
-//! Guarantees of `Kek` for every provider, tested with providers that are slow, unavailable or wrong.
+//! Tests that `Kek` handles providers that are slow, are unavailable or return a wrong key.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -52,11 +52,11 @@ async fn a_wrong_wrapping_key_or_commitment_is_a_mismatch() {
     assert!(mismatch.is_some_and(|error| !error.is_transient()));
 }
 
-/// Unwraps to a key of its own choice, and never finishes wrapping.
+/// A provider whose `unwrap` always returns the key `unwraps_to`, and whose `wrap` never finishes.
 struct FaultyProvider {
     /// If this is `None`, unwrapping never finishes either.
     unwraps_to: Option<u32>,
-    /// Locked while a call to `wrap` exists.
+    /// This mutex is locked while a call to `wrap` is in progress.
     wrapping: Arc<Mutex<()>>,
 }
 

@@ -77,7 +77,7 @@ fn a_pkcs11_uri_names_a_token_a_key_a_module_and_a_pin_file() {
     assert_eq!(reason(&format!("{valid}&pin-value=1234")), InvalidKekUri::PinValue);
 }
 
-/// If a key, a password or a token is passed as a location by mistake, the error does not repeat it.
+/// An operator may pass a secret as a location by mistake. The error must not show that secret.
 #[test]
 fn errors_do_not_show_a_secret_that_was_given_as_a_location() {
     let secret = "abadcafe".repeat(8);

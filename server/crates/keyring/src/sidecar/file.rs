@@ -17,8 +17,7 @@ use crate::error::{KeyringError, Result, SidecarFormatError};
 pub const SIDECAR_DIR: &str = "encryption";
 const FILE: &str = "keys.json";
 const BACKUP_PREFIX: &str = "keys.json.aside-";
-/// The maximum size of a sidecar. It is enough for the maximum number of keys, if the wrapped keys have an
-/// ordinary size.
+/// The maximum size of a sidecar. It is enough for `MAX_KEYS` keys of ordinary size.
 const MAX_BYTES: u64 = 4 << 20;
 /// The maximum size of a file to back up. A damaged file may be longer than a valid sidecar.
 const MAX_BACKUP_BYTES: u64 = 16 * MAX_BYTES;
@@ -48,7 +47,7 @@ impl DurableSidecar {
         &self.0
     }
 
-    /// The epoch in which this process may encrypt with a key, if there is such an epoch.
+    /// Returns the epoch in which this process may encrypt with `key`, or `None` if the process may not encrypt.
     pub(crate) fn epoch(
         &self,
         key: KeyId,
@@ -83,8 +82,8 @@ impl SidecarFile {
         })
     }
 
-    /// Reads the sidecar; `None` if there is none. The file is synced before it is used, because a process
-    /// may have been killed between writing and syncing it.
+    /// Reads the sidecar. Returns `None` if the file does not exist. This method also syncs the file, because an
+    /// earlier process may have been killed before its own sync.
     pub fn load(&self) -> Result<Option<DurableSidecar>> {
         if !self.files.exists(&self.path).map_err(|error| self.io("look for", &error))? {
             return Ok(None);
@@ -121,7 +120,7 @@ impl SidecarFile {
         Ok(DurableSidecar(Arc::new(next)))
     }
 
-    /// Copies the file to a backup with a new name, and returns its path; `None` if there is no file.
+    /// Copies the file to a new backup file and returns the path of the backup. Returns `None` if there is no file.
     pub(crate) fn back_up(&self) -> Result<Option<PathBuf>> {
         if !self.files.exists(&self.path).map_err(|error| self.io("look for", &error))? {
             return Ok(None);
@@ -129,7 +128,7 @@ impl SidecarFile {
         self.copy_to_backup().map(Some).map_err(|error| self.io("back up", &error))
     }
 
-    /// Names of the backups. They contain wrapped keys, possibly including keys that have been retired since.
+    /// Returns the names of the backups. A backup may still contain keys that are now retired.
     pub fn asides(&self) -> Result<Vec<String>> {
         self.backup_names().map_err(|error| self.io("look for", &error))
     }
@@ -187,8 +186,7 @@ impl SidecarFile {
         self.files.sync_dir(&self.data_dir)
     }
 
-    /// A node without a cluster accepts any cluster id, because it may be about to record the keys of its
-    /// first cluster.
+    /// If the node has no cluster yet, any cluster id is accepted. This lets the node save its first keys.
     fn check_owner(&self, sidecar: &Sidecar) -> Result<()> {
         let SidecarOwner { node, cluster } = &self.owner;
         if sidecar.node != *node {

@@ -78,7 +78,7 @@ struct KeyJson<'a> {
 }
 
 impl<'a> SidecarJson<'a> {
-    /// The content with an empty checksum.
+    /// Converts a sidecar, and leaves the checksum field empty.
     fn of(sidecar: &'a Sidecar) -> Self {
         let starting = matches!(sidecar.load, LoadMark::Starting { .. });
         Self {
@@ -137,7 +137,7 @@ pub(crate) fn encode(sidecar: &Sidecar) -> Result<Vec<u8>, SidecarFormatError> {
     Ok(bytes)
 }
 
-/// A writer that counts bytes, to allocate the buffer once.
+/// Counts the bytes of the output, so that the buffer can be allocated with the exact size.
 struct ByteCounter(usize);
 
 impl io::Write for ByteCounter {
@@ -154,7 +154,7 @@ impl io::Write for ByteCounter {
 #[derive(Debug)]
 pub(crate) enum ParsedSidecar {
     Known(Box<Sidecar>),
-    /// An unsupported version; nothing else was read.
+    /// The file has this unsupported version. No other field was read.
     UnsupportedVersion(u64),
 }
 
@@ -277,8 +277,8 @@ fn local_epoch(fields: &mut JsonFields<'_>) -> Result<LocalEpoch, SidecarFormatE
 /// No valid number, cluster id or timestamp is longer than this.
 const MAX_CANONICAL_BYTES: usize = 64;
 
-/// Parses a text that must be in canonical form. The length is limited because parsers may repeat the text in
-/// their errors.
+/// Parses a text that must be in canonical form. Long texts are refused first, because a parser could copy them into
+/// its error.
 fn canonical<T: FromStr + ToString>(text: &str) -> Option<T> {
     let text = (text.len() <= MAX_CANONICAL_BYTES).then_some(text)?;
     text.parse().ok().filter(|value: &T| value.to_string() == text)

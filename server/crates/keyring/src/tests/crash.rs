@@ -1,8 +1,8 @@
 //! Replacing the sidecar is atomic: at any moment, the old or the new sidecar exists and is readable.
 //!
-//! The test records the file-system calls of a replacement. After each call, the test loads every state that a
-//! power loss may leave, by the rules of [`elastickv_test_support::simulated_disk`]. A *control run* leaves out one
-//! kind of sync, to show that the test finds the resulting failure.
+//! The test records the file-system calls of a replacement. After each call, it simulates a power loss and loads the
+//! sidecar from every possible disk state (see [`elastickv_test_support::simulated_disk`]). Each *control test* omits
+//! one kind of sync, to show that the test detects the resulting failure.
 
 use elastickv_test_support::failing_files::ENOSPC;
 use elastickv_test_support::simulated_disk::{FileOperation, SimulatedDisk};
@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Distinguishable sidecars of different lengths.
+/// Returns a different sidecar for each number. The sidecars also differ in length.
 fn sidecar(number: u64) -> Sidecar {
     let mut table = table(token(number)).at(number);
     for extra in 0..number % 7 {
@@ -29,7 +29,7 @@ fn save(files: SharedFiles, number: u64) -> Result<DurableSidecar> {
     Node::new(files, 1).file().save(None, sidecar(number))
 }
 
-/// All distinct results of loading after a power loss.
+/// Loads the sidecar from each disk state that a power loss could leave. Returns the distinct results.
 fn after_power_loss(disk: &SimulatedDisk) -> Vec<LoadResult> {
     assert!(disk.count() <= MAX_STATES, "{} states", disk.count());
     let mut found = Vec::new();
@@ -52,7 +52,7 @@ fn a_replacement_leaves_the_old_sidecar_or_the_new_one() {
         for calls in first..=last {
             let disk = call_log.disk_after(calls).unwrap();
             states += disk.states(MAX_STATES, 1).count();
-            // Nothing changes before the first call, and nothing is lost after the last one.
+            // Before the first call, only the old sidecar is allowed. After the last call, only the new one is.
             for found in after_power_loss(&disk) {
                 let allowed = (found == old && calls < last) || (found == new && calls > first);
                 assert!(allowed, "after {calls} calls: {found:?}");
@@ -91,8 +91,8 @@ fn control_without_file_syncs_the_sidecar_is_torn() {
     assert!(torn.count() >= 3, "{found:?}");
 }
 
-/// A process is killed during a replacement, and the next process reads the file. The content that was read
-/// must survive a power loss.
+/// A process is killed during a replacement, and the next process reads the file. After that read, a power loss must
+/// not change the content.
 #[test]
 fn a_sidecar_that_was_read_survives_a_power_loss() {
     let mut ambiguous = 0;
@@ -104,7 +104,7 @@ fn a_sidecar_that_was_read_survives_a_power_loss() {
         let read = load(files);
         let found = after_power_loss(&call_log.disk_after(call_log.len()).unwrap());
         assert_eq!(found, [read], "killed after {calls} calls");
-        // Control run: without the sync while reading, the result is not certain.
+        // Control check: without the reader's sync, a power loss could have had several different results.
         ambiguous += u64::from(after_power_loss(&call_log.disk_after(killed).unwrap()).len() > 1);
         if saved.is_ok() {
             break;
@@ -113,8 +113,7 @@ fn a_sidecar_that_was_read_survives_a_power_loss() {
     assert!(ambiguous > 0, "the sync on read was never needed");
 }
 
-/// The file is readable for its owner only. A leftover temporary file affects neither its mode nor its
-/// content.
+/// A leftover temporary file must not affect the mode or the content of the sidecar.
 #[test]
 fn only_the_owner_can_access_the_sidecar_file() {
     use std::os::unix::fs::PermissionsExt;
@@ -148,7 +147,6 @@ fn a_file_system_without_directory_syncs_is_refused() {
 proptest! {
     #![proptest_config(cases(150, 3000))]
 
-    /// Power losses in consecutive replacements.
     #[test]
     fn repeated_power_losses_leave_one_of_the_last_two_sidecars(
         losses in prop::collection::vec((0..9_u64, any::<u64>()), 1..6),

@@ -40,7 +40,6 @@ proptest! {
 proptest! {
     #![proptest_config(cases(200, 20_000))]
 
-    /// A sidecar with a part removed, duplicated or overwritten.
     #[test]
     fn altered_sidecars_never_panic(from in any::<prop::sample::Index>(), len in 0..80_usize, with in vec(any::<u8>(), 0..80), keep in any::<bool>()) {
         let mut bytes = encode(&table(token(1)).to_sidecar(settled(1))).unwrap();

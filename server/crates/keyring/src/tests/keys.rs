@@ -1,4 +1,4 @@
-//! Which keys readers see, and when.
+//! Tests which keys are visible to readers, and when they become visible.
 
 use std::pin::pin;
 use std::sync::OnceLock;
@@ -125,8 +125,8 @@ fn recording_a_table_is_idempotent_and_conflicting_keys_are_refused() {
     assert_eq!(sealing_under(&keystore), Some(1));
 }
 
-/// After a crash between writing the sidecar and writing the store, the store replays entries that the
-/// sidecar already has.
+/// The node crashes after it writes the sidecar and before it writes the store. The store then replays entries that the
+/// sidecar already contains.
 #[test]
 fn replaying_old_entries_does_not_roll_back_the_sidecar() {
     let (_, node, keystore, first) = bootstrapped();
@@ -363,8 +363,8 @@ fn concurrent_threads_advance_an_exhausted_epoch_once() {
     assert_eq!(node.sidecar().keys[&key(2)].epoch.get(), 1, "the epoch advances once, not once per thread");
 }
 
-/// If a store is rebuilt while the sidecar exists, the store applies entries from before the first keys.
-/// Their rows are stored in plaintext, as they were originally, and do not wait for keys.
+/// A store is being rebuilt, while the sidecar already has keys. The store replays entries from the time before
+/// encryption. It must store their rows in plaintext, without waiting for a key.
 #[test]
 fn rows_are_plaintext_while_a_rebuilt_store_has_no_keys_yet() {
     let (_, node, keystore, table) = bootstrapped();

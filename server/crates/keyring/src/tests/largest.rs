@@ -1,6 +1,6 @@
-//! Every key table that the control group accepts fits into a sidecar.
+//! Tests that the sidecar has room for the largest key table that the cluster accepts.
 //!
-//! A table that does not fit would permanently stop all replicas at the same entry.
+//! If a table did not fit, all replicas would stop permanently at the same log entry.
 
 use elastickv_fsm::{
     ActorName, BootstrapStep, Cohort, Command, CommandAnswer, CommandOrigin, EntryForm, EntryHeader,
@@ -95,7 +95,7 @@ fn new_key(id: u32, wrapping: KeyWrapping, created: UnixMillis) -> NewKey {
     NewKey { id: key(id), wrapping, commitment, created, cohort: Cohort::default() }
 }
 
-/// A wrapped key of the maximum size, with labels whose JSON form is as long as possible.
+/// Returns a wrapped key of the maximum size. Its labels have the longest possible JSON form.
 fn largest_wrapping() -> KeyWrapping {
     let longest = (1..).map_while(|len| WrappedKey::new(Bytes::from(vec![0xff; len]))).last().unwrap();
     let label = || "\"".repeat(KeyWrapping::MAX_LABEL_LEN);
@@ -129,7 +129,7 @@ fn the_largest_table_that_is_accepted_can_be_recorded() {
 proptest! {
     #![proptest_config(cases(200, 20_000))]
 
-    /// A key with any creation time is either rejected or can be recorded.
+    /// For any creation time, either the control group rejects the key, or the key can be written to the sidecar.
     #[test]
     fn every_accepted_creation_time_can_be_recorded(
         created in prop_oneof![

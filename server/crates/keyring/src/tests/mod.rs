@@ -1,4 +1,4 @@
-//! Tests with simulated disks that lose data or fail, with many restarts, and with arbitrary bytes.
+//! Tests with failing disks, many restarts, and arbitrary input bytes.
 //!
 //! `ELASTICKV_SCALE=full cargo test --release -p elastickv-keyring` runs the full-size tests, which takes
 //! some minutes.
@@ -36,7 +36,7 @@ use crate::sidecar::{ParsedSidecar, decode, encode};
 use crate::*;
 
 const ROOT: &str = "/data";
-/// Higher than the number of disk states in any recording here, so that all states are tried.
+/// This limit is high enough that the tests try every possible disk state.
 const MAX_STATES: u64 = 1 << 20;
 
 /// Whether the full-size tests are enabled.
@@ -73,7 +73,7 @@ fn registered(epoch: u16, token: LoadToken) -> Option<RegisteredEpoch> {
     Some(RegisteredEpoch { epoch: LocalEpoch::new(epoch), token })
 }
 
-/// The key table after bootstrap: storage key 1 and Raft key 2, both registered by this start.
+/// The key table after bootstrap: storage key 1 and Raft key 2. Both are registered with the token `load`.
 fn table(load: LoadToken) -> KeyTable {
     let (keys, retired) = Default::default();
     KeyTable { cluster: cluster(), index: index(10), storage_cutover: None, keys, retired }
@@ -200,7 +200,7 @@ fn new_node() -> (Arc<MemoryFiles>, Node) {
     (files.clone(), Node::new(files, 7))
 }
 
-/// A node in its first start, with the keys of [`table`].
+/// Starts a new node and gives it the keys of [`table`].
 fn bootstrapped() -> (Arc<MemoryFiles>, Node, Arc<Keystore>, KeyTable) {
     let (files, node) = new_node();
     let keystore = node.start().unwrap();
@@ -225,7 +225,7 @@ fn recording(base: &DiskImage) -> (Arc<RecordingFiles>, Arc<CallLog>) {
     RecordingFiles::over(base.to_memory(), base.clone()).unwrap()
 }
 
-/// The files as seen by a process that is killed after `calls` calls.
+/// Wraps `files` to simulate a process that is killed after `calls` file-system calls.
 fn crash_after(calls: u64, files: SharedFiles) -> SharedFiles {
     let (failing, failures) = FailingFiles::over(files);
     failures.add(FailureRule::crash_after(calls));

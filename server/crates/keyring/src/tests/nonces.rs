@@ -1,13 +1,15 @@
 //! No nonce is used twice with the same key, whatever happens to the data directories of a node.
 //!
 //! A seeded simulation runs several data directories of the same node. It encrypts data, rotates keys, and exhausts
-//! counters and epochs. It also restarts the node, kills the node at any call during a start, and cuts the power.
-//! Directories are cloned and restored. Each encryption uses a nonce from the real keystore. A recorder reads the nonce
-//! from the envelope and counts repetitions. It stores the ranges of counters per key, node, epoch and salt.
+//! counters and epochs. It also restarts the node, kills it during startup, and cuts the power. It clones and restores
+//! directories. Each encryption uses a nonce from the real keystore. A `Recorder` reads the nonce from the envelope and
+//! counts repetitions.
 //!
-//! Control runs disable one rule at a time. With a fixed salt, cloned directories repeat nonces. If epochs
-//! are forgotten as well, plain restarts also repeat nonces. Epochs alone are enough as long as no directory
-//! is copied and no epoch is exhausted. The salt alone is enough if epochs are forgotten.
+//! Two things keep nonces unique: the epoch and the random salt. Further tests disable one or both, and show that:
+//!
+//! - Epochs alone are enough, unless a directory is copied or a key runs out of epochs.
+//! - The salt alone is enough.
+//! - With neither of them, every restart repeats nonces.
 //!
 //! `cargo test -p elastickv-keyring nonces` performs 1e6 encryptions. With `ELASTICKV_SCALE=full` and
 //! `--release` it performs 1e8, in some minutes.
@@ -20,10 +22,10 @@ use elastickv_sys::random::Random;
 
 use super::*;
 
-/// The key id; the node, epoch and salt; and the counter. This combination must be unique.
+/// A key id, the first eight bytes of a nonce (node, epoch and salt), and the counter of the nonce.
 pub(super) type RecordedNonce = (u32, u64, u32);
 
-/// Encrypts with a nonce and reads it back from the envelope.
+/// Encrypts an empty log entry, and returns the nonce from the envelope.
 pub(super) fn sealed(sealing: KeyAndNonce<Raft>) -> RecordedNonce {
     let mut envelope = BytesMut::new();
     let context = EntryContext { group: GroupId::CONTROL };
@@ -45,7 +47,7 @@ fn read<U: Usage>(envelope: &[u8]) -> RecordedNonce {
     (header.key().get(), u64::from_be_bytes(*load), counter)
 }
 
-/// The ranges of counters per key, node, epoch and salt. Each range maps its first to its last counter.
+/// Stores the used counters for each key, node, epoch and salt. The inner map stores ranges, as first → last counter.
 #[derive(Default)]
 pub(super) struct Recorder {
     seen: HashMap<(u32, u64), BTreeMap<u32, u32>>,
@@ -78,8 +80,8 @@ fn control_the_recorder_finds_repetitions() {
     assert_eq!((recorder.seals, recorder.repeated), (16, 8));
 }
 
-/// The active rules. `copies` and `last_epochs` enable the events that only the salt protects against: copied
-/// directories, and starts that reuse the exhausted epoch with the operator's consent.
+/// The settings of a simulation. With `copies`, directories are cloned and restored. With `last_epochs`, a process may
+/// reuse the last epoch of a key. In both cases, only the salt keeps the nonces unique.
 #[derive(Clone, Copy)]
 struct Rules {
     fresh_salt: bool,
@@ -91,7 +93,7 @@ struct Rules {
 const ALL: Rules = Rules { fresh_salt: true, durable_epochs: true, copies: true, last_epochs: true };
 const PLAIN: Rules = Rules { copies: false, last_epochs: false, ..ALL };
 
-/// A random source whose four-byte values, the salts, are fixed.
+/// A random source that always returns the same salt. It treats every request for four bytes as a salt.
 #[derive(Debug)]
 pub(super) struct FixedSaltRandom(SharedRandom);
 
@@ -114,7 +116,7 @@ struct DataDir {
     recording: SharedFiles,
     keystore: Option<Arc<Keystore>>,
     table: KeyTable,
-    /// The directory before the last start.
+    /// The content of the directory before the node last started.
     before: DiskImage,
 }
 
@@ -158,7 +160,7 @@ impl Simulation {
         let keystore = simulation.node(Arc::clone(&dir.recording)).start().unwrap();
         dir.table = table(keystore.load_token());
         adopt(&keystore, &dir.table);
-        // Before the first start with a sidecar there are no epochs to forget.
+        // Take the image only now, so that it contains the first sidecar.
         dir.before = image_of(&dir.memory);
         dir.keystore = Some(keystore);
         simulation.dirs.push(dir);
@@ -226,10 +228,10 @@ impl Simulation {
         dir.keystore = Some(keystore);
     }
 
-    /// The node is killed at some call while it starts. Then it starts again successfully.
+    /// Kills the node at a random file-system call during startup, and then starts the node again.
     fn interrupted_start(&mut self, dir: usize) {
         let failing = crash_after(self.random_below(40), self.dirs[dir].recording.clone());
-        // If the start succeeded, this simulates a crash between recording the epoch and the first encryption.
+        // If the startup succeeds, the process ends at once. It has then recorded an epoch but encrypted nothing.
         self.counts.interrupted_start += u64::from(self.node(failing).start().is_err());
         self.restart(dir);
     }
@@ -248,8 +250,8 @@ impl Simulation {
         self.restart(dir);
     }
 
-    /// Replaces the active key of one purpose. Sometimes an earlier process has almost exhausted the epochs of the
-    /// new key. The key that the previous rotation replaced is closed, and the key before that is removed.
+    /// Replaces the active key of one purpose. Sometimes the new key has almost no epochs left. Older keys move one
+    /// state forward: retiring keys are closed, and closed keys are removed.
     fn rotate(&mut self, dir: usize) {
         let purpose = Purpose::ALL[self.random_below(2) as usize];
         let id = (self.random_below(u64::from(u32::MAX) - 1) + 1) as u32;
@@ -272,7 +274,7 @@ impl Simulation {
         }
         keystore.publish(change);
         adopt(keystore, &dir.table);
-        // The control run forgets epochs, but not keys.
+        // Without `durable_epochs`, a restart restores the disk image `before`. So add the new key to that image.
         dir.before = if self.rules.durable_epochs { dir.before.clone() } else { image_of(&dir.memory) };
         self.counts.rotations += 1;
     }
@@ -356,8 +358,8 @@ fn repeated(rules: Rules) -> u64 {
     run(100_000, 50_000, rules).0
 }
 
-/// Fresh salts would hide an epoch that is used twice. Here the salt is fixed, so epochs alone must prevent
-/// repetitions, in many short simulations.
+/// Random salts would hide the reuse of an epoch. So this test fixes the salt, and only the epochs can keep the nonces
+/// unique.
 #[test]
 fn epochs_are_sufficient_without_copied_directories() {
     let (seals, per_seed) = if full() { (100_000_000, 20_000) } else { (500_000, 10_000) };

@@ -6,19 +6,19 @@ use proptest::prelude::*;
 use super::nonces::{FixedSaltRandom, Recorder, sealed};
 use super::*;
 
-/// What happened to the sidecar of a node that started twice.
+/// A way in which a node loses its sidecar.
 #[derive(Clone, Copy, Debug)]
 enum Loss {
     Gone,
     Damaged,
-    /// Restored from before the second start.
+    /// The sidecar was replaced by a copy from before the last restart.
     Older,
     Foreign,
 }
 
 const LOSSES: [Loss; 4] = [Loss::Gone, Loss::Damaged, Loss::Older, Loss::Foreign];
 
-/// Adopts the table and encrypts three times.
+/// Gives the key table to the keystore, and encrypts three times.
 fn seal(keystore: &Keystore, table: &KeyTable, recorder: &mut Recorder) {
     adopt(keystore, table);
     (0..3).for_each(|_| recorder.record(sealed(keystore.key_and_nonce().unwrap())));
@@ -32,7 +32,7 @@ fn register_and_seal(node: &Node, recorder: &mut Recorder) -> KeyTable {
     table
 }
 
-/// A node for which epochs alone must prevent repeated nonces.
+/// Returns a node whose salt never changes, so that only the epochs keep its nonces unique.
 fn node_with_a_fixed_salt() -> Node {
     Node { random: FixedSaltRandom::shared(5), ..new_node().1 }
 }
@@ -51,7 +51,7 @@ fn lose(node: &Node, loss: Loss, older: &[u8]) {
     node.files.sync_dir(path.parent().unwrap()).unwrap();
 }
 
-/// The disk of a node that started twice and then lost data, with its key table and its nonces.
+/// Starts a node twice and then applies `loss` to its sidecar. Returns the disk, the key table and the used nonces.
 fn lost(loss: Loss) -> (DiskImage, KeyTable, Recorder) {
     let (files, call_log) = recording(&DiskImage::empty(ROOT));
     let node = Node::new(files, 3);
@@ -134,7 +134,7 @@ fn a_rebuild_is_refused_if_store_and_log_disagree() {
     assert!(node.load().unwrap().is_none(), "nothing was written");
 }
 
-/// The node is killed while it starts, and then the sidecar is lost. Each run kills it after a different call.
+/// The node is killed during startup, and then the sidecar is lost. Each run kills the node at a different call.
 #[test]
 fn a_sidecar_lost_during_a_start_is_rebuilt() {
     for calls in 0.. {
@@ -153,7 +153,7 @@ fn a_sidecar_lost_during_a_start_is_rebuilt() {
     }
 }
 
-/// Enumerates all states that a power loss may leave after each call of a rebuild.
+/// The test cuts the power after each file-system call of a rebuild, and tries every possible disk state.
 #[test]
 fn an_interrupted_rebuild_is_atomic_and_repeatable() {
     let mut tried = 0;
@@ -180,7 +180,7 @@ fn an_interrupted_rebuild_is_atomic_and_repeatable() {
     assert!(tried > 100, "only {tried} states");
 }
 
-/// Repeated starts, losses and rebuilds.
+/// For each loss, starts the node, destroys its sidecar and rebuilds the sidecar.
 fn run_losses(losses: &[usize], copied: bool) -> Recorder {
     let (node, mut recorder) = (node_with_a_fixed_salt(), Recorder::default());
     for loss in losses {
@@ -188,7 +188,7 @@ fn run_losses(losses: &[usize], copied: bool) -> Recorder {
         lose(&node, [Loss::Gone, Loss::Damaged][*loss], b"");
         resync(&node, &table).unwrap();
         if copied {
-            // The epochs of another node that has started once.
+            // Simulate a sidecar that was copied from another node, which has started only once.
             node.set_epochs(0);
         }
     }
@@ -211,18 +211,18 @@ fn control_epochs_copied_from_another_node_repeat_nonces() {
     assert!(recorder.repeated > 0, "{} encryptions without a repeated nonce", recorder.seals);
 }
 
-/// What remains of a node that has started many times, but has registered its epoch only the first time.
+/// Which load marks (the records of the last startup) still exist when the sidecar is rebuilt.
 #[derive(Clone, Copy, Debug)]
 enum Remaining {
     StoreAndLog,
     /// The store has to be rebuilt.
     LogOnly,
-    /// Control run: load marks in the old format, without epochs.
+    /// The load marks contain no epoch, as in the old format. Nonces must repeat in this control case.
     WithoutEpochs,
 }
 
-/// The node starts nine times and encrypts each time, but no other node learns about these starts. Then the node
-/// loses the sidecar, rebuilds it, and encrypts again. There is no registration or entry to rely on.
+/// The node starts nine times and encrypts each time, but never registers its new epochs. Then the node loses the
+/// sidecar, rebuilds it, and encrypts again. Only the load marks show which epochs were used.
 fn run_unregistered(remaining: Remaining, loss: Loss) -> Recorder {
     let (node, mut recorder) = (node_with_a_fixed_salt(), Recorder::default());
     let known_table = table(token(1));
@@ -256,8 +256,7 @@ fn unregistered_epochs_are_not_reused() {
     }
 }
 
-/// A key arrived after the last start, and the node used the epoch after the registered one. The rebuild knows only
-/// the registered epoch.
+/// A running node receives a key and uses epoch 7. The rebuild knows only the registered epoch, which is 6.
 #[test]
 fn nonces_stay_unique_for_a_key_that_arrived_after_the_last_start() {
     let (node, mut recorder) = (node_with_a_fixed_salt(), Recorder::default());
@@ -272,8 +271,8 @@ fn nonces_stay_unique_for_a_key_that_arrived_after_the_last_start() {
     assert_eq!((recorder.seals, recorder.repeated), (6, 0));
 }
 
-/// The key table for the rebuild may be older than a key, for example if the store is lost as well and a
-/// snapshot is used.
+/// The rebuild may use a key table that lacks a newer key. This happens if the store is lost too, and the table comes
+/// from a snapshot.
 #[test]
 fn a_key_missing_in_the_table_continues_after_its_used_epochs() {
     let older = table(token(1));

@@ -1,4 +1,4 @@
-//! Sidecars round-trip, and a changed byte never gives another valid sidecar.
+//! Decoding an encoded sidecar returns the original. A changed byte never produces a different valid sidecar.
 
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
@@ -98,7 +98,7 @@ proptest! {
     }
 }
 
-/// Control run: without the checksum, a changed digit gives another epoch.
+/// Control test: without the checksum, a changed digit would be accepted as a different epoch.
 #[test]
 fn control_without_the_checksum_a_changed_epoch_is_undetected() {
     let mut sidecar = table(token(1)).to_sidecar(settled(1));

@@ -1,5 +1,4 @@
-//! Tests of interrupted and repeated starts of a node, and of directories that were partly restored from an old
-//! copy.
+//! Tests of node startup: restarts, crashes during startup, and directories with parts from an old copy.
 
 use super::*;
 
@@ -9,7 +8,7 @@ fn at(name: &str) -> PathBuf {
     Path::new(ROOT).join(name)
 }
 
-/// A node that was bootstrapped in its first start, and started `more` times after that.
+/// Bootstraps a node, and then restarts it `more` times.
 fn started(more: usize) -> (Arc<MemoryFiles>, Node) {
     let (files, node, _, _) = bootstrapped();
     (0..more).for_each(|_| drop(node.start().unwrap()));
@@ -39,8 +38,8 @@ fn every_start_writes_a_new_epoch_and_token_to_all_parts() {
     }
 }
 
-/// Runs a start that fails after `calls` calls, then cuts the power. Returns the possible states, and whether
-/// the start had completed.
+/// Starts the node, kills it after `calls` file-system calls, and cuts the power. Returns the possible disk states, and
+/// whether the startup had completed.
 fn interrupt_start(base: &DiskImage, calls: u64, seed: u64, max_states: u64) -> (Vec<DiskImage>, bool) {
     let (files, call_log) = recording(base);
     let ended = Node::new(crash_after(calls, files), seed).start().is_ok();
@@ -48,12 +47,12 @@ fn interrupt_start(base: &DiskImage, calls: u64, seed: u64, max_states: u64) -> 
     (disk.states(max_states, calls).collect(), ended)
 }
 
-/// Interrupts a start at every call, with every state that a power loss may leave. Then also interrupts the
-/// following start. Returns the number of states that were tried.
+/// Interrupts the startup at every file-system call, and tries every disk state that a power loss could leave. The next
+/// startup is interrupted in the same way. Returns the number of states that were tried.
 fn every_crash_point(base: &DiskImage, highest: Option<u16>) -> u64 {
     let pairs = if full() { 64 } else { 2 };
     let mut tried = 0;
-    // The next start succeeds. Its epochs are higher than those of every completed start.
+    // The node must be able to start again. Its epochs must be higher than after any completed startup.
     let mut check_next = |image: &DiskImage, ended: bool| {
         let node = Node::new(image.to_memory(), 55_555);
         node.start().unwrap();
@@ -98,7 +97,7 @@ fn a_start_without_a_sidecar_succeeds_after_an_interrupted_one() {
     assert!(fresh + later > 100, "{fresh} + {later}");
 }
 
-/// Control run: a start writes its token everywhere, without first recording that a start is in progress.
+/// Control test: the node writes its new token to all parts, without first recording that a startup is in progress.
 #[test]
 fn control_without_recording_the_start_a_crash_looks_like_a_rollback() {
     let (files, node) = started(3);
@@ -119,7 +118,6 @@ fn control_without_recording_the_start_a_crash_looks_like_a_rollback() {
     assert!(contradictions > 5, "{contradictions}");
 }
 
-/// A crash during a start leaves its record, so the next start continues with the same epoch.
 #[test]
 fn an_interrupted_start_is_continued_with_the_same_epoch() {
     let (files, node) = started(2);
@@ -141,8 +139,8 @@ fn an_interrupted_start_is_continued_with_the_same_epoch() {
     assert!(matches!(node.start(), Err(KeyringError::PartsRolledBack { parts: MismatchedParts::Log })));
 }
 
-/// Each run interrupts a rotation at a different call. The next start replays the entry, because the store has not
-/// applied the entry.
+/// Each run interrupts a rotation at a different file-system call. After the restart, the node replays the log entry of
+/// the rotation, because the store has not applied that entry.
 #[test]
 fn an_interrupted_key_change_is_completed_by_its_replay() {
     let (files, node) = started(1);
@@ -215,7 +213,7 @@ fn a_lost_store_is_accepted_but_a_lost_log_is_refused() {
     };
     assert_eq!(without(&["store-load"]), Ok(()));
     assert_eq!(without(&["log-load"]), Err(KeyringError::PartsRolledBack { parts: MismatchedParts::Log }));
-    // If the store is encrypted and has no sidecar, other code stops the node before this check runs.
+    // A missing sidecar is accepted here. If the store is encrypted, the server refuses to start earlier.
     assert_eq!(without(&["encryption/keys.json", "store-load"]), Ok(()));
     let log = without(&["encryption/keys.json", "log-load"]);
     assert_eq!(log, Err(KeyringError::PartsRolledBack { parts: MismatchedParts::StoreAndLog }));
@@ -271,7 +269,8 @@ fn the_exhausted_epoch_is_used_only_with_consent() {
     assert!(node.start().is_err(), "consent is for one start");
 }
 
-/// The cluster has rotated the keys while the node could not start. The node may crash before it has the new keys.
+/// The node has no ordinary epochs left, and the cluster has rotated the keys. The node may now use the reserved
+/// epochs. It needs several of them, because it may crash again before it receives the new keys.
 #[test]
 fn each_reserved_epoch_of_a_replaced_key_is_used_once() {
     let (files, node) = started(0);

@@ -1,7 +1,8 @@
-//! Decides when an installed key can become active.
+//! Decides when a new key can become active, so that members begin to encrypt with it.
 //!
-//! A majority of the members must have the key. Every other member must have the key too, unless that member has been
-//! unreachable for [`LOST_AFTER`]. A rotation thus waits for members that restart, but not for lost members.
+//! A majority of the voters must have the key. All other members must have it too, unless they are *lost*. A member is
+//! lost if it has been unreachable for [`LOST_AFTER`]. So a short restart delays a rotation, but a dead member does not
+//! block it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,10 +13,9 @@ use elastickv_types::{FullNodeId, KeyId, NodeName};
 use crate::member_report::MemberReport;
 use crate::ports::ClusterView;
 
-/// After this time without an answer, a member counts as lost.
 pub const LOST_AFTER: Duration = Duration::from_secs(10);
 
-/// The members that do not answer, and since when.
+/// For each unreachable member, the time at which it first failed to answer.
 #[derive(Clone, Default, Debug)]
 pub struct UnreachableMembers(BTreeMap<FullNodeId, MonotonicTime>);
 

@@ -1,4 +1,4 @@
-//! Requests to begin or find operations. The leader executes the operations ([`super::driver`]).
+//! Begins operations, and looks up their results. The leader executes the operations ([`super::driver`]).
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use crate::preflight::{Gate, Judgement};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum BegunOperation {
     Running,
-    /// The operation has ended, possibly long ago. Contains the index of its record.
+    /// The operation has ended, possibly long ago. The fields are the log index and the record from the history.
     Ended(LogIndex, OperationRecord),
 }
 
@@ -54,7 +54,7 @@ impl Operations {
         Err(ProposeError::OutcomeUnknown.into())
     }
 
-    /// The current state of the cluster. Fails if this node does not lead.
+    /// The current state of the cluster. Fails if this node is not the leader.
     pub async fn cluster_view(&self) -> Result<ClusterView, ProposeError> {
         self.parts.cluster.cluster_view().await
     }
@@ -67,14 +67,14 @@ impl Operations {
         Ok(find_record(&self.cluster_view().await?.control, operation))
     }
 
-    /// The members that have not applied this index of the control group yet.
+    /// Returns the members that have not applied the control group's log up to the index `first`.
     pub async fn members_behind(&self, first: LogIndex) -> Result<Vec<WaitReason>, ProposeError> {
         let (_, reports) = self.ask_all_members().await?;
         let now = self.now_ms();
         Ok(reports.iter().filter_map(|report| lagging(report, first, now)).collect())
     }
 
-    /// Begins a rotation that the cluster itself requires.
+    /// Begins an automatic rotation, which no client has requested.
     pub async fn rotate(
         &self,
         purpose: Purpose,
@@ -123,8 +123,8 @@ fn find_record(control: &ControlState, operation: OperationId) -> Option<(LogInd
     Some((at, record.clone()))
 }
 
-/// Looks for an operation with the same id. If that operation has another kind, purpose or key, the request
-/// is rejected. Without this check, the client would wrongly believe that its own request is done.
+/// Looks for an operation with the id of the request. That operation must have the same kind, purpose and key as the
+/// request. If it differs, the request is rejected, so that the client does not get the result of another operation.
 fn find_begun(
     control: &ControlState,
     request: &OperationRequest,

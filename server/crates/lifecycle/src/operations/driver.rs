@@ -1,8 +1,8 @@
 //! Runs the operations. Each node has one driver task, which works only while the node is the leader.
 //!
-//! Each iteration reads the replicated state, determines the next step and executes it. After any error, such
-//! as a lost response, the next iteration reads the state again. A step is therefore never proposed again
-//! before its outcome is known.
+//! Each iteration reads the replicated state, determines the next step and executes it. After any error, such as a lost
+//! response, the next iteration reads the state again. So the driver always knows the outcome of a proposal before it
+//! proposes the same step again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,10 +34,9 @@ use crate::preflight::{Gate, GateProof, GateType, Judgement, judge};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Delay before a step is tried again.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// How long the checks of a gate are retried if they find only temporary problems.
+/// How long to retry the preflight checks while they find only temporary problems.
 const GATE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often to check whether a key is nearly used up. Also the delay before retrying a rotation that had no
-/// effect.
+/// How often to check whether a key is running out of nonces. A failed rotation is retried at the same interval.
 const KEY_USAGE_INTERVAL: Duration = Duration::from_secs(20);
 /// How often to check whether every member has finished its part of a job.
 const JOB_INTERVAL: Duration = Duration::from_secs(1);
@@ -60,14 +59,14 @@ pub struct Operations {
     pub(crate) parts: OperationsParts,
     pub(super) begun: Notify,
     progress: watch::Sender<Arc<OperationProgress>>,
-    /// Operations that began on this node, with the keys and writers in their requests.
+    /// The values that clients supplied for the operations that began on this node.
     pub(super) begun_here: RecentOperations<SuppliedValues>,
     judgements: RecentOperations<Arc<Judgement>>,
 }
 
 /// Why a step was not completed.
 enum Halt {
-    /// This node does not lead anymore.
+    /// This node is no longer the leader.
     NotLeading,
     /// A condition is not met yet. The step is repeated.
     Retry(Vec<WaitReason>),
@@ -104,7 +103,7 @@ impl Operations {
         self.progress.subscribe()
     }
 
-    /// The result of the preflight checks, if this node refused the operation because of them.
+    /// If the preflight checks refused the operation on this node, returns their result.
     pub fn judgement(&self, operation: OperationId) -> Option<Arc<Judgement>> {
         let progress = self.progress.borrow().clone();
         if progress.operation == Some(operation) && progress.judgement.is_some() {
@@ -143,7 +142,7 @@ impl Operations {
         }
     }
 
-    /// Continues the current operation until it ends or another node leads.
+    /// Continues the current operation until it ends or this node loses leadership.
     async fn run_operation(&self, memory: &mut LeaderMemory) {
         loop {
             let Ok(view) = self.cluster_view().await else { return };
@@ -205,7 +204,7 @@ impl Operations {
             NextStep::CutOver(group) => {
                 let proof = self.pass_gate(Gate::EnableRaft, &mut gate).await?;
                 self.set_phase("marker");
-                // The proof contains the membership of the control group. Every other group has its own membership.
+                // The proof has only the control group's membership. For other groups, read it from the view.
                 let state = view.groups.iter().find(|state| state.group == group);
                 let membership = match group == GroupId::CONTROL {
                     true => Some(proof.membership()),
@@ -270,7 +269,7 @@ impl Operations {
         let now = self.parts.clock.now();
         attempt.memory.unreachable.record(&reports, now);
         self.update_progress(|progress| progress.judgement = Some(judgement.clone()));
-        // If another leader began the operation, that node may be restarting. Give it time to come back.
+        // The previous leader may be restarting. So if it began this operation, retry while members are unreachable.
         let taken_over = self.begun_here.find(attempt.operation).is_none();
         match GateProof::of(&judgement) {
             Ok(proof) => {
@@ -302,27 +301,27 @@ impl Operations {
         Ok((Arc::new(judgement), reports))
     }
 
-    /// A request that contains a probe: a test key that a node must unwrap to prove that it has the KEK.
+    /// Builds a request with a probe. A probe is a wrapped test key. A node unwraps it to prove that it has the KEK.
     pub(crate) async fn probe_request(&self, view: &ClusterView) -> Result<CapabilityRequest, DekError> {
         let probe = match &self.parts.keks {
             Some(keks) => Some(keys::probe(view, keks, &*self.parts.random).await?),
-            // This leader has no KEK. The leader also answers the request itself, and reports the problem there.
+            // This leader has no KEK. The leader's own report will show that problem.
             None => None,
         };
         Ok(CapabilityRequest { probe })
     }
 
-    /// Proposes a change of a group's own state.
+    /// Proposes a command to the given group, which does not have to be the control group.
     async fn propose_to_group(&self, group: GroupId, command: Command) -> Result<(), Halt> {
         failpoint!(StepDue);
         let answer = self.parts.cluster.propose_to(group, command).await?;
         failpoint!(StepAnswered);
-        // A rejection by the group does not end the operation, so the driver must end the operation here.
+        // If the group rejects the command, the operation would keep running. So end the operation explicitly.
         let refused = |rejection: Rejection| Halt::Refuse(steps::refusal(rejection.name(), &rejection));
         step_result(answer.result)?.map_err(refused)
     }
 
-    /// Returns once all required members have the key, see [`members_without_key`].
+    /// Succeeds if all required members have the key (see [`members_without_key`]). Otherwise asks for a retry.
     async fn wait_for_key(
         &self,
         view: &ClusterView,
@@ -342,8 +341,8 @@ impl Operations {
         Err(Halt::Retry(missing.into_iter().map(wait_for).collect()))
     }
 
-    /// Proposes a step or the end of the operation. If the step is rejected, the same entry also ends the
-    /// operation. The next iteration reads the outcome from the state.
+    /// Proposes a step or the end of the operation. If the step is rejected, the operation ends automatically. The next
+    /// iteration reads the outcome from the state.
     async fn propose_step(&self, command: Command) -> Result<(), Halt> {
         failpoint!(StepDue);
         let answer = self.parts.cluster.propose(command).await?;
@@ -351,11 +350,10 @@ impl Operations {
         step_result(answer.result).map(drop)
     }
 
-    /// Rotates the active key if it is older than this process. Returns `false` if the caller must call again. The
-    /// caller must keep calling until the key is replaced, because another node may lead, another operation may
-    /// run, or the preflight checks may fail.
+    /// Rotates the active key if it is older than this process. The caller must keep calling until the result is
+    /// `true`, which means that the key is replaced. An attempt can fail, for example if this node is not the leader.
     ///
-    /// `last_attempt` contains the key that the last rotation tried to replace, and when that rotation began.
+    /// `last_attempt` has the key and the start time of the previous attempt.
     async fn rotate_as_requested_at_startup(
         &self,
         purpose: Purpose,
@@ -394,7 +392,7 @@ impl Operations {
     }
 
     fn generator<'a>(&'a self, view: &'a ClusterView) -> Result<DekGenerator<'a>, Halt> {
-        // The gate requires a KEK on all members, including this node.
+        // The preflight checks have already required a KEK on all members, including this node.
         let no_kek = || Halt::Refuse(steps::refusal("NoKek", "the leader has no KEK"));
         let keks = self.parts.keks.as_ref().ok_or_else(no_kek)?;
         Ok(DekGenerator { view, keks, random: &*self.parts.random, now: self.now() })
@@ -416,7 +414,6 @@ impl Operations {
         UnixMillis::new(self.now_ms())
     }
 
-    /// The origin of the operation, with its time set to now.
     fn origin(&self, running: &RunningOperation) -> CommandOrigin {
         CommandOrigin { at: self.now(), ..running.origin.clone() }
     }
@@ -452,7 +449,7 @@ pub enum GateError {
     Key(#[from] DekError),
 }
 
-/// The state of one attempt to pass a gate.
+/// The state of one attempt to pass the preflight checks.
 struct GateAttempt<'a> {
     operation: OperationId,
     view: &'a ClusterView,
@@ -473,7 +470,7 @@ impl GateAttempt<'_> {
     }
 }
 
-/// The result of a step. If the entry had no effect, the next iteration decides what to do.
+/// Returns the result of a step. If the log entry had no effect, asks the driver to retry.
 fn step_result(answer: CommandAnswer) -> Result<Result<(), Rejection>, Halt> {
     match answer {
         CommandAnswer::Done(decided) => Ok(decided.map(drop)),

@@ -1,4 +1,4 @@
-//! Requests to all members in parallel, each with its own timeout. Answers are not cached.
+//! Queries all members in parallel. Each request has its own timeout. Answers are not cached.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::ports::{CapabilityRequest, ClusterView};
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Operations {
-    /// Requests a report from all members, without a KEK probe.
+    /// Requests a report from all members. The members are not asked to test their KEK.
     pub(crate) async fn ask_members(&self, view: &ClusterView) -> Vec<MemberReport> {
         self.ask_each(view.membership.members.values(), &CapabilityRequest::default()).await
     }

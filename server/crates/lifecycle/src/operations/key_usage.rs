@@ -1,15 +1,14 @@
 //! Automatic rotation of keys that are nearly used up.
 //!
-//! Each nonce contains a 32-bit counter and a 16-bit epoch. A process that runs out of counter values or
-//! epochs cannot encrypt anymore. The leader therefore rotates a key long before that happens, based on the
-//! highest usage of any member.
+//! Each nonce contains a 32-bit counter and a 16-bit epoch. A process that runs out of counter values or epochs cannot
+//! encrypt anymore. So the leader rotates a key as soon as any member gets close to one of these limits.
 
 use elastickv_types::{KeyId, LocalEpoch, Purpose};
 
 use crate::member_report::MemberReport;
 use crate::ports::ClusterView;
 
-/// 90% of the maximum number of encryptions per epoch. The counter in the nonce sets that maximum.
+/// A key is rotated after this many encryptions in one epoch. This is 90% of the counter's range.
 const MAX_SEALS: u64 = (1 << 32) / 10 * 9;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -19,8 +18,8 @@ pub struct RotationDue {
     pub reason: String,
 }
 
-/// Returns a key that must be rotated. Also reads the epochs from the writer registry, because a node in a
-/// crash loop may never answer, but still registers a new epoch at every start.
+/// Returns a key that must be rotated. The epochs come from the reports and from the writer registry. A node in a crash
+/// loop may never send a report. But it registers a new epoch at each restart, so the registry shows it.
 pub fn rotation_due(view: &ClusterView, reports: &[MemberReport]) -> Option<RotationDue> {
     let keys = &view.control.keys;
     Purpose::ALL.into_iter().find_map(|purpose| {

@@ -119,7 +119,7 @@ impl DekGenerator<'_> {
         }
     }
 
-    /// Only the current KEK of this node is used. All members that passed the gate have the same KEK.
+    /// Unwraps a key with the current KEK. The preflight checks have shown that the members have this KEK too.
     async fn open(
         &self,
         key: KeyId,
@@ -130,7 +130,7 @@ impl DekGenerator<'_> {
         Ok(self.keks.unwrap_without_commitment(context, wrapped).await?)
     }
 
-    /// All keys that are not retired, wrapped by the current KEK.
+    /// Wraps all keys again with the current KEK. Retired keys are skipped.
     pub async fn rewrap_all(&self) -> Result<BoundedList<RewrappedKey, MAX_KEYS>, DekError> {
         let cluster = self.view.cluster;
         let mut keys = Vec::new();
@@ -146,7 +146,7 @@ impl DekGenerator<'_> {
     }
 }
 
-/// Wraps a random key that encrypts nothing. Members unwrap this key to prove that they have the KEK.
+/// Wraps a random test key. Members unwrap this key to prove that they have the KEK.
 pub async fn probe(view: &ClusterView, keks: &Keks, random: &dyn Random) -> Result<KekProbe, KekError> {
     let id = unused_id(&view.control.keys, None, random);
     let key = KeyMaterial::generate(id, Purpose::Storage, |bytes| random.fill(bytes));
@@ -154,7 +154,7 @@ pub async fn probe(view: &ClusterView, keks: &Keks, random: &dyn Random) -> Resu
     Ok(KekProbe { key: id, purpose: key.purpose(), commitment: key.commitment(), wrapped })
 }
 
-/// Returns an id that was never used in the cluster, and is not `taken`.
+/// Returns an id that the cluster has never used. The id also differs from `taken`.
 fn unused_id(keys: &KeyRows, taken: Option<KeyId>, random: &dyn Random) -> KeyId {
     loop {
         let raw = (random.u64() >> 32) as u32;
@@ -165,8 +165,8 @@ fn unused_id(keys: &KeyRows, taken: Option<KeyId>, random: &dyn Random) -> KeyId
     }
 }
 
-/// Each writer in the request must be in the cohort (the members that can hold the new key), and must have the same
-/// epoch there.
+/// `cohort` lists the members that will be registered as writers of the new key. Checks that each writer in the request
+/// is in this list, with the same epoch.
 fn check_writers(supplied: &SuppliedValues, cohort: &Cohort) -> Result<(), DekError> {
     let in_cohort = |given: &super::SuppliedWriter| {
         cohort.iter().any(|writer| writer.node == given.node && writer.epoch == given.epoch)

@@ -25,5 +25,6 @@ pub use request::{
 };
 pub use validate::SuppliedError;
 
-/// A command is proposed again if its entry had no effect or its outcome is unknown. This limits the attempts.
+/// The maximum number of attempts to propose a command. It is retried if it had no effect, or if its outcome is
+/// unknown.
 pub(crate) const MAX_ATTEMPTS: usize = 10;

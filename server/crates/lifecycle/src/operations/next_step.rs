@@ -17,14 +17,14 @@ pub enum NextStep {
         last: bool,
     },
     SealStorage,
-    /// Propose the raft cutover of this group.
+    /// Propose the raft cutover of this group. All later log entries of the group are encrypted.
     CutOver(GroupId),
     /// Create the key that will replace the active one.
     Install {
         purpose: Purpose,
         replaces: KeyId,
     },
-    /// Use the new key, once all reachable members have the key.
+    /// Make the new key active, once all reachable members have it.
     Activate {
         key: KeyId,
         replaces: KeyId,
@@ -65,8 +65,8 @@ pub fn next_step(
     }
 }
 
-/// Another bootstrap may have ended since the request was checked. In that case, a request without keys
-/// succeeds. If the request contains keys, they are compared with the existing keys.
+/// Another bootstrap may have created keys after this request was validated. If this request supplies no keys, it
+/// succeeds and changes nothing. If it supplies keys, they are compared with the existing keys.
 fn bootstrap(view: &ClusterView, supplied: Option<&SuppliedValues>) -> NextStep {
     match (view.control.stage.bootstrap(), supplied) {
         (Some(first), Some(supplied)) if !supplied.has_keys() => {
@@ -80,8 +80,7 @@ fn bootstrap(view: &ClusterView, supplied: Option<&SuppliedValues>) -> NextStep 
     }
 }
 
-/// Proposes the raft cutover of one group after the other. The control group stores the encryption stage, so the
-/// operation reports the cutover of the control group as its result.
+/// Turns on log encryption for each group in turn. The operation reports the cutover index of the control group.
 fn enable_raft(view: &ClusterView, running: &RunningOperation) -> NextStep {
     if let Some(pending) = view.groups.iter().find(|group| group.cutover.is_none()) {
         return NextStep::CutOver(pending.group);
@@ -95,7 +94,7 @@ fn enable_raft(view: &ClusterView, running: &RunningOperation) -> NextStep {
     }
 }
 
-/// If a key is installed already, possibly by an earlier operation, the rotation activates that key.
+/// Installs a new key and then activates it. If an earlier operation left an installed key, that key is used.
 fn rotate(view: &ClusterView, running: &RunningOperation) -> NextStep {
     let Some(purpose) = running.purpose else {
         return refused("PurposeUnknown", "the operation does not say which key to rotate");
@@ -107,13 +106,12 @@ fn rotate(view: &ClusterView, running: &RunningOperation) -> NextStep {
     match (keys.installed(purpose), installed_by(running, purpose)) {
         (Some(key), _) => NextStep::Activate { key, replaces },
         (None, false) => NextStep::Install { purpose, replaces },
-        // The key cannot have become active: only this operation can activate it, and the activation ends the
-        // operation.
+        // This operation installed a key, but the key is gone. It is not active, because activation ends the operation.
         (None, true) => refused("KeyGone", "the key installed by this operation no longer exists"),
     }
 }
 
-/// The first step records the key, so that later leaders know which key to retire.
+/// The first step closes the key, so that it encrypts nothing new. From this step, later leaders learn the key id.
 fn retire(view: &ClusterView, running: &RunningOperation, requested: Option<KeyId>) -> NextStep {
     let closed = running.steps.iter().find_map(|(step, _)| step.key.filter(|_| step.kind == StepKind::Close));
     let Some(key) = closed.or(requested) else {
@@ -122,7 +120,7 @@ fn retire(view: &ClusterView, running: &RunningOperation, requested: Option<KeyI
     if closed.is_none() {
         return NextStep::Close { key };
     }
-    // If the key does not exist or is not closed, the gate reports this together with all other problems.
+    // If the key is unknown or not closed, still return `Retire`. Its preflight checks will report the problem.
     let blocked_by_gate = NextStep::Retire { key, closed: LogIndex::default() };
     let Some(row) = view.control.keys.get(key) else { return blocked_by_gate };
     match (row.purpose, row.state, view.group_accepting(key)) {

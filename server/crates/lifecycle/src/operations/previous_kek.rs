@@ -1,8 +1,9 @@
 //! Checks whether the previous KEK is still needed.
 //!
-//! After a rewrap, older log entries and snapshots still contain keys that are wrapped by the previous KEK. Members
-//! that have not applied the rewrap also have such keys. Labels of KEKs are not reliable, so every member must also
-//! prove that its current KEK alone unwraps every key.
+//! A *rewrap* wraps all keys with a new KEK. Older log entries and snapshots still contain keys that need the previous
+//! KEK. A member that has not applied the rewrap also still needs that KEK.
+//!
+//! Comparing KEK labels is not reliable. So every member must also prove that its current KEK unwraps every key.
 
 use elastickv_consensus::Member;
 use elastickv_fsm::{ControlState, OperationKind};

@@ -18,7 +18,7 @@ pub struct WaitReason {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct OperationProgress {
     pub operation: Option<OperationId>,
-    /// "gate", "wrap", "install", "open", "activate", "marker", "apply".
+    /// The current phase, such as "gate" (preflight checks), "wrap", "install", "activate" or "apply".
     pub phase: &'static str,
     pub waiting: Vec<WaitReason>,
     pub judgement: Option<Arc<Judgement>>,

@@ -1,4 +1,4 @@
-//! Data about recent operations that only this node keeps. The data is limited in size and lost at a restart.
+//! Data about recent operations. It is kept only in the memory of this node, and has a size limit.
 
 use std::collections::VecDeque;
 

@@ -8,7 +8,7 @@ use elastickv_sys::random::Random;
 use elastickv_types::{FullNodeId, KeyId, LocalEpoch, OperationId, Purpose, WrappedKey};
 
 pub const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(60);
-/// The maximum time limit. A running operation blocks all other operations.
+/// The highest time limit that a request may set. It is capped because an operation blocks all others.
 pub const MAX_TIME_LIMIT: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -17,13 +17,13 @@ pub struct OperationRequest {
     pub actor: ActorName,
     pub reason: ReasonText,
     pub kind: OperationKind,
-    /// Set for rotations.
+    /// The purpose of the key to rotate. `None` for other operations.
     pub purpose: Option<Purpose>,
     pub limit: Option<Duration>,
     pub supplied: SuppliedValues,
 }
 
-/// Values that older clients choose themselves. Missing values are generated, and given values are validated.
+/// Older clients choose keys and writers themselves. The leader validates these values, and generates missing ones.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SuppliedValues {
     pub storage: SuppliedKey,

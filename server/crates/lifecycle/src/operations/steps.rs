@@ -1,5 +1,5 @@
-//! The log entries of an operation. If a step has preflight checks, the function that creates the step requires the
-//! proof that the checks passed. The entry of such a step contains the membership that was checked.
+//! Creates the log entries of an operation. Most steps require preflight checks. Their functions take a `GateProof`,
+//! which shows that the checks passed. Some entries also record the membership that was checked.
 
 use elastickv_fsm::{
     BootstrapStep, BoundedList, Command, CommandOrigin, GroupChange, GroupCommand, InstallStep, KeyIdSet,
@@ -31,7 +31,7 @@ pub fn enable_storage(proof: GateProof<ForStorage>, origin: CommandOrigin) -> Co
     step(origin, true, OperationStep::EnableStorage { membership: proof.membership() })
 }
 
-/// The raft cutover of a group. It contains the membership of that group.
+/// Creates the entry after which a group encrypts its log. `membership` is the membership of that group.
 pub fn enable_raft(_proof: &GateProof<ForRaft>, origin: CommandOrigin, membership: LogId) -> Command {
     Command::Group(GroupCommand { origin, change: GroupChange::EnableRaft { membership } })
 }
@@ -65,7 +65,7 @@ pub fn retire(
     step(origin, true, OperationStep::Retire(RetireStep { key, closed, membership: proof.membership() }))
 }
 
-/// The driver has already checked that all required members have the key.
+/// This step needs no proof. The driver has already checked that all required members have the key.
 pub fn activate(origin: CommandOrigin, key: KeyId, replaces: KeyId) -> Command {
     step(origin, true, OperationStep::Activate { key, replaces })
 }
@@ -82,7 +82,7 @@ pub fn end(origin: CommandOrigin, ending: OperationEnd) -> Command {
     Command::Operation(OperationCommand { origin, phase: OperationPhase::End(ending) })
 }
 
-/// The end of a refused operation. Name and text are cut to the lengths that the history allows.
+/// Creates the result of a refused operation. `name` and `text` are truncated to fit into the history.
 pub fn refusal(name: &str, text: impl ToString) -> OperationEnd {
     OperationEnd::Refused {
         name: RefusalName::truncated(name),

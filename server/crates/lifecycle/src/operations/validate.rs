@@ -24,7 +24,7 @@ pub enum SuppliedError {
 }
 
 impl Operations {
-    /// Temporary problems are not an error here, because the operation waits for them to disappear.
+    /// Validates the supplied values. Temporary problems are not errors here, because the operation retries later.
     pub async fn validate_supplied(
         &self,
         view: &ClusterView,
@@ -37,7 +37,7 @@ impl Operations {
             let given = SuppliedWriter { epoch: proposer.epoch.unwrap_or(found), node: proposer.node };
             check_writer(view, given, found)?;
         }
-        // A request may name an installed key that is not active yet, to continue the rotation to that key.
+        // The key id must be new. The exception is a key that an unfinished rotation has installed but not activated.
         if let Some(key) = purpose.and_then(|purpose| supplied.key(purpose).id)
             && view.control.keys.get(key).is_some_and(|row| row.state != KeyState::Installed)
         {
@@ -63,7 +63,7 @@ fn check_writer(view: &ClusterView, given: SuppliedWriter, found: LocalEpoch) ->
     }
 }
 
-/// The highest current epoch of a node for any key.
+/// The highest registered epoch of a node, over all keys.
 fn highest_epoch(control: &ControlState, node: FullNodeId) -> LocalEpoch {
     let own = control.writers.iter().filter(|(_, writer)| writer.node == node);
     own.map(|(_, writer)| writer.epoch).max().unwrap_or(LocalEpoch::ZERO)

@@ -1,5 +1,5 @@
-//! Evaluates the answers of all members. The result depends only on the arguments, and not on the order of
-//! the reports.
+//! Runs the preflight checks on the reports of all members. The result depends only on the arguments. The order of the
+//! reports does not matter.
 //!
 //! A missing or invalid answer never counts as success. If a check fails, the checks that depend on it are
 //! skipped.
@@ -49,8 +49,7 @@ pub fn judge(gate: Gate, view: &ClusterView, reports: &[MemberReport], unix_ms: 
     }
 }
 
-/// Checks a node that will become a member or a voter. The node does not need to have the current state or
-/// keys yet.
+/// Checks a node before it becomes a member or a voter. The node does not need the current state or the keys yet.
 pub fn check_candidate<'a>(
     view: &ClusterView,
     report: &'a MemberReport,
@@ -67,15 +66,15 @@ pub fn check_candidate<'a>(
     }
 }
 
-/// Whether the leader could wrap a probe for the members. If the leader has no KEK, the other members get no
-/// probe, and only the leader blocks the gate.
+/// Whether the members got a probe (a wrapped test key). A leader without a KEK cannot create a probe. In that case,
+/// the KEK check of the other members is skipped.
 fn has_probe(view: &ClusterView, reports: &[&MemberReport]) -> bool {
     let own = reports.iter().find(|report| report.member.id() == view.me);
     let facts = own.and_then(|report| report.answer.as_ref().ok());
     facts.is_none_or(|facts| facts.encryption && facts.kek.is_some())
 }
 
-/// A majority of each set of voters must be able to hold new keys.
+/// Checks that a majority of the voters can accept a new key. A joint configuration needs both majorities.
 fn quorum(view: &ClusterView, members: &[MemberChecks<'_>]) -> GateFinding {
     let fit = |id: &&FullNodeId| members.iter().any(|checks| checks.id() == **id && checks.can_hold_keys());
     let short = view.membership.voters.iter().find_map(|voters| {
@@ -85,8 +84,8 @@ fn quorum(view: &ClusterView, members: &[MemberChecks<'_>]) -> GateFinding {
     cluster_finding(GateCheck::Quorum, short)
 }
 
-/// Before a key is closed, it is expected to be neither closed nor in the key floor. So the gate for closing a key
-/// ignores these two problems.
+/// Checks the state of the key. If the key is only about to be closed, `NotClosed` and `NotInFloor` are expected, so
+/// they are ignored.
 fn key_state(gate: Gate, view: &ClusterView, key: KeyId) -> GateFinding {
     let problem = retirement::key_problem(view, key);
     let closing = matches!(gate, Gate::Close(_));
@@ -107,7 +106,7 @@ struct CheckContext<'a> {
     view: &'a ClusterView,
     /// The members were asked to unwrap a probe.
     probed: bool,
-    /// The last entry that is encrypted with the gate's key: the highest index that any member reports.
+    /// If a key is being closed or retired: the last log index at which any member has seen that key.
     last_sealed: Option<LogIndex>,
 }
 
@@ -117,7 +116,7 @@ struct MemberChecks<'a> {
     findings: Vec<GateFinding>,
 }
 
-/// The result of one check; `None` if it passes.
+/// The result of one check. `None` means that the check passed.
 type Outcome = Option<(GateVerdict, GateProblem)>;
 
 fn blocks(problem: GateProblem) -> Outcome {
@@ -179,7 +178,7 @@ impl<'a> MemberChecks<'a> {
         }
     }
 
-    /// Returns `false` if the check blocks the gate.
+    /// Records the result of a check. Returns `false` if the result blocks the operation.
     fn record(&mut self, check: GateCheck, outcome: Outcome) -> bool {
         let (verdict, problem) = outcome.unzip();
         let verdict = verdict.unwrap_or(GateVerdict::Passes);
@@ -207,14 +206,14 @@ impl<'a> MemberChecks<'a> {
         finding.is_some_and(|finding| matches!(finding.verdict, GateVerdict::Passes | GateVerdict::Warns))
     }
 
-    /// Whether the member can hold a key that is created now.
+    /// Whether the member can unwrap and store a new key.
     fn can_hold_keys(&self) -> bool {
         use GateCheck::{Encryption, Formats, Identity, Kek, ShortId};
         let required = [ShortId, Identity, Formats, Encryption, Kek];
         self.report.answer.is_ok() && required.into_iter().all(|check| self.passes(check))
     }
 
-    /// The writer to register with a new key. For a new key, all nodes start with the first epoch.
+    /// Returns this member's registration as a writer of a new key. For a new key, every node begins at epoch 0.
     fn writer(&self) -> Option<EncryptionWriter> {
         let facts = self.report.answer.as_ref().ok().filter(|_| self.can_hold_keys())?;
         Some(EncryptionWriter { node: self.id(), epoch: LocalEpoch::ZERO, token: facts.load? })
@@ -277,7 +276,7 @@ fn kek(facts: &MemberCapabilities) -> Outcome {
     match &facts.probe {
         KekProbeResult::Opened => None,
         KekProbeResult::OpenedByPrevious => warns(GateProblem::KekIsPrevious),
-        // A probe was sent, so `NotAsked` is not a valid answer.
+        // The leader sent a test key, so `NotAsked` is not a valid answer.
         KekProbeResult::Mismatch | KekProbeResult::NotAsked => blocks(GateProblem::KekMismatch),
         KekProbeResult::Unavailable(text) => blocks(GateProblem::KekUnavailable(text.clone())),
         KekProbeResult::Refused(text) => blocks(GateProblem::KekRefused(text.clone())),
@@ -322,7 +321,7 @@ fn epochs(gate: Gate, view: &ClusterView, facts: &MemberCapabilities) -> Outcome
     }
 }
 
-/// Checks the clock skew. Half of the round-trip time is subtracted, because network latency can explain that much.
+/// Checks the clock skew. Network latency can look like skew, so half of the round-trip time is subtracted.
 fn clock(gate: Gate, report: &MemberReport, facts: &MemberCapabilities) -> Outcome {
     let difference = Duration::from_millis(facts.unix_ms.abs_diff(report.asked_ms));
     let skew = difference.saturating_sub(report.took / 2);

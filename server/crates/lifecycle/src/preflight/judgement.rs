@@ -10,7 +10,7 @@ use super::{Gate, GateCheck, GateProblem};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum GateVerdict {
     Passes,
-    /// Skipped, because an earlier check of this member failed.
+    /// The check was skipped, because an earlier check of this member failed.
     NotAsked,
     Warns,
     Blocks,
@@ -47,7 +47,7 @@ pub struct Judgement {
     pub unix_ms: u64,
     pub members: Vec<JudgedMember>,
     pub findings: Vec<GateFinding>,
-    /// The writers to register if a key is created now.
+    /// The members that will be registered as writers if the operation creates a key.
     pub cohort: Vec<EncryptionWriter>,
 }
 
@@ -81,8 +81,8 @@ impl Judgement {
         self.blockers().next().is_none()
     }
 
-    /// Whether all blocking problems are temporary. After a change of leader, a member that does not answer
-    /// also counts as a temporary problem, because the old leader may be restarting.
+    /// Whether all blocking problems are temporary. After a leader change, a missing answer is also treated as
+    /// temporary, because the old leader may be restarting.
     pub fn may_pass_soon(&self, leader_changed: bool) -> bool {
         let is_transient_problem = |problem: &GateProblem| {
             problem.is_transient() || (leader_changed && matches!(problem, GateProblem::NoAnswer(_)))
@@ -95,8 +95,8 @@ impl Judgement {
             })
     }
 
-    /// Whether the members have problems, and all of them are temporary. In that case, the lack of a majority is
-    /// temporary, too.
+    /// Whether the members have only temporary problems. If so, the majority will probably return. Returns `false` if
+    /// no member has any problem.
     fn members_may_pass_soon(&self) -> bool {
         let found = self.blockers().chain(self.warnings()).filter(|finding| finding.member.is_some());
         let mut problems = found.filter_map(|finding| finding.problem.as_ref()).peekable();

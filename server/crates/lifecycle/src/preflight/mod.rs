@@ -15,7 +15,7 @@ pub use proof::{
     ForBootstrap, ForClosing, ForRaft, ForRetirement, ForRewrap, ForRotation, ForStorage, GateProof, GateType,
 };
 
-/// The preflight checks of an irreversible step.
+/// A *gate*: the preflight checks that must pass before an irreversible step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Gate {
     Bootstrap,
@@ -28,15 +28,14 @@ pub enum Gate {
 }
 
 impl Gate {
-    /// Whether a single member blocks the operation if it does not answer, has no epochs left, or has a wrong
-    /// clock. Such a member does not block a rotation, because a rotation must be possible in an emergency. A
-    /// majority must hold the new key, and the other members get the key later.
+    /// Whether all members must be healthy. For example, each member must answer and have a correct clock.
+    ///
+    /// A rotation needs only a majority, because it must work in an emergency. The other members get the key later.
     pub fn requires_all_members(self) -> bool {
         !matches!(self, Gate::Rotate(_))
     }
 
-    /// Whether all members must have unwrapped the active keys. This is required if the members encrypt with these
-    /// keys after the step.
+    /// Whether all members must have unwrapped the active keys. After these steps, members encrypt with those keys.
     pub fn requires_open_keys(self) -> bool {
         matches!(self, Gate::EnableStorage | Gate::EnableRaft | Gate::Close(_) | Gate::Retire(_))
     }

@@ -6,11 +6,11 @@ use elastickv_types::{FullNodeId, GroupId, KeyId, LocalEpoch, LogIndex, NodeName
 /// A preflight check. The variants are in the order in which the checks run and are shown.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum GateCheck {
-    /// Checks of the whole cluster.
+    /// This check and the next two apply to the whole cluster.
     Membership,
     Quorum,
     Key,
-    /// Checks of each member.
+    /// The checks from here to `Disk` apply to each member.
     ShortId,
     Reachable,
     Identity,
@@ -23,7 +23,7 @@ pub enum GateCheck {
     Clock,
     FileSystem,
     Disk,
-    /// Checks of each member before a key is closed or retired.
+    /// The remaining checks apply to each member before a key is closed or retired.
     SealKey,
     Rows,
     Reads,
@@ -101,7 +101,7 @@ impl GateCheck {
     }
 }
 
-/// A problem found by a check. The text does not name the member, because the output shows the member next to the text.
+/// A problem that a check has found. In the texts, "it" means the member. The output shows its name separately.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum GateProblem {
     #[error("a membership change is in progress")]

@@ -1,5 +1,5 @@
-//! A proof that a gate was passed. The functions that create the log entries of an operation require the
-//! proof as an argument. Only a [`Judgement`] without blockers provides a proof.
+//! Proof that the preflight checks of a step (its *gate*) have passed. The log entry of the step cannot be created
+//! without the proof. A [`Judgement`] provides a proof only if no check blocks the step.
 
 use std::marker::PhantomData;
 
@@ -37,7 +37,7 @@ gate_types! {
     ForRetirement = Gate::Retire(_),
 }
 
-/// Contains the membership that was checked, and the members that can hold new keys.
+/// The proof contains the membership that was checked, and the members that can accept new keys.
 #[derive(Debug)]
 #[must_use = "a gate is only passed to perform a step"]
 pub struct GateProof<G: GateType> {

@@ -1,24 +1,24 @@
 //! The checks before a key is retired: no member may refer to the key anymore.
 //!
-//! The checks accept only information from after the key was closed. Once the key is closed, a member encrypts
-//! nothing with it, and sends no rows that are encrypted with it. If the member receives such rows, it re-encrypts
-//! them. So a row count or a snapshot proves nothing if it is from before the key was closed. A row count is also
-//! invalid if a snapshot has replaced the rows since.
+//! A key is first *closed*. After that, no member encrypts with the key, and no member sends rows that use the key. If
+//! a member still receives such rows, it re-encrypts them.
+//!
+//! Until the key is closed, new rows can use it. So the checks accept only row counts and snapshots from after the key
+//! was closed. A row count also becomes invalid when a snapshot replaces the rows.
 //!
 //! Conditions for a storage key, on every member:
 //!
-//! - no row is encrypted with the key, according to a count that began after the key was closed
+//! - a row count began after the key was closed, and found no row that uses the key
 //! - no open read is older than this count
 //! - no rewrite is running
 //! - the snapshot was created after the key was closed, and no older snapshot is being built or sent
 //!
 //! Conditions for a raft key:
 //!
-//! - the key is in the key floor of every group, and every member has applied the floor
-//! - the log and the snapshot of every member begin after the last entry encrypted with the key
+//! - every group rejects new entries with the key (the *key floor*), and every member has applied this change
+//! - on every member, the log and the snapshot begin after the last entry that is encrypted with the key
 //!
-//! Conditions for both kinds of key: no member encrypts with the key, and no data that was set aside may contain
-//! the key.
+//! Both kinds of key have two more conditions. No member encrypts with the key, and no member has leftover files.
 
 use elastickv_fsm::{ControlState, KeyState};
 use elastickv_types::{GroupId, KeyId, LogIndex, Purpose};
@@ -40,14 +40,14 @@ pub(super) fn key_problem(view: &ClusterView, key: KeyId) -> Option<GateProblem>
     }
 }
 
-/// The last entry that is encrypted with a raft key: the highest index that any member reports. A member that lags
-/// behind may still receive this entry.
+/// Returns the index of the last entry that is encrypted with a raft key. A lagging member may not have seen that entry
+/// yet, so this function takes the maximum over all members.
 pub(super) fn last_sealed(reports: &[&MemberReport], key: KeyId) -> Option<LogIndex> {
     let facts = reports.iter().filter_map(|report| report.answer.as_ref().ok());
     facts.filter_map(|facts| facts.last_sealed.get(&key)).max().copied()
 }
 
-/// The checks on one member. `last` is the result of [`last_sealed`].
+/// Runs the checks for one member. `last` is the result of [`last_sealed`].
 pub(super) fn member_problems(
     view: &ClusterView,
     facts: &MemberCapabilities,
@@ -110,9 +110,8 @@ fn rewrite(facts: &MemberCapabilities) -> Option<GateProblem> {
     Some(GateProblem::RewriteAtWork { activity: part.activity.clone() })
 }
 
-/// Requires a snapshot from after the key was closed. In such a snapshot, no row is encrypted with the closed key.
-/// Without a snapshot, a lost store would be rebuilt from the whole log, and would again contain rows encrypted
-/// with the key.
+/// Requires a snapshot from after the key was closed. A lost store is rebuilt from the snapshot and the log. With an
+/// older snapshot, the rebuilt store would contain rows that use the key.
 fn snapshot(facts: &MemberCapabilities, closed: Option<LogIndex>) -> Option<GateProblem> {
     let closed = closed?;
     if let Some(begun) = facts.building.filter(|begun| *begun <= closed) {
@@ -122,8 +121,7 @@ fn snapshot(facts: &MemberCapabilities, closed: Option<LogIndex>) -> Option<Gate
     (snapshot <= closed).then_some(GateProblem::SnapshotFromBefore { snapshot, needed: closed })
 }
 
-/// Until a member has applied the floor, it accepts entries that are encrypted with the key. So the member still
-/// needs the key.
+/// Checks that the member has applied the key floor. Before that, it can still get entries that need the key.
 fn before_floor(view: &ClusterView, facts: &MemberCapabilities, key: KeyId) -> Option<GateProblem> {
     let control = view.groups.iter().find(|group| group.group == GroupId::CONTROL)?;
     let floor = *control.floor.get(&key)?;

@@ -1,4 +1,4 @@
-//! The job as a whole. The leader ends the job once every member has done its part.
+//! The leader's part of a rewrite job. The leader ends the job once every member has rewritten its rows.
 
 use elastickv_consensus::ProposeError;
 use elastickv_fsm::{
@@ -59,8 +59,8 @@ impl Operations {
     }
 }
 
-/// Returns whether all logs are free of plaintext user entries, or `None` if a member has not yet done its part
-/// with the active key.
+/// Returns `None` until every member has rewritten its rows with the active key. After that, returns `Some(true)` if no
+/// log contains plaintext user entries, and `Some(false)` otherwise.
 fn all_done(job: OperationId, active: KeyId, reports: &[MemberReport]) -> Option<bool> {
     reports.iter().try_fold(true, |all_sealed, report| {
         let part = report.answer.as_ref().ok()?.rewrite.as_ref()?;

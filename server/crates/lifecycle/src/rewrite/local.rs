@@ -27,17 +27,17 @@ const ROWS_PER_COUNT_STEP: NonZeroUsize = NonZeroUsize::new(20_000).unwrap();
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Delay before a retry after an error.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The reason that is reported while the rewrite slows down to give clients priority.
+/// The wait reason to report while the rewrite is throttled because of slow client calls.
 const THROTTLED: &str = "Foreground";
 const NO_SEAL_KEY: &str = "this node does not encrypt under the cluster's active storage key yet";
-/// The speed is the average over at least this time.
+/// The minimum time over which the speed is averaged.
 const SPEED_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Details of the current activity that the stored record does not contain.
+/// The current activity of the rewrite on this node. Unlike `RewriteProgress`, it is not stored.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RewriteStatus {
     pub job: Option<OperationId>,
-    /// "counting", "rows", "locks", "erasing the store", "erasing the log", "erasing leftovers", "done", "paused".
+    /// The current activity, such as "counting", "rows", "locks", "erasing the store", "done" or "paused".
     pub activity: &'static str,
     /// Rows counted so far.
     pub counted: u64,
@@ -47,7 +47,7 @@ pub struct RewriteStatus {
 }
 
 impl JobPart {
-    /// A paused or cancelled job is shown as paused or cancelled, whatever the last activity was.
+    /// If the job is paused or cancelled, the activity is "paused" or "cancelled".
     fn of(job: &RewriteJob, at: Option<RewriteProgress>, status: RewriteStatus) -> Self {
         let status = match job.phase {
             JobPhase::Running | JobPhase::Finished { .. } => status,
@@ -88,7 +88,7 @@ pub struct LocalRewriter {
 struct RewriteMemory {
     throughput: Throughput,
     counting: Option<(OperationId, KeyScan)>,
-    /// Set if a compaction has finished since the rows were last counted.
+    /// The result of the compaction. A new row count resets it to `None`.
     compacted: Option<Compacted>,
     erasing: Erasing,
 }
@@ -150,8 +150,8 @@ impl LocalRewriter {
         Some(JobPart::of(&job, at, status.unwrap_or_default()))
     }
 
-    /// The recorded progress, if it is valid for the current rows. If another key has become active since, some
-    /// rows may still be encrypted with the previous key. The work then starts again, unless the job has ended.
+    /// Returns the recorded progress, or `None` if the work must start again. The work starts again after a key
+    /// rotation, because some rows may still use the previous key. A job that has ended does not start again.
     fn rewrite_progress(&self, job: &RewriteJob) -> Option<RewriteProgress> {
         let at = self.group.replica().rewrite_progress(job.id())?;
         let may_restart = match at.phase {
@@ -186,7 +186,7 @@ impl LocalRewriter {
         }
     }
 
-    /// Counts the rows first, to know how much there is to do.
+    /// Counts the rows, to know the total amount of work.
     async fn count(&self, job: &RewriteJob, memory: &mut RewriteMemory) -> Duration {
         if self.group.replica().rewrite_key().is_none() {
             return self.wait(job, "NoSealKey", NO_SEAL_KEY);
@@ -240,8 +240,7 @@ impl LocalRewriter {
         }
     }
 
-    /// Updates the status after a step. Returns how long to pause, which depends on the rate and on how long
-    /// clients have to wait.
+    /// Updates the status after a step. Returns how long to pause, based on the rate limit and the client latency.
     fn after_step(
         &self,
         job: &RewriteJob,
@@ -270,7 +269,7 @@ impl LocalRewriter {
 
     fn handle_error(&self, job: &RewriteJob, error: &RewriteError) -> Duration {
         match error {
-            // The next step starts with the current rows.
+            // The rows or the active key have changed. The next step starts again with the new state.
             RewriteError::GenerationChanged | RewriteError::KeyChanged => Duration::ZERO,
             error if error.is_full() => self.wait(job, "StorageFull", "no free disk space"),
             error if error.waits_for().is_some() => self.wait(job, "KeyNotOpen", error),
@@ -314,7 +313,7 @@ fn job_of(group: &GroupHandle) -> Option<RewriteJob> {
     group.applied().state.control?.job.clone()
 }
 
-/// A finished job still has work for a member that joins later or receives a snapshot.
+/// A finished job may still have work: a member may join later, or receive a snapshot with old rows.
 fn has_work(job: &RewriteJob) -> bool {
     matches!(job.phase, JobPhase::Running | JobPhase::Finished { .. })
 }
@@ -328,7 +327,7 @@ impl Throughput {
         self.measured = (now, 0);
     }
 
-    /// Returns the speed once it was measured for long enough.
+    /// Adds `bytes` to the measurement. Returns the speed if `SPEED_INTERVAL` has passed.
     fn measure(&mut self, bytes: u64, now: MonotonicTime) -> Option<u64> {
         self.measured.1 += bytes;
         let (since, bytes) = self.measured;

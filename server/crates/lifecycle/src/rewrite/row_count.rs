@@ -1,7 +1,7 @@
 //! Counts the rows of this node, grouped by the key that encrypts them. Each row is read.
 //!
-//! The last count is kept. Retiring a key requires a count that began after the key was closed. The count is
-//! invalid if a snapshot has replaced the rows since.
+//! The last count is kept, because a key can be retired only if a recent count found no rows that use it. A count
+//! becomes invalid when a snapshot replaces the rows.
 
 use std::num::{NonZeroU64, NonZeroUsize};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub struct RowCount {
     pub generation: u64,
     /// The applied index when the count began.
     pub begun: LogIndex,
-    /// A rewrite had encrypted all plaintext rows before the count.
+    /// Whether a rewrite had encrypted all plaintext rows before the count began.
     pub sealed_only: bool,
     pub tally: RowsByKey,
     pub rows: u64,
@@ -55,7 +55,7 @@ impl RowCounter {
         Arc::new(Self { group, clock, last: Mutex::new(None), running: tokio::sync::Mutex::default() })
     }
 
-    /// The last count, unless a snapshot has replaced the rows since.
+    /// Returns the last count, or `None` if a snapshot has replaced the rows after that count.
     pub fn last(&self) -> Option<RowCount> {
         let generation = self.group.applied().generation.get();
         self.last.lock().clone().filter(|last| last.generation == generation)

@@ -1,12 +1,12 @@
-//! Throttles the rewrite to the configured rate, and slows the rewrite down further while clients have to wait.
+//! Throttles the rewrite to the configured rate, and slows it down further while client latency is high.
 //!
-//! After each step, the work pauses until its average speed is within the rate. If the task wakes up late, the next
-//! pauses are shorter, by at most [`MAX_CATCH_UP`] in total. In any second, the work therefore exceeds the rate by
-//! at most one step plus the work of [`MAX_CATCH_UP`].
+//! After each step, the rewrite pauses until its average speed is within the rate. If the task wakes up late, it
+//! shortens the next pauses, by at most [`MAX_CATCH_UP`] in total. So the rewrite can briefly exceed the rate. The
+//! excess is at most one step plus [`MAX_CATCH_UP`] × rate.
 //!
-//! The 99th percentile of the latency of client calls is checked every second. If this latency is above
-//! [`ACCEPTABLE_LATENCY`] and more than twice the usual value, the speed is halved. This repeats until the speed is
-//! a sixteenth of the full speed. If the latency is still high at that speed, the rewrite is not the cause, so it
+//! Every second, the throttle checks the 99th percentile of client latency. The latency is too high if it is above
+//! [`ACCEPTABLE_LATENCY`] and more than twice the usual value. While the latency is too high, each check halves the
+//! speed, down to 1/16 of the full speed. If even that does not help, the rewrite is not the cause. The rewrite then
 //! returns to full speed.
 
 use std::collections::VecDeque;
@@ -28,7 +28,7 @@ const MAX_CATCH_UP: Duration = Duration::from_millis(100);
 const MAX_SLOWDOWN: u32 = 16;
 /// The usual latency is the median of this many samples. Samples that caused a slowdown are not included.
 const BASELINE_SAMPLES: usize = 60;
-/// The number of steps per second, unless the steps would become too small or too large.
+/// The target number of steps per second. `MIN_STEP_BYTES` and `MAX_STEP_BYTES` take precedence.
 const STEPS_PER_SECOND: u64 = 20;
 const MIN_STEP_BYTES: u64 = 4 << 10;
 const MAX_STEP_BYTES: u64 = 1 << 20;
@@ -49,7 +49,7 @@ impl Throttle {
 
     pub fn set_rate(&mut self, rate: Option<ByteRate>) {
         if self.rate != rate {
-            // Work done at the previous rate does not count.
+            // Forget any pause that was computed with the previous rate.
             (self.rate, self.busy_until) = (rate, MonotonicTime::default());
         }
     }

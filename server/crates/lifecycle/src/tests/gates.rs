@@ -12,7 +12,7 @@ use crate::preflight::{ForBootstrap, ForStorage, GateProof, judge};
 const GATES: [Gate; 5] =
     [Gate::Bootstrap, Gate::EnableStorage, Gate::EnableRaft, Gate::Rotate(Purpose::Raft), Gate::Rewrap];
 
-/// Three voters and a learner without problems, in a bootstrapped cluster.
+/// A bootstrapped cluster with three voters and a learner. All members are healthy.
 #[derive(Clone)]
 struct Case {
     view: ClusterView,
@@ -161,7 +161,7 @@ fn a_member_must_decrypt_a_probe_to_prove_that_it_has_the_kek() {
     }
 }
 
-/// The missing majority is a consequence of the outage, and therefore also temporary.
+/// During the outage, no majority can accept a new key. That problem must be treated as temporary too.
 #[test]
 fn a_kek_outage_on_all_members_is_temporary() {
     let mut case = healthy();
@@ -200,7 +200,7 @@ fn cutovers_require_open_keys_on_all_members() {
         assert_eq!(case.found(gate, GateCheck::Keys, 3).0, expected, "{gate:?}");
     }
     assert!(case.judge(Gate::EnableStorage).may_pass_soon(false));
-    // An unknown key counts as not open.
+    // A key that the member does not know is treated as not unwrapped.
     let case = with(3, |facts| facts.keys.clear());
     assert_eq!(case.found(Gate::EnableStorage, GateCheck::Keys, 3).0, Blocks);
 }
@@ -308,7 +308,7 @@ proptest! {
         prop_assert_eq!(shuffled.judge(gate), judgement);
     }
 
-    /// An additional problem never hides a blocker, unless the new problem causes that check to be skipped.
+    /// If the checks fail, they still fail after another problem is added.
     #[test]
     fn further_problems_never_open_a_gate(
         problems in proptest::collection::vec((0..4usize, 0..11u8), 1..6),
@@ -317,7 +317,7 @@ proptest! {
         let mut case = healthy();
         let mut passed = case.judge(gate).passed();
         for (position, problem) in problems {
-            // If a member does not answer, a rotation ignores that member and all its other problems.
+            // Skip this case: a rotation ignores a member that does not answer, which hides its other problems.
             if problem == 0 && !gate.requires_all_members() {
                 continue;
             }

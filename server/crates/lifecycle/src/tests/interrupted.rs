@@ -1,9 +1,9 @@
-//! Makes each proposal of each operation fail in every possible way, and changes the leader at that moment.
-//! The new leader must continue, and the operation must take effect exactly once.
+//! Injects every kind of `Fault` into every proposal of every operation. Some faults also change the leader. The
+//! operation must continue, and must take effect exactly once.
 
 use super::*;
 
-/// More than the number of proposals of any operation.
+/// An upper bound on the number of proposals in one operation.
 const MAX_PROPOSALS: usize = 8;
 
 async fn lose_each_proposal(

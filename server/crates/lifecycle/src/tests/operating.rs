@@ -164,7 +164,7 @@ async fn bootstrap_accepts_supplied_keys_and_later_refuses_others() {
     assert!(matches!(refused, Err(Rejection::BootstrappedOtherwise { .. })), "{refused:?}");
 }
 
-/// The second request was checked before the first bootstrap ended.
+/// A second bootstrap can run if its request was validated before the first bootstrap ended.
 #[tokio::test(start_paused = true)]
 async fn a_second_bootstrap_without_supplied_keys_changes_nothing() {
     let sim = Sim::start(3);

@@ -26,7 +26,7 @@ fn state(sim: &Sim, key: KeyId) -> KeyState {
     sim.control().keys.get(key).unwrap().state
 }
 
-/// Gives all members a row count and a snapshot, both from after the key was closed.
+/// Simulates that all members have counted their rows and taken a snapshot after the key was closed.
 fn counts(sim: &Sim, key: KeyId, rows: u64) {
     let KeyState::Closed { at } = state(sim, key) else { panic!("{:?}", state(sim, key)) };
     sim.set_voters(|node| node.counted = Some(facts::count(at.next(), [(key, rows)])));
@@ -70,7 +70,7 @@ async fn a_raft_key_is_retired_once_no_log_has_entries_encrypted_with_it() {
     assert!(matches!(state(&sim, old), KeyState::Retired { .. }));
 }
 
-/// The member has not applied the last entries encrypted with the key, but its log can contain these entries.
+/// The lagging member has not applied the last entries that use the key, but its log may already contain them.
 #[tokio::test(start_paused = true)]
 async fn unapplied_entries_in_the_log_of_a_lagging_member_block_a_retirement() {
     let (sim, old) = replaced(Purpose::Raft).await;
@@ -99,8 +99,7 @@ async fn a_key_in_use_or_with_an_unreachable_member_is_not_retired() {
     assert_eq!((state(&sim, active), state(&sim, old)), (KeyState::Active, KeyState::Retiring));
 }
 
-/// If a proposal is lost, either the key is retired in the end, or the operation is refused and can be
-/// repeated.
+/// After a lost proposal, the retirement may be refused. In that case, a second attempt must succeed.
 #[tokio::test(start_paused = true)]
 async fn a_retirement_survives_the_loss_of_any_proposal() {
     for fault in FAULTS {

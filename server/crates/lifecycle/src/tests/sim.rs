@@ -23,7 +23,7 @@ use crate::preflight::REQUIRED_FORMATS;
 
 pub const START_MS: u64 = 1_700_000_000_000;
 
-/// Follows the paused time of the tokio runtime.
+/// A clock that follows the paused time of the tokio runtime.
 #[derive(Debug)]
 pub struct TestClock(tokio::time::Instant);
 
@@ -95,7 +95,7 @@ pub enum Fault {
     AnswerLost,
     /// The entry is lost before it reaches a majority. Another node becomes leader.
     Discarded,
-    /// The entry is applied without effect, because it is in the wrong form.
+    /// The entry has no effect, for example because it is encrypted while the log must still be plaintext.
     WrongForm,
 }
 
@@ -136,7 +136,7 @@ pub struct SimState {
     /// The faults to inject, by the number of the proposal.
     pub faults: BTreeMap<usize, Fault>,
     proposals: usize,
-    /// The number of cutovers and key floors that were proposed.
+    /// The number of calls to `propose_to`.
     pub markers: usize,
 }
 
@@ -177,7 +177,7 @@ pub async fn sleep_secs(secs: u64) {
 }
 
 impl Sim {
-    /// Starts a cluster whose first node leads. The first three nodes are voters, and the others are learners.
+    /// Starts a cluster. The first node is the leader. The first three nodes are voters, and the others are learners.
     pub fn start(nodes: usize) -> Self {
         let kek_outage = Arc::new(AtomicBool::new(false));
         let membership = Some(LogId::new(Term::new(1), LogIndex::new(0)));
@@ -243,7 +243,7 @@ impl Sim {
         (0..3).for_each(|position| self.set(position, &change));
     }
 
-    /// Makes the n-th proposal from now on fail, counted from 0.
+    /// Lets `after` more proposals succeed, and makes the next proposal fail.
     pub fn fail(&self, after: usize, fault: Fault) {
         let mut inner = self.inner.lock();
         let at = inner.proposals + after;
@@ -414,7 +414,7 @@ impl ClusterGroups for NodeHandle {
 
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<ProposalAnswer, ProposeError>> {
         Box::pin(async move {
-            // Entries take time, so that concurrent requests can overlap.
+            // A proposal takes some time, so that concurrent requests can overlap.
             tokio::time::sleep(Duration::from_millis(1)).await;
             self.sim.inner.lock().propose(self.me, command)
         })

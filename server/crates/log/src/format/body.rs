@@ -21,12 +21,12 @@ use super::fields::FixedFieldReader;
 use super::{RecordKind, SegmentId};
 use crate::Vote;
 
-/// The state of a log without its entries. Each segment begins with a copy, so that older segments can be
+/// The state of a log without its entries. Each segment begins with a copy of this state, so that older segments can be
 /// removed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct LogMetadata {
     pub purged: Option<LogId>,
-    /// The last entry, or the last purged one if the log is empty.
+    /// The id of the last entry. If the log is empty, the id of the last purged entry.
     pub last: Option<LogId>,
     pub committed: Option<LogId>,
     pub vote: Option<Vote>,
@@ -38,7 +38,7 @@ pub(crate) struct OpeningRecord {
     pub metadata: LogMetadata,
 }
 
-/// A record. The payload of an entry is not part of this type: the payload follows the encoded record.
+/// A record without the payload of an entry. On disk, the payload follows the encoded record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LogRecord {
     Open(OpeningRecord),
@@ -66,7 +66,6 @@ impl LogRecord {
         }
     }
 
-    /// Encodes the body, without the payload of an entry.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(80);
         match *self {
@@ -178,7 +177,7 @@ fn flagged_log_id(fields: &mut FixedFieldReader<'_>) -> Option<Option<LogId>> {
     optional(fields.log_id()?, flag(fields)?, ZERO_ID)
 }
 
-/// A value that a flag marks as present or absent. An absent value is valid only if it is all zeroes.
+/// Decodes an optional value with its presence flag. An absent value must be all zeroes.
 fn optional<T: PartialEq>(value: T, present: bool, zero: T) -> Option<Option<T>> {
     (present || value == zero).then(|| present.then_some(value))
 }

@@ -2,7 +2,7 @@
 
 use elastickv_types::{LogId, LogIndex, Term};
 
-/// The unread rest of a byte string. Reads past its end return `None`.
+/// The bytes that have not been read yet. Reading past the end returns `None`.
 pub(crate) struct FixedFieldReader<'a>(&'a [u8]);
 
 impl<'a> FixedFieldReader<'a> {
@@ -39,7 +39,6 @@ impl<'a> FixedFieldReader<'a> {
         (self.bytes::<N>()? == [0; N]).then_some(())
     }
 
-    /// Checks that nothing is left.
     pub(crate) fn end(self) -> Option<()> {
         self.0.is_empty().then_some(())
     }

@@ -13,9 +13,8 @@
 //! 32  body, then zeroes up to a multiple of 8
 //! ```
 //!
-//! `synced` distinguishes damage from a torn write. Both leave invalid bytes, but a torn write can only affect data
-//! that was not synced. If the `synced` of a later record points beyond the invalid bytes, these bytes had been synced,
-//! so they were damaged afterwards.
+//! The field `synced` distinguishes damage from a torn write. Both causes leave invalid bytes, but a torn write affects
+//! only unsynced data. If a later record shows that the invalid bytes were already synced, the cause is damage.
 
 use bytes::{Buf, BufMut};
 
@@ -66,12 +65,12 @@ pub(crate) struct Frame {
 /// Why 32 bytes are not a valid frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum BadFrame {
-    /// All zeroes: either the end of the segment, or lost data.
+    /// All bytes are zero. Either the records end here, or data was lost.
     Blank,
     Checksum,
-    /// Intact, but written for another segment or offset.
+    /// The frame is intact, but was written for another segment or offset.
     Misplaced,
-    /// Intact and in the right place, but written by a later version.
+    /// The frame is intact and at the right offset, but a later version of this program wrote it.
     Unknown {
         kind: u8,
         version: u8,
@@ -118,7 +117,7 @@ impl Frame {
         Ok(Self { kind, segment, offset, synced, body_bytes, body_checksum })
     }
 
-    /// The `synced` field of an intact frame of any kind or version; `None` if the frame is not intact.
+    /// Returns the `synced` field of an intact frame, even if the kind or the version of the frame is unknown.
     pub(crate) fn synced_by(
         bytes: &[u8; FRAME_BYTES as usize],
         segment: SegmentId,

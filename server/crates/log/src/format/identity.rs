@@ -1,6 +1,5 @@
-//! The file `identity` beside the segments: 32 bytes that name the group the log belongs to. It is written once,
-//! after the first segment is created. The file shows whether a directory without segments is new or has lost its
-//! segments.
+//! The file `identity` in the log directory. The file has 32 bytes and names the group of the log. It is written once,
+//! after the first segment is created. So if this file exists without any segment, the segments were lost.
 //!
 //! ```text
 //! 0   magic      8   "ekv-rdir"

@@ -1,8 +1,8 @@
 //! The on-disk format of a segment. Integers are big-endian. `docs/formats/raft-log.md` has the full
 //! description.
 //!
-//! A segment is a header, then records, then zeroes up to its full size. Each record has a frame with a checksum of
-//! its own, so that records after a damaged record can still be found.
+//! A segment consists of a header and records. The rest of the file is filled with zeroes. Each record starts with a
+//! frame (a small header) that has its own checksum. So a scan can still find the records that follow a damaged record.
 
 pub(crate) mod body;
 pub(crate) mod fields;
@@ -31,14 +31,14 @@ impl Seq {
         self.0.get()
     }
 
-    /// `None` after 2^32 - 1 segments.
+    /// Returns `None` if the sequence numbers are used up.
     pub(crate) fn next(self) -> Option<Self> {
         self.0.checked_add(1).map(Self)
     }
 }
 
-/// A random id, generated when the segment is created. Every record repeats it, so that leftover bytes of another file
-/// are never mistaken for records.
+/// A random id, generated when the segment is created. Every record contains this id, so that leftover bytes of another
+/// file are never mistaken for records.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct SegmentId(NonZeroU64);
 

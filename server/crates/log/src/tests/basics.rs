@@ -1,5 +1,3 @@
-//! Basic behaviour of each call.
-
 use super::*;
 
 #[test]
@@ -29,7 +27,7 @@ fn a_purge_removes_segments() {
     assert_eq!(log.everything(), [entry(1, 200, b"x")]);
 }
 
-/// The current segment stays when all its entries are purged, and is removed once the log starts a new one.
+/// A purge never removes the current segment. The segment is removed after the log has started the next segment.
 #[test]
 fn a_fully_purged_segment_is_removed_after_a_roll() {
     let (_dir, log) = new_log(small());
@@ -40,7 +38,6 @@ fn a_fully_purged_segment_is_removed_after_a_roll() {
     assert_eq!(log.first_index_on_disk(), None);
 }
 
-/// Before a segment is removed, content that no other segment has, such as the vote, is written again.
 #[test]
 fn the_vote_survives_the_removal_of_its_segment() {
     let (dir, log) = new_log(small());

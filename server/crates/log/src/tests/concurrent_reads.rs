@@ -1,4 +1,4 @@
-//! Concurrent reads return only contiguous runs of entries that were written.
+//! Concurrent reads return only entries that were really appended, without gaps.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -37,7 +37,6 @@ fn concurrent_readers_see_contiguous_entries() {
     assert!(read > 100, "only {read} entries were read");
 }
 
-/// Reads repeatedly, checks every entry, and returns the number of entries read.
 fn read_until(log: &Log, stop: &AtomicBool) -> usize {
     let mut read = 0;
     while !stop.load(Ordering::SeqCst) {
@@ -66,8 +65,7 @@ fn the_cache_stays_within_its_limit_and_misses_are_read_from_disk() {
     assert_eq!(log.everything(), (0..50).map(|index| written(1, index)).collect::<Vec<_>>());
 }
 
-/// There are two syncs: one for the vote with which `block_writer` blocks the writer, and one for all 100
-/// calls.
+/// The test expects two syncs. The first is for the vote that `block_writer` saves. The second is for all 100 appends.
 #[test]
 fn queued_calls_share_one_sync() {
     let (_dir, log) = new_log(LogOptions { first_segment_bytes: 1 << 20, ..small() });

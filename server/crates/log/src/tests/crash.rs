@@ -1,8 +1,8 @@
 //! Crashes and power losses at every file-system call.
 //!
-//! The simulated disk loses unsynced data, except for some sectors. After a chosen call nothing is written any more.
-//! The remaining files must open. They must match a state that the log had at or after the last answered call: no
-//! answered entry is missing, no truncated entry reappears, and the order is unchanged.
+//! The simulated disk stops writing after a chosen call, and loses a random part of the unsynced sectors. The log must
+//! then open. The log must include the effects of all answered calls, and may include later calls. So no acknowledged
+//! entry is missing, no truncated entry reappears, and the order is unchanged.
 
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::FileExt;
@@ -17,7 +17,7 @@ const SECTOR: u64 = 512;
 
 type Steps = [(RandomCall, bool)];
 
-/// All states the log went through, and how many of them precede the last answer.
+/// All states of the log during a run. `states[answered]` is the state after the last answered call.
 struct CrashRun {
     states: Vec<Model>,
     answered: usize,
@@ -53,8 +53,7 @@ fn run(files: SharedFiles, failures: &FailureRules, dir: &Path, steps: &Steps) -
     run
 }
 
-/// Like `run`, with a disk that is sometimes full. It waits for every answer, because refused calls must have
-/// no effect.
+/// Like `run`, but the disk is sometimes full. Waits for each answer, so that the model can skip refused calls.
 fn run_when_full(files: SharedFiles, failures: &FailureRules, dir: &Path, steps: &Steps) -> CrashRun {
     let mut run = CrashRun { states: vec![Model::default()], answered: 0 };
     let Ok(log) = open_on(files, dir, small()) else { return run };
@@ -73,7 +72,7 @@ fn run_when_full(files: SharedFiles, failures: &FailureRules, dir: &Path, steps:
                 run.states.extend(passed);
                 run.answered = run.states.len() - 1;
             }
-            // The log may complete this purge at any later time.
+            // Stop here, because the log may complete this purge at any later time. The model cannot predict when.
             Err(full) if full.is_full() && matches!(request, LogCall::Purge(_)) => break,
             Err(full) if full.is_full() => model = before,
             Err(_) => {
@@ -86,8 +85,7 @@ fn run_when_full(files: SharedFiles, failures: &FailureRules, dir: &Path, steps:
     run
 }
 
-/// Runs `work` on files that crash after `calls` calls. Then writes the unsynced sectors that `mask` selects, as a
-/// real power loss may.
+/// Runs `work` on a file system that crashes after `calls` calls. `mask` selects the unsynced sectors that survive.
 fn with_power_loss<T>(calls: u64, mask: u64, work: impl FnOnce(SharedFiles, &FailureRules) -> T) -> T {
     let lossy = lossy_files();
     let (files, failures) = FailingFiles::over(lossy.clone());
@@ -111,7 +109,6 @@ fn with_power_loss<T>(calls: u64, mask: u64, work: impl FnOnce(SharedFiles, &Fai
     result
 }
 
-/// Whether the log found after a crash matches one of its allowed states.
 fn is_allowed(found: &Model, run: &CrashRun) -> bool {
     run.states[run.answered..].iter().any(|state| state.without_committed() == found.without_committed())
 }
@@ -128,13 +125,12 @@ proptest! {
     ) {
         let dir = temp_dir();
         let run = with_power_loss(calls, mask, |files, failures| run(files, failures, dir.path(), &steps));
-        // A second crash during recovery.
+        // Crash a second time, during recovery.
         with_power_loss(again, mask.rotate_left(7), |files, _| drop(open_on(files, dir.path(), small())));
 
         let log = reopen(&dir);
         let found = Model::of(&log);
         prop_assert!(is_allowed(&found, &run), "found {found:#?}\nof {:#?}", &run.states[run.answered..]);
-        // The log accepts new entries after recovery.
         let next = entry(u64::MAX, found.next(), b"on");
         log.append_now(vec![next.clone()]).unwrap();
         drop(log);
@@ -160,7 +156,7 @@ proptest! {
     }
 }
 
-/// Control run: if syncs do nothing, the test above must notice lost entries.
+/// Checks the test setup: if syncs do nothing, `is_allowed` must detect the lost entries.
 #[test]
 fn without_syncs_answered_entries_are_lost() {
     let (mut answered, mut missed) = (0, 0);
@@ -176,14 +172,14 @@ fn without_syncs_answered_entries_are_lost() {
         missed += usize::from(!found.is_ok_and(|found| is_allowed(&found, &run)));
     }
     assert_eq!(answered, 20);
-    // On a slow machine the operating system sometimes writes the data in time by itself.
+    // On a slow machine, the operating system sometimes writes the data before the crash, even without a sync.
     assert!(missed >= 15, "only {missed} of 20 losses were noticed");
 }
 
 const CHILD: &str = "ELASTICKV_LOG_CHILD";
 
-/// Not a test: the child process that the next test kills. It appends as fast as possible, purges old entries
-/// now and then, and prints every answered index.
+/// This function is the child process that the next test kills. It appends as fast as possible, purges old entries now
+/// and then, and prints every answered index.
 #[test]
 fn child_that_appends_until_it_is_killed() {
     let Some(dir) = std::env::var_os(CHILD) else { return };

@@ -1,5 +1,5 @@
-//! Files that are modified outside of the log. Every relevant change is detected and located. No change leads
-//! to different entries or a panic.
+//! Tests that modify the files of a log directly. The log must detect every change to its data and report the location.
+//! A change must never cause wrong entries or a panic.
 
 use elastickv_sys::files::{Files, OpenMode};
 
@@ -10,7 +10,6 @@ use crate::segment::{LogFileKind, Segment};
 
 const DIR: &str = "/example/log";
 
-/// The files of a log and its expected content.
 struct Example {
     files: Arc<MemoryFiles>,
     holds: Model,
@@ -47,7 +46,6 @@ impl Example {
         Self { files: self.files.copy(), ..self }
     }
 
-    /// The paths of the segments, in order.
     fn segments(&self) -> Vec<PathBuf> {
         let paths = self.files.paths().into_iter();
         paths.filter(|path| path.extension().is_some_and(|end| end == "log")).collect()
@@ -88,7 +86,6 @@ fn is_mark(found: &ScannedRecord) -> bool {
     matches!(found.record, LogRecord::Mark(_)) && found.synced == found.at
 }
 
-/// The end of the last of these records.
 fn end_of(records: &[ScannedRecord]) -> usize {
     records.last().map_or(64, |last| (last.at + 32 + last.body).next_multiple_of(8) as usize)
 }
@@ -105,8 +102,9 @@ fn names_file(error: &LogError, path: &Path) -> bool {
     }
 }
 
-/// Changes every byte of every file in several ways. Opening must fail and name the file, unless the byte is unused.
-/// After an unnoticed change, the log must have the same content, except for the committed id.
+/// Changes every byte of every file in several ways. After a change to a used byte, opening must fail and name the
+/// file. After a change to an unused byte, the log may open. Its content must then be the same, except for the
+/// committed id.
 fn flip_everything(example: &Example) {
     let may_pass = is_unused_byte(example);
     let mut files = example.segments();
@@ -136,7 +134,7 @@ fn flip_everything(example: &Example) {
     assert!(refused > 10_000 && passed > 100, "{refused} refused, {passed} passed");
 }
 
-/// The bytes without information: the zeroes after the records, and a mark that is the very last record.
+/// Tells which bytes carry no information: the zeroes after the records, and a mark record at the very end of the log.
 fn is_unused_byte(example: &Example) -> impl Fn(&Path, usize) -> bool {
     let records: Vec<_> = example.segments().into_iter().map(|path| (example.records(&path), path)).collect();
     let last_used = records.iter().rposition(|(records, _)| !records.is_empty()).unwrap();
@@ -166,8 +164,8 @@ fn every_changed_byte_of_an_idle_log_is_detected() {
     flip_everything(&example);
 }
 
-/// In the last batch a change looks like a torn write: some of its entries may be missing, but nothing else
-/// differs. A change anywhere before the last batch is detected.
+/// A changed byte in the last batch looks like a torn write. The log may lose entries of that batch, but nothing else.
+/// A changed byte before the last batch is detected.
 #[test]
 fn a_changed_byte_in_the_last_batch_looks_like_a_torn_write() {
     let (example, _log) = Example::new(small());
@@ -193,8 +191,9 @@ fn a_changed_byte_in_the_last_batch_looks_like_a_torn_write() {
     }
 }
 
-/// Two entries are written together, and the first entry is torn. A new entry of the same length replaces it, so
-/// the old second entry would directly follow the new entry.
+/// Two entries are written together, and the first entry is torn. After recovery, a new entry of the same length
+/// replaces the torn entry. Recovery must have erased the old second entry. Otherwise that entry would look valid
+/// again.
 #[test]
 fn an_entry_after_a_torn_one_does_not_reappear() {
     let files = MemoryFiles::shared();
@@ -226,8 +225,8 @@ fn a_truncated_segment_is_detected() {
     }
 }
 
-/// A disk that loses a block returns zeroes. The zeroes look like a shorter log only if the mark at the very end is
-/// lost as well.
+/// A disk that loses a block returns zeroes. The log detects the loss, with one exception. If the zeroes also cover the
+/// last record, the file looks like a valid shorter log.
 #[test]
 fn zeroed_blocks_are_detected() {
     let example = closed();
@@ -274,7 +273,6 @@ fn missing_and_swapped_segments_are_detected() {
     assert!(matches!(read(copy), Err(LogError::SegmentMissing { .. })));
 }
 
-/// A segment restored from an earlier time, when the log was shorter.
 #[test]
 fn a_restored_old_segment_is_detected() {
     let files = MemoryFiles::shared();

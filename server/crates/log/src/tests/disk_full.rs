@@ -1,5 +1,5 @@
-//! A full disk: calls are refused as a whole, leave no trace, and succeed again as soon as there is free
-//! space. With `wait_when_full`, calls wait instead.
+//! Tests with a full disk. The log refuses a call as a whole, and the call has no effect. A retry succeeds as soon as
+//! there is free space. With `wait_when_full`, calls wait instead.
 
 use proptest::prelude::*;
 
@@ -14,7 +14,7 @@ fn retrying() -> LogOptions {
     LogOptions { retry_allocation_after: Duration::from_millis(1), ..small() }
 }
 
-/// A log with six entries that has noticed a full disk. Half of its first segment is still free.
+/// A log that has six entries and has noticed that the disk is full. Half of its first segment is still free.
 fn log_on_a_full_disk(options: LogOptions) -> (TempDir, Log, FailureRules) {
     let (dir, log, failures) = failing_log(options);
     assert_eq!(log.space(), LogSpace::Available);
@@ -54,7 +54,7 @@ fn a_full_disk_is_reported_early_and_recovers_without_a_restart() {
     let gap = LogError::Gap { expected: at(held), found: at(held + 1) };
     assert_eq!(log.append_now(vec![entry(1, held + 1, b"")]), Err(gap));
 
-    // Calls other than appends still have space.
+    // Votes, truncations and purges still work.
     log.vote_now(vote(9)).unwrap();
     log.truncate_now(Some(at(held - 2))).unwrap();
     log.purge_now(id(1, 1)).unwrap();
@@ -69,13 +69,12 @@ fn a_full_disk_is_reported_early_and_recovers_without_a_restart() {
     assert_eq!(log.vote(), Some(vote(9)));
 }
 
-/// On a full disk, the log retries the allocation now and then, not with every call.
 #[test]
 fn allocation_on_a_full_disk_is_retried_rarely() {
     let (_dir, log, failures) = log_on_a_full_disk(small());
     (1..4).for_each(|term| log.vote_now(vote(term)).unwrap());
     assert_eq!(failures.failed_calls(), 1);
-    // Only an entry that does not fit without a new segment triggers a retry at once.
+    // The log retries at once only when an entry needs the new segment.
     fill_up(&log);
     assert_eq!(failures.failed_calls(), 2);
 }
@@ -133,8 +132,7 @@ fn a_purge_frees_space() {
     log.append_now(vec![entry(1, held, b"on")]).unwrap();
 }
 
-/// A purge that cannot be recorded on a full disk hides the entries but leaves their files. `first_index_on_disk`
-/// reports this.
+/// If the disk is too full to record a purge, the entries become unreadable but stay in their files.
 #[test]
 fn an_unrecorded_purge_leaves_entries_in_files() {
     let (dir, log, failures) = failing_log(retrying());
@@ -205,8 +203,8 @@ fn closing_refuses_only_the_waiting_entries() {
 proptest! {
     #![proptest_config(cases(150))]
 
-    /// Free space comes and goes while calls are in flight. Each call takes effect completely or, if it was
-    /// refused, not at all.
+    /// The disk switches between full and not full while calls are running. An accepted call takes effect completely. A
+    /// refused call has no effect.
     #[test]
     fn refused_calls_have_no_effect(
         steps in prop::collection::vec((random_call(), prop::bool::weighted(0.3), prop::option::weighted(0.15, any::<bool>())), 1..50),
@@ -222,7 +220,7 @@ proptest! {
                 Some(false) => failures.add(no_space()),
                 None => {}
             }
-            // The call is based on the state that readers see, although that state may be rolled back later.
+            // The call is generated from the state that readers see. A full disk may roll that state back later.
             let request = generator.request(step, &seen(&log));
             match request.submit(&log) {
                 Ok(outcome) => pending.push((request, outcome)),
@@ -242,8 +240,8 @@ proptest! {
     }
 }
 
-/// Two states after these calls: the state that readers see, and the state that is guaranteed on disk. They differ
-/// if a purge found no space and no later call completed that purge.
+/// Returns two states after these calls: the state that readers see, and the state that is guaranteed on disk. The
+/// states differ if the disk was too full to record a purge.
 fn expected_states(outcomes: &[(LogCall, Result<(), LogError>)]) -> (Model, Model) {
     let (mut seen, mut kept) = (Model::default(), Model::default());
     let mut unrecorded_purges: Vec<&LogCall> = Vec::new();

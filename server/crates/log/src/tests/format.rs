@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Makes segments reproducible.
+/// A source of constant bytes, which makes segment ids reproducible.
 #[derive(Debug)]
 struct ConstantRandom;
 

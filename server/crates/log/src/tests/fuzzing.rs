@@ -31,7 +31,7 @@ impl FuzzRandom {
     }
 }
 
-/// One random change, as caused by failing hardware or by an attacker who knows the checksums.
+/// Makes one random change. The change simulates failing hardware, or an attacker who also corrects the checksums.
 fn mutate(bytes: &mut Vec<u8>, random: &FuzzRandom) {
     if bytes.is_empty() {
         return;
@@ -59,11 +59,11 @@ fn mutate(bytes: &mut Vec<u8>, random: &FuzzRandom) {
     }
 }
 
-/// Recomputes the checksums, so that the checks after them are tested as well.
+/// Recomputes the checksums, so that the changed data reaches the later checks.
 fn repair(bytes: &mut [u8]) {
     let header = HEADER_BYTES as usize;
     if bytes.len() >= header {
-        // The size field must match the file, or nothing after the header would be read.
+        // Correct the size field too. With a wrong size, the log would not read past the header.
         let len = bytes.len() as u64;
         bytes[40..48].copy_from_slice(&len.to_be_bytes());
         let checksum = crc32c::crc32c_append(crc32c::crc32c(&bytes[..12]), &bytes[16..header]);

@@ -1,8 +1,8 @@
-//! File-system calls that fail: the log stops permanently and every caller gets the error.
+//! Tests with failing file-system calls. The log stops permanently, and every caller gets the error.
 
 use super::*;
 
-/// The files of this log also lose unsynced data.
+/// A log whose file system fails on request and loses unsynced data.
 fn failing_log(options: LogOptions) -> (TempDir, Log, FailureRules) {
     failing_log_on(lossy_files(), options)
 }
@@ -11,13 +11,12 @@ fn is_io(error: &LogError) -> bool {
     matches!(error, LogError::Io { .. })
 }
 
-/// Combines each kind of call that writes to the disk with each kind of failure.
 #[test]
 fn one_failed_write_or_sync_stops_the_log_permanently() {
     for rule in [
         FailureRule::once(FileCall::Sync, EIO),
         FailureRule::once(FileCall::Write, EIO),
-        // The space was reserved, so this is an I/O fault and not a full disk.
+        // The space was preallocated, so the log treats `ENOSPC` here as an I/O fault.
         FailureRule::once(FileCall::Write, ENOSPC),
         FailureRule::once(FileCall::Sync, ENOSPC),
     ] {
@@ -79,7 +78,6 @@ fn failing_to_remove_purged_files_stops_the_log() {
     }
 }
 
-/// The next segment is created in the background, but its failure still stops the log.
 #[test]
 fn a_failed_preallocation_stops_the_log_unless_the_disk_is_full() {
     let (dir, log, failures) = failing_log(small());
@@ -91,8 +89,8 @@ fn a_failed_preallocation_stops_the_log_unless_the_disk_is_full() {
     reopen(&dir);
 }
 
-/// After a failed sync, data may exist only in the page cache, although the kernel treats it as written. The data
-/// can be read, but the log must write it again before relying on it.
+/// After a failed sync, data may exist only in the page cache, although the kernel treats it as written. Reading the
+/// data succeeds, but the log must write it again to make it durable.
 #[test]
 fn opening_rewrites_records_that_may_not_be_durable() {
     let (dir, log) = new_log(small());

@@ -30,9 +30,9 @@ use tempfile::TempDir;
 use crate::{Log, LogCallback, LogEntry, LogError, LogOptions, LogSpace, Vote};
 use model::{Model, payload};
 
-/// Longer than any step takes. A test that waits this long has failed.
+/// A test fails if one step takes longer than this.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// By default no marks are written during tests.
+/// A delay that is long enough to turn off mark records and allocation retries.
 const NEVER: Duration = Duration::from_secs(1_000_000);
 
 fn group() -> GroupId {
@@ -55,7 +55,7 @@ fn entry(term: u64, index: u64, payload: &[u8]) -> LogEntry {
     LogEntry::new(id(term, index), payload.to_vec())
 }
 
-/// Segments of the minimum size.
+/// Options with very small segments.
 fn small() -> LogOptions {
     LogOptions {
         first_segment_bytes: 2048,
@@ -112,7 +112,7 @@ fn lossy_files() -> Arc<LossyFiles> {
     LossyFiles::over(SystemFiles::shared(), SyncBehavior::Honoured).unwrap()
 }
 
-/// The entry that a test writes at an index, if it only needs to recognize the entry later.
+/// An entry whose payload is derived from its term and index, so that a test can verify it later.
 fn written(term: u64, index: u64) -> LogEntry {
     entry(term, index, &payload(term, index, (index * 37 % 400) as usize))
 }
@@ -145,7 +145,6 @@ fn block_writer(log: &Log) -> std::sync::mpsc::Sender<()> {
     go
 }
 
-/// Polls a condition every millisecond.
 fn wait_until(mut holds: impl FnMut() -> bool) {
     for _ in 0..TIMEOUT.as_millis() {
         if holds() {
@@ -196,7 +195,6 @@ impl Log {
     }
 }
 
-/// The segment files, in order.
 fn segment_files(dir: &Path) -> Vec<PathBuf> {
     let names = std::fs::read_dir(dir.join("log")).unwrap();
     let mut paths: Vec<_> = names.map(|name| name.unwrap().path()).collect();
@@ -205,7 +203,6 @@ fn segment_files(dir: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// Copies the log's directory as it is now.
 fn copy_of(dir: &Path) -> TempDir {
     let copy = temp_dir();
     elastickv_sys::dir_tree::copy(dir, copy.path(), &|_| ()).unwrap();

@@ -1,4 +1,4 @@
-//! Compares the log with a simple model: random calls, with a reopening at random points.
+//! Compares the log with a simple model. The test makes random calls and reopens the log at random points.
 
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -43,14 +43,14 @@ impl Model {
         }
     }
 
-    /// The model with the committed id as the log reports it.
+    /// A copy of the model as the log would report it. The committed id is `None` if the log has no entry with that id.
     fn seen(&self) -> Self {
         let is_held =
             |id: &LogId| self.purged == Some(*id) || self.entries.iter().any(|entry| entry.id == *id);
         Self { committed: self.committed.filter(is_held), ..self.clone() }
     }
 
-    /// The committed id is only a hint; the newest one may be missing after a crash.
+    /// The committed id is only a hint, and a crash may lose its newest value. So some comparisons ignore it.
     pub(super) fn without_committed(&self) -> Self {
         Self { committed: None, ..self.clone() }
     }
@@ -165,7 +165,8 @@ impl LogCall {
         Ok(Some(outcome))
     }
 
-    /// Every state in which a crash may leave the log during and after this request, in order.
+    /// Applies this call to the model. Returns the state after each step of the call, because a crash can leave any of
+    /// these states.
     pub(super) fn apply(&self, model: &mut Model) -> Vec<Model> {
         let mut passed = Vec::new();
         match self {
@@ -190,7 +191,7 @@ impl LogCall {
 proptest! {
     #![proptest_config(cases(150))]
 
-    /// After any sequence of calls, the log reads like the model, both at once and after it is reopened.
+    /// After any sequence of calls, the log has the same content as the model, before and after reopening.
     #[test]
     fn the_log_matches_the_model(
         steps in prop::collection::vec((random_call(), prop::bool::weighted(0.2), prop::bool::weighted(0.08)), 1..60),

@@ -1,11 +1,11 @@
-//! The position of a garbage collection round.
+//! The position of a garbage collection *round*, which is one pass over all rows.
 //!
 //! ```text
 //! cursor  01 ‖ watermark u64 ‖ length u32 ‖ row key ‖ crc32c u32
 //! ```
 //!
-//! The row key identifies the last visited row. It is empty at the start of a round. A wrong position cannot
-//! cause data loss: only the watermark and the rows themselves decide what is removed.
+//! The row key identifies the last visited row. It is empty at the start of a round. The position does not affect which
+//! rows are garbage, so a wrong position cannot cause data loss.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use elastickv_types::Timestamp;
@@ -16,7 +16,7 @@ use crate::{Result, RowError, checksum_frame};
 
 const VERSION: u8 = 1;
 
-/// A position in a round, with permission to collect up to the round's watermark.
+/// The position and the watermark of a garbage collection round.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 #[debug("GcCursor(up to {}, at {:?} bytes)", watermark.get(), position.as_ref().map(Bytes::len))]
 pub struct GcCursor {
@@ -45,7 +45,7 @@ impl GcCursor {
         checksum_frame::close(out, position)
     }
 
-    /// Resumes an earlier round. Its watermark must not exceed `allowed`.
+    /// Decodes the cursor of an earlier round. Fails if the watermark of the cursor is above `allowed`.
     pub fn decode(raw: &[u8], allowed: Watermark) -> Result<Self> {
         let rest = checksum_frame::open(raw, VERSION).map_err(malformed)?;
         let (watermark, rest) = rest.split_first_chunk::<8>().ok_or(malformed("it is too short"))?;

@@ -1,26 +1,24 @@
-//! Garbage collection of versions that no read can see any more.
+//! Garbage collection of versions that are no longer visible to any reader.
 //!
-//! For each key, with a watermark W:
+//! The *watermark* W is the oldest readable timestamp. The collector applies these rules to each key:
 //!
-//! - The newest version at or below W is the key's *anchor*. The anchor stays, because a read at W sees it.
+//! - The newest version at or below W is the key's *anchor*. The anchor normally stays, because a reader at W sees it.
 //! - All older versions are removed.
-//! - If the anchor is a tombstone or has expired at W, it is removed too. The anchor is removed last, so that
-//!   no older version becomes visible again.
+//! - If the anchor is a tombstone or has expired at W, it is removed too. The anchor is removed last, so that no older
+//!   version becomes visible again.
 //!
-//! The work is split into steps of a bounded number of rows, which limits memory use and allows throttling. A
-//! [`GcCursor`] stores where the next step continues, also across restarts. Steps are independent: each step
-//! looks up the anchor of its first key again.
+//! A *round* is one pass over all rows. It is split into small steps, to limit memory use and allow throttling. A
+//! [`GcCursor`] stores where the next step continues, also across restarts. Steps are independent: each step looks up
+//! the anchor of its first key again.
 //!
 //! # Forged headers
 //!
-//! The age of a version follows from its row key. The row header says whether an anchor is a tombstone or has
-//! expired. The header is not encrypted, so an attacker with access to the disk can forge it. A reader of a
-//! forged row gets an error. If the collector trusted the header, it would remove the row, and a detectable
-//! forgery would become silent data loss.
+//! The row header says whether an anchor is a tombstone or has expired. The header is not encrypted, so an attacker
+//! with access to the disk can forge it. A reader of a forged row gets an error. If the collector trusted the header,
+//! it would remove the row. The value would then be lost without any error.
 //!
-//! The collector therefore decrypts an anchor before it removes it. An anchor that cannot be decrypted stays
-//! and is counted. If a forged header makes a tombstone or an expired row look live, the collector only keeps
-//! that row. The collector decrypts no rows except the anchors that it wants to remove.
+//! The collector therefore decrypts an anchor before removing it. If decryption fails, the collector keeps the anchor
+//! and counts the failure. An anchor whose header shows a live value is kept without decryption.
 
 mod cursor;
 
@@ -40,10 +38,9 @@ use crate::row_reader::{RowReader, hides};
 use crate::sealer::Sealer;
 use crate::{Result, expiry};
 
-/// Limits of one step.
 #[derive(Clone, Copy, Debug)]
 pub struct GcBudget {
-    /// Rows to visit.
+    /// The maximum number of rows to visit.
     pub rows: NonZeroUsize,
     /// Total size of the keys to delete; a single key may exceed this limit.
     pub bytes: usize,
@@ -57,14 +54,14 @@ pub struct GcStep {
     /// Where the next step continues, or `None` at the end of the round.
     pub cursor: Option<GcCursor>,
     pub visited: usize,
-    /// Rows that stay because they cannot be decrypted, although their header allows their removal.
+    /// The number of rows that looked removable, but were kept because they could not be decrypted.
     pub unopened: usize,
 }
 
-/// Runs one step: deletes rows, together with the writes that `extend_batch` adds to the batch.
+/// Runs one step and deletes its rows in one batch. `extend_batch` can add further writes to the batch.
 ///
-/// The caller adds the cursor to the batch, so that the round can resume after a restart. In the first step
-/// of a round, the caller also adds the oldest readable timestamp.
+/// The caller adds the cursor to the batch, so that the round can resume after a restart. In the first step of a round,
+/// the caller also stores the oldest readable timestamp in this way.
 pub fn step(
     _latch: &RowLatchGuard<'_>,
     engine: &dyn Engine,
@@ -125,8 +122,6 @@ pub(crate) fn collect_with_rules(
         builder.step.visited += 1;
         builder.take(row);
         if builder.step.visited >= budget.rows.get() || builder.bytes > budget.bytes {
-            // The next step looks up the anchor again, so it does not matter whether more rows of this key
-            // follow.
             builder.step.cursor = Some(GcCursor { watermark: cursor.watermark, position: Some(position) });
             return Ok(builder.step);
         }
@@ -145,17 +140,16 @@ struct StepBuilder<'a> {
     rows: &'a RowReader<'a>,
     watermark: Timestamp,
     rules: SafetyRules,
-    /// The current key, and its anchor if it was already found.
+    /// The key whose versions are being visited.
     key: Option<Bytes>,
     anchor: Option<Anchor>,
-    /// Total size of the keys to delete.
     bytes: usize,
     step: GcStep,
 }
 
 impl StepBuilder<'_> {
-    /// Returns the range that is still to be visited. If the previous step stopped among the versions of a
-    /// key and had already passed the anchor, looks up that anchor again.
+    /// Returns the range that is still to be visited. The previous step may have stopped between the anchor
+    /// of a key and its older versions. In that case, this function looks up the anchor again.
     fn resume(&mut self, position: Option<&Bytes>) -> Result<KeyRange> {
         let Some(position) = position else { return Ok(KeyRange::ALL) };
         let user_key = self.rows.decode(position)?.user_key;
@@ -185,7 +179,7 @@ impl StepBuilder<'_> {
         self.anchor = Some(Anchor { raw_key: row.raw_key, hides });
     }
 
-    /// All older versions of the key are removed by now, so its anchor may be removed as well.
+    /// Removes the anchor if it is a tombstone or has expired. All older versions are already removed.
     fn end_key(&mut self) {
         if let Some(anchor) = self.anchor.take()
             && anchor.hides

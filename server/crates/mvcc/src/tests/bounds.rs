@@ -1,4 +1,4 @@
-//! Each step visits a bounded number of rows, whatever the number of versions, tombstones or keys.
+//! Each step visits a bounded number of rows, even if there are many versions, tombstones or keys.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,7 +9,6 @@ use elastickv_engine::{Direction, Engine, KeyRange, KeyValueIter, KeyspaceName, 
 use super::support::*;
 use crate::{DeleteRangeLimit, PageLimit, ScanRequest};
 
-/// Counts the rows read from a view.
 #[derive(Debug)]
 struct CountingView {
     view: Arc<dyn View>,
@@ -35,8 +34,7 @@ impl View for CountingView {
     }
 }
 
-/// The rows that one key can cost beyond the limit: two runs of 16 rows, two seeks, and the first row of the
-/// next key.
+/// The number of rows by which a page may exceed its limit, in order to finish the current key.
 const MAX_ROWS_PER_KEY: usize = 40;
 
 fn counting(engine: &dyn Engine) -> CountingView {

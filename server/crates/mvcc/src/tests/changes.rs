@@ -1,4 +1,4 @@
-//! A change feed compared with the list of all commits.
+//! Compares a change feed with the list of all commits.
 
 use std::collections::BTreeMap;
 
@@ -8,13 +8,13 @@ use proptest::prelude::*;
 use super::support::*;
 use crate::*;
 
-/// Commit timestamp, key, and the value unless it is a deletion.
+/// A commit timestamp, a key and a value. The value is `None` for a deletion.
 type Change = (u64, u8, Option<u8>);
 
 #[derive(Clone, Debug)]
 enum Event {
     Commit(BTreeMap<u8, Option<u8>>),
-    /// A commit that arrives in a snapshot, so that the index does not see it.
+    /// A commit arrives in a snapshot, so `RecentChanges` does not record it.
     Snapshot(BTreeMap<u8, Option<u8>>),
     Step,
     /// The client starts a new feed at the resolved timestamp.
@@ -31,7 +31,7 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// Limits so small that a few rows are enough to exceed them.
+/// Generates limits that a few rows can exceed.
 fn small_limits() -> impl Strategy<Value = FeedLimits> {
     (0_usize..2000, 1_usize..40, 1_usize..500, 0_usize..500).prop_map(
         |(window_bytes, scanned_rows, page, more)| FeedLimits {

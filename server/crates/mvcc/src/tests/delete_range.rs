@@ -1,4 +1,4 @@
-//! The keys that a delete-range finds.
+//! Tests which keys a delete-range request finds.
 
 use bytes::Bytes;
 use elastickv_engine::{Direction, Engine};
@@ -22,7 +22,6 @@ impl Sealer for KeylessSealer {
     }
 }
 
-/// All keys of a range, read in pages.
 fn deletable(engine: &dyn Engine, start: &[u8], end: &[u8], limit: DeleteRangeLimit) -> Vec<Vec<u8>> {
     let view = engine.view().unwrap();
     let rows = RowReader { sealer: &KeylessSealer, oldest: Timestamp::MAX, ..reader(&*view) };

@@ -1,4 +1,4 @@
-//! Row headers forged by an attacker who has access to the disk but not to the keys.
+//! An attacker with access to the disk forges row headers. The attacker does not have the encryption keys.
 
 use elastickv_engine::model::ModelEngine;
 use elastickv_engine::{Batch, Direction, Engine};
@@ -9,11 +9,11 @@ use crate::{RowError, RowHeader, ScanRequest};
 
 const BUDGET: GcBudget = GcBudget { rows: std::num::NonZeroUsize::MAX, bytes: usize::MAX };
 
-/// Forgeries that hide a value or bring one back.
+/// Each forgery hides a value or changes its expiry time.
 const FORGERIES: [fn(&mut RowHeader); 3] =
     [|header| header.tombstone = true, |header| header.expire_at = 1, |header| header.expire_at = u64::MAX];
 
-/// Key `k` with two versions: an intact one at timestamp 1, and one with a forged header at timestamp 2.
+/// Writes two versions of key `k`, and forges the header of the newer version.
 fn forged(forge: fn(&mut RowHeader)) -> ModelEngine {
     let engine = engine();
     put(&engine, b"k", ts(1 << 16), Some(b"first"), 0);

@@ -9,7 +9,6 @@ use crate::{RowHeader, RowKey, RowState, ScanToken, Watermark};
 const TOKENS: &str = include_str!("../../../../../docs/formats/scan-token.md");
 const ROWS: &str = include_str!("../../../../../docs/formats/row.md");
 
-/// The bytes in the table row with this name.
 fn documented_bytes(page: &str, name: &str) -> Vec<u8> {
     let row = page.lines().find_map(|line| line.strip_prefix(&format!("| {name} | `")));
     let digits = row.unwrap_or_else(|| panic!("no row called {name}")).trim_end_matches("` |");

@@ -1,4 +1,4 @@
-//! Steps of the garbage collector.
+//! Tests the steps of the garbage collector.
 
 use elastickv_engine::{Batch, Direction, Engine};
 use elastickv_types::Timestamp;

@@ -1,4 +1,4 @@
-//! Re-encryption and garbage collection at the same time.
+//! Tests re-encryption and garbage collection that run at the same time.
 
 use bytes::Bytes;
 use elastickv_engine::Batch;
@@ -8,7 +8,7 @@ use super::support::*;
 use crate::gc::GcCursor;
 use crate::{ReplaceResult, RowLatch, RowReplacement};
 
-/// A deleted key with three versions below its tombstone, and an existing key.
+/// Creates two keys. `gone` has three values and then a tombstone. `there` has one value.
 fn deleted() -> ModelEngine {
     let engine = engine();
     (1..=3).for_each(|at| put(&engine, b"gone", ts(at), Some(b"value"), 0));
@@ -17,8 +17,7 @@ fn deleted() -> ModelEngine {
     engine
 }
 
-/// The replacements that a rewrite would prepare. In this test, the new value of each row equals its old
-/// value.
+/// Simulates a re-encryption: the new value of each row equals its old value.
 fn rewritten(engine: &ModelEngine) -> Vec<RowReplacement> {
     let rewrite = |(raw_key, value): (Bytes, Bytes)| RowReplacement {
         raw_key,

@@ -1,4 +1,4 @@
-//! Rows compared with a model, on both storage engines.
+//! Compares the stored rows with a model, on both storage engines.
 
 mod bounds;
 mod changes;

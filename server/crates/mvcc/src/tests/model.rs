@@ -9,7 +9,7 @@ use crate::{ScanRequest, ScannedPair};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct ModelVersion {
-    /// `None` for a tombstone.
+    /// The value, or `None` for a tombstone.
     pub(super) value: Option<Vec<u8>>,
     pub(super) expire_at: u64,
 }
@@ -29,7 +29,6 @@ impl Model {
         self.0.entry(key.to_vec()).or_default().insert(at, written);
     }
 
-    /// The version that a reader sees.
     pub(super) fn get(&self, key: &[u8], at: Timestamp) -> Option<ScannedPair> {
         let (&commit_ts, newest) = self.0.get(key)?.range(..=at).next_back()?;
         let value = newest.visible_value(at)?.clone().into();
@@ -49,7 +48,7 @@ impl Model {
         pairs
     }
 
-    /// The versions that must remain after collecting up to a watermark, in row order.
+    /// The versions that must remain after garbage collection up to `watermark`, in row order.
     pub(super) fn retained(&self, watermark: Timestamp) -> Vec<(Vec<u8>, Timestamp, ModelVersion)> {
         let mut left = Vec::new();
         for (key, versions) in &self.0 {

@@ -1,5 +1,5 @@
-//! Pages of any size add up to the result of a single read, in both directions. Each page uses a new view and
-//! a re-encoded token.
+//! A scan in pages must return the same result as a scan in one piece, in both directions. Each page uses a
+//! new view, and each token is encoded and decoded.
 
 use elastickv_engine::model::ModelEngine;
 use elastickv_engine::test_support::{TempFjallEngine, TestEngine};
@@ -11,11 +11,11 @@ use super::model::{Model, ModelVersion};
 use super::support::*;
 use crate::{PageLimit, ScanRequest, ScanToken, ScannedPair};
 
-/// A key, its value or `None` for a deletion, and the expiry time.
+/// A key, a value and an expiry time. The value is `None` for a deletion.
 type Change = (Vec<u8>, Option<Vec<u8>>, u64);
 
 fn key() -> impl Strategy<Value = Vec<u8>> {
-    // Few keys, so that most keys have more versions than the iterator reads before it seeks.
+    // With few keys, each key gets so many versions that the iterator has to seek.
     prop::collection::vec(prop::sample::select(vec![0u8, 0xff]), 0..3)
 }
 
@@ -43,7 +43,7 @@ fn scan() -> impl Strategy<Value = PagedScan> {
     )
 }
 
-/// Sixteen timestamps per millisecond.
+/// Maps sixteen consecutive numbers to the same millisecond.
 fn timestamp(number: u64) -> Timestamp {
     ts(number << 12)
 }

@@ -1,4 +1,4 @@
-//! Random writes, collections, pins and restarts on both engines, compared with the model.
+//! Runs random writes, garbage collections, pins and restarts on both engines. Compares the results with a model.
 
 use elastickv_engine::model::ModelEngine;
 use elastickv_engine::test_support::{TempFjallEngine, TestEngine};
@@ -13,7 +13,7 @@ use super::support::*;
 use crate::gc::{self, GcBudget, GcCursor, SafetyRules};
 use crate::{ReadPin, ReadPins, RowReader, Watermark};
 
-/// Half a millisecond: two timestamps share a millisecond, so that values expire between them.
+/// One tick is half a millisecond, so two test timestamps share each millisecond.
 const TICK: u64 = 1 << 15;
 
 #[derive(Clone, Debug)]
@@ -126,7 +126,7 @@ impl<S: TestEngine> TestStore<S> {
         self.cursor = step.cursor;
     }
 
-    /// Completes the current round and runs another one.
+    /// Completes the current round of garbage collection and runs another round.
     fn collect_all(&mut self) -> Timestamp {
         let watermark = self.pins.watermark();
         for rows in [7, 5] {
@@ -138,7 +138,7 @@ impl<S: TestEngine> TestStore<S> {
         watermark.get()
     }
 
-    /// Pins are lost with the process. The oldest timestamp and the cursor are read from the store.
+    /// Simulates a restart. The pins are lost. The oldest timestamp and the cursor are read from the store.
     fn reopen(&mut self) {
         self.pinned.clear();
         self.subject.reopen();
@@ -156,7 +156,6 @@ impl<S: TestEngine> TestStore<S> {
         RowReader { oldest: self.pins.oldest(), ..reader(view) }
     }
 
-    /// Compares all reads with the model.
     fn check(&self) -> Result<(), String> {
         let mut timestamps: Vec<_> = self.pinned.iter().map(ReadPin::at).collect();
         timestamps.extend([0, 1, 2, 5, 9, 14].map(|back| self.back(back)));
@@ -210,7 +209,7 @@ impl<S: TestEngine> TestStore<S> {
         if found == expected { Ok(()) } else { Err(format!("history {found:?} and not {expected:?}")) }
     }
 
-    /// The digest equals the digest of a store from which nothing was ever collected.
+    /// Checks that the digest equals the digest of a store without garbage collection.
     fn check_digest(&self) {
         let whole = engine();
         for (key, versions) in &self.model.0 {
@@ -272,7 +271,7 @@ proptest! {
     }
 }
 
-/// The same operations on every run, for the tests that disable a safety rule.
+/// Generates operations from a fixed seed, for the tests that disable a safety rule.
 fn fixed_runs() -> Vec<Vec<StoreOperation>> {
     let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &[7; 32]);
     let mut runner = TestRunner::new_with_rng(Config::default(), rng);

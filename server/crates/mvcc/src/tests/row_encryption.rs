@@ -1,4 +1,4 @@
-//! Rows encrypted with a node's keys.
+//! Tests the encryption of rows.
 
 use std::sync::Arc;
 
@@ -74,8 +74,8 @@ fn an_altered_or_moved_row_cannot_be_decrypted() {
     for other in [row_key(b"k", 2), row_key(b"l", 1)] {
         assert!(matches!(rows.open(&other, row.clone()), Err(RowError::Envelope(_))));
     }
-    // Bit 1 says that the row is encrypted. If it is cleared, the envelope is read as a plaintext value. The
-    // reader can detect this change only if all rows are known to be encrypted.
+    // The test skips bit 1, which marks the row as encrypted. If this bit is cleared, the row looks like valid
+    // plaintext. A reader rejects plaintext only when all rows are known to be encrypted.
     for bit in (0..row.len() * 8).filter(|bit| *bit != 1) {
         let mut altered = row.to_vec();
         altered[bit / 8] ^= 1 << (bit % 8);
@@ -115,7 +115,7 @@ fn a_plaintext_row_among_encrypted_rows_is_accepted_only_from_a_snapshot() {
     assert!(rows.needs_sealing(&clear).unwrap() && rows.open(&key, clear.clone()).is_ok());
     sealed_only.set(true);
     assert!(matches!(rows.open(&key, clear.clone()), Err(RowError::UnsealedRow)));
-    // Re-encrypting the row would make it look authentic.
+    // The plaintext row may be forged. Encrypting it would make it look authentic.
     assert!(matches!(rows.reseal(&key, clear.clone()), Err(RowError::UnsealedRow)));
     assert!(matches!(rows.prepare_outgoing(&key, clear.clone()), Err(RowError::UnsealedRow)));
     let sealed = rows.prepare_incoming(&key, clear).unwrap();
@@ -123,8 +123,7 @@ fn a_plaintext_row_among_encrypted_rows_is_accepted_only_from_a_snapshot() {
     assert_eq!(&rows.open(&key, sealed).unwrap().body[..], VALUE);
 }
 
-/// Only the header tells whether a row is encrypted. A user may store bytes that are a valid envelope of this
-/// node.
+/// Only the header tells whether a row is encrypted. A user's value may itself be a valid envelope.
 #[test]
 fn a_value_that_looks_like_an_envelope_is_returned_unchanged() {
     let key = row_key(b"k", 1);

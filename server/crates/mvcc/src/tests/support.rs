@@ -1,4 +1,4 @@
-//! Test helpers: a [`Sealer`] that detects every change of a row, and functions that write and read rows.
+//! Test helpers: a [`Sealer`] that detects any modified row, and functions to write and read rows.
 
 use std::num::NonZeroUsize;
 use std::sync::LazyLock;
@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 use crate::gc::{self, GcBudget, GcCursor, GcStep};
 use crate::*;
 
-/// Authenticates key, header and body with a tag, like an envelope, but does not encrypt.
+/// Authenticates the key, header and body of a row with a tag. It does not encrypt the row.
 #[derive(Debug)]
 pub(super) struct TaggingSealer;
 
@@ -60,7 +60,6 @@ impl Watermark {
 }
 
 impl GcCursor {
-    /// The start of a round with this watermark.
     pub(super) fn round(watermark: Timestamp) -> Self {
         Self::start(Watermark::unchecked(watermark))
     }
@@ -76,7 +75,6 @@ pub(super) fn name(text: &str) -> KeyspaceName {
 
 pub(super) static ROWS: LazyLock<KeyspaceName> = LazyLock::new(|| name("rows"));
 
-/// A page without limits.
 pub(super) const UNLIMITED: PageLimit =
     PageLimit { pairs: NonZeroUsize::MAX, bytes: usize::MAX, visited: usize::MAX };
 
@@ -84,7 +82,7 @@ pub(super) fn count(n: usize) -> NonZeroUsize {
     NonZeroUsize::new(n).unwrap()
 }
 
-/// Writes a version of a key. Without a value, it is a tombstone.
+/// Writes a version of a key. If `value` is `None`, the version is a tombstone.
 pub(super) fn put(engine: &dyn Engine, key: &[u8], at: Timestamp, value: Option<&[u8]>, expire_at: u64) {
     let raw_key = RowKey::encode(key, at);
     let draft = RowDraft { tombstone: value.is_none(), expire_at, body: value.unwrap_or_default() };
@@ -97,7 +95,6 @@ pub(super) fn put_raw(engine: &dyn Engine, raw_key: Bytes, value: Bytes) {
     engine.write(batch).unwrap();
 }
 
-/// All keys and values in the keyspace of the rows.
 pub(super) fn stored(engine: &dyn Engine) -> Vec<(Bytes, Bytes)> {
     let view = engine.view().unwrap();
     view.range(&ROWS, KeyRange::ALL, Direction::Forward).unwrap().map(Result::unwrap).collect()
@@ -120,12 +117,11 @@ pub(super) fn request(
     ScanRequest { start: start.into(), end: end.into(), at, direction, keys_only: false }
 }
 
-/// Few distinct bytes, so that keys have many versions and are often prefixes of each other.
+/// Uses few distinct bytes, so that keys have many versions and are often prefixes of each other.
 pub(super) fn short_key() -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(prop::sample::select(vec![0u8, 1, 0xff]), 0..3)
 }
 
-/// An in-memory engine with a keyspace for rows.
 pub(super) fn engine() -> ModelEngine {
     let engine = ModelEngine::new();
     engine.create_keyspace(&ROWS).unwrap();

@@ -1,4 +1,4 @@
-//! Forged and damaged tokens and cursors.
+//! Tests forged and damaged tokens and cursors.
 
 use bytes::Bytes;
 use elastickv_engine::{Direction, Engine};
@@ -7,7 +7,7 @@ use super::support::*;
 use crate::gc::GcCursor;
 use crate::{PageLimit, RowError, RowKey, ScanRequest, ScanToken, Watermark};
 
-/// The token after the first page over the keys a, b, c and d.
+/// Scans the keys a, b, c and d, and returns the token after the first page.
 fn token(request: &ScanRequest) -> ScanToken {
     let engine = engine();
     for key in [b"a", b"b", b"c", b"d"] {
@@ -51,7 +51,7 @@ fn a_token_cannot_leave_its_range() {
     assert!(matches!(before_everything.resume(&all), Err(RowError::MalformedToken { .. })));
 }
 
-/// All truncations, all single-bit changes, and one added byte.
+/// Returns damaged copies of `whole`: each truncation, each single-bit change, and a copy with one more byte.
 fn changed(whole: &[u8]) -> Vec<Vec<u8>> {
     let cut = (0..whole.len()).map(|len| whole[..len].to_vec());
     let flipped = (0..whole.len() * 8).map(|bit| {
@@ -62,7 +62,7 @@ fn changed(whole: &[u8]) -> Vec<Vec<u8>> {
     cut.chain(flipped).chain([[whole, &[0]].concat()]).collect()
 }
 
-/// The same bytes with a valid checksum, as an attacker would create them.
+/// Recomputes the checksum, as an attacker would do.
 fn with_valid_checksum(bytes: Vec<u8>) -> Vec<u8> {
     let body = &bytes[..bytes.len().saturating_sub(4)];
     [body, &crc32c::crc32c(body).to_be_bytes()].concat()

@@ -1,5 +1,5 @@
-//! `keys.json` of a backup: the wrapped DEKs of the cluster. It contains no epochs or load tokens, because
-//! they belong to one node and must not be reused.
+//! The file `keys.json` of a backup, which contains the wrapped DEKs of the cluster. Unlike the key file of a node, it
+//! contains no nonce state (local epochs and load tokens). That state must never be reused.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -48,7 +48,7 @@ struct KeysFile {
 struct KeyRecord {
     purpose: Purpose,
     state: String,
-    /// Base64.
+    /// The wrapped key in Base64.
     wrapped: String,
     #[serde(with = "hex")]
     commitment: [u8; 32],

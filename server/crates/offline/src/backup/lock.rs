@@ -1,8 +1,8 @@
-//! Ensure that only one process at a time writes a backup.
+//! Ensures that only one process at a time writes a backup.
 //!
-//! Two processes that write to the same `DIR.partial` would mix up their data. So each process locks
-//! `DIR.lock` before it looks for an unfinished backup, and removes the lock file after `DIR` is complete. If
-//! a process was killed, the next process takes over the lock file.
+//! An unfinished backup is written to `DIR.partial`. If two processes wrote there, they would corrupt the backup. So
+//! each process locks `DIR.lock` first, and removes the lock file after `DIR` is complete. If a process was killed, the
+//! next process reuses the lock file.
 
 use std::path::{Path, PathBuf};
 
@@ -26,7 +26,7 @@ impl BackupLock {
         if let Some(parent) = target.parent() {
             files.create_dir_all(parent).map_err(&failed)?;
         }
-        // The previous owner of the lock may have removed the file after this process opened it. A lock on a
+        // Check that the locked file still exists, because its previous owner may have just removed it. A lock on a
         // removed file does not exclude other processes.
         match files.lock(&path).map_err(&failed)? {
             Some(held) if held.is_at(&path).map_err(&failed)? => Ok(Self { files, path, _lock: held }),

@@ -20,16 +20,15 @@ pub struct Manifest {
     pub cluster_name: ClusterName,
     /// The node that sent the data.
     pub node_name: NodeName,
-    /// RFC 3339, from the clock of that node.
+    /// The time of the backup in RFC 3339 format, according to the clock of the node that sent the data.
     pub taken_at: String,
-    /// The timestamp of the last write in the backup. A string, because it does not fit into a JSON number (a
-    /// double).
+    /// The timestamp of the last write in the backup. It is a string, because a JSON number would lose precision.
     pub read_ts: String,
-    /// Rows are encrypted since this log index of the control group.
+    /// The log index in the control group from which rows are encrypted.
     pub storage_envelope_cutover_index: Option<u64>,
     pub groups: Vec<GroupFacts>,
     pub files: BTreeMap<String, FileFacts>,
-    /// The keys of encrypted values.
+    /// The keys that encrypt the values in the backup.
     pub keys: Vec<KeyCount>,
     /// Number of plaintext values.
     pub clear_rows: u64,
@@ -62,7 +61,7 @@ pub struct FileFacts {
 #[serde(deny_unknown_fields)]
 pub struct KeyCount {
     pub key_id: u32,
-    /// Number of values encrypted with this key, including locks.
+    /// Number of values and locks that are encrypted with this key.
     pub rows: u64,
 }
 

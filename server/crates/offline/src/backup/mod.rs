@@ -1,4 +1,4 @@
-//! Create, verify and restore backups.
+//! Creates, verifies and restores backups.
 //!
 //! ```text
 //! MANIFEST.json    list of files with sizes and checksums; written last

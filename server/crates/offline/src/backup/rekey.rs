@@ -1,4 +1,4 @@
-//! Unwrap the keys of a backup with a KEK, check the keys, and wrap them for another cluster.
+//! Unwraps the keys of a backup with a KEK, checks the keys, and wraps them for another cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,14 +36,14 @@ pub struct NewClusterKeys {
 /// What was successfully decrypted with a KEK.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct KekProof {
-    /// Number of keys that were unwrapped and match their commitment.
+    /// Number of keys that were unwrapped and verified.
     pub keys: u64,
-    /// Number of these keys that decrypted a value.
+    /// Number of sample values that were decrypted. There is at most one sample per key.
     pub values: u64,
 }
 
 impl VerifiedBackup {
-    /// Unwraps all keys in the backup. For each key that encrypts values, decrypts one of these values.
+    /// Unwraps all keys in the backup. Also decrypts one sample value for each storage key that is in use.
     pub async fn prove_kek(&self, kek: &Kek) -> Result<KekProof, RekeyError> {
         let mut proof = KekProof::default();
         for (id, key, _) in self.keys() {
@@ -54,8 +54,8 @@ impl VerifiedBackup {
         Ok(proof)
     }
 
-    /// Creates the initial keys of a new cluster: all keys of the backup, wrapped again, and one new key per
-    /// purpose.
+    /// Creates the initial keys of a new cluster. Rewraps the keys of the backup, and adds two new keys: storage and
+    /// raft.
     pub async fn rekey(
         &self,
         kek: Option<&Kek>,

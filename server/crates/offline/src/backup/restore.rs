@@ -1,14 +1,14 @@
-//! Restores a backup: creates the data directory of the only node of a new cluster.
+//! Restores a backup into a new data directory. The result is a new cluster with one node.
 //!
 //! ```text
 //! LOCK · identity.json.restoring · groups/1/snapshots/…snap · groups/1/log/ · groups/1/log-load · encryption/keys.json
 //!      · identity.json.restoring → identity.json
 //! ```
 //!
-//! The files are written in this order, and each file is durable before the next is written. Before the final rename,
-//! every node refuses to start with the directory, so an incomplete restore is never used. A second restore removes the
-//! incomplete files and starts from the beginning, with new ids and keys. When the node first starts, it installs the
-//! snapshot and encrypts all values with the key of the new cluster.
+//! The files are written in this order, and each file is durable before the next is written. A node refuses to use the
+//! directory before the final rename, so an incomplete restore is never used. A second restore removes the incomplete
+//! files and starts from the beginning, with new ids and keys. When the node first starts, it installs the snapshot and
+//! encrypts all values with the key of the new cluster.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -79,7 +79,7 @@ const RECOVERY_DIR: &str = "recovering";
 
 const ROOT: u32 = 0;
 
-/// Fails if root would write to the directory of another user, because that user could not read the files.
+/// Fails if root restores into a directory of another user. That user would be unable to read the restored files.
 fn check_owner(dir: &Path) -> Result<(), DataDirError> {
     let owner = owner_of(dir).map_err(|error| DataDirError::Io { dir: dir.to_owned(), error })?;
     match effective_user() {
@@ -88,7 +88,7 @@ fn check_owner(dir: &Path) -> Result<(), DataDirError> {
     }
 }
 
-/// Fails if the directory contains anything except the remains of a restore and other harmless files.
+/// Fails if the directory is not empty. The lock file, `lost+found` and the remains of a restore are allowed.
 fn check_empty(files: &SharedFiles, dir: &Path) -> Result<(), BackupError> {
     let restoring = is_restoring(&**files, dir).map_err(DataDirError::from)?;
     let known = restoring_file_names();
@@ -111,8 +111,7 @@ impl EmptyDir {
             check_owner(dir)?;
         }
         files.create_dir_all(dir).map_err(io_at(dir))?;
-        // Check before locking, because locking would create a file in a directory that is used for something
-        // else.
+        // Check before locking, because locking creates a file. If the path is wrong, nothing must be created.
         if !files.exists(&dir.join(LOCK_FILE)).map_err(io_at(dir))? {
             check_empty(&files, dir)?;
         }
@@ -182,7 +181,7 @@ impl EmptyDir {
         }
     }
 
-    /// Copies the snapshot of the backup, and replaces its head with `head`. The rows stay encrypted as they are.
+    /// Copies the snapshot of the backup, and replaces its header with `head`. The rows are not re-encrypted.
     fn write_snapshot(
         &self,
         verified: &VerifiedBackup,
@@ -209,7 +208,7 @@ impl EmptyDir {
         Ok((summary.rows, summary.bytes))
     }
 
-    /// Writes the sidecar, and the log's load mark. The mark shows that the log and the sidecar belong together.
+    /// Writes the key file (sidecar). Writes `token` to both this file and the log, so that they match at startup.
     fn write_sidecar(
         &self,
         head: &SnapshotHead,

@@ -1,7 +1,8 @@
-//! Create a backup, and resume it after an interruption.
+//! Creates a backup, and resumes it after an interruption.
 //!
-//! The files are written to `DIR.partial`, together with a plan. The plan lists the parts that a member has offered to
-//! send. After an interruption, the received data can be reused if that member still has the same snapshot.
+//! The files are written to `DIR.partial`, together with a plan. The plan lists the *parts* of the backup: the
+//! snapshots that a member has offered to send. After an interruption, the received data can be reused if that member
+//! still has the same snapshot.
 //!
 //! The manifest is written last. When all files are complete and synced, the directory is renamed to `DIR`.
 //! So a directory with the final name is always complete. The plan is removed only after the rename, so every
@@ -146,7 +147,7 @@ impl UnfinishedBackup {
         Ok(false)
     }
 
-    /// Moves a finished snapshot of the control group into the backup, within one file system.
+    /// Moves a finished snapshot of the control group into the backup. Both must be on the same file system.
     pub(crate) fn adopt_snapshot(&self, snapshot: &Path) -> Result<(), BackupError> {
         let path = self.dir.join(part_name(GroupId::CONTROL.get()));
         self.files.rename(snapshot, &path).map_err(io_at(&path))
@@ -180,7 +181,7 @@ impl UnfinishedBackup {
         let (head, counts) = count_values(&*self.files, &path, &mut meter)?;
         let mut files = BTreeMap::from([(name.clone(), facts)]);
         let (last, state) = (head.applied.last, &head.applied.state);
-        // The table is built for an empty node name. No node has that name, so the table contains no epochs.
+        // A backup must not contain any node's nonce state. So ask for the table of a node that does not exist.
         let replicated = ReplicatedKeyTable::of(state, self.plan.cluster_id, FullNodeId::of_name(""));
         let replicated = replicated.map_err(|error| unreadable(&path, error))?;
         if let Some(replicated) = &replicated {

@@ -1,4 +1,4 @@
-//! Read a group's snapshot and count its values by key.
+//! Reads a group's snapshot and counts how many values each DEK encrypts.
 
 use std::collections::BTreeMap;
 use std::path::Path;

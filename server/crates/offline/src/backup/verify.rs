@@ -1,4 +1,4 @@
-//! Verify a backup: its checksums, its structure and its keys.
+//! Verifies a backup: its checksums, its structure and its keys.
 
 use std::path::{Path, PathBuf};
 
@@ -30,7 +30,7 @@ pub struct Backup {
 #[derive(Clone, Debug)]
 pub struct VerifiedBackup {
     pub backup: Backup,
-    /// The head of the control group's snapshot.
+    /// The header of the control group's snapshot.
     pub head: SnapshotHead,
     pub counts: ValueCounts,
     pub bytes: u64,
@@ -44,7 +44,7 @@ impl Backup {
         let text = exists.then(|| files.read(&path, MAX_JSON_BYTES)).transpose().map_err(io_at(&path))?;
         let keys = text.map(|text| keys::parse(&path, &text)).transpose();
         let keys = match keys {
-            // If the checksum is wrong too, report the file as changed.
+            // The file is unreadable. If its checksum is wrong too, report the checksum, which is the likely cause.
             Err(BackupError::Unreadable { .. }) if !matches_manifest(&*files, &path, &manifest) => {
                 return Err(BackupError::ChecksumMismatch { path });
             }
@@ -95,7 +95,7 @@ impl Backup {
         Ok(VerifiedBackup { backup: self, head, counts, bytes })
     }
 
-    /// Opens a backup without reading its data again. The backup was already verified when it was finished.
+    /// Skips the verification of the data. Use this only after `UnfinishedBackup::finish`, which has verified it.
     pub(crate) fn assume_verified(self, counts: ValueCounts) -> Result<VerifiedBackup, BackupError> {
         let head = read_snapshot_head(&*self.files, &self.snapshot_path(), GroupId::CONTROL)?;
         self.check_keys(&head, &counts)?;
@@ -126,8 +126,7 @@ impl Backup {
         Ok(())
     }
 
-    /// Checks that the backup contains every key that its data needs, and that these keys match the keys in
-    /// the cluster's state.
+    /// Checks that the backup has the keys for all of its data. The keys must also match the key table in the snapshot.
     fn check_keys(&self, head: &SnapshotHead, counts: &ValueCounts) -> Result<(), BackupError> {
         let path = self.dir.join(keys::FILE);
         let foreign = |what: String| BackupError::OtherBackup { path: path.clone(), what };
@@ -167,8 +166,7 @@ impl VerifiedBackup {
         keys.map(move |(&id, key)| (id, key, rows(id)))
     }
 
-    /// Decrypts one value to prove that the key is correct. Returns `false` if there is no value that is encrypted with
-    /// this key.
+    /// Decrypts one value to prove that the key is correct. Returns `false` if the key encrypts no value.
     pub fn prove_key(&self, material: KeyMaterial) -> Result<bool, BackupError> {
         let Some(sealed) = self.counts.sealed.get(&material.id()) else { return Ok(false) };
         let (row_key, value) = &sealed.sample;

@@ -1,8 +1,8 @@
-//! The file with the list of canaries.
+//! The file that lists the canaries. A canary is a unique byte string to search for.
 //!
-//! Each line contains one canary: `hex:`, `base64:` or `text:`, followed by its value. Empty lines and lines
-//! that begin with `#` are ignored. Error messages never contain the value, because a later search could find
-//! that copy of the canary.
+//! Each line contains one canary: `hex:`, `base64:` or `text:`, followed by its value. Empty lines and lines that begin
+//! with `#` are ignored. Error messages never contain a canary. Otherwise a later search could find the canary in a
+//! saved error message, and report a false leak.
 
 use std::collections::HashMap;
 

@@ -40,8 +40,8 @@ pub fn encodings_of(bytes: &[u8]) -> Vec<(Vec<u8>, CanaryEncoding)> {
     encodings
 }
 
-/// The Base64 characters that depend only on the searched bytes. Each character encodes six bits, so the
-/// first and the last character may also depend on neighbouring bytes.
+/// Returns the Base64 characters that depend only on the searched bytes. The first and the last character can contain
+/// bits of neighbouring bytes. In that case, they are dropped.
 fn whole_digits(text: &str, before: usize, end: usize) -> &str {
     text.get((before * 8).div_ceil(6)..end * 8 / 6).unwrap_or_default()
 }

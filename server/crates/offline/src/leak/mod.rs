@@ -1,12 +1,11 @@
-//! Search files for canaries.
+//! Searches files for canaries, to detect plaintext that has leaked to disk.
 //!
-//! A canary is a unique byte string that is written to the cluster as a value. The search then shows whether
-//! the canary appears in any file of a node, as raw bytes, in hex or in Base64. The Base64 text depends on
-//! the position of the bytes, so there are several variants. One pass over each file finds all encodings of
-//! all canaries.
+//! A canary is a unique byte string that is written to the cluster as a value. The search then shows whether the canary
+//! appears in any file of a node, as raw bytes, in hex or in Base64. In Base64, a canary has several forms, depending
+//! on its offset in the encoded data. One pass over each file finds all encodings of all canaries.
 //!
-//! The search uses the first 16 bytes of each canary. That is enough to exclude chance matches, and also
-//! finds truncated copies.
+//! The search uses only the first 16 bytes of each canary. That is long enough to rule out accidental matches. It also
+//! lets the search find truncated copies.
 
 mod canaries;
 mod encoding;

@@ -1,4 +1,4 @@
-//! Search all files below a directory in one pass.
+//! Searches all files below a directory in one pass.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -86,7 +86,7 @@ impl CanarySearch {
         Ok(Self { automaton, patterns, sought: canaries.count() })
     }
 
-    /// Searches all files below a directory. First locks all data directories below that directory.
+    /// Searches all files below `dir`. Any data directories below `dir` are locked during the search.
     pub fn below(
         &self,
         dir: &Path,

@@ -1,9 +1,8 @@
-//! Find the epochs that a node has used, from its encrypted data.
+//! Finds the epochs that a node has used, by reading the headers of its encrypted data.
 //!
-//! A node takes a new epoch each time it starts. If it has registered an earlier epoch, it may encrypt data before the
-//! new epoch is registered. So the registry in the store may lack the last epoch. The sidecar may be missing or old.
-//! However, each envelope contains the node and the epoch that created it. All rows and log entries are read even if
-//! there is a sidecar, because the sidecar may be an old copy.
+//! An epoch is a restart counter that is part of every nonce. Neither the cluster nor the sidecar file reliably knows a
+//! node's last epoch. The node may encrypt before it registers the epoch, and the sidecar may be lost or old. But the
+//! header of each encrypted value names its node and epoch. So this module reads all rows and log entries.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +19,7 @@ use crate::data_dir::DataDir;
 /// Bytes of the log to read at once.
 const READ_BYTES: usize = 4 << 20;
 
-/// What the files of a node show about its earlier runs.
+/// The epochs that appear in the files of a node.
 #[derive(Debug)]
 pub struct UsedEpochs {
     node: ShortNodeId,
@@ -119,7 +118,7 @@ mod tests {
         LogEntry::new(LogId::new(Term::new(1), LogIndex::default()), payload.unwrap())
     }
 
-    /// The data directory has no store, and the log does not contain the creation of the keys.
+    /// The data directory has no store and no keys. The epoch must be read from the envelope header alone.
     #[test]
     fn an_encrypted_entry_reveals_the_epoch_of_its_node() {
         let raft_key = KeyId::from_u32(2).unwrap();

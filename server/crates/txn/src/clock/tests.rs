@@ -66,7 +66,7 @@ fn advancing_to_a_past_time_changes_nothing() {
     assert_eq!(next_timestamp(&clock), ms(START + 11_000));
 }
 
-/// If the clock stood still until wall time catches up, it would soon run out of timestamps.
+/// A clock that stopped and waited for wall time would soon run out of timestamps.
 #[test]
 fn an_advanced_clock_does_not_run_out_of_timestamps() {
     let (manual, clock) = clocks();
@@ -108,7 +108,6 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// A timestamp relative to the clock's wall time.
 fn near(wall: Timestamp, ms: i64) -> Timestamp {
     match ms < 0 {
         true => wall.saturating_sub_ms(ms.unsigned_abs()),
@@ -121,8 +120,8 @@ proptest! {
     fn timestamps_always_increase_within_their_limits(events in prop::collection::vec(event(), 1..200)) {
         let (manual, clock) = clocks();
         let mut above = Timestamp::ZERO;
-        // The highest time that the clock may have reached. The clock gets ahead when it is raised, or when
-        // it assigns more timestamps than one millisecond has.
+        // An upper bound for the clock. The clock gets ahead of wall time when it is raised, or when it uses up the
+        // timestamps of one millisecond.
         let mut highest = ms(START);
         for event in events {
             match event {

@@ -11,7 +11,8 @@ use crate::limits::LimitError;
 use crate::steps::{StepOutcome, TransactionStep, TransactionStepError};
 use crate::write::{WriteError, WriteRequest};
 
-/// The default lifetime of locks. It is longer than the jump that the clock can make at a leader change.
+/// The default lifetime of locks. The clock can jump forward when the leader changes. This lifetime is longer than that
+/// jump, so new locks survive a leader change.
 const DEFAULT_LOCK_TTL: Duration = Duration::from_secs(20);
 
 impl Coordinator {
@@ -37,8 +38,7 @@ impl Coordinator {
         self.step(step).await.map(|_| ())
     }
 
-    /// Commits a transaction with all of its locks. Fails unless the transaction holds a lock on each of
-    /// these keys.
+    /// Commits all changes of a transaction. Fails if the transaction does not hold a lock on each key in `keys`.
     pub async fn commit(
         &self,
         start_ts: Timestamp,
@@ -56,7 +56,7 @@ impl Coordinator {
     async fn step(&self, step: TransactionStep) -> Result<StepOutcome, TransactionStepError> {
         self.check_admission(step.disk_use()).map_err(WriteError::from)?;
         self.reads.wait_for_leadership().await.map_err(WriteError::from)?;
-        // A step cannot include a new ceiling, so raise the ceiling separately if necessary.
+        // The log entry of a step cannot raise the timestamp ceiling, so raise the ceiling separately.
         self.reads.ensure_ceiling_above(self.oracle.clock().now()).await;
         self.proposer.step(step).await
     }

@@ -81,7 +81,7 @@ fn a_batch_far_below_the_ceiling_does_not_raise_it() {
     let (manual, oracle) = oracle_at(START);
     oracle.start_term(Term::new(1), Timestamp::ZERO);
     let first = assign(&oracle, 1, 1);
-    assert!(assign(&oracle, 1, 1).ceiling.is_some(), "as long as the first is not committed");
+    assert!(assign(&oracle, 1, 1).ceiling.is_some(), "the first batch is not committed yet");
     first.record_committed();
     assert_eq!(assign(&oracle, 1, 1).ceiling, None);
     manual.advance(Duration::from_millis(5_001));
@@ -98,7 +98,7 @@ enum Event {
     Write(u64, bool),
     Allocate(u64),
     Renew,
-    /// Read at a timestamp that is ahead by this many milliseconds.
+    /// Read at a timestamp that is this many milliseconds ahead of the clock.
     Read(u64),
 }
 
@@ -121,7 +121,6 @@ proptest! {
     fn timestamps_increase_across_leader_changes_and_clock_jumps(events in prop::collection::vec(event(), 1..200)) {
         let nodes = [0, 60_000, 30_000].map(|apart| oracle_at(START + apart));
         let (mut leader, mut term) = (0, Term::new(1));
-        // The replicated state.
         let (mut ceiling, mut last_commit) = (Timestamp::ZERO, Timestamp::ZERO);
         let mut promised = Timestamp::ZERO;
         nodes[0].1.start_term(term, ceiling);

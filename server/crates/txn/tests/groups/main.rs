@@ -1,4 +1,4 @@
-//! Guarantees for clients, with real Raft groups in one process.
+//! Tests the guarantees for clients, with real Raft groups in one process.
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
@@ -49,7 +49,7 @@ async fn a_write_after_a_read_gets_a_higher_timestamp() {
     coordinator.write(put("k", "1")).await.unwrap();
     let snapshot = coordinator.begin(ReadAt::Newest).await.unwrap();
     assert!(coordinator.write(put("k", "2")).await.unwrap().commit_ts > snapshot);
-    // A timestamp ahead of the clock, but within the range that a ceiling can cover.
+    // Clients may read up to ten seconds ahead of the clock.
     let ahead = ms(START_MS + 9_000);
     assert_eq!(value_at(coordinator, "k", ReadAt::Timestamp(ahead)).await.as_deref(), Some("2"));
     assert!(coordinator.write(put("k", "3")).await.unwrap().commit_ts > ahead);
@@ -60,7 +60,6 @@ async fn a_write_after_a_read_gets_a_higher_timestamp() {
     assert!(matches!(refused, ReadFailure::InFuture { asked, .. } if asked == far));
 }
 
-/// Repeats reads at timestamps close to concurrent writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_at_a_timestamp_are_repeatable_during_writes() {
     let cluster = InProcessCluster::one().await;
@@ -165,7 +164,6 @@ async fn a_write_conflicts_if_its_read_set_has_changed() {
     coordinator.write(on(read_set(at, &["a"], Some(("c", "d"))))).await.unwrap();
 }
 
-/// The expiry of a value counts as a change for writes that depend on it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_conflicts_if_a_value_in_its_read_set_has_expired() {
     let cluster = InProcessCluster::one().await;
@@ -197,8 +195,7 @@ async fn a_write_conflicts_if_a_value_in_its_read_set_has_expired() {
     }
 }
 
-/// A replica that has not applied everything must not return its own clock's time as the timestamp of the
-/// read.
+/// A follower may not have the latest writes yet. So it must not use the current time as the timestamp of a scan.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stale_scan_returns_a_timestamp_below_all_later_writes() {
     let cluster = InProcessCluster::three().await;
@@ -230,7 +227,7 @@ async fn stale_reads_work_after_a_long_idle_time() {
     assert_eq!(read.found.unwrap().value, "2");
 }
 
-/// Clients increment a counter concurrently. Each write depends on the timestamp returned by its read.
+/// Clients increment a counter concurrently. Each write has the counter in its read set.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_increments_lose_no_updates() {
     let cluster = InProcessCluster::one().await;
@@ -274,8 +271,8 @@ async fn future_and_oversized_read_sets_are_rejected() {
     assert_eq!(refused, Err(WriteError::TooMuchRead { limit: 20 }));
 }
 
-/// The clock of a new leader can be seconds ahead of wall time. An expiry time based on wall time would
-/// already have passed.
+/// The clock of a new leader can be seconds ahead of wall time. If a short time to live were added to wall
+/// time, the value would expire immediately.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ttl_counts_from_the_clock_of_the_leader() {
     let mut cluster = InProcessCluster::one().await;
@@ -313,7 +310,7 @@ async fn a_retried_request_is_idempotent_even_with_conditions() {
     assert_eq!(newest(cluster.coordinator(), "l").await.as_deref(), Some("later"));
 }
 
-/// Even if the condition of an old request is met now, the request may already have taken effect.
+/// An old request may already have taken effect, even if its condition is met now.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_expired_request_id_is_rejected_regardless_of_conditions() {
     let mut cluster = InProcessCluster::one().await;
@@ -347,7 +344,7 @@ async fn an_expired_request_id_is_rejected_regardless_of_conditions() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn timestamps_increase_across_twenty_leaders_with_clocks_set_back() {
     let cluster = InProcessCluster::three().await;
-    // One clock is an hour ahead, and another an hour behind.
+    // One clock is an hour ahead. In addition, the wall clock of each new leader jumps backwards.
     cluster.nodes[1].clock.advance(Duration::from_secs(3600));
     let (mut above, mut terms) = (Timestamp::ZERO, 0);
     for change in 0..20 {
@@ -374,7 +371,7 @@ async fn timestamps_increase_across_twenty_leaders_with_clocks_set_back() {
     }
 }
 
-/// The entries in flight stay undecided, because the old leader does not learn their outcome.
+/// The old leader is disconnected, so it does not learn the outcome of its entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_former_leader_redirects_writes_while_its_entries_are_in_flight() {
     let cluster = InProcessCluster::three().await;
@@ -392,7 +389,7 @@ async fn a_former_leader_redirects_writes_while_its_entries_are_in_flight() {
     }
     let waits = start_write(5);
     let next = cluster.nodes.iter().find(|node| node.member.id() != old.member.id()).unwrap().member.id();
-    // The first message of a leader of a later term.
+    // Simulate the first message from the leader of a later term.
     let vote = Vote { term: Term::new(100), voted_for: Some(next), committed: true };
     let append = AppendCall { vote, previous: None, entries: Vec::new(), committed: None };
     old.coordinator.group().handle_append(append).await.unwrap();
@@ -401,8 +398,7 @@ async fn a_former_leader_redirects_writes_while_its_entries_are_in_flight() {
     assert_eq!(refused, Err(WriteError::Group(GroupError::NotLeader { leader: Some(next) })));
 }
 
-/// Control test: without the confirmation of leadership, a follower answers linearizable reads with stale
-/// data.
+/// Shows why the leadership check is needed: without it, a follower answers linearizable reads with stale data.
 #[cfg(feature = "testing")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn control_without_leader_confirmation_reads_are_stale() {
@@ -416,8 +412,8 @@ async fn control_without_leader_confirmation_reads_are_stale() {
     }
 }
 
-/// Control test: timestamps taken directly from the wall clock can go backwards. New writes would then get
-/// lower timestamps than old writes.
+/// Shows why the hybrid clock is needed: the wall clock can go backwards. New writes would then get lower timestamps
+/// than old writes.
 #[cfg(feature = "testing")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn control_wall_clock_timestamps_go_backwards() {

@@ -1,4 +1,4 @@
-//! Ranges: scans in pages, holds, deletion, garbage collection and digests.
+//! Tests operations on ranges: paged scans, holds, deletion, garbage collection and digests.
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -34,7 +34,7 @@ async fn an_oversized_scan_fails_for_clients_without_paging() {
     assert_eq!(scan(coordinator, keys_only).await.unwrap().pairs.len(), 5, "all keys");
 }
 
-/// A scan in many pages that takes longer than the retention.
+/// The scan takes longer than the retention period. Its hold (a lease) keeps its timestamp readable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hold_survives_leader_changes_until_the_last_page() {
     let cluster = InProcessCluster::start(3, retaining(10)).await;
@@ -62,7 +62,7 @@ async fn a_hold_survives_leader_changes_until_the_last_page() {
             cluster.transfer_leadership_to((page / 3 + 1) % 3).await;
         }
         cluster.advance(Duration::from_millis(9_900));
-        // Without the hold, these writes would move the oldest readable timestamp past that of the scan.
+        // Without the hold, this write would advance the oldest readable timestamp past the scan's timestamp.
         cluster.leader().await.coordinator.write(put(&format!("k{page}"), "new")).await.unwrap();
     }
     assert_eq!(pairs_read, 8);

@@ -1,5 +1,5 @@
-//! Raft groups in one process, with real logs and consensus, in-memory stores, manual clocks, and function
-//! calls instead of a network.
+//! Runs Raft groups in one process. The logs and the consensus are real. The stores are in memory, the clocks
+//! are manual, and function calls replace the network.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -31,7 +31,7 @@ pub fn ms(ms: u64) -> Timestamp {
     Timestamp::from_unix_ms(ms)
 }
 
-/// The simulated network: all reachable members.
+/// The simulated network. It contains all reachable members.
 #[derive(Debug, Default)]
 pub struct SimulatedNetwork(Mutex<BTreeMap<FullNodeId, GroupHandle>>);
 
@@ -200,7 +200,6 @@ impl InProcessCluster {
         self.nodes.push(InProcessNode { member, clock, coordinator, engine, dir });
     }
 
-    /// Waits for a leader.
     pub async fn leader(&self) -> &InProcessNode {
         let found = async {
             loop {
@@ -224,7 +223,6 @@ impl InProcessCluster {
         }
     }
 
-    /// Disconnects all members.
     pub fn cut_all(&self) {
         self.network.0.lock().clear();
     }
@@ -243,7 +241,7 @@ impl InProcessCluster {
         self.leader().await;
     }
 
-    /// Restarts the only node as if all request ids up to this time were forgotten.
+    /// Restarts the only node. Afterwards, request ids up to `horizon_ms` are treated as expired.
     pub async fn restart_forgetting(&mut self, horizon_ms: u64) {
         let node = self.nodes.first().unwrap();
         let engine = node.engine.clone();
@@ -258,7 +256,6 @@ impl InProcessCluster {
         self.restart_at(unix_ms).await;
     }
 
-    /// The coordinator of the first node.
     pub fn coordinator(&self) -> &Coordinator {
         &self.nodes[0].coordinator
     }
@@ -282,7 +279,6 @@ pub fn delete(key: &str) -> WriteRequest {
     WriteRequest { mutations: Mutations::of([delete]).unwrap(), ..WriteRequest::default() }
 }
 
-/// A request id with this creation time.
 pub fn request_id(number: u8, unix_ms: u64) -> RequestId {
     let [_, _, a, b, c, d, e, f] = unix_ms.to_be_bytes();
     RequestId::from_bytes([a, b, c, d, e, f, 0x70, 0, 0x80, 0, 0, 0, 0, 0, 0, number])

@@ -1,4 +1,4 @@
-//! Two-phase transactions, with real Raft groups in one process.
+//! Tests two-phase transactions, with real Raft groups in one process.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -10,7 +10,6 @@ use elastickv_types::Timestamp;
 
 use crate::support::*;
 
-/// Puts the same value for all keys.
 fn puts(keys: &[&str], value: &str) -> Mutations {
     let value = value.as_bytes();
     Mutations::of(keys.iter().map(|key| Mutation::Put { key: key.as_bytes(), value, expire_at: 0 })).unwrap()

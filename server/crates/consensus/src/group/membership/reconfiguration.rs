@@ -1,13 +1,13 @@
 //! The safety check of membership changes.
 //!
-//! A group needs a majority of its voters for every decision, including a change of its membership. So a change
-//! that Raft carries out correctly can still stop the group permanently. For example, one of three voters is down,
-//! and a healthy voter is removed. A majority now needs both remaining voters, but one of them is down. No leader
-//! can be elected, and no later change can repair the group.
+//! A group needs a majority of its voters for every decision, including a change of its membership. So even a correct
+//! Raft membership change can stop the group permanently. For example, one of three voters is down, and a healthy voter
+//! is removed. A majority now needs both remaining voters, but only one of them is running. No leader can be elected,
+//! and no later change can repair the group.
 //!
-//! The leader therefore accepts a change only if a majority of the voters answers, in both the old and the new
-//! membership. During the change (the joint phase), Raft needs exactly these two majorities. A learner has to
-//! answer before it gets a vote. etcd has the same rule, the strict reconfiguration check.
+//! The leader therefore requires answers from a majority of the old voters and from a majority of the new voters. Raft
+//! needs exactly these two majorities during the change (the joint phase). A learner must also answer before it is
+//! promoted. etcd calls the same rule the strict reconfiguration check.
 
 use std::collections::BTreeSet;
 
@@ -19,12 +19,12 @@ use crate::member::{Member, Membership};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MembershipChange {
     AddLearner(Member),
-    /// Gives a learner a vote.
+    /// Makes a learner a voter.
     Promote(FullNodeId),
     Remove(FullNodeId),
 }
 
-/// Checks that a change is safe, given the members that answer the leader. The leader counts as answering.
+/// Checks that a change is safe. `live` contains the leader and the members that answer it.
 pub fn check(
     change: &MembershipChange,
     membership: &Membership,

@@ -1,5 +1,5 @@
-//! A node stops after it has received a snapshot, and before the library has truncated the log. At the next
-//! start, the log can contradict the snapshot.
+//! A node stops after it has received a snapshot, and before the Raft library has truncated the log. After the restart,
+//! the log can contradict the snapshot.
 
 use std::future::pending;
 use std::time::Duration;
@@ -29,7 +29,7 @@ const DIR: &str = "/group";
 const SNAPSHOT: LogId = LogId::new(Term::new(2), LogIndex::new(5));
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The group has only one member, so no call is ever answered.
+/// A transport that never answers. The group in these tests has only one member.
 #[derive(Debug)]
 struct NoPeers;
 
@@ -57,7 +57,7 @@ impl PeerTransport for NoPeers {
     }
 }
 
-/// The files of a node with a received snapshot. Its log has entries of these terms, from index 0 on.
+/// Creates the files of a node that has received a snapshot. `terms` lists the term of each log entry, from index 0.
 fn files_with_log(terms: &[u64]) -> SharedFiles {
     let files: SharedFiles = MemoryFiles::shared();
     let log = open_log(&files, Path::new(DIR), GROUP, &GroupConfig::default()).unwrap();
@@ -102,7 +102,6 @@ async fn start(files: &SharedFiles) -> GroupHandle {
 async fn a_group_starts_if_its_log_contradicts_a_received_snapshot() {
     for terms in [&[1, 1, 1, 1, 1, 1, 1][..], &[1, 1, 3, 3, 3, 3, 3], &[1, 1, 3]] {
         let group = start(&files_with_log(terms)).await;
-        // The entry of the new leader follows the snapshot.
         let applied = group.wait_applied(SNAPSHOT.index.next());
         tokio::time::timeout(TIMEOUT, applied).await.unwrap().unwrap();
         assert_eq!(group.inner.log.id_at(SNAPSHOT.index), Some(SNAPSHOT), "{terms:?}");
@@ -110,7 +109,7 @@ async fn a_group_starts_if_its_log_contradicts_a_received_snapshot() {
     }
 }
 
-/// A majority may have acknowledged these entries.
+/// The entries after the snapshot must stay, because a majority may have acknowledged them.
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_that_follow_a_received_snapshot_stay_in_the_log() {
     let group = start(&files_with_log(&[1, 1, 2, 2, 2, 2, 2])).await;

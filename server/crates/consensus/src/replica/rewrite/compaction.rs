@@ -1,13 +1,13 @@
 //! Rewrites rows during compaction.
 //!
-//! A compaction reads and writes every row anyway. It encrypts the old rows as it copies them, and their old form
-//! disappears with the old tables, so nothing has to be erased afterwards. Old rows that the compaction did not
-//! encrypt are rewritten in steps ([`super`]).
+//! A compaction reads and writes every row anyway. So it can encrypt the old rows while it copies them. The old bytes
+//! disappear with the old tables and need no separate erasure. If the compaction misses a row, the parent module
+//! ([`super`]) rewrites that row later.
 //!
-//! The result of a compaction becomes visible only at its end. If the active key changes during the compaction, the
-//! compaction still produces rows that are encrypted with the previous key. A scan that counts rows by key would
-//! not see them yet. A key change therefore cancels the compaction, and a scan waits until the compaction has
-//! ended.
+//! The output of a compaction becomes visible only when the compaction ends. If the active key changes meanwhile, the
+//! output is still encrypted with the previous key. Before that key is retired, a scan counts the rows that use it. The
+//! scan would miss the invisible output. So a key change cancels the compaction, and a scan waits until the compaction
+//! has ended.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,8 +23,8 @@ use parking_lot::{Condvar, Mutex};
 use super::{RewriteError, RewriteProgress};
 use crate::replica::Replica;
 
-/// Throttles a compaction. Gets the number of visited rows and the amount of rewritten data, and returns the
-/// next pause.
+/// Throttles a compaction. The arguments are the number of visited rows and the amount of rewritten data. The result is
+/// the length of the next pause.
 pub type CompactionPacer = Box<dyn Fn(u64, RowAmount) -> Duration + Send + Sync>;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -94,13 +94,11 @@ impl ValueRewriter for RowRewriter {
 }
 
 impl RunningCompaction {
-    /// What the running compactions have encrypted so far.
     pub fn done(&self) -> RowAmount {
         self.current.lock().as_ref().map_or_else(RowAmount::default, |running| running.done())
     }
 
-    /// Waits for compactions that encrypt with a key other than the active key. These compactions are already being
-    /// cancelled.
+    /// Waits for compactions that still encrypt with a replaced key. The key change has already cancelled them.
     pub(super) fn wait_for_outdated(&self, active: impl Fn() -> Option<KeyId>) {
         let mut current = self.current.lock();
         while current.as_ref().is_some_and(|running| active() != Some(running.under)) {
@@ -124,8 +122,8 @@ impl RunningCompaction {
 }
 
 impl Replica {
-    /// Encrypts all old rows and removes their old form. Returns early if the rewrite is no longer wanted, if
-    /// another key becomes active, or if a snapshot replaces the rows.
+    /// Encrypts all old rows and removes the old bytes from the files. Returns early if the rewrite is no longer
+    /// wanted, if another key becomes active, or if a snapshot replaces the rows.
     pub(crate) fn rewrite_by_compaction(
         &self,
         from: RewriteProgress,

@@ -1,15 +1,15 @@
 //! Encrypts old rows of this replica with the active key. A row is *old* if it is plaintext or is encrypted with a
 //! replaced key.
 //!
-//! Most rows are rewritten during compaction ([`compaction`]), the rest in steps. A step reads rows from a view and
-//! writes the encrypted rows and its progress in one batch. It replaces a row only if the row is still unchanged,
-//! so it never restores a row that was garbage-collected. If a snapshot has replaced all rows meanwhile, the step
-//! is dropped.
+//! Most rows are rewritten during compaction ([`compaction`]), and the remaining rows are rewritten in small steps. A
+//! step reads rows from a view and writes the encrypted rows and its progress in one batch. The step replaces only rows
+//! that are still unchanged. So it never restores a row that was garbage-collected. If a snapshot has replaced all rows
+//! meanwhile, the step is dropped.
 //!
-//! Locks are rewritten in the same way. Unlike rows, locks can be removed by applying an entry. So no entry is
+//! Transaction locks are rewritten in the same way. However, a log entry can remove a lock at any time. So no entry is
 //! applied while a step compares and replaces locks.
 //!
-//! This module also counts how many rows each key encrypts ([`KeyScan`]).
+//! This module also counts the encrypted rows per key ([`KeyScan`]).
 
 mod compaction;
 mod progress;
@@ -35,7 +35,6 @@ use progress::{SEALED_ONLY, sealed_only};
 
 use super::Replica;
 
-/// Why a step failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RewriteError {
     #[error(transparent)]
@@ -44,8 +43,8 @@ pub enum RewriteError {
     /// again.
     #[error("the rows were replaced during the rewrite")]
     GenerationChanged,
-    /// The step has encrypted its rows with a key that is no longer active. They are not written, because a scan
-    /// that counts the rows of this key could miss them.
+    /// The step encrypted its rows with a key that is no longer active. The step is discarded. Otherwise a running
+    /// [`KeyScan`] could miss the new rows and report that the key is unused.
     #[error("the key was replaced during the rewrite")]
     KeyChanged,
     #[error(transparent)]
@@ -79,7 +78,7 @@ impl RewriteError {
     }
 }
 
-/// A scan that counts all rows and locks by the key that encrypts them.
+/// A scan that counts rows and locks per encryption key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeyScan {
     pub generation: Generation,
@@ -125,14 +124,14 @@ pub struct RewriteStepResult {
 struct SealedStep {
     step: RewriteStep,
     keyspace: KeyspaceName,
-    /// The key that encrypts the new rows.
+    /// The key with which the new rows are encrypted.
     under: KeyId,
     read_after: LatchVersion,
 }
 
 impl Replica {
-    /// Waits until no step and no compaction can still write rows that use a replaced key. Otherwise the scan could
-    /// miss such rows, because they appear at positions that the scan has already passed.
+    /// Starts a scan. First waits for rewrite steps and compactions that still encrypt with a replaced key. Without
+    /// this wait, they could write rows at positions that the scan has already passed.
     pub fn begin_key_scan(&self) -> KeyScan {
         let scan = self.new_key_scan();
         self.compaction.wait_for_outdated(|| self.rewrite_key());
@@ -179,7 +178,6 @@ impl Replica {
         rewrite_progress.clone().filter(|of| of.job == job && of.generation == generation)
     }
 
-    /// What running compactions have encrypted so far.
     pub fn compaction_progress(&self) -> RowAmount {
         self.compaction.done()
     }
@@ -189,7 +187,7 @@ impl Replica {
         self.engine.persist()
     }
 
-    /// Marks the end of a scan: views that are opened from now on do not count as older.
+    /// Marks the end of a scan. [`Self::reads_before_scan_end`] ignores the views that are opened after this call.
     pub fn mark_scan_end(&self) {
         self.open_reads.start_era();
     }
@@ -199,7 +197,7 @@ impl Replica {
         self.open_reads.older()
     }
 
-    /// Starts a job for the current generation of rows. `scan` tells how much there is to do.
+    /// Starts a job for the current generation of rows. `scan` provides the total amount of work.
     pub fn begin_rewrite(&self, job: OperationId, scan: &KeyScan) -> Result<(), RewriteError> {
         let under = self.rewrite_key().ok_or(RewriteError::KeyChanged)?;
         let latch = self.latch.hold();
@@ -271,8 +269,8 @@ impl Replica {
         Ok(rewritten)
     }
 
-    /// Records that a job is complete on this node: no file contains the old form of the rows any more. If no
-    /// row was skipped, a plaintext row is an error from now on.
+    /// Records that a job is complete on this node: no file contains the old bytes of the rows any more. If the job has
+    /// encrypted every row, later reads treat a plaintext row as an error.
     pub fn finish_rewrite(&self, from: RewriteProgress, log_sealed: bool) -> Result<(), RewriteError> {
         let latch = self.latch.hold();
         self.check_progress_unchanged(&from)?;
@@ -321,7 +319,7 @@ impl Replica {
         self.rewrite_key().is_some_and(|active| active != at.under)
     }
 
-    /// Whether this key was replaced, so that the rows that it encrypts must be rewritten.
+    /// Whether a newer key has replaced this key. The rows of a replaced key must be rewritten.
     fn is_replaced(&self, key: KeyId) -> bool {
         let state = self.keys.store().and_then(|store| store.keyring().state::<Storage>(key));
         matches!(state, Some(KeyState::Retiring | KeyState::Closed))
@@ -329,7 +327,7 @@ impl Replica {
 }
 
 impl RewriteProgress {
-    /// Whether no row has been rewritten in steps yet.
+    /// Whether no step has run yet.
     pub fn is_at_start(&self) -> bool {
         self.phase == RewritePhase::Rows && self.position.is_none()
     }

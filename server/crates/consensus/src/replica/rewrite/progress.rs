@@ -1,8 +1,7 @@
-//! The progress of this node in a rewrite job, stored beside the rows. `docs/formats/jobs.md` describes the
-//! two records.
+//! The progress of this node in a rewrite job. It is stored in two records, which `docs/formats/jobs.md` describes.
 //!
-//! Each record is written in the same batch as the rows that it describes. A record is ignored if it belongs to
-//! another generation of rows or another job.
+//! Each record is written in the same batch as the rows that it describes. A record is ignored if it belongs to another
+//! generation of rows or to another job.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use elastickv_engine::View;
@@ -19,7 +18,7 @@ const FIXED_BYTES: usize = 70;
 pub enum RewritePhase {
     Rows,
     Locks,
-    /// All rows are encrypted. Their old form is being removed from the files.
+    /// All rows are encrypted. Their old bytes are being removed from the files.
     Erasing,
     Done {
         /// Whether the log contains no plaintext command.
@@ -46,19 +45,18 @@ impl RewritePhase {
     }
 }
 
-/// The progress of this node in a job, for one generation of rows.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RewriteProgress {
     pub job: OperationId,
     pub generation: Generation,
-    /// The key that was active when the rewrite began. If another key becomes active, the rows before `position`
-    /// may still be encrypted with this key.
+    /// The key that was active when the rewrite began. After a key rotation, the rows before `position` may still use
+    /// this older key.
     pub under: KeyId,
     pub phase: RewritePhase,
     /// The amount of work when the rewrite began.
     pub total: RowAmount,
     pub done: RowAmount,
-    /// Rows that cannot be decrypted; they stay unchanged.
+    /// The number of rows that were skipped because they cannot be decrypted.
     pub unopened: u64,
     pub position: Option<Bytes>,
 }

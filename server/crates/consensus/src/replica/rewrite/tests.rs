@@ -27,7 +27,7 @@ fn job() -> OperationId {
     OperationId::from_bytes(*b"\x01\x91\xf2\xa4\x00\x00\x70\x00\x80\x00\x00\x00\x00\x00\x00\x07")
 }
 
-/// A node that encrypts rows with key 1. It has four plaintext rows from an earlier time.
+/// A node that encrypts new rows with key 1. It also has four older plaintext rows.
 struct Node {
     keys: Arc<Keystore>,
     replica: Replica,
@@ -135,8 +135,8 @@ fn a_step_is_dropped_if_a_snapshot_replaced_its_rows_meanwhile() {
     assert_eq!((node.counted().clear.rows, node.rows_under(1)), (0, 1), "the other rows stay deleted");
 }
 
-/// Newer versions of a key come first, so a row that is written during the rewrite may lie before the position that
-/// the rewrite has reached.
+/// Newer versions of a row sort first. So a new version may be written at a position that the rewrite has already
+/// passed.
 #[test]
 fn rows_that_a_rotation_leaves_behind_are_rewritten_in_a_second_pass() {
     let node = Node::new();
@@ -177,7 +177,6 @@ fn an_invalid_record_is_reported_by_name() {
     assert!(error.contains("rewrite") && error.contains("too short"), "{error}");
 }
 
-/// An invalid row is counted as malformed, and the rows do not count as completely encrypted.
 #[test]
 fn an_invalid_row_stays_unchanged() {
     let node = Node::new();

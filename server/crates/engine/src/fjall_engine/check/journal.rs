@@ -6,8 +6,8 @@
 //!            | value length on disk u32 | key | value
 //! ```
 //!
-//! Numbers are little-endian. The checksum is the xxh3 hash of the changes. The last change of each batch is
-//! its seal, see [`batch_seal`].
+//! Numbers are little-endian. The checksum is the xxh3 hash of the changes. The last change of each batch is its
+//! *seal*, a row that contains the number of the batch (see [`batch_seal`]).
 //!
 //! The checksum does not cover the sequence number. The seal of the batch gives a lower bound for the sequence
 //! number, and the seal of the next batch gives an upper bound.
@@ -35,7 +35,6 @@ const TRAILER: [u8; 4] = *b"FJL\x03";
 const MAX_SEQUENCE_GAP: u64 = 1 << 16;
 const BUFFER_BYTES: usize = 64 * 1024;
 
-/// A complete batch, its position and the content of its seal.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct JournalBatch {
     pub(super) number: u64,
@@ -53,18 +52,18 @@ pub(super) struct JournalScan {
     parts: Vec<JournalFile>,
 }
 
-/// How much of a journal consists of complete batches.
+/// A journal file, and the length of its valid part.
 #[derive(Default)]
 struct JournalFile {
     path: PathBuf,
     name: String,
     complete_len: u64,
     length: u64,
-    /// Whether data other than preallocated zeroes follows the complete batches.
+    /// Whether non-zero bytes follow the last complete batch.
     torn: bool,
 }
 
-/// Reads the journals, oldest first. There must be no gap between them.
+/// Reads the journals, oldest first. Fails if batches are missing between two journals.
 pub(super) fn scan_all(
     files: &dyn Files,
     journals: &[PathBuf],
@@ -78,7 +77,7 @@ pub(super) fn scan_all(
     Ok(scan)
 }
 
-/// Truncates each journal after its last complete batch, so that fjall does not have to interpret the rest.
+/// Truncates each journal after its last complete batch, so that fjall never reads the invalid bytes.
 pub(super) fn truncate_all(files: &dyn Files, scan: &JournalScan, context: &ErrorContext) -> Result<()> {
     for part in scan.parts.iter().filter(|part| part.complete_len < part.length) {
         if part.torn {
@@ -162,12 +161,12 @@ impl JournalScan {
     }
 }
 
-/// How a complete batch relates to the ones before it.
+/// How a complete batch relates to the earlier batches.
 enum BatchVerdict {
     Next(JournalBatch),
     /// The batch is invalid, or comes after the last requested batch.
     End,
-    /// Its seal shows that the sequence number of the previous batch was altered.
+    /// The seal of this batch shows that the sequence number of the previous batch was altered.
     LastIsDamaged,
     /// Earlier batches are missing.
     Gap,
@@ -193,7 +192,7 @@ impl JournalReader {
         Ok(Self { file, length, at: 0, buffer: Vec::new(), buffered_from: 0 })
     }
 
-    /// The next batch, or `None` if no complete one follows.
+    /// The next batch, or `None` if no complete batch follows.
     fn batch(&mut self) -> io::Result<Option<RawBatch>> {
         let start = self.at;
         let Some([START]) = self.take()? else { return Ok(None) };
@@ -211,7 +210,7 @@ impl JournalReader {
         Ok(intact.then_some(RawBatch { start, sequence: u64::from_le_bytes(sequence), seal: last }))
     }
 
-    /// Reads one change. The inner value is the seal, if the change is a seal.
+    /// Reads one change. Returns `None` if it is invalid, and `Some(None)` if it is valid but is not a seal.
     fn change(&mut self, hasher: &mut Xxh3Default) -> io::Result<Option<Option<BatchSeal>>> {
         let Some(head) = self.take::<21>()? else { return Ok(None) };
         let [CHANGE, PUT | DELETE, UNCOMPRESSED, rest @ ..] = head else { return Ok(None) };

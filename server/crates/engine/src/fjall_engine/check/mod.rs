@@ -10,13 +10,14 @@
 //! Therefore these conditions are verified first:
 //!
 //! - The list of tables of every tree is intact, and its tables can be opened.
-//! - The journals contain consecutive batches without a gap, according to the numbers in their seals.
-//! - The tables contain all batches that are older than the journals, and no batch that is newer than the journals.
+//! - The batch numbers in the journals are consecutive.
+//! - The tables contain every batch from before the oldest journal. They contain no batch from after the newest
+//!   journal.
 //!
-//! The store then holds all batches up to a certain batch, consistently in all keyspaces. Later batches may be lost if
-//! they were not persisted.
+//! After these checks, all keyspaces hold the same batches, without a gap. The newest batches may be missing, but only
+//! if they were never persisted.
 //!
-//! Table blocks are not read here, since fjall verifies their checksums on every read.
+//! Table blocks are not read here, because fjall verifies their checksums on every read.
 
 mod journal;
 mod tree;
@@ -40,10 +41,10 @@ pub(super) use tree::{KEYSPACES, TABLES};
 const MARKER: &str = "version";
 pub(super) const LOCK: &str = "lock";
 const JOURNAL_SUFFIX: &str = ".jnl";
-/// The id of fjall's own keyspace, which lists the names of the others.
+/// The id of fjall's own keyspace, which lists the names of the other keyspaces.
 const NAMES: u64 = 0;
 
-/// The content of a directory.
+/// The batches that a directory contains.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct StoredBatches {
     /// The directory holds all batches up to this number.
@@ -92,8 +93,7 @@ pub(super) fn journals(files: &dyn Files, dir: &Path) -> io::Result<Vec<PathBuf>
     Ok(numbered.into_values().collect())
 }
 
-/// Verifies that tables and journals together hold all batches up to the last batch, and returns the number of that
-/// batch.
+/// Verifies that the tables and the journals together hold all batches without a gap.
 fn check_continuity(
     trees: &[InspectedTree],
     scan: &JournalScan,
@@ -128,8 +128,8 @@ fn reject_newer(newer: Option<&InspectedTree>, what: &str, context: &ErrorContex
     }
 }
 
-/// If the creation of a database was interrupted, removes its files, because fjall cannot open them. Fails if the
-/// marker file is missing for any other reason.
+/// Removes the files of a database whose creation was interrupted, because fjall cannot open them. If the directory
+/// contains any real data, fails and removes nothing.
 fn remove_unfinished(files: &dyn Files, dir: &Path, context: &ErrorContext) -> Result<()> {
     let system = |error: io::Error| context.opening("reading its files", error);
     let first_journal = format!("0{JOURNAL_SUFFIX}");

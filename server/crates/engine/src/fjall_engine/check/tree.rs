@@ -1,7 +1,7 @@
-//! Opens each tree separately, before fjall opens all of them.
+//! Opens each LSM tree separately, before fjall opens all of them.
 //!
-//! fjall holds locks while it opens trees. Damage can cause a panic, and under these locks a panic aborts the
-//! process. This module opens the trees without these locks, so it can catch the panic.
+//! A damaged tree can cause a panic when it is opened. fjall holds locks while it opens trees, and a panic at that
+//! moment aborts the process. This module opens the trees without these locks, so it can catch the panic.
 //!
 //! ```text
 //! current: version u64 | checksum u128 | kind of checksum u8        little-endian; xxh3 of the file
@@ -29,8 +29,8 @@ pub(in crate::fjall_engine) const TABLES: &str = "tables";
 const CURRENT: &str = "current";
 const MAX_LIST_BYTES: u64 = 64 * 1024 * 1024;
 const MAX_TOC_BYTES: u64 = 64 * 1024;
-/// How many bytes of large tables to verify at startup, in addition to all small tables. Verifying everything would
-/// take too long; the rest is verified block by block when it is read.
+/// How many bytes of large tables to verify at startup. Small tables are always verified. Verifying all large tables
+/// would take too long, so the remaining tables are verified when they are read.
 const VERIFY_BUDGET_BYTES: u64 = 256 * 1024 * 1024;
 /// The prefix of a keyspace id in the list of names.
 const NAME_PREFIX: &[u8] = b"n";
@@ -39,13 +39,13 @@ const TRAILER: u64 = 4 + 1 + 1 + 16 + 8 + 8;
 pub(super) struct InspectedTree {
     pub(super) id: u64,
     pub(super) name: String,
-    /// The highest sequence number in its tables.
+    /// The highest sequence number in the tables of the tree.
     pub(super) highest: Option<SeqNo>,
-    /// The newest seal in its tables, if this is the tree of the seals.
+    /// The newest batch seal in the tables. Only the tree that stores the seals has a value here.
     pub(super) seal: Option<BatchSeal>,
 }
 
-/// All trees in the list of names.
+/// Inspects the trees of all keyspaces that fjall knows.
 pub(super) fn read_all(
     dir: &Path,
     context: &ErrorContext,
@@ -132,9 +132,11 @@ fn check_list(files: &dyn Files, dir: &Path) -> io::Result<()> {
     check_checksum(&name, &files.read(&dir.join(&name), MAX_LIST_BYTES)?, checksum)
 }
 
-/// Verifies a table's index of its sections (toc). This is necessary because lsm-tree allocates memory for the stated
-/// number of sections before it verifies the checksum. A file without a valid trailer was never completed. Such a file
-/// is either removed, or detected as missing when its tree is opened.
+/// Verifies the table of contents (toc) of a table file. lsm-tree allocates memory according to the toc before it
+/// verifies the checksum. So a damaged toc could cause a huge allocation.
+///
+/// A file without a valid trailer was never completed, and is skipped here. When lsm-tree opens the tree, it removes
+/// the file or reports the table as missing.
 fn check_toc(files: &dyn Files, path: &Path) -> io::Result<()> {
     let file = files.open(path, OpenMode::Read)?;
     let length = file.len()?;

@@ -1,4 +1,4 @@
-//! Write batches and transactions.
+//! Tests the encoding of write batches and transactions.
 
 use elastickv_types::{RequestId, Timestamp};
 
@@ -30,7 +30,6 @@ pub fn full() -> Command {
     Command::WriteBatch(WriteBatch { bounds: bounds(), writes: Writes::of(&[write]) })
 }
 
-/// A write batch of the most common kind: one put.
 pub fn plain() -> Command {
     let mutations = Mutations::of([PUT]).unwrap();
     let write = Write { commit_ts: COMMIT_TS, request_id: None, reads: None, mutations };
@@ -47,7 +46,6 @@ pub fn resolve() -> Command {
     Command::Resolve(ResolveCommand { at: COMMIT_TS, start_ts: START_TS, commit: true, keys })
 }
 
-/// Decodes a write batch with this message.
 fn batch(message: &[u8]) -> Result<Command, CodecError> {
     decode_payload([&[1, 0, 0, 1], message].concat().into())
 }
@@ -60,7 +58,7 @@ fn fixed64(field: u8, value: u64) -> Vec<u8> {
     [&[field << 3 | 1][..], &value.to_le_bytes()].concat()
 }
 
-/// Decodes a write batch of one write with these fields.
+/// Decodes a batch that contains one write with these fields.
 fn write(fields: &[u8]) -> Result<Command, CodecError> {
     batch(&part(3, fields))
 }
@@ -86,10 +84,10 @@ fn non_canonical_write_batches_are_rejected() {
     for other in [
         &[0x0a, 1, b'k', 0x12, 0][..],           // an empty value must be omitted
         &[0x0a, 1, b'k', 0x18, 0],               // a false flag must be omitted
-        &[0x0a, 1, b'k', 0x18, 2],               // a flag that is neither 0 nor 1
-        &[0x0a, 0x81, 0, b'k'],                  // a length in two bytes
-        &[0x0a, 1, b'k', 0x0a, 1, b'k'],         // a key twice
-        &[0x0a, 1, b'k', 0x28, 1],               // a field of a later build
+        &[0x0a, 1, b'k', 0x18, 2],               // a flag must be 0 or 1
+        &[0x0a, 0x81, 0, b'k'],                  // this length must take one byte
+        &[0x0a, 1, b'k', 0x0a, 1, b'k'],         // the key must not occur twice
+        &[0x0a, 1, b'k', 0x28, 1],               // field 5 is unknown
         &[&[0x0a, 1, b'k'], &zero[..]].concat(), // an expiry of zero must be omitted
     ] {
         assert_eq!(mutation(other), UNKNOWN, "{other:x?}");
@@ -105,10 +103,10 @@ fn non_canonical_write_batches_are_rejected() {
     let key = part(6, &[0x0a, 1, b'k']);
     for other in [
         part(5, &part(1, b"")),                            // an empty start must be omitted
-        part(5, &part(2, b"")),                            // an empty end too
-        part(5, &[part(2, b"b"), part(1, b"a")].concat()), // end before start
-        [part(5, b""), part(4, b"k")].concat(),            // keys after spans
-        [key.clone(), part(4, b"k")].concat(),             // keys after mutations
+        part(5, &part(2, b"")),                            // an empty end must be omitted
+        part(5, &[part(2, b"b"), part(1, b"a")].concat()), // the start must come before the end
+        [part(5, b""), part(4, b"k")].concat(),            // keys must come before spans
+        [key.clone(), part(4, b"k")].concat(),             // keys must come before mutations
         [part(4, b"k"), part(2, &[0x11; 16])].concat(),
         [key, fixed64(1, 5)].concat(),
     ] {
@@ -135,7 +133,6 @@ fn invalid_writes_are_rejected_with_a_reason() {
     assert_eq!(ReadSet::builder(timestamp(1)).unwrap().key(b""), Err(EmptyKey));
 }
 
-/// The same as [`non_canonical_write_batches_are_rejected`], for the commands of transactions.
 #[test]
 fn non_canonical_transactions_are_rejected() {
     let read = |opcode: u8, message: &[u8]| decode_payload([&[1, 0, opcode, 1], message].concat().into());

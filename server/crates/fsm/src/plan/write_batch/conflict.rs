@@ -1,8 +1,7 @@
 //! Detects write conflicts: a write is rejected if its read set has changed.
 //!
-//! The read set is compared with the versions of the rows, not with their contents. So no value is decrypted
-//! and no clock is needed for expiry times. Garbage collection does not affect the comparison, since it
-//! removes only versions that are older than any allowed read timestamp.
+//! The check looks only at the commit timestamps of rows. So it decrypts no values and needs no clock. Garbage
+//! collection does not affect the check: it never removes a version that is newer than a valid read timestamp.
 
 use bytes::Bytes;
 use elastickv_mvcc::RowError;
@@ -35,7 +34,7 @@ impl BatchPlanner<'_> {
 
     fn newer(&mut self, key: &[u8], than: Timestamp) -> Result<Option<Timestamp>, RowError> {
         let unwritten = self.unwritten().newer(key, than);
-        // The versions that this entry writes are later than all stored versions.
+        // Versions from this entry are newer than all stored versions.
         if unwritten.is_some() { Ok(unwritten) } else { self.data.newer(key, than) }
     }
 

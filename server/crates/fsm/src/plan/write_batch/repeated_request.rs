@@ -8,8 +8,8 @@ use super::BatchPlanner;
 use crate::command::UnixMillis;
 use crate::state::{CommitPosition, WriteRejection};
 
-/// Maximum clock skew between a client and the group. Results are deleted in the order of the times in their
-/// request ids. So the result of a request with a future time would be kept too long.
+/// The maximum clock skew between a client and the group. Each request id contains the client's time, and stored
+/// results are deleted in the order of these times. A time far in the future would keep a result stored for too long.
 const MAX_CLOCK_SKEW_MS: u64 = 2 * 60 * 60 * 1000;
 
 impl BatchPlanner<'_> {
@@ -20,8 +20,8 @@ impl BatchPlanner<'_> {
     }
 }
 
-/// Checks the time in a request id. The request must be so recent that the result of an earlier attempt would
-/// still be stored. Its time must also not be too far in the future.
+/// Checks the time in a request id. The time must be after `horizon`, because results up to `horizon` may
+/// have been deleted. The time must also not be too far in the future.
 pub fn check_request_age(
     created: UnixMillis,
     horizon: Option<UnixMillis>,

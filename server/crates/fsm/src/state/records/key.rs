@@ -1,4 +1,4 @@
-//! Keys of records.
+//! The keys under which the records of the state are stored.
 
 use bytes::{Buf, Bytes};
 use elastickv_types::{KeyId, LogIndex, ShortNodeId};

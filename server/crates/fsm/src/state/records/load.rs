@@ -1,4 +1,4 @@
-//! Reading records and checking their consistency.
+//! Reads the records of the state and checks their consistency.
 
 use std::sync::Arc;
 
@@ -11,8 +11,8 @@ use crate::command::{EncryptionWriter, MAX_KEY_CREATION_TIME, MAX_KEYS};
 use crate::state::{ControlState, GroupState, KeyState, LogEncryption};
 
 impl GroupState {
-    /// Builds a group's state from its records, which have to be ordered by key. Parts without a record keep
-    /// their initial value.
+    /// Builds a group's state from its records, which have to be ordered by key. If a record is missing, its
+    /// part of the state keeps the initial value.
     pub fn from_records(
         group: GroupId,
         records: impl IntoIterator<Item = (Bytes, Bytes)>,

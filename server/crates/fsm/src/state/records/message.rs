@@ -15,9 +15,9 @@ use crate::state::{
     RewriteJob, RunningOperation,
 };
 
-/// Field number of the steps, which are the last field of a running operation.
+/// The number of the last field of a running operation. This field lists the completed steps.
 const STEPS: u8 = 7;
-/// Each step has at least a result with an index above 0.
+/// Limits for the list of steps. The smallest valid step takes four bytes.
 const STEP: FieldLimits = FieldLimits {
     field: STEPS,
     max_count: CompletedSteps::MAX_LEN,
@@ -25,7 +25,7 @@ const STEP: FieldLimits = FieldLimits {
     bytes: 4..=usize::MAX,
     within: &[],
 };
-/// Limits for the facts of a rejection: at most five numbers of up to ten bytes each.
+/// Limits for the parameters of a rejection: at most five numbers of up to ten bytes each.
 const RECORD_LISTS: &[FieldLimits] = &[FieldLimits::once(
     8,
     &[FieldLimits { field: 2, max_count: 1, too_many: "has its values twice", bytes: 0..=50, within: &[] }],
@@ -47,8 +47,7 @@ pub fn control(control: &ControlState) -> Bytes {
     message.encode_to_vec().into()
 }
 
-/// Decodes the parts of the state that are in the control record. Keys, writers, the job and past operations
-/// have separate records.
+/// Decodes the control record. Keys, writers, the job and past operations have separate records.
 pub fn read_control(raw: Bytes) -> FieldResult<ControlState> {
     let message: wire::Control = read(raw)?;
     check_format(message.format)?;

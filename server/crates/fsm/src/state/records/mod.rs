@@ -1,4 +1,4 @@
-//! Encoding of the state as key-value records, in the store and in the first section of a snapshot.
+//! Encodes the state as key-value records. The store and the first section of a snapshot contain these records.
 //!
 //! ```text
 //! e/cutover                              index u64
@@ -12,8 +12,8 @@
 //! e/job                                  JobRecord    the running or the last job
 //! ```
 //!
-//! Each key, writer and operation has its own record, so a change writes only the records that it affects.
-//! The last five kinds exist only in the control group.
+//! Each key, writer and operation has its own record, so only the changed records have to be written. The last five
+//! kinds of records in the table exist only in the control group.
 
 mod key;
 mod load;
@@ -37,8 +37,7 @@ pub struct StateRecordError {
 }
 
 impl StateRecordError {
-    /// The error for a record. The key may be arbitrary bytes, so it is truncated to the length of the
-    /// longest valid key.
+    /// Creates the error for a record. A damaged key can be very long, so it is truncated to the maximum valid length.
     fn at(key: &[u8], reason: &'static str) -> Self {
         let prefix = key.get(..StateRecordKey::MAX_LEN).unwrap_or(key);
         let more = if prefix.len() < key.len() { "..." } else { "" };
@@ -47,7 +46,7 @@ impl StateRecordError {
 }
 
 impl GroupState {
-    /// All records of the state, ordered by key. Each is encoded when the iterator reaches it.
+    /// All records of the state, ordered by key. The iterator encodes them lazily.
     pub fn records(&self) -> impl Iterator<Item = (Bytes, Bytes)> + '_ {
         self.record_keys().filter_map(|key| Some((key.encode(), self.record(key)?)))
     }
@@ -70,7 +69,6 @@ impl GroupState {
             .chain(writers.map(|(key, row)| StateRecordKey::Writer(key, row.node.short())))
     }
 
-    /// The value of a record, or `None` if the state has no such record.
     pub fn record(&self, key: StateRecordKey) -> Option<Bytes> {
         let control = self.control.as_deref();
         match key {

@@ -14,8 +14,7 @@ use crate::state::{KeyState, Rejection, RequiredKeyState};
 const REFUSED: u32 = 13;
 const UNKNOWN: &str = "has an unknown rejection";
 
-/// Defines the code of each rejection and the order in which its facts are stored. Codes and orders never
-/// change.
+/// Defines the code of each rejection and the order of its parameters. The codes and the order never change.
 macro_rules! stored_rejections {
     ($($code:literal $name:ident($($fact:ident),*);)*) => {
         impl Rejection {
@@ -114,13 +113,13 @@ pub fn from_wire(raw: &wire::Refusal) -> FieldResult<Rejection> {
 
 type Facts<'a> = std::slice::Iter<'a, u64>;
 
-/// A fact of a rejection, stored as one or more numbers.
+/// A parameter of a rejection. It is stored as one or more numbers.
 trait Fact: Sized {
     fn put(&self, facts: &mut Vec<u64>);
     fn take(facts: &mut Facts<'_>) -> FieldResult<Self>;
 }
 
-/// Defines how facts are converted to one number and back.
+/// Implements [`Fact`] for types that are stored as one number.
 macro_rules! number_facts {
     ($($type:ty: $to_number:expr, $from_number:expr;)*) => {$(
         impl Fact for $type {
@@ -174,7 +173,7 @@ impl Fact for LogId {
     }
 }
 
-/// Must be the last fact of a rejection, because its length varies.
+/// This parameter has a variable length, so it must be the last parameter of a rejection.
 impl Fact for Option<LogId> {
     fn put(&self, facts: &mut Vec<u64>) {
         self.iter().for_each(|id| id.put(facts));
@@ -185,7 +184,7 @@ impl Fact for Option<LogId> {
     }
 }
 
-/// Must be the last fact of a rejection, because its length varies.
+/// This parameter has a variable length, so it must be the last parameter of a rejection.
 impl Fact for KeyState {
     fn put(&self, facts: &mut Vec<u64>) {
         facts.push(self.as_u8().into());

@@ -13,7 +13,7 @@ use crate::*;
 
 const PAGE: &str = include_str!("../../../../../../docs/formats/encryption-state.md");
 
-/// The table of the format documentation: keys and values of records.
+/// Reads the example records from the table in the format documentation.
 fn documented_records() -> BTreeMap<Bytes, Bytes> {
     let rows = PAGE.lines().filter(|line| line.starts_with("| `e/"));
     let rows = rows.map(|row| {
@@ -251,7 +251,7 @@ fn reading_mutated_records_does_not_panic() {
     assert!(accepted > 1000, "{accepted} were accepted");
 }
 
-/// One rejection of each kind, with different facts.
+/// Returns at least one rejection of each kind.
 fn rejections() -> Vec<Rejection> {
     let operation = origin(7).operation;
     let [n1, n2] = ["n1", "n2"].map(FullNodeId::of_name);
@@ -324,7 +324,7 @@ fn rejections_survive_a_round_trip() {
     assert_eq!(codes, (1..=33).collect());
 }
 
-/// The maximum number of records has to fit into one section of a snapshot.
+/// The size of a record is limited, so that the whole history fits into one section of a snapshot.
 #[test]
 fn largest_history_record_fits_its_limit() {
     let wide = "x".repeat(600);

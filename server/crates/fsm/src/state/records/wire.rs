@@ -19,7 +19,7 @@ pub struct Control {
     pub control_index: Option<u64>,
     #[prost(uint64, optional, tag = "6")]
     pub keyring_version: Option<u64>,
-    /// A [`Running`] with its steps.
+    /// An encoded [`Running`], followed by its steps.
     #[prost(bytes = "bytes", optional, tag = "7")]
     pub running: Option<Bytes>,
     #[prost(uint64, tag = "8")]
@@ -28,8 +28,7 @@ pub struct Control {
     pub forgotten_ms: Option<u64>,
 }
 
-/// The first fields of a running operation. Its steps follow as field 7, a list of [`CompletedStep`]
-/// messages.
+/// The first fields of a running operation. Field 7 follows them: a list of [`CompletedStep`] messages.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 #[prost(skip_debug)]
 pub struct Running {
@@ -110,7 +109,7 @@ pub struct JobRecord {
     pub phase: u32,
     #[prost(uint64, tag = "6")]
     pub changed: u64,
-    /// Only set for a finished job.
+    /// The storage key with which a finished job has encrypted all rows.
     #[prost(uint32, optional, tag = "7")]
     pub under: Option<u32>,
 }
@@ -141,13 +140,13 @@ pub struct HistoryRecord {
 pub struct Refusal {
     #[prost(uint32, tag = "1")]
     pub code: u32,
-    /// Parameters of the rejection, depending on the code.
+    /// The parameters of the rejection. Their meaning depends on `code`.
     #[prost(uint64, repeated, tag = "2")]
     pub facts: Vec<u64>,
-    /// Only set if the refusal has its own text.
+    /// The text of a `Rejection::Refused`. It is empty for other rejections.
     #[prost(string, tag = "3")]
     pub text: String,
-    /// Only set if the refusal has its own name.
+    /// The name of a `Rejection::Refused`. It is empty for other rejections.
     #[prost(string, tag = "4")]
     pub name: String,
 }

@@ -1,9 +1,8 @@
 //! Encrypts all rows during a compaction of the store, so that each row is read and written only once.
 //!
-//! A compaction does not record its progress and starts again after a restart. A compaction is therefore used only
-//! if it takes at most [`MAX_DURATION`] at the configured rate. If it would take longer, the rows are encrypted in
-//! small steps, which are slower but record their progress. Small steps also handle the rows that a compaction has
-//! skipped.
+//! A compaction does not record its progress, so it starts again after a restart. It is therefore used only if it takes
+//! at most [`MAX_DURATION`] at the configured rate. Larger jobs encrypt the rows in small steps instead. That is
+//! slower, but each step records its progress. Small steps also handle any rows that a compaction has skipped.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +27,7 @@ pub(super) struct Compacted {
 }
 
 impl Compacted {
-    /// Whether the steps after the compaction found no more rows to encrypt. If so, the store needs no erasing.
+    /// Whether the compaction encrypted every row. If so, the store contains no old copies of the rows.
     pub(super) fn rewrote_all(self, at: &RewriteProgress) -> bool {
         self.rows == Some(at.done.rows) && at.unopened == 0
     }
@@ -57,7 +56,7 @@ impl LocalRewriter {
             move |visited, sealed| throttle.lock().pause(&local, visited, sealed)
         });
         let (group, id) = (self.group.clone(), job.id());
-        // Pausing the job only pauses the compaction. If the compaction were cancelled, its progress would be lost.
+        // If the job is paused, the compaction only waits. Stopping the compaction would lose its progress.
         let should_continue = move |job: RewriteJob| job.id() == id && job.phase != JobPhase::Cancelled;
         let rewrite =
             move || group.rewrite_by_compaction(at, || job_of(&group).is_some_and(&should_continue), pacer);
@@ -77,7 +76,7 @@ impl LocalRewriter {
     }
 }
 
-/// Limits the speed of a compaction. Contains the work since the last pause.
+/// Limits the speed of a compaction. `visited` and `sealed` are the totals at the last pause.
 struct CompactionThrottle {
     throughput: Throughput,
     began: MonotonicTime,

@@ -1,10 +1,10 @@
-//! The last phase of a rewrite job on one node. It erases the previous form of rewritten data from the files.
+//! The last phase of a rewrite job on one node. It erases the old copies of the rewritten data.
 //!
-//! The store is erased first, because that takes the longest. Erasing the log may have to wait until another member has
-//! received the entries, or until the disk has space. The store is not erased again during this wait.
+//! The store is erased first, because that takes the longest. The log is erased next. This step may have to wait until
+//! another member has received the entries, or until the disk has space.
 //!
-//! The store is erased again only if the rows were rewritten again. That happens if another job runs, if another
-//! key has become active, or if a snapshot has replaced the rows.
+//! A retry does not erase the store a second time, unless the rows were rewritten again. That happens in a new job,
+//! after a key rotation, or after a snapshot has replaced the rows.
 
 use std::future::Future;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use super::{LocalRewriter, POLL_INTERVAL, should_continue};
 /// The data to erase. Work stops if the job is paused or cancelled.
 pub(super) trait ErasableData {
     fn erase_store(&self, job: OperationId) -> impl Future<Output = Result<(), EraseError>> + Send;
-    /// Returns whether the log contains no plaintext user entries anymore.
+    /// Erases the log. Returns `true` if the log is now free of plaintext user entries.
     fn erase_log(&self) -> impl Future<Output = Result<bool, EraseError>> + Send;
     fn erase_leftovers(&self) -> impl Future<Output = Result<Vec<String>, EraseError>> + Send;
     fn is_cut_over(&self) -> bool;
@@ -81,13 +81,13 @@ pub(super) struct Erasing {
 }
 
 impl Erasing {
-    /// The compaction that encrypted the rows has already erased the store.
+    /// Records that the store is already erased. A compaction does this while it encrypts the rows.
     pub(super) fn store_is_erased(&mut self, pass: RewritePass) {
         self.store = Some(pass);
     }
 
-    /// After the raft cutover, the log is erased repeatedly until it contains no plaintext user entries. Before the
-    /// cutover, the log is erased only once, because the next entry would be plaintext again.
+    /// Erases the store, the log and leftover files. If log encryption is on, the log is erased repeatedly until it has
+    /// no plaintext user entries. Otherwise the log is erased only once, because new entries are still plaintext.
     pub(super) async fn erase(
         &mut self,
         data: &impl ErasableData,

@@ -1,5 +1,4 @@
-//! Interrupt the creation of a backup after each file operation, and test the disk states that a power failure can
-//! leave.
+//! Interrupts the creation of a backup after each file operation, and tests the disk states after a power failure.
 
 use super::*;
 use crate::backup::{Manifest, manifest};
@@ -58,7 +57,7 @@ async fn an_interrupted_backup_is_complete_or_can_be_resumed() {
     assert!(complete > 5 && unfinished > 60, "{complete} whole, {unfinished} unfinished");
 }
 
-/// Control: without syncing files, a directory with the final name can be incomplete.
+/// Control test: if the files are not synced, a backup can have its final name and still be incomplete.
 #[tokio::test]
 async fn control_without_syncs_a_finished_backup_is_torn() {
     let source = Source::new().await;

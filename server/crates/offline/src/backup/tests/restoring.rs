@@ -1,4 +1,4 @@
-//! Interrupt a restore after each file operation, and test the disk states that a power failure can leave.
+//! Interrupts a restore after each file operation, and tests the disk states after a power failure.
 
 use elastickv_datadir::{identity_path, read_identity};
 use elastickv_types::ClusterId;
@@ -59,7 +59,7 @@ impl RecordedRestore {
         self.root.path().join("node")
     }
 
-    /// Whether this disk state is a valid node. Fails with the name of a file if a node is incomplete.
+    /// Whether a node could start from this disk state. If it could, but a file is incomplete, returns an error.
     fn is_node(&self, image: &DiskImage) -> Result<bool, PathBuf> {
         let identity = read_identity(&*image.to_memory(), &self.dir());
         let has_identity = identity.map_err(|_| identity_path(&self.dir()))?.is_some();
@@ -113,7 +113,7 @@ async fn an_interrupted_restore_is_not_a_valid_node_and_can_be_repeated() {
     assert!(nodes > 0 && others > 100, "{nodes} nodes, {others} unfinished ones");
 }
 
-/// Control: without syncing, an incomplete directory can look like a valid node.
+/// Control test: if nothing is synced, an incomplete directory can look like a valid data directory.
 #[tokio::test(flavor = "multi_thread")]
 async fn control_without_syncs_an_incomplete_restore_looks_valid() {
     let recorded = RecordedRestore::new().await;

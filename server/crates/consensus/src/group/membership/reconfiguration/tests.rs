@@ -1,5 +1,5 @@
-//! Tries every order of membership changes for every set of members that are down. The clusters have three or five
-//! voters, plus one new member. The decisions are compared with the table `allowed.txt`. To update the table, run:
+//! Tries membership changes in every order, and with every combination of stopped members. The clusters have three or
+//! five voters, plus one new member. The decisions are compared with the table `allowed.txt`. To update the table, run:
 //!
 //! ```sh
 //! UPDATE_GOLDEN=1 cargo test -p elastickv-consensus reconfiguration
@@ -38,7 +38,7 @@ const CASES: [(Case, &str); 6] = [
 struct Cluster {
     voters: Nodes,
     learners: Nodes,
-    /// Not members yet. A removed member never comes back.
+    /// Nodes that can still be added. A removed member is never added again.
     candidates: Nodes,
 }
 
@@ -48,7 +48,7 @@ impl Cluster {
         Membership { voters: vec![self.voters.clone()], members }
     }
 
-    /// Deliberately written differently from the check under test.
+    /// Whether a majority is running. This function deliberately shares no code with the check under test.
     fn can_decide(&self, live: &Nodes) -> bool {
         let answering = self.voters.iter().filter(|id| live.contains(id)).count();
         let silent = self.voters.len() - answering;
@@ -91,7 +91,7 @@ fn member(id: FullNodeId) -> Member {
 
 #[derive(Default)]
 struct Explored {
-    /// Indexed by the number of voters and the number of voters that are down.
+    /// The key is the pair (number of voters, number of voters that are down).
     table: BTreeMap<(usize, usize), BTreeMap<Case, &'static str>>,
     decisions: usize,
     /// Clusters that lost their majority after an allowed change.
