@@ -16,7 +16,6 @@ use elastickv_sys::files::SharedFiles;
 use elastickv_sys::random::SharedRandom;
 
 use crate::config::Config;
-use crate::disk_space::DiskSpaceMonitor;
 use crate::identity::LocalIdentity;
 use crate::peers::Peers;
 use crate::recorder::MetricsRecorder;
@@ -32,7 +31,6 @@ pub struct BootContext<'a> {
     files: &'a SharedFiles,
     clock: &'a SharedClock,
     random: &'a SharedRandom,
-    space: &'a DiskSpaceMonitor,
     peers: &'a Arc<Peers>,
     metrics: &'a MetricsRecorder,
     identity: &'a Arc<LocalIdentity>,

@@ -12,7 +12,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use elastickv_consensus::GroupHandle;
-use elastickv_engine::DiskShortageCounter;
 use elastickv_log::LogSpace;
 use elastickv_sys::files::{DiskSpace, SharedFiles};
 use elastickv_txn::DiskUse;
@@ -43,7 +42,6 @@ pub struct DiskSpaceMonitor {
     free: AtomicU64,
     total: AtomicU64,
     full: AtomicBool,
-    pub shortages: DiskShortageCounter,
 }
 
 impl DiskSpaceMonitor {
@@ -55,7 +53,6 @@ impl DiskSpaceMonitor {
             free: AtomicU64::new(0),
             total: AtomicU64::new(0),
             full: AtomicBool::new(false),
-            shortages: DiskShortageCounter::default(),
         };
         monitor.update(LogSpace::Available)?;
         Ok(Arc::new(monitor))
@@ -91,9 +88,6 @@ impl DiskSpaceMonitor {
         let DiskSpace { free, total } = self.files.space(&self.dir)?;
         self.free.store(free, Ordering::Relaxed);
         self.total.store(total, Ordering::Relaxed);
-        if free < self.reserve {
-            self.shortages.note();
-        }
         let full = free < self.reserve || log_space != LogSpace::Available;
         Ok(self.full.swap(full, Ordering::SeqCst) != full)
     }

@@ -21,8 +21,7 @@ use crate::convert::millis;
 
 /// The log levels of libraries. They are quiet, because this program logs the important errors itself.
 /// `lsm_tree::compaction` warns whenever one compaction waits for another, although this wait is normal.
-const LIBRARY_LEVELS: &str =
-    "openraft=error,h2=error,fjall=warn,lsm_tree=warn,lsm_tree::compaction=error,rustls=warn";
+const LIBRARY_LEVELS: &str = "openraft=error,h2=error,lsm_tree=warn,lsm_tree::compaction=error,rustls=warn";
 /// The libraries that call a KMS can log tokens and keys. So their logging is always off, at any configured level.
 const SILENT_LIBRARIES: &str = "ureq=off,ureq_proto=off,reqsign=off";
 /// The names of all crates of this program begin with this.

@@ -164,7 +164,6 @@ pub async fn assemble(
         files: &files,
         clock: &clock,
         random: &random,
-        space: &space,
         peers: &peers,
         metrics: &metrics,
         identity: &identity,

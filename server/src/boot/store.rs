@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use elastickv_engine::{EngineError, FjallEngine, FjallOptions, SharedEngine};
+use elastickv_engine::{EngineError, LsmEngine, LsmOptions, SharedEngine};
 use elastickv_sys::files::SharedFiles;
 
 use super::{BootContext, checks, refusal};
@@ -12,20 +12,19 @@ use crate::disk_space;
 use crate::exit::StopReason;
 
 pub fn open(context: &BootContext<'_>, group_dir: &Path) -> Result<SharedEngine, StopReason> {
-    let BootContext { config, files, clock, random, space, .. } = *context;
+    let BootContext { config, files, clock, random, .. } = *context;
     checks::probe_file_system(files, &config.data_dir)?;
     files.create_dir_all(group_dir).map_err(|error| refusal::data_dir(&config.data_dir, &error))?;
     let dir = elastickv_datadir::state_dir(group_dir);
-    let first_flush_early = random.u64() % FjallOptions::default().memtable_bytes;
-    let options = || FjallOptions {
+    let first_flush_early = random.u64() % LsmOptions::default().memtable_bytes;
+    let options = || LsmOptions {
         first_flush_early,
         reserve_bytes: disk_space::store_reserve(config.storage_reserve),
-        shortages: space.shortages.clone(),
         files: files.clone(),
         clock: clock.clone(),
-        ..FjallOptions::default()
+        ..LsmOptions::default()
     };
-    let opened = match FjallEngine::open(&dir, options()) {
+    let opened = match LsmEngine::open(&dir, options()) {
         Err(EngineError::Unopenable { reason, .. }) => {
             let aside =
                 set_aside(files, group_dir, &dir).map_err(|error| refusal::cannot_set_aside(&dir, &error))?;
@@ -33,7 +32,7 @@ pub fn open(context: &BootContext<'_>, group_dir: &Path) -> Result<SharedEngine,
                 store = %dir.display(), aside = %aside.display(), reason,
                 "cannot open the store; it was set aside and is rebuilt from the last snapshot and the log"
             );
-            FjallEngine::open(&dir, options())
+            LsmEngine::open(&dir, options())
         }
         other => other,
     };

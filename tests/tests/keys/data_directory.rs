@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use elastickv_crypto::KeyMaterial;
-use elastickv_engine::{Engine, FjallEngine, FjallOptions};
+use elastickv_engine::{Engine, LsmEngine, LsmOptions};
 use elastickv_fsm::{
     ActorName, ApplyBatch, BootstrapStep, Cohort, Command, CommandOrigin, EncryptionWriter, EntryForm,
     EntryHeader, FinishedBatch, GroupKeyspaces, GroupStore, KeyWrapping, NewKey, OperationCommand,
@@ -140,7 +140,7 @@ impl DataDirectory {
 
     /// Apply the commands of the operation directly to the store. The commands get the index of the last applied entry.
     fn apply_commands(&self, storage: NewKey, raft: NewKey) -> Result<LogIndex> {
-        let engine = FjallEngine::open(&self.path.join("groups/1/state"), FjallOptions::default())?;
+        let engine = LsmEngine::open(&self.path.join("groups/1/state"), LsmOptions::default())?;
         let engine: Arc<dyn Engine> = Arc::new(engine);
         let keyspaces = GroupKeyspaces::new(GroupId::CONTROL);
         let applied = read_applied(&*engine.view()?, &keyspaces)?;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use elastickv_engine::{Direction, Engine, FjallEngine, FjallOptions, KeyRange};
+use elastickv_engine::{Direction, Engine, KeyRange, LsmEngine, LsmOptions};
 use elastickv_log::{Log, LogOptions};
 use elastickv_sys::files::SystemFiles;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
@@ -104,7 +104,7 @@ fn pairs(state: &Path) -> Result<BTreeMap<PathBuf, u64>> {
     let scratch = tempfile::tempdir()?;
     let copied = scratch.path().join("state");
     copy(state, &copied)?;
-    let engine = FjallEngine::open(&copied, FjallOptions::default())?;
+    let engine = LsmEngine::open(&copied, LsmOptions::default())?;
     let view = engine.view()?;
     for keyspace in engine.keyspaces()? {
         for pair in view.range(&keyspace, KeyRange::ALL, Direction::Forward)? {

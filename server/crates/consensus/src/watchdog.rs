@@ -42,7 +42,7 @@ pub fn report_fault(faults: &watch::Sender<Option<String>>, reason: String) {
 
 #[cfg(test)]
 mod tests {
-    use elastickv_engine::{FjallEngine, FjallOptions};
+    use elastickv_engine::{LsmEngine, LsmOptions};
     use elastickv_test_support::clock::ManualClock;
     use elastickv_types::GroupId;
 
@@ -52,7 +52,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn a_hanging_apply_is_reported_although_it_blocks_the_only_worker() {
         let (dir, clock) = (tempfile::tempdir().unwrap(), ManualClock::at_unix_ms(0));
-        let engine = Arc::new(FjallEngine::open(dir.path(), FjallOptions::default()).unwrap());
+        let engine = Arc::new(LsmEngine::open(dir.path(), LsmOptions::default()).unwrap());
         let replica =
             Arc::new(Replica::open(GroupId::CONTROL, engine, NodeKeys::none(), clock.clone()).unwrap());
         let (deadline, (faults, mut fault)) = (Duration::from_millis(10), watch::channel(None));

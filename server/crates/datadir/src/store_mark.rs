@@ -60,7 +60,7 @@ impl DataDirPart for StoreLoadMark {
 mod tests {
     use std::sync::Arc;
 
-    use elastickv_engine::{FjallEngine, FjallOptions};
+    use elastickv_engine::{LsmEngine, LsmOptions};
     use elastickv_keyring::LoadMark;
     use elastickv_types::{LoadToken, LocalEpoch};
 
@@ -72,7 +72,7 @@ mod tests {
         let mark = LoadMark::Starting { token: LoadToken::new(2), previous: Some(LoadToken::new(1)) };
         let record = LoadRecord { mark, reached: Some(LocalEpoch::new(9)) };
         let open = || {
-            let engine = FjallEngine::open(dir.path(), FjallOptions::default()).unwrap();
+            let engine = LsmEngine::open(dir.path(), LsmOptions::default()).unwrap();
             StoreLoadMark::of(Arc::new(engine))
         };
         let store = open();

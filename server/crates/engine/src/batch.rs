@@ -47,6 +47,10 @@ impl Batch {
         self.bytes
     }
 
+    pub(crate) fn into_ops(self) -> Vec<BatchOp> {
+        self.ops
+    }
+
     pub fn ops(&self) -> &[BatchOp] {
         &self.ops
     }

@@ -1,14 +1,13 @@
 //! The storage engine: ordered keyspaces with atomic write batches. It holds the state of a replica.
 //!
-//! `write` makes a batch visible at once and atomically. The batch survives a killed process, but it survives a power
-//! loss only after `persist`. This is sufficient because the Raft log is durable. If the engine loses batches, the node
-//! applies them again from the log.
+//! `write` makes a batch visible at once and atomically. The batch survives a crash only after `persist`. This is
+//! sufficient because the Raft log is durable. If the engine loses batches, the node applies them again from the log.
 //!
 //! The engine does not know what a key means. It has no notion of Raft or encryption.
 
 mod batch;
-mod fjall_engine;
 mod keyspace;
+mod lsm_engine;
 #[cfg(any(test, feature = "testing"))]
 pub mod model;
 #[cfg(any(test, feature = "testing"))]
@@ -24,8 +23,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 pub use batch::{Batch, BatchOp};
-pub use fjall_engine::{BlockCache, DiskShortageCounter, FjallEngine, FjallOptions};
 pub use keyspace::{KeyspaceName, KeyspaceNameError};
+pub use lsm_engine::{BlockCache, LsmEngine, LsmOptions};
 
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
@@ -164,7 +163,7 @@ pub trait Engine: Send + Sync + std::fmt::Debug + 'static {
     fn disk_bytes(&self) -> Result<u64>;
 }
 
-/// The maximum key length: fjall stores it in 16 bits.
+/// The maximum key length: lsm-tree stores it in 16 bits.
 pub const MAX_KEY_BYTES: usize = u16::MAX as usize;
 
 fn check_key(dir: &str, key: &[u8]) -> Result<()> {

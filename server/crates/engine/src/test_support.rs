@@ -7,7 +7,7 @@ use elastickv_sys::clock::SystemClock;
 use elastickv_sys::files::{Files, SystemFiles};
 
 use crate::model::ModelEngine;
-use crate::{BlockCache, Engine, EngineError, FjallEngine, FjallOptions};
+use crate::{BlockCache, Engine, EngineError, LsmEngine, LsmOptions};
 
 /// How long a closed store may keep its lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -35,21 +35,21 @@ impl TestEngine for ModelEngine {
 
 /// The real engine, in a temporary directory.
 #[derive(Debug)]
-pub struct TempFjallEngine {
-    engine: Option<FjallEngine>,
-    pub options: FjallOptions,
+pub struct TempLsmEngine {
+    engine: Option<LsmEngine>,
+    pub options: LsmOptions,
     pub dir: tempfile::TempDir,
 }
 
-impl TempFjallEngine {
-    pub fn with(options: FjallOptions) -> Self {
+impl TempLsmEngine {
+    pub fn with(options: LsmOptions) -> Self {
         let dir = temp_dir();
         let engine = open_store(dir.path(), options.clone());
         Self { engine: Some(engine), options, dir }
     }
 }
 
-impl TestEngine for TempFjallEngine {
+impl TestEngine for TempLsmEngine {
     fn new() -> Self {
         Self::with(small_options())
     }
@@ -65,11 +65,11 @@ impl TestEngine for TempFjallEngine {
 }
 
 /// Opens a store. Retries while the threads of a previous instance still hold the lock.
-pub fn open_store(dir: &Path, options: FjallOptions) -> FjallEngine {
+pub fn open_store(dir: &Path, options: LsmOptions) -> LsmEngine {
     let clock = SystemClock::shared();
     let started = clock.now();
     loop {
-        match FjallEngine::open(dir, options.clone()) {
+        match LsmEngine::open(dir, options.clone()) {
             Err(EngineError::Locked { .. }) if clock.now().since(started) < LOCK_TIMEOUT => {
                 std::thread::yield_now()
             }
@@ -90,13 +90,13 @@ pub fn temp_dir() -> tempfile::TempDir {
 }
 
 /// Options with limits so small that a few batches cause flushes and compactions.
-pub fn small_options() -> FjallOptions {
-    FjallOptions {
+pub fn small_options() -> LsmOptions {
+    LsmOptions {
         memtable_bytes: 4 * 1024,
         cache: BlockCache::new(256 * 1024),
         open_files: 10,
         reserve_bytes: 0,
         erase_deadline: Duration::from_millis(500),
-        ..FjallOptions::default()
+        ..LsmOptions::default()
     }
 }

@@ -11,12 +11,12 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use elastickv_engine::{Batch, BlockCache, Engine, FjallEngine, FjallOptions, KeyspaceName};
+use elastickv_engine::{Batch, BlockCache, Engine, KeyspaceName, LsmEngine, LsmOptions};
 
 const KEYSPACES: [&str; 3] = ["rows", "locks", "meta"];
 const IDLE: Duration = Duration::from_secs(5);
 const TICKS_PER_SECOND: f64 = 100.0;
-const PERSISTS: u32 = 200;
+const PERSISTS: u32 = 20;
 const LAYOUT: &str = "ELASTICKV_LAYOUT";
 
 fn groups() -> usize {
@@ -32,12 +32,12 @@ fn idle_groups_use_few_resources() {
         let layouts = ["each", "one"].map(|layout| scope.spawn(move || measure_in_child(layout)));
         layouts.map(|layout| layout.join().unwrap())
     });
-    let layouts = [("a database each", groups), ("one database", 1.0)];
-    for ((name, threads), figures) in layouts.into_iter().zip(measured) {
+    let layouts = ["a database each", "one database"];
+    for (name, figures) in layouts.into_iter().zip(measured) {
         println!("== {groups} groups, {name}");
         figures.iter().for_each(|(what, figure)| println!("{what:24}{figure:.2}"));
-        // The limits are generous. They allow about one thread per database, 1 MiB per group, and almost no CPU use.
-        assert!(figures["threads"] <= threads + 8.0, "{figures:?}");
+        // The limits are generous. They allow a few threads, 1 MiB per group, and almost no CPU use.
+        assert!(figures["threads"] <= 8.0, "{figures:?}");
         assert!(figures["disk, MiB"] <= groups, "{figures:?}");
         assert!(figures["resident memory, MiB"] <= 64.0 + groups, "{figures:?}");
         assert!(figures["idle, % of a core"] <= 5.0, "{figures:?}");
@@ -65,9 +65,9 @@ fn measure_one_layout() {
     }
 }
 
-fn open(dir: &Path, databases: usize) -> Vec<FjallEngine> {
-    let options = FjallOptions { cache: BlockCache::new(32 << 20), ..FjallOptions::default() };
-    let open_one = |number: usize| FjallEngine::open(&dir.join(number.to_string()), options.clone()).unwrap();
+fn open(dir: &Path, databases: usize) -> Vec<LsmEngine> {
+    let options = LsmOptions { cache: BlockCache::new(32 << 20), ..LsmOptions::default() };
+    let open_one = |number: usize| LsmEngine::open(&dir.join(number.to_string()), options.clone()).unwrap();
     (0..databases).map(open_one).collect()
 }
 
@@ -112,7 +112,7 @@ fn measure(groups: usize, databases: usize) {
     });
 }
 
-fn fill(engine: &FjallEngine, group: usize) {
+fn fill(engine: &LsmEngine, group: usize) {
     let mut batch = Batch::default();
     for keyspace in keyspaces(group) {
         for row in 0..20_u8 {

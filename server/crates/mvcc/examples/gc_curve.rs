@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use elastickv_engine::{Batch, Engine, FjallEngine, FjallOptions, KeyspaceName};
+use elastickv_engine::{Batch, Engine, KeyspaceName, LsmEngine, LsmOptions};
 use elastickv_mvcc::gc::{self, GcBudget, GcCursor};
 use elastickv_mvcc::{CleartextSealer, ReadPins, RowDraft, RowKey, RowLatch, RowReader, Sealer};
 use elastickv_types::Timestamp;
@@ -102,7 +102,7 @@ fn alongside<B: Send, W>(
 }
 
 struct Store {
-    engine: FjallEngine,
+    engine: LsmEngine,
     rows: KeyspaceName,
     pins: ReadPins,
     latch: RowLatch,
@@ -111,7 +111,7 @@ struct Store {
 impl Store {
     fn open(dir: &Path) -> Result<Self, Failure> {
         std::fs::create_dir_all(dir)?;
-        let engine = FjallEngine::open(dir, FjallOptions::default())?;
+        let engine = LsmEngine::open(dir, LsmOptions::default())?;
         let rows = KeyspaceName::new("rows")?;
         engine.create_keyspace(&rows)?;
         Ok(Self { engine, rows, pins: ReadPins::new(Timestamp::ZERO), latch: RowLatch::default() })

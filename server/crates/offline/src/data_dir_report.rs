@@ -2,7 +2,7 @@
 //! sidecar, the store or the log was restored from an older copy.
 //!
 //! The store and the log are opened in the same way as when the server starts. This truncates an incomplete entry at
-//! the end of the log, and replays the journal of the store. Nothing else is written.
+//! the end of the log, and returns the store to its last checkpoint. Nothing else is written.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -67,7 +67,7 @@ pub mod tests {
     use std::sync::Arc;
 
     use elastickv_datadir::{Identity, group_dir, log_load_mark_path, state_dir, write_identity};
-    use elastickv_engine::{Batch, FjallEngine, FjallOptions, SharedEngine};
+    use elastickv_engine::{Batch, LsmEngine, LsmOptions, SharedEngine};
     use elastickv_fsm::GroupKeyspaces;
     use elastickv_keyring::{LoadMark, LoadMarkFile, MismatchedParts};
     use elastickv_sys::files::{Files as _, SystemFiles};
@@ -94,7 +94,7 @@ pub mod tests {
         }
 
         fn store(&self) -> SharedEngine {
-            Arc::new(FjallEngine::open(&state_dir(&self.group()), FjallOptions::default()).unwrap())
+            Arc::new(LsmEngine::open(&state_dir(&self.group()), LsmOptions::default()).unwrap())
         }
 
         pub fn lock(&self) -> DataDir {

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use elastickv_consensus::{NodeKeysError, StoredGroup, differing_cutovers, key_table};
-use elastickv_engine::{EngineError, FjallEngine, FjallOptions, SharedEngine};
+use elastickv_engine::{EngineError, LsmEngine, LsmOptions, SharedEngine};
 use elastickv_fsm::{GroupState, PerformError};
 use elastickv_keyring::KeyTable;
 use elastickv_log::LogError;
@@ -152,8 +152,8 @@ pub(crate) fn open_store(dir: &DataDir) -> Result<Result<SharedEngine, StoreProb
     if !dir.files.exists(&state)? {
         return Ok(Err(StoreProblem::Missing { dir: state }));
     }
-    let options = FjallOptions { files: dir.files.clone(), ..FjallOptions::default() };
-    match FjallEngine::open(&state, options) {
+    let options = LsmOptions { files: dir.files.clone(), ..LsmOptions::default() };
+    match LsmEngine::open(&state, options) {
         Ok(engine) => Ok(Ok(Arc::new(engine))),
         Err(error @ EngineError::Unopenable { .. }) => Ok(Err(StoreProblem::Unopenable(error))),
         Err(error) => Err(error.into()),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use elastickv_engine::{Batch, Engine, FjallEngine, FjallOptions};
+use elastickv_engine::{Batch, Engine, LsmEngine, LsmOptions};
 use elastickv_fsm::{AppliedState, GroupKeyspaces, StateRecordKey, StoredRequests, read_applied};
 use elastickv_mvcc::RowKey;
 use elastickv_tests::cluster::Cluster;
@@ -70,7 +70,7 @@ pub async fn while_stopped<T>(
     ensure!(cluster.terminate(index).await?.success());
     let result = {
         let directory = cluster.node(index).data_dir.join("groups/1/state");
-        let engine: Arc<dyn Engine> = Arc::new(FjallEngine::open(&directory, FjallOptions::default())?);
+        let engine: Arc<dyn Engine> = Arc::new(LsmEngine::open(&directory, LsmOptions::default())?);
         let keyspaces = GroupKeyspaces::new(GroupId::CONTROL);
         let applied = read_applied(&*engine.view()?, &keyspaces)?;
         action(&StoppedStore { engine, keyspaces, applied })?

@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 
-use super::files::FileKind::{Segment, Snapshot, StoreJournal, StoreTable};
+use super::files::FileKind::{Segment, Snapshot, StoreManifest, StoreTable};
 use super::files::{FileKind, NodeFile, node_files};
 
 const PAGE_BYTES: usize = 4096;
@@ -20,7 +20,7 @@ const MAX_ATTEMPTS: usize = 20;
 
 /// Files that a running node reads, mostly tables.
 const READ_WHILE_RUNNING: [FileKind; 6] =
-    [StoreTable, StoreTable, StoreTable, StoreJournal, Segment, Snapshot];
+    [StoreTable, StoreTable, StoreTable, StoreManifest, Segment, Snapshot];
 
 #[derive(Debug)]
 enum Modification {

@@ -13,9 +13,8 @@ pub enum FileKind {
     Segment,
     Snapshot,
     IncomingSnapshot,
-    StoreMarker,
     StoreLock,
-    StoreJournal,
+    StoreManifest,
     StoreCurrent,
     StoreTableList,
     StoreTable,
@@ -24,16 +23,15 @@ pub enum FileKind {
 use FileKind::*;
 
 impl FileKind {
-    pub const ALL: [FileKind; 12] = [
+    pub const ALL: [FileKind; 11] = [
         Lock,
         Identity,
         LogIdentity,
         Segment,
         Snapshot,
         IncomingSnapshot,
-        StoreMarker,
         StoreLock,
-        StoreJournal,
+        StoreManifest,
         StoreCurrent,
         StoreTableList,
         StoreTable,
@@ -42,9 +40,9 @@ impl FileKind {
     /// The relative probability that a file of this kind is selected.
     pub fn weight(self) -> u32 {
         match self {
-            Lock | StoreLock | IncomingSnapshot | StoreMarker => 1,
+            Lock | StoreLock | IncomingSnapshot => 1,
             Identity | LogIdentity | StoreCurrent => 2,
-            Segment | Snapshot | StoreJournal | StoreTableList | StoreTable => 4,
+            Segment | Snapshot | StoreManifest | StoreTableList | StoreTable => 4,
         }
     }
 
@@ -59,9 +57,8 @@ impl FileKind {
             ("log", name) if name.ends_with(".log") => Segment,
             ("snapshots", name) if name.ends_with(".snap") => Snapshot,
             ("snapshots", name) if name.ends_with(".incoming") => IncomingSnapshot,
-            ("state", "version") => StoreMarker,
             ("state", "lock") => StoreLock,
-            ("state", name) if name.ends_with(".jnl") => StoreJournal,
+            ("state", "manifest" | "manifest.tmp") => StoreManifest,
             ("tables", _) => StoreTable,
             (_, "current") => StoreCurrent,
             (_, name) if name.starts_with('v') => StoreTableList,

@@ -1,7 +1,7 @@
 //! Templates of data directories. Each case damages a copy of a template.
 //!
 //! The templates come from a node that has every kind of file: several segments of a purged log, a snapshot, tables and
-//! a journal. The data includes overwritten and deleted keys. There are four templates. Two are copies after a graceful
+//! a manifest. The data includes overwritten and deleted keys. There are four templates. Two are copies after a graceful
 //! shutdown, one is a copy after a kill, and one has no store. The node rebuilds a missing store from the snapshot and
 //! the log.
 

@@ -1,6 +1,6 @@
 //! Removes old plaintext from the files of this node. This is the last step after old rows were encrypted.
 //!
-//! Overwriting or deleting data does not remove it from disk at once. Old rows remain in the journals and
+//! Overwriting or deleting data does not remove it from disk at once. Old rows remain in the
 //! tables of the store, and in old snapshots. A purge of the log only deletes whole segments. Damaged files
 //! that were set aside may also contain old data. The files are therefore cleaned in this order:
 //!
@@ -29,7 +29,6 @@ use super::{GroupHandle, TakeSnapshotError};
 use crate::entry;
 use crate::log_store::entries_from;
 use crate::replica::{CompactionPacer, CompactionRewrite, RewriteError, RewriteProgress};
-use crate::watchdog::report_fault;
 
 /// How long to wait for a purge. A purge is delayed while another member still needs the entries.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -103,9 +102,7 @@ impl GroupHandle {
     ) -> Result<(), EraseError> {
         let group = self.clone();
         let cleaned = task::blocking(move || {
-            group.reopening_store(|| {
-                clean(&*group.inner.replica.engine, &|| group.cancellation_state(wanted()))
-            })
+            clean(&*group.inner.replica.engine, &|| group.cancellation_state(wanted()))
         });
         Ok(cleaned.await.map_err(stopped)??)
     }
@@ -117,9 +114,7 @@ impl GroupHandle {
         wanted: impl Fn() -> bool + Sync,
         pacer: CompactionPacer,
     ) -> Result<CompactionRewrite, RewriteError> {
-        self.reopening_store(|| {
-            self.inner.replica.rewrite_by_compaction(from, || self.cancellation_state(wanted()), pacer)
-        })
+        self.inner.replica.rewrite_by_compaction(from, || self.cancellation_state(wanted()), pacer)
     }
 
     fn cancellation_state(&self, wanted: bool) -> Cancellation {
@@ -129,18 +124,6 @@ impl GroupHandle {
             (true, false) => Cancellation::Requested,
             (true, true) => Cancellation::NotRequested,
         }
-    }
-
-    /// Runs work that closes and reopens the store. If reopening fails, the group stops. A restart of the node then
-    /// repairs the store.
-    fn reopening_store<T, E>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
-        let done = work();
-        if done.is_err()
-            && let Err(EngineError::Fault { reason, .. }) = self.inner.replica.engine.view()
-        {
-            report_fault(&self.inner.faults, reason);
-        }
-        done
     }
 
     /// Deletes the files of all current log entries. Returns true if no plaintext command arrived meanwhile.

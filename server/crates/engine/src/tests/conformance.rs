@@ -7,8 +7,8 @@ use crate::model::ModelEngine;
 
 macro_rules! conformance {
     ($($test:ident),* $(,)?) => {
-        mod fjall {
-            $(#[test] fn $test() { super::$test::<super::TempFjallEngine>(); })*
+        mod lsm {
+            $(#[test] fn $test() { super::$test::<super::TempLsmEngine>(); })*
         }
         mod model {
             $(#[test] fn $test() { super::$test::<super::ModelEngine>(); })*
@@ -134,7 +134,6 @@ fn a_view_does_not_change<S: TestEngine>() {
     assert_eq!(keys(&*engine.view().unwrap(), KeyRange::ALL, Direction::Forward).len(), 201);
 }
 
-/// Regression test: a view on a new, empty store must not make fjall lose track of later views.
 fn many_views_do_not_change<S: TestEngine>() {
     let mut subject = S::new();
     subject.reopen();
@@ -209,9 +208,9 @@ fn erasing_waits_for_open_views<S: TestEngine>() {
 
 #[test]
 fn an_open_store_cannot_be_opened_again() {
-    let subject = prepared::<TempFjallEngine>();
+    let subject = prepared::<TempLsmEngine>();
     put(subject.engine(), "a", b"k", b"v");
-    let again = FjallEngine::open(subject.dir.path(), subject.options.clone());
+    let again = LsmEngine::open(subject.dir.path(), subject.options.clone());
     assert!(matches!(again, Err(EngineError::Locked { .. })));
     assert_eq!(get(&*subject.engine().view().unwrap(), "a", b"k"), Some(b"v".into()));
 }

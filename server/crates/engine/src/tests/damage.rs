@@ -1,7 +1,4 @@
 //! Damaged files: the store must either have the correct rows or refuse to open.
-//!
-//! After the damage, the store must still have the state after the last batch. There is one exception: damage in a
-//! journal can look like a torn write. In that case, the state after an earlier batch is also correct.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -14,25 +11,18 @@ use rand::{RngExt, SeedableRng};
 use super::*;
 
 const KEYSPACES: [&str; 2] = ["a", "b"];
+const BATCHES: u64 = 60;
 const CASES_PER_FILE: u32 = 24;
 
-/// Creates a closed store, and returns its state after each batch. Most of the content is in tables on several levels.
-/// The rest is only in the journal.
-fn create_store(dir: &Path, batches: u64, random: &mut StdRng) -> Vec<Maps> {
+/// Creates a closed store with tables on several levels, and returns its content.
+fn create_store(dir: &Path, random: &mut StdRng) -> Maps {
     let engine = open_with(dir, small_options(), &KEYSPACES);
     let mut state = empty_maps(&KEYSPACES);
-    let mut history = vec![state.clone()];
-    for number in 1..=batches {
-        write(&engine, number, &mut state, random).unwrap();
-        history.push(state.clone());
-    }
-    drop(engine);
-    // Reopening truncates the preallocated part of the journal, so that there is less to copy.
-    drop(open_store(dir, small_options()));
-    history
+    (1..=BATCHES).for_each(|number| write(&engine, number, &mut state, random).unwrap());
+    state
 }
 
-fn write(engine: &FjallEngine, number: u64, state: &mut Maps, random: &mut StdRng) -> Result<()> {
+fn write(engine: &LsmEngine, number: u64, state: &mut Maps, random: &mut StdRng) -> Result<()> {
     let mut batch = Batch::default();
     for keyspace in KEYSPACES {
         for _ in 0..random.random_range(0..4) {
@@ -52,7 +42,7 @@ fn write(engine: &FjallEngine, number: u64, state: &mut Maps, random: &mut StdRn
     engine.write(batch)
 }
 
-fn read(engine: &FjallEngine) -> Result<Maps> {
+fn read(engine: &LsmEngine) -> Result<Maps> {
     let view = engine.view()?;
     let mut state = empty_maps(&KEYSPACES);
     for (keyspace, rows) in &mut state {
@@ -106,49 +96,36 @@ fn damage(path: &Path, random: &mut StdRng) -> String {
 }
 
 /// Opens and reads a damaged store, and writes to it. Any step may notice the damage and fail.
-fn use_store(dir: &Path, history: &[Maps], must_be_last: bool, random: &mut StdRng) -> Result<()> {
-    let engine = FjallEngine::open(dir, small_options())?;
+fn use_store(dir: &Path, expected: &Maps, random: &mut StdRng) -> Result<()> {
+    let engine = LsmEngine::open(dir, small_options())?;
     let mut state = read(&engine)?;
-    let last = history.len() - 1;
-    let number = history.iter().position(|past| *past == state).expect("this state never existed");
-    assert!(number == last || !must_be_last, "{number} of {last}");
+    assert!(state == *expected, "the store has wrong rows");
     for more in 1..4 {
-        write(&engine, last as u64 + more, &mut state, random)?;
+        write(&engine, BATCHES + more, &mut state, random)?;
     }
+    engine.persist()?;
     drop(engine);
-    let engine = FjallEngine::open(dir, small_options()).expect("the second open failed");
+    let engine = LsmEngine::open(dir, small_options()).expect("the second open failed");
     assert!(read(&engine)? == state, "writes after the damage were lost");
     Ok(())
 }
 
-fn damage_every_file(batches: u64) {
+#[test]
+fn a_damaged_file_never_gives_wrong_rows() {
     let seed = std::env::var("DAMAGE_SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut random = StdRng::seed_from_u64(seed);
     let original = temp_dir();
-    let history = create_store(original.path(), batches, &mut random);
+    let expected = create_store(original.path(), &mut random);
     for entry in dir_tree::list(original.path()).unwrap().iter().filter(|entry| written(&entry.path) > 0) {
         let file = entry.path.strip_prefix(original.path()).unwrap();
-        let is_journal = file.extension().is_some_and(|ending| ending == "jnl");
         for case in 0..CASES_PER_FILE {
             let copy = temp_dir();
             dir_tree::copy(original.path(), copy.path(), &|_| ()).unwrap();
             let how = damage(&copy.path().join(file), &mut random);
-            match catch_unwind(AssertUnwindSafe(|| {
-                use_store(copy.path(), &history, !is_journal, &mut random)
-            })) {
+            match catch_unwind(AssertUnwindSafe(|| use_store(copy.path(), &expected, &mut random))) {
                 Ok(Ok(()) | Err(EngineError::Unopenable { .. } | EngineError::Fault { .. })) => {}
                 other => panic!("seed {seed}, {file:?}, case {case}, {how}: {other:?}"),
             }
         }
     }
-}
-
-#[test]
-fn a_damaged_file_never_gives_wrong_rows() {
-    damage_every_file(60);
-}
-
-#[test]
-fn a_damaged_file_of_an_unflushed_store_never_gives_wrong_rows() {
-    damage_every_file(3);
 }

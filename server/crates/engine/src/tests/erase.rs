@@ -74,7 +74,7 @@ fn large_rows(mib: usize) -> impl Iterator<Item = (String, Vec<u8>)> {
 
 /// Writes canaries. Then overwrites or deletes most of them, or drops their keyspace. Returns the canaries that must
 /// stay and the canaries that must be erased.
-fn write_canaries(subject: &mut TempFjallEngine) -> (Vec<Canary>, Vec<Canary>) {
+fn write_canaries(subject: &mut TempLsmEngine) -> (Vec<Canary>, Vec<Canary>) {
     let (kept, erasable) = (random_canaries(KEPT), random_canaries(ERASABLE));
     let third = ERASABLE / 3;
     create(subject.engine(), &["rows", "dropped"]);
@@ -82,6 +82,8 @@ fn write_canaries(subject: &mut TempFjallEngine) -> (Vec<Canary>, Vec<Canary>) {
     write(subject.engine(), "dropped", 0, &erasable[2 * third..]);
     subject.reopen();
     write(subject.engine(), "rows", third, &erasable[third..2 * third]);
+    subject.engine().persist().unwrap();
+    assert_eq!(found(subject.dir.path(), &erasable), ERASABLE);
     write(subject.engine(), "rows", 0, &kept);
     let mut batch = Batch::default();
     for index in KEPT..2 * third {
@@ -92,12 +94,13 @@ fn write_canaries(subject: &mut TempFjallEngine) -> (Vec<Canary>, Vec<Canary>) {
     (kept, erasable)
 }
 
-fn assert_erases_only_old_values(options: FjallOptions) {
-    let mut subject = TempFjallEngine::with(options);
+/// Without an erasure, at least `min_remaining` old values stay on the disk.
+fn assert_erases_only_old_values(options: LsmOptions, min_remaining: usize) {
+    let mut subject = TempLsmEngine::with(options);
     let (kept, erasable) = write_canaries(&mut subject);
     subject.engine().persist().unwrap();
     let before = found(subject.dir.path(), &erasable);
-    assert!(before > ERASABLE / 2, "without erasing, only {before} of {ERASABLE} are found");
+    assert!(before >= min_remaining, "without erasing, only {before} of {ERASABLE} are found");
 
     subject.engine().erase().unwrap();
     assert_eq!(found(subject.dir.path(), &erasable), 0);
@@ -107,8 +110,8 @@ fn assert_erases_only_old_values(options: FjallOptions) {
     let later = random_canaries(10);
     write(subject.engine(), "rows", 90_000, &later);
     subject.reopen();
-    write(subject.engine(), "rows", 90_000, &kept[..10]);
     assert_ne!(found(subject.dir.path(), &later), 0);
+    write(subject.engine(), "rows", 90_000, &kept[..10]);
     subject.engine().erase().unwrap();
     subject.reopen();
     assert_eq!(found(subject.dir.path(), &later), 0);
@@ -116,24 +119,23 @@ fn assert_erases_only_old_values(options: FjallOptions) {
 }
 
 #[test]
-fn bytes_in_tables_are_erased() {
-    assert_erases_only_old_values(small_options());
+fn bytes_are_erased_during_frequent_compactions() {
+    assert_erases_only_old_values(small_options(), 0);
 }
 
 #[test]
-fn unflushed_values_are_erased() {
-    assert_erases_only_old_values(FjallOptions { memtable_bytes: 8 << 20, ..small_options() });
+fn bytes_in_tables_are_erased() {
+    assert_erases_only_old_values(LsmOptions { memtable_bytes: 8 << 20, ..small_options() }, ERASABLE / 2);
 }
 
 /// Compression must be off: it would hide existing values from the search.
 #[test]
 fn compressible_values_are_found_in_tables_until_they_are_erased() {
-    let subject = TempFjallEngine::new();
+    let subject = TempLsmEngine::new();
     // The canary consists of a repeated pattern, so that compression would change its bytes.
     let canary: Canary = random_canaries(1)[0][..8].repeat(4).try_into().unwrap();
     subject.engine().create_keyspace(&name("rows")).unwrap();
     put(subject.engine(), "rows", "00000", canary.repeat(1000));
-    // After the erasure, the value is in a table and no longer in a journal.
     subject.engine().erase().unwrap();
     assert_eq!(found(&subject.dir.path().join("keyspaces"), &[canary]), 1);
     write(subject.engine(), "rows", 0, &random_canaries(1));
@@ -143,7 +145,7 @@ fn compressible_values_are_found_in_tables_until_they_are_erased() {
 
 #[test]
 fn values_are_erased_after_their_view_is_closed() {
-    let subject = TempFjallEngine::new();
+    let subject = TempLsmEngine::new();
     let erasable = random_canaries(20);
     subject.engine().create_keyspace(&name("rows")).unwrap();
     write(subject.engine(), "rows", 0, &erasable);
@@ -159,7 +161,7 @@ fn values_are_erased_after_their_view_is_closed() {
 
 #[test]
 fn erasing_does_not_block_readers_and_writers() {
-    let mut subject = TempFjallEngine::with(FjallOptions { erase_deadline: TIMEOUT, ..small_options() });
+    let mut subject = TempLsmEngine::with(LsmOptions { erase_deadline: TIMEOUT, ..small_options() });
     let (kept, erasable) = write_canaries(&mut subject);
     subject.engine().create_keyspace(&name("busy")).unwrap();
     let (stop, written) = (AtomicBool::new(false), AtomicUsize::new(0));
@@ -246,9 +248,9 @@ fn rewritten_values_replace_the_old_ones_everywhere() {
 }
 
 /// A store that flushes every 512 KiB, with canaries to erase.
-fn store_to_erase() -> (tempfile::TempDir, Arc<FjallEngine>, Vec<Canary>) {
+fn store_to_erase() -> (tempfile::TempDir, Arc<LsmEngine>, Vec<Canary>) {
     let dir = temp_dir();
-    let options = FjallOptions { memtable_bytes: 512 << 10, erase_deadline: TIMEOUT, ..small_options() };
+    let options = LsmOptions { memtable_bytes: 512 << 10, erase_deadline: TIMEOUT, ..small_options() };
     let engine = open_with(dir.path(), options, &["rows"]);
     let erasable = random_canaries(ERASABLE);
     write(&engine, "rows", 0, &erasable);
@@ -259,13 +261,11 @@ fn store_to_erase() -> (tempfile::TempDir, Arc<FjallEngine>, Vec<Canary>) {
 fn table_files(dir: &Path) -> usize {
     let keyspaces = std::fs::read_dir(dir.join("keyspaces")).unwrap();
     let tables = keyspaces.map(|keyspace| keyspace.unwrap().path().join("tables"));
-    // Keyspace 0 belongs to fjall itself.
-    let tables = tables.filter(|tables| tables.parent().unwrap().file_name().unwrap() != "0");
     tables.map(|tables| std::fs::read_dir(tables).unwrap().count()).sum()
 }
 
 /// Starts erasing, cancels it during its compaction, and returns its error.
-fn cancel_erase(engine: &Arc<FjallEngine>, how: Cancellation) -> EngineError {
+fn cancel_erase(engine: &Arc<LsmEngine>, how: Cancellation) -> EngineError {
     let request = Arc::new(OnceLock::new());
     let seen = request.clone();
     let erasing = start_paused_erase(engine, move || *seen.get().unwrap_or(&Cancellation::NotRequested));
@@ -274,7 +274,7 @@ fn cancel_erase(engine: &Arc<FjallEngine>, how: Cancellation) -> EngineError {
 }
 
 /// Writers must not be blocked during a very long compaction. The test writes ten times the memory limit. That creates
-/// more tables than fjall allows in level 0, so new tables must be compacted in parallel. With `ELASTICKV_SCALE=full`,
+/// more tables than the engine allows in level 0, so new tables must be compacted in parallel. With `ELASTICKV_SCALE=full`,
 /// the test writes 256 MiB, so that the upper levels grow large.
 #[test]
 fn a_long_compaction_does_not_block_writers() {
@@ -306,10 +306,10 @@ fn cancelled_erasing_aborts_its_compaction() {
     let (dir, engine, erasable) = store_to_erase();
     let error = cancel_erase(&engine, Cancellation::Requested);
     assert!(matches!(error, EngineError::Cancelled { .. }), "{error}");
-    assert!(!engine.has_paused_compaction(), "the store was not reopened");
     // The output of the compaction is removed. The input tables still exist and can be compacted again.
-    let known = engine.known_tables();
-    assert_eq!(table_files(dir.path()), known);
+    engine.pause_compactions(false, false);
+    engine.wait_for_background_work();
+    assert_eq!(table_files(dir.path()), engine.known_tables());
     engine.erase().unwrap();
     assert_eq!(found(dir.path(), &erasable), 0);
 }
@@ -319,7 +319,7 @@ fn cancelled_erasing_aborts_its_compaction() {
 #[test]
 fn writes_continue_after_erasing_is_cancelled() {
     let write =
-        |engine: &FjallEngine, mib| large_rows(mib).for_each(|(key, value)| put(engine, "rows", key, value));
+        |engine: &LsmEngine, mib| large_rows(mib).for_each(|(key, value)| put(engine, "rows", key, value));
     let (_dir, engine, _) = store_to_erase();
     write(&engine, 10);
     engine.erase().unwrap();
@@ -335,9 +335,9 @@ fn erasing_aborted_by_a_shutdown_is_cleaned_up_at_the_next_start() {
     let (dir, engine, erasable) = store_to_erase();
     let error = cancel_erase(&engine, Cancellation::StoreClosing);
     assert!(matches!(error, EngineError::Cancelled { .. }), "{error}");
-    assert!(engine.has_paused_compaction(), "the store was reopened");
     drop(engine);
     let engine = open_store(dir.path(), small_options());
+    engine.wait_for_background_work();
     assert_eq!(table_files(dir.path()), engine.known_tables());
     engine.erase().unwrap();
     assert_eq!(found(dir.path(), &erasable), 0);

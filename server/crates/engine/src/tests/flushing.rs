@@ -6,7 +6,7 @@ const VALUE: usize = 64 * 1024;
 const FULL: u64 = 16;
 
 /// The number of values written until a flush starts.
-fn values_until_a_flush(engine: &FjallEngine) -> u64 {
+fn values_until_a_flush(engine: &LsmEngine) -> u64 {
     wait_for_flush(engine);
     let tables = engine.known_tables();
     for written in 1..=2 * FULL {
@@ -22,7 +22,7 @@ fn values_until_a_flush(engine: &FjallEngine) -> u64 {
 fn only_the_first_flush_starts_early() {
     let dir = temp_dir();
     let (memtable_bytes, first_flush_early) = (FULL * VALUE as u64, FULL * 3 / 4 * VALUE as u64);
-    let options = FjallOptions { memtable_bytes, first_flush_early, ..small_options() };
+    let options = LsmOptions { memtable_bytes, first_flush_early, ..small_options() };
     let engine = open_with(dir.path(), options, &["rows"]);
     assert_eq!(values_until_a_flush(&engine), FULL / 4);
     assert_eq!(values_until_a_flush(&engine), FULL);

@@ -1,7 +1,6 @@
 //! Processes that are killed while they write.
 //!
-//! Data survives a killed process once the operating system has received it. So every batch that the process reported
-//! as written must be in the store, in all keyspaces.
+//! The store must hold the last persisted batch, or a later batch. All keyspaces must end at the same batch.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -36,7 +35,7 @@ fn batch(number: u64) -> Batch {
     batch
 }
 
-fn last_batch(engine: &FjallEngine) -> u64 {
+fn last_batch(engine: &LsmEngine) -> u64 {
     get(&*engine.view().unwrap(), "a", COUNTER)
         .map_or(0, |bytes| u64::from_be_bytes(bytes.try_into().unwrap()))
 }
@@ -48,21 +47,24 @@ fn writes_until_it_is_killed() {
     let engine = open_with(Path::new(&store), small_options(), &KEYSPACES);
     let mut random = rand::rng();
     let mut out = std::io::stdout().lock();
+    let mut persisted = last_batch(&engine);
     for number in last_batch(&engine) + 1.. {
         engine.write(batch(number)).unwrap();
-        writeln!(out, "wrote {number}").unwrap();
         match random.random_range(0..200) {
             0 => engine.erase().unwrap(),
-            1..10 => engine.persist().unwrap(),
+            1..10 => {
+                engine.persist().unwrap();
+                persisted = number;
+            }
             10 => engine.create_keyspace(&name("more")).unwrap(),
             11 => engine.drop_keyspace(&name("more")).unwrap(),
             _ => {}
         }
+        writeln!(out, "persisted {persisted}").unwrap();
     }
 }
 
-/// Starts a writer process and kills it after it has reported `batches` batches. Returns the number of the last
-/// reported batch.
+/// Starts a writer, and kills it after `batches` batches. Returns the number of the last persisted batch.
 fn kill_after(batches: u64, store: &Path) -> u64 {
     let mut writer = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", WRITER, "--ignored", "--nocapture", "--test-threads=1"])
@@ -73,7 +75,7 @@ fn kill_after(batches: u64, store: &Path) -> u64 {
     let mut reported = 0;
     let mut last = 0;
     for line in BufReader::new(writer.stdout.take().unwrap()).lines() {
-        if let Some(number) = line.unwrap().strip_prefix("wrote ") {
+        if let Some(number) = line.unwrap().strip_prefix("persisted ") {
             last = number.parse().unwrap();
             reported += 1;
             if reported == batches {
@@ -87,7 +89,7 @@ fn kill_after(batches: u64, store: &Path) -> u64 {
 }
 
 #[test]
-fn a_killed_process_loses_no_writes() {
+fn a_killed_process_loses_no_persisted_writes() {
     let store = temp_dir();
     let mut random = rand::rng();
     let mut expected = empty_maps(&KEYSPACES);
@@ -96,7 +98,7 @@ fn a_killed_process_loses_no_writes() {
         let reported = kill_after(random.random_range(1..400), store.path());
         let engine = open_store(store.path(), small_options());
         let reached = last_batch(&engine);
-        assert!(reached >= reported, "{reported} batches were reported, but only {reached} are stored");
+        assert!(reached >= reported, "{reported} batches were persisted, but only {reached} are stored");
         for number in applied + 1..=reached {
             apply(&mut expected, &batch(number));
         }

@@ -1,14 +1,14 @@
 #![allow(clippy::disallowed_methods, reason = "tests look into the store's files themselves")]
 
+mod checkpoints;
 mod conformance;
 mod damage;
 mod disk_full;
 mod erase;
 mod flushing;
-mod format;
-mod journals;
 mod killed_process;
 mod random;
+mod upgrade;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,8 +17,9 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use lsm_tree::AbstractTree;
 
-use crate::test_support::{TempFjallEngine, TestEngine, open_store, small_options, temp_dir};
+use crate::test_support::{TempLsmEngine, TestEngine, open_store, small_options, temp_dir};
 use crate::*;
 
 /// A test fails if one step takes longer than this.
@@ -26,6 +27,15 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The rows of each keyspace.
 type Maps = BTreeMap<KeyspaceName, BTreeMap<Bytes, Bytes>>;
+
+/// The example below a heading of the page about the format.
+pub fn documented_bytes(heading: &str) -> Vec<u8> {
+    const PAGE: &str = include_str!("../../../../../docs/formats/state-store.md");
+    let part = PAGE.split(&format!("## {heading}\n")).nth(1).unwrap();
+    let block = part.split("```hex\n").nth(1).unwrap().split("```").next().unwrap();
+    let digits: Vec<u32> = block.chars().filter_map(|digit| digit.to_digit(16)).collect();
+    digits.chunks(2).map(|pair| (pair[0] * 16 + pair[1]) as u8).collect()
+}
 
 fn name(text: &str) -> KeyspaceName {
     KeyspaceName::new(text).unwrap()
@@ -37,10 +47,17 @@ fn create(engine: &dyn Engine, keyspaces: &[&str]) {
     }
 }
 
-fn open_with(dir: &Path, options: FjallOptions, keyspaces: &[&str]) -> FjallEngine {
+fn open_with(dir: &Path, options: LsmOptions, keyspaces: &[&str]) -> LsmEngine {
     let engine = open_store(dir, options);
     create(&engine, keyspaces);
     engine
+}
+
+/// Opens the tree of a keyspace without the engine.
+fn open_plain_tree(store: &Path, id: u64) -> lsm_tree::AnyTree {
+    lsm_tree::Config::new(store.join(format!("keyspaces/{id}")), Default::default(), Default::default())
+        .open()
+        .unwrap()
 }
 
 fn put(engine: &dyn Engine, keyspace: &str, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
@@ -83,7 +100,7 @@ fn compare(view: &dyn View, maps: &Maps) {
     }
 }
 
-fn wait_for_flush(engine: &FjallEngine) {
+fn wait_for_flush(engine: &LsmEngine) {
     while engine.is_flushing() {
         std::thread::sleep(Duration::from_millis(1));
     }
@@ -98,7 +115,7 @@ fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
 
 /// Starts erasing, and waits until its compaction is paused.
 fn start_paused_erase(
-    engine: &Arc<FjallEngine>,
+    engine: &Arc<LsmEngine>,
     cancellation: impl Fn() -> Cancellation + Send + Sync + 'static,
 ) -> Receiver<Result<()>> {
     engine.pause_compactions(true, false);

@@ -173,8 +173,8 @@ proptest! {
     #![proptest_config(cases(40))]
 
     #[test]
-    fn fjall_matches_plain_maps(steps in proptest::collection::vec(step(), 1..120)) {
-        run::<TempFjallEngine>(steps);
+    fn the_engine_matches_plain_maps(steps in proptest::collection::vec(step(), 1..120)) {
+        run::<TempLsmEngine>(steps);
     }
 }
 

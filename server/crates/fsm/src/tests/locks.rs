@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use elastickv_engine::model::ModelEngine;
-use elastickv_engine::test_support::{TempFjallEngine, TestEngine};
+use elastickv_engine::test_support::{TempLsmEngine, TestEngine};
 use elastickv_mvcc::{CleartextSealer, RowReader};
 use elastickv_sys::random::SharedRandom;
 use elastickv_test_support::random::SeededRandom;
@@ -337,8 +337,8 @@ fn transactions_match_the_model() {
 }
 
 #[test]
-fn transactions_match_the_model_with_fjall() {
-    all::<TempFjallEngine>(SEEDS / 5);
+fn transactions_match_the_model_with_the_real_engine() {
+    all::<TempLsmEngine>(SEEDS / 5);
 }
 
 #[test]

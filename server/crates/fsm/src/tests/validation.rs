@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 
 use elastickv_engine::model::ModelEngine;
-use elastickv_engine::test_support::{TempFjallEngine, TestEngine};
+use elastickv_engine::test_support::{TempLsmEngine, TestEngine};
 use elastickv_engine::{Direction, KeyRange};
 use elastickv_mvcc::gc::{self, GcBudget, GcCursor};
 use elastickv_mvcc::{CleartextSealer, ReadPins, RowLatch};
@@ -237,8 +237,8 @@ fn answers_match_the_model() {
 }
 
 #[test]
-fn answers_match_the_model_with_fjall() {
-    run_seeds::<TempFjallEngine>(12);
+fn answers_match_the_model_with_the_real_engine() {
+    run_seeds::<TempLsmEngine>(12);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! new view, and each token is encoded and decoded.
 
 use elastickv_engine::model::ModelEngine;
-use elastickv_engine::test_support::{TempFjallEngine, TestEngine};
+use elastickv_engine::test_support::{TempLsmEngine, TestEngine};
 use elastickv_engine::{Direction, Engine};
 use elastickv_types::Timestamp;
 use proptest::prelude::*;
@@ -91,6 +91,6 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 12, ..ProptestConfig::default() })]
     #[test]
     fn pages_add_up_to_the_range_on_disk(changes in changes(), scans in prop::collection::vec(scan(), 1..12)) {
-        compare::<TempFjallEngine>(&changes, &scans)?;
+        compare::<TempLsmEngine>(&changes, &scans)?;
     }
 }

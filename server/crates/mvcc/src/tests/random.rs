@@ -1,7 +1,7 @@
 //! Runs random writes, garbage collections, pins and restarts on both engines. Compares the results with a model.
 
 use elastickv_engine::model::ModelEngine;
-use elastickv_engine::test_support::{TempFjallEngine, TestEngine};
+use elastickv_engine::test_support::{TempLsmEngine, TestEngine};
 use elastickv_engine::{Batch, Direction, Engine, View};
 use elastickv_types::Timestamp;
 use proptest::prelude::*;
@@ -267,7 +267,7 @@ proptest! {
     #![proptest_config(Config { cases: 20, ..Config::default() })]
     #[test]
     fn reads_match_the_model_on_disk(operations in operations()) {
-        run::<TempFjallEngine>(&operations, SafetyRules::default(), true).map_err(TestCaseError::fail)?;
+        run::<TempLsmEngine>(&operations, SafetyRules::default(), true).map_err(TestCaseError::fail)?;
     }
 }
 

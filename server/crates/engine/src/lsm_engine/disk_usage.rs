@@ -9,8 +9,7 @@ use elastickv_sys::files::Files;
 /// The unit of `st_blocks`, independent of the file system's block size.
 const BLOCK: u64 = 512;
 
-/// Adds up the allocated blocks rather than file lengths, because fjall preallocates journals. Ignores files that are
-/// deleted during the scan.
+/// Adds up the allocated blocks of all files. Ignores files that are deleted during the scan.
 pub(super) fn bytes_below(files: &dyn Files, dir: &Path) -> io::Result<u64> {
     let mut bytes = 0;
     for name in or_if_missing(files.list(dir), Vec::new())? {

@@ -1,11 +1,11 @@
-//! Translates fjall's errors and panics.
+//! Translates lsm-tree's errors and panics.
 
 use std::any::Any;
 use std::fmt::Display;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::{EngineError, Result};
+use crate::{EngineError, KeyspaceName, Result};
 
 /// The directory of a store, for error messages.
 #[derive(Clone, Debug)]
@@ -24,12 +24,16 @@ impl ErrorContext {
         EngineError::Unopenable { dir: self.0.to_string(), reason: reason.to_string() }
     }
 
+    pub(super) fn no_keyspace(&self, keyspace: &KeyspaceName) -> EngineError {
+        EngineError::NoKeyspace { dir: self.0.to_string(), keyspace: keyspace.clone() }
+    }
+
     pub(super) fn timed_out(&self, waits_for: impl ToString) -> EngineError {
         EngineError::TimedOut { dir: self.0.to_string(), waits_for: waits_for.to_string() }
     }
 
     /// Converts an error of an open store.
-    pub(super) fn runtime_error(&self, error: &fjall::Error) -> EngineError {
+    pub(super) fn runtime_error(&self, error: &lsm_tree::Error) -> EngineError {
         match system_error(error) {
             Some(system) if is_full(system) => self.full(system),
             _ => self.fault(error),
@@ -38,14 +42,13 @@ impl ErrorContext {
 
     /// Converts an error that occurred while opening the store. Only invalid content gives `Unopenable`. A system
     /// error, such as too many open files, does not mean that the store is damaged.
-    pub(super) fn opening(&self, part: impl Display, error: impl Into<fjall::Error>) -> EngineError {
+    pub(super) fn opening(&self, part: impl Display, error: impl Into<lsm_tree::Error>) -> EngineError {
         let error = error.into();
-        let reason = format!("{part}: {error}");
-        match (&error, system_error(&error)) {
-            (fjall::Error::Locked, _) => EngineError::Locked { dir: self.0.to_string() },
-            (_, Some(system)) if is_full(system) => self.full(reason),
-            (_, Some(system)) if !is_about_content(system) => self.fault(reason),
-            _ => self.unopenable(reason),
+        match system_error(&error) {
+            Some(system) if is_full(system) => self.full(format!("{part}: {system}")),
+            Some(system) if is_about_content(system) => self.unopenable(format!("{part}: {system}")),
+            Some(system) => self.fault(format!("{part}: {system}")),
+            None => self.unopenable(format!("{part}: {error}")),
         }
     }
 
@@ -56,12 +59,12 @@ impl ErrorContext {
         }
     }
 
-    /// Runs fjall code and turns a panic into a fault.
+    /// Runs code of lsm-tree and turns a panic into a fault.
     pub(super) fn guard<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(self.fault(text_of(&*panic))))
     }
 
-    /// Runs fjall code that opens a store. A panic in that code means that the content is invalid.
+    /// Runs code of lsm-tree that opens a store. A panic in that code means that the content is invalid.
     pub(super) fn guard_opening<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(self.unopenable(text_of(&*panic))))
     }
@@ -72,9 +75,9 @@ fn text_of(panic: &(dyn Any + Send)) -> String {
     format!("panicked: {}", text.unwrap_or("without a text"))
 }
 
-fn system_error(error: &fjall::Error) -> Option<&io::Error> {
+fn system_error(error: &lsm_tree::Error) -> Option<&io::Error> {
     match error {
-        fjall::Error::Io(system) | fjall::Error::Storage(lsm_tree::Error::Io(system)) => Some(system),
+        lsm_tree::Error::Io(system) => Some(system),
         _ => None,
     }
 }

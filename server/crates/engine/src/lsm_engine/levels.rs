@@ -1,16 +1,13 @@
 //! The levels of an LSM tree, and the steps that move data down one level.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use fjall::{AbstractTree, Keyspace, SeqNo};
 use lsm_tree::compaction::{CompactionStrategy, MoveDown, PullDown};
-
-use super::error_context::ErrorContext;
-use crate::Result;
+use lsm_tree::{AbstractTree, AnyTree};
 
 /// The target size of a table, equal to the size of a flush. With this size, level 1 holds about as much data as level
-/// 0. With fjall's default of 64 MiB, level 1 would be much larger. Each compaction of level 0 rewrites all of level 1,
+/// 0. With lsm-tree's default of 64 MiB, level 1 would be much larger. Each compaction of level 0 rewrites all of level 1,
 /// so a large level 1 is expensive. Tests use small tables to reach every level.
 pub(super) const TABLE_BYTES: u64 = if cfg!(test) { 128 * 1024 } else { 16 * 1024 * 1024 };
 /// Level 0 is compacted into the next level when it has this many sorted runs.
@@ -27,9 +24,6 @@ pub(super) fn max_level_bytes(level: u8) -> u64 {
 
 pub(super) type TableIds = BTreeSet<u64>;
 
-/// For each keyspace, the ids of the input tables of a compaction.
-pub(super) type CompactedTables = BTreeMap<String, TableIds>;
-
 /// Moves the data of one level to the next level.
 #[derive(Clone, Copy)]
 pub(super) enum CompactionStep {
@@ -41,8 +35,8 @@ pub(super) enum CompactionStep {
 impl CompactionStep {
     /// Chooses `Move` if the next level is empty and the tables do not overlap each other. Overlapping tables must be
     /// merged, because only level 0 may contain overlapping tables.
-    pub(super) fn down(keyspace: &Keyspace, level: u8) -> Self {
-        let version = keyspace.tree.current_version();
+    pub(super) fn down(tree: &AnyTree, level: u8) -> Self {
+        let version = tree.current_version();
         let runs = |level: u8| version.level(level.into()).map_or(0, |level| level.run_count());
         match level > 0 && runs(level) == 1 && runs(level + 1) == 0 {
             true => CompactionStep::Move(level),
@@ -56,17 +50,4 @@ impl CompactionStep {
             CompactionStep::Move(level) => Arc::new(MoveDown(level, level + 1)),
         }
     }
-}
-
-/// Runs a compaction on the current thread. lsm-tree does nothing if one of the tables is already being
-/// compacted.
-pub(super) fn compact(
-    context: &ErrorContext,
-    keyspace: &Keyspace,
-    strategy: Arc<dyn CompactionStrategy>,
-    watermark: SeqNo,
-) -> Result<()> {
-    context.guard(|| {
-        keyspace.tree.compact(strategy, watermark).map_err(|error| context.runtime_error(&error.into()))
-    })
 }

@@ -2,14 +2,13 @@
 //!
 //! A compaction can take minutes in a large keyspace, and delays closing the store. lsm-tree has no call to cancel it.
 //! However, lsm-tree passes every key-value pair to a filter, and aborts the compaction if the filter fails. The input
-//! tables then stay unchanged, and incomplete output tables are removed when the store is opened.
+//! tables then stay unchanged, and incomplete output tables are removed afterwards.
 //!
 //! The filter can also replace values (*rewriting*). While rewriting is on, all compactions rewrite values, including
 //! background compactions. Otherwise a background compaction could copy an old value unchanged, and the rewrite would
 //! miss that value.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,7 +18,7 @@ use bytes::Bytes;
 use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
 use parking_lot::Mutex;
 
-use crate::SharedValueRewriter;
+use crate::{KeyspaceName, SharedValueRewriter};
 
 /// How often a throttled compaction checks whether it was cancelled.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -28,15 +27,10 @@ thread_local! {
     static THREAD_ERASES: Cell<bool> = const { Cell::new(false) };
 }
 
-pub(super) type KeyspaceLock = Arc<Mutex<()>>;
-
 #[derive(Default)]
 pub(super) struct CompactionControl {
-    /// One lock per keyspace, held while the keyspace is compacted.
-    keyspace_locks: Mutex<BTreeMap<String, KeyspaceLock>>,
     closing: AtomicBool,
     erasing_cancelled: AtomicBool,
-    failed: AtomicBool,
     rewriter: Mutex<Option<SharedValueRewriter>>,
     throttle_disabled: AtomicBool,
     #[cfg(test)]
@@ -52,19 +46,6 @@ impl CompactionControl {
         self.closing.store(true, Ordering::Release);
     }
 
-    /// Records a failed compaction. No further compaction is started, and the next `persist` reports the error.
-    /// Failures of cancelled compactions are ignored.
-    pub(super) fn fail(&self, error: &dyn std::fmt::Display) {
-        if !self.is_closing() {
-            tracing::warn!(%error, "compaction failed");
-            self.failed.store(true, Ordering::Release);
-        }
-    }
-
-    pub(super) fn has_failed(&self) -> bool {
-        self.failed.load(Ordering::Acquire)
-    }
-
     pub(super) fn set_erasing_cancelled(&self, cancelled: bool) {
         self.erasing_cancelled.store(cancelled, Ordering::Release);
     }
@@ -73,22 +54,9 @@ impl CompactionControl {
         self.erasing_cancelled.load(Ordering::Acquire)
     }
 
-    /// Starts or stops rewriting values. Returns once no compaction with the old setting is running.
+    /// Starts or stops rewriting values. Compactions that are already running keep the old setting.
     pub(super) fn set_rewriter(&self, rewriter: Option<SharedValueRewriter>) {
         *self.rewriter.lock() = rewriter;
-        let keyspace_locks: Vec<KeyspaceLock> = self.keyspace_locks.lock().values().cloned().collect();
-        keyspace_locks.iter().for_each(|lock| drop(lock.lock()));
-    }
-
-    /// Stops rewriting values without waiting for running compactions. Use this only when the store is about to close.
-    pub(super) fn remove_rewriter_without_waiting(&self) {
-        *self.rewriter.lock() = None;
-    }
-
-    /// The lock of a keyspace. Only the holder of the lock may compact the keyspace. The holder may run several
-    /// compactions in parallel.
-    pub(super) fn keyspace_lock(&self, keyspace: &str) -> KeyspaceLock {
-        Arc::clone(self.keyspace_locks.lock().entry(keyspace.to_owned()).or_default())
     }
 
     pub(super) fn is_closing(&self) -> bool {
@@ -110,33 +78,37 @@ pub(super) fn mark_thread_as_erasing() {
 }
 
 /// Creates the filter for every compaction of a keyspace.
+#[derive(Clone)]
 pub(super) struct ControlFilterFactory {
     pub(super) control: Arc<CompactionControl>,
-    pub(super) keyspace: Arc<str>,
+    pub(super) keyspace: KeyspaceName,
+    /// Dropping the keyspace cancels its compactions.
+    pub(super) dropped: Arc<AtomicBool>,
 }
 
 impl Factory for ControlFilterFactory {
     fn name(&self) -> &str {
-        "brakes"
+        "control"
     }
 
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        let (control, keyspace) = (Arc::clone(&self.control), Arc::clone(&self.keyspace));
+        let Self { control, keyspace, dropped } = self.clone();
         let rewriter = control.rewriter.lock().clone();
-        Box::new(ControlFilter { control, keyspace, rewriter, erases: THREAD_ERASES.get() })
+        Box::new(ControlFilter { control, keyspace, dropped, rewriter, erases: THREAD_ERASES.get() })
     }
 }
 
 struct ControlFilter {
     control: Arc<CompactionControl>,
-    keyspace: Arc<str>,
+    keyspace: KeyspaceName,
+    dropped: Arc<AtomicBool>,
     rewriter: Option<SharedValueRewriter>,
     erases: bool,
 }
 
 impl ControlFilter {
     fn check_cancelled(&self) -> lsm_tree::Result<()> {
-        match self.control.is_cancelled(self.erases) {
+        match self.control.is_cancelled(self.erases) || self.dropped.load(Ordering::Acquire) {
             true => Err(lsm_tree::Error::Io(io::Error::other("the compaction was cancelled"))),
             false => Ok(()),
         }
@@ -165,7 +137,7 @@ impl CompactionFilter for ControlFilter {
             self.throttle(rewriter)?;
         }
         let (key, value) = (Bytes::from(item.key().clone()), Bytes::from(item.value()?));
-        let rewritten = rewriter.rewrite(&self.keyspace, &key, &value);
+        let rewritten = rewriter.rewrite(self.keyspace.as_str(), &key, &value);
         Ok(rewritten.map_or(Verdict::Keep, |value| Verdict::ReplaceValue(value.into())))
     }
 }

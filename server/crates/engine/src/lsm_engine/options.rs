@@ -1,7 +1,6 @@
 //! Limits of a store for memory, open files and disk space.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use elastickv_sys::clock::{SharedClock, SystemClock};
@@ -20,44 +19,28 @@ impl BlockCache {
     }
 }
 
-/// Counts how often a disk monitor has seen low disk space. The store itself checks the free space only during writes.
-/// Without this counter, the store might not know that a full disk caused a failed flush or compaction.
-#[derive(Clone, Default, Debug)]
-pub struct DiskShortageCounter(Arc<AtomicU64>);
-
-impl DiskShortageCounter {
-    pub fn note(&self) {
-        self.0.fetch_add(1, Ordering::Relaxed);
-    }
-
-    pub(super) fn count(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-}
-
 #[derive(Clone, Debug)]
-pub struct FjallOptions {
-    /// How many written bytes are kept in memory before they are flushed to tables. During a flush, writers have to
-    /// wait when the new data reaches four times this size.
+pub struct LsmOptions {
+    /// How many written bytes are kept in memory before they are flushed to tables. If flushes are too slow, writers
+    /// wait when the memory holds five times this size.
     pub memtable_bytes: u64,
     /// The first flush starts this many bytes before `memtable_bytes` is reached. Each member should use a different
     /// value. All members receive the same writes, so with equal values they would all flush and slow down at the same
     /// time.
     pub first_flush_early: u64,
     pub cache: BlockCache,
-    /// The number of table files kept open.
+    /// The number of table files that each keyspace keeps open.
     pub open_files: usize,
-    /// Free disk space kept in reserve for flushes and compactions. All stores on a disk share the reserve. So the
-    /// reserve must be large enough for simultaneous flushes of these stores.
+    /// Background flushes stop if less disk space is free. The remaining space is for compactions and for `persist`.
+    /// All stores on a disk share this reserve.
     pub reserve_bytes: u64,
-    pub shortages: DiskShortageCounter,
     /// How long an erasure may wait for open views or for background work. The limit applies to each wait separately.
     pub erase_deadline: Duration,
     pub files: SharedFiles,
     pub clock: SharedClock,
 }
 
-impl Default for FjallOptions {
+impl Default for LsmOptions {
     fn default() -> Self {
         Self {
             memtable_bytes: 16 * MIB,
@@ -65,7 +48,6 @@ impl Default for FjallOptions {
             cache: BlockCache::new(32 * MIB),
             open_files: 64,
             reserve_bytes: 128 * MIB,
-            shortages: DiskShortageCounter::default(),
             erase_deadline: Duration::from_secs(600),
             files: SystemFiles::shared(),
             clock: SystemClock::shared(),

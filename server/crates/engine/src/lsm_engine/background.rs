@@ -1,0 +1,255 @@
+//! Background flushes and compactions, and the backpressure on writers.
+//!
+//! Flushes and compactions have separate threads, so a long compaction does not delay a flush. Each thread ends when it
+//! has no work.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use elastickv_sys::task;
+use lsm_tree::AbstractTree;
+use lsm_tree::compaction::{CompactionStrategy, Leveled, PullDown};
+use parking_lot::Mutex;
+
+use super::POLL_INTERVAL;
+use super::levels::{CompactionStep, LAST_LEVEL, LEVEL0_TRIGGER_RUNS, TABLE_BYTES, max_level_bytes};
+use super::options::LsmOptions;
+use super::store::{LsmStore, memory_of};
+use super::tree::KeyspaceTree;
+use crate::{Batch, EngineError, Result};
+
+/// The limit for a write that runs directly on a worker thread of the async runtime.
+const QUICK_WRITE_BYTES: u64 = 256 * 1024;
+/// If the disk is full, writes are refused when the unflushed data has this many times the size of a normal flush.
+/// Below this limit, a node can replay its log after a restart, even on a full disk.
+const FULL_DISK_MEMTABLES: u64 = 2;
+/// Writers wait when the unflushed data has this many times the size of a normal flush.
+const MAX_MEMTABLES: u64 = 5;
+/// If disk space is low, flushes are smaller by this factor. `persist` then needs little space when the disk is full.
+const LOW_SPACE_DIVISOR: u64 = 16;
+/// Background flushes wait for compactions when level 0 has this many sorted runs.
+const MAX_LEVEL0_RUNS: usize = 12;
+/// How often to check whether an erasure has released a keyspace that needs compaction.
+const CHECK_INTERVAL: Duration = Duration::from_millis(5);
+
+pub(super) struct BackgroundWork {
+    pub(super) flusher: OnDemandThread,
+    pub(super) compactor: OnDemandThread,
+    /// The size of the memtables that triggers the next flush.
+    flush_at: AtomicU64,
+    /// Whether a flush or a compaction has failed because the disk was full.
+    found_disk_full: AtomicBool,
+}
+
+impl BackgroundWork {
+    pub(super) fn new(options: &LsmOptions) -> Self {
+        let flush_at = options.memtable_bytes.saturating_sub(options.first_flush_early).into();
+        let (flusher, compactor, found_disk_full) = Default::default();
+        Self { flusher, compactor, flush_at, found_disk_full }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct OnDemandThread(Mutex<ThreadState>);
+
+#[derive(Default)]
+struct ThreadState {
+    is_requested: bool,
+    is_running: bool,
+    handle: Option<JoinHandle<()>>,
+}
+
+impl OnDemandThread {
+    pub(super) fn is_running(&self) -> bool {
+        self.0.lock().is_running
+    }
+
+    /// Takes the request for another run. If there is none, the thread must end.
+    fn take_request(&self) -> bool {
+        let mut state = self.0.lock();
+        state.is_running = std::mem::take(&mut state.is_requested);
+        state.is_running
+    }
+
+    fn join(&self) {
+        let handle = self.0.lock().handle.take();
+        handle.map(JoinHandle::join);
+    }
+}
+
+impl LsmStore {
+    /// Whether a write only copies a few bytes, without waiting for a sync. Flushes and compactions lock the trees
+    /// while they sync.
+    pub(super) fn is_quick_write(&self, batch: &Batch) -> bool {
+        memory_of(batch) <= QUICK_WRITE_BYTES
+            && !self.holds_memtables(FULL_DISK_MEMTABLES)
+            && !self.background.flusher.is_running()
+            && !self.background.compactor.is_running()
+            && !self.checkpoint.is_locked()
+            && !self.erasing.is_locked()
+    }
+
+    fn holds_memtables(&self, count: u64) -> bool {
+        self.memtable_bytes.load(Ordering::Relaxed) >= count * self.options.memtable_bytes
+    }
+
+    /// Waits until the memtables have room for a batch. Fails if they cannot be flushed.
+    pub(super) fn wait_for_memory(self: &Arc<Self>) -> Result<()> {
+        while self.holds_memtables(FULL_DISK_MEMTABLES) {
+            self.check_fault()?;
+            if self.disk_reserve.require(0).is_err() {
+                // Views that have closed by now may have kept old tables on the disk.
+                self.record_compactions()?;
+                self.disk_reserve.require(0)?;
+            }
+            if self.background.found_disk_full.load(Ordering::Relaxed) {
+                self.flush()?;
+                self.background.found_disk_full.store(false, Ordering::Relaxed);
+                self.start_compaction();
+            } else if self.holds_memtables(MAX_MEMTABLES) {
+                self.flush_if_due();
+                std::thread::sleep(POLL_INTERVAL);
+            } else {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn flush_if_due(self: &Arc<Self>) {
+        let (bytes, normal) = (self.memtable_bytes.load(Ordering::Relaxed), self.options.memtable_bytes);
+        if bytes < normal / LOW_SPACE_DIVISOR || self.background.flusher.is_running() {
+            return;
+        }
+        // If the disk is full, the reserve is kept for `persist`.
+        let Ok(Some(spare)) = self.disk_reserve.spare_bytes() else { return };
+        let is_space_low = spare < FULL_DISK_MEMTABLES * normal;
+        let is_due = is_space_low || bytes >= self.background.flush_at.load(Ordering::Relaxed);
+        // After a flush has found the disk full, `wait_for_memory` retries it.
+        if !is_due || self.background.found_disk_full.load(Ordering::Relaxed) {
+            return;
+        }
+        if self.trees().values().any(|tree| tree.lsm.l0_run_count() >= MAX_LEVEL0_RUNS) {
+            return self.start_compaction();
+        }
+        self.background.flush_at.store(normal, Ordering::Relaxed);
+        self.run_on("flush", |work| &work.flusher, |store| store.flush().map(|()| store.start_compaction()));
+    }
+
+    pub(super) fn start_compaction(self: &Arc<Self>) {
+        self.run_on("compaction", |work| &work.compactor, |store| store.compact_while_needed());
+    }
+
+    /// Runs `work` on a thread. If the thread is already running, it repeats its work once more.
+    fn run_on(
+        self: &Arc<Self>,
+        name: &'static str,
+        thread: fn(&BackgroundWork) -> &OnDemandThread,
+        work: fn(&Arc<Self>) -> Result<()>,
+    ) {
+        let mut state = thread(&self.background).0.lock();
+        state.is_requested = true;
+        if state.is_running || self.control.is_closing() {
+            return;
+        }
+        let store = self.clone();
+        let run = move || {
+            while thread(&store.background).take_request() {
+                if let Err(error) = store.change(|| work(&store)) {
+                    store.report_failure(name, &error);
+                }
+            }
+        };
+        match self.change(|| {
+            task::thread(name, run).map_err(|error| self.context.system("starting a thread", &error))
+        }) {
+            Ok(handle) => (state.is_running, state.handle) = (true, Some(handle)),
+            Err(_) => state.is_requested = false,
+        }
+    }
+
+    fn report_failure(&self, work: &str, error: &EngineError) {
+        tracing::warn!(%error, "a background {work} failed");
+        if matches!(error, EngineError::Full { .. }) {
+            self.background.found_disk_full.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Cancels the compactions, and waits until the threads have ended.
+    pub(super) fn stop_background_work(&self) {
+        self.control.close();
+        self.background.flusher.join();
+        self.background.compactor.join();
+    }
+
+    fn compact_while_needed(&self) -> Result<()> {
+        while !self.control.is_closing() {
+            let (trees, mut has_compacted) = (self.trees(), false);
+            for tree in trees.values() {
+                match self.compact_once(tree) {
+                    Ok(false) => {}
+                    // The compaction filter has cancelled the compaction.
+                    Err(_) if self.control.is_closing() || tree.is_dropped() => {}
+                    result => {
+                        let recorded = self.record_compactions();
+                        has_compacted |= result.map_err(|error| self.context.runtime_error(&error))?;
+                        recorded?;
+                    }
+                }
+            }
+            if !has_compacted {
+                if !trees.values().any(|tree| is_level0_full(tree)) {
+                    break;
+                }
+                std::thread::sleep(CHECK_INTERVAL);
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs the most urgent compaction, and returns whether there was any work. Skips a keyspace that is being erased,
+    /// because the erasure itself compacts the newly flushed tables.
+    ///
+    /// lsm-tree sometimes prefers a deeper level to level 0, but then finds no part of that level that is small enough
+    /// to compact. This happens, for example, after an aborted full compaction. Level 0 would stay full and block
+    /// writers forever. So in that case this function compacts level 0 explicitly.
+    fn compact_once(&self, tree: &KeyspaceTree) -> lsm_tree::Result<bool> {
+        let Some(_locked) = tree.compaction_lock.try_lock() else { return Ok(false) };
+        let run = |strategy: Arc<dyn CompactionStrategy>| {
+            let before = tree.lsm.current_version().id();
+            tree.compact(strategy, self.watermark()).map(|()| tree.lsm.current_version().id() != before)
+        };
+        let bytes: Vec<u64> = tree.lsm.current_version().iter_levels().map(|level| level.size()).collect();
+        if let Some(level) = level_above_gap(&bytes) {
+            return run(CompactionStep::down(&tree.lsm, level).strategy());
+        }
+        let leveled =
+            Leveled::default().with_l0_threshold(LEVEL0_TRIGGER_RUNS).with_table_target_size(TABLE_BYTES);
+        Ok(run(Arc::new(leveled))?
+            || (is_level0_full(tree) && run(Arc::new(PullDown(0, target_level(&bytes))))?))
+    }
+}
+
+fn is_level0_full(tree: &KeyspaceTree) -> bool {
+    tree.lsm.l0_run_count() >= usize::from(LEVEL0_TRIGGER_RUNS)
+}
+
+/// The deepest non-empty level that is directly above an empty level. Such a gap must be closed, because lsm-tree
+/// expects the levels to be filled from the bottom up.
+fn level_above_gap(bytes: &[u64]) -> Option<u8> {
+    let gap = |level: &u8| matches!(bytes.get(usize::from(*level)..), Some([size, 0, ..]) if *size > 0);
+    (1..LAST_LEVEL).rev().find(gap)
+}
+
+/// The target level for newly flushed tables: the first non-empty level. If that level is large, the target is the
+/// level above it.
+fn target_level(bytes: &[u64]) -> u8 {
+    let first = (1..LAST_LEVEL).find(|level| bytes.get(usize::from(*level)).is_some_and(|bytes| *bytes > 0));
+    let first = first.unwrap_or(LAST_LEVEL);
+    let large = bytes
+        .get(usize::from(first))
+        .is_some_and(|bytes| *bytes > u64::from(LEVEL0_TRIGGER_RUNS) * max_level_bytes(1));
+    if large { (first - 1).max(1) } else { first }
+}

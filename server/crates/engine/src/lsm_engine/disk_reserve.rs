@@ -1,0 +1,54 @@
+//! Keeps disk space in reserve. Background flushes and erasures do not start if they would need the reserve.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use elastickv_sys::clock::{MonotonicTime, SharedClock};
+use elastickv_sys::files::SharedFiles;
+use parking_lot::Mutex;
+
+use super::error_context::ErrorContext;
+use super::options::LsmOptions;
+use crate::Result;
+
+/// How long `spare_bytes` reuses a measurement of the free space.
+const CACHE_TIME: Duration = Duration::from_millis(20);
+
+pub(super) struct DiskReserve {
+    dir: PathBuf,
+    context: ErrorContext,
+    reserve: u64,
+    files: SharedFiles,
+    clock: SharedClock,
+    /// The time and the result of the last measurement.
+    sample: Mutex<Option<(MonotonicTime, u64)>>,
+}
+
+impl DiskReserve {
+    pub(super) fn new(dir: PathBuf, context: ErrorContext, options: &LsmOptions) -> Self {
+        let (files, clock) = (options.files.clone(), options.clock.clone());
+        Self { dir, context, reserve: options.reserve_bytes, files, clock, sample: Mutex::default() }
+    }
+
+    /// Fails unless `bytes` are free in addition to the reserve.
+    pub(super) fn require(&self, bytes: u64) -> Result<()> {
+        let (free, reserve) = (self.measure()?, self.reserve);
+        if free < reserve.saturating_add(bytes) {
+            return Err(self.context.full(format!("{free} bytes are free, {reserve} are kept in reserve")));
+        }
+        Ok(())
+    }
+
+    /// The free space in addition to the reserve, or `None` if a part of the reserve is used.
+    pub(super) fn spare_bytes(&self) -> Result<Option<u64>> {
+        let fresh = self.sample.lock().filter(|(at, _)| self.clock.now().since(*at) < CACHE_TIME);
+        Ok(fresh.map_or_else(|| self.measure(), |(_, free)| Ok(free))?.checked_sub(self.reserve))
+    }
+
+    fn measure(&self) -> Result<u64> {
+        let space = self.files.space(&self.dir);
+        let free = space.map_err(|error| self.context.system("reading its free space", &error))?.free;
+        *self.sample.lock() = Some((self.clock.now(), free));
+        Ok(free)
+    }
+}

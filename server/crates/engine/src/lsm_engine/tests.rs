@@ -1,0 +1,76 @@
+//! Test hooks that observe the store and pause its compactions.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use lsm_tree::AbstractTree;
+
+use super::LsmEngine;
+use super::compaction_filter::CompactionControl;
+use super::manifest::{self, ManifestEntry, TableList};
+use crate::KeyspaceName;
+
+impl LsmEngine {
+    /// Pauses the compactions of an erasure, background compactions, or both. A pause simulates a very long compaction.
+    pub(crate) fn pause_compactions(&self, erasing: bool, background: bool) {
+        let paused = &self.store.control.paused;
+        paused.erasing.store(erasing, Ordering::Release);
+        paused.background.store(background, Ordering::Release);
+        paused.reached_pause.store(false, Ordering::Release);
+    }
+
+    pub(crate) fn is_flushing(&self) -> bool {
+        self.store.background.flusher.is_running()
+    }
+
+    pub(crate) fn known_tables(&self) -> usize {
+        self.store.trees().values().map(|tree| tree.lsm.table_count()).sum()
+    }
+
+    pub(crate) fn has_paused_compaction(&self) -> bool {
+        self.store.control.paused.reached_pause.load(Ordering::Acquire)
+    }
+
+    /// Flushes and compacts one keyspace without a checkpoint. A crash during a checkpoint leaves such files.
+    pub(crate) fn flush_only(&self, keyspace: &KeyspaceName) {
+        let tree = &self.store.trees()[keyspace];
+        let _locked = tree.compaction_lock.lock();
+        tree.lsm.flush_active_memtable(self.store.watermark()).unwrap();
+        tree.lsm.major_compact(u64::MAX, self.store.watermark()).unwrap();
+    }
+
+    pub(crate) fn wait_for_background_work(&self) {
+        while self.is_flushing() || self.store.background.compactor.is_running() {
+            std::thread::yield_now();
+        }
+    }
+}
+
+impl CompactionControl {
+    pub(super) fn pause_if_requested(&self, erases: bool, last: bool) {
+        let paused = || match erases {
+            true => last && self.paused.erasing.load(Ordering::Acquire),
+            false => self.paused.background.load(Ordering::Acquire),
+        };
+        while paused() && !self.is_cancelled(erases) {
+            self.paused.reached_pause.store(true, Ordering::Release);
+            std::thread::sleep(super::POLL_INTERVAL);
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct PausedCompactions {
+    /// Whether an erasure pauses when it compacts into the last level.
+    erasing: AtomicBool,
+    background: AtomicBool,
+    reached_pause: AtomicBool,
+}
+
+#[test]
+fn a_manifest_matches_the_documented_bytes() {
+    let list = TableList { version: 7, bytes: b"list".to_vec() };
+    let entries = [ManifestEntry { id: 2, name: KeyspaceName::new("rows").unwrap(), list }];
+    let documented = crate::tests::documented_bytes("The manifest");
+    assert_eq!(manifest::encode(&entries), documented, "{:02x?}", manifest::encode(&entries));
+    assert_eq!(manifest::decode(&documented).unwrap(), entries);
+}
