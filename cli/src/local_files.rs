@@ -85,7 +85,7 @@ pub fn exists(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }
 
-/// Replaces a small file atomically. If the path is a symbolic link, replaces the file that it points to.
+/// Replaces a small file atomically. If the path is a symbolic link, this function replaces the target of the link.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let path = &std::path::absolute(path)?;
     let path = &std::fs::canonicalize(path).unwrap_or_else(|_| path.clone());
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replacing_is_atomic_private_and_follows_links() {
+    fn replacing_a_file_follows_symlinks_and_leaves_only_a_private_file() {
         let dir = tempfile::tempdir().unwrap();
         let (file, link) = (dir.path().join("file"), dir.path().join("link"));
         let leftover = dir.path().join("file.new");

@@ -61,7 +61,7 @@ fn suggests_the_group_of_a_command() {
 }
 
 #[test]
-fn a_missing_value_is_read_only_from_a_pipe_with_data() {
+fn an_omitted_value_is_read_from_standard_input_if_it_has_data() {
     unconnected("kv put k").assert().code(2).stderr(starts_with("error EK-0001: no value given"));
     unconnected("kv put k").write_stdin("v").assert().code(5);
 }
@@ -80,7 +80,7 @@ fn usage_errors_have_an_envelope() {
 }
 
 #[test]
-fn shows_help_as_an_error_without_arguments() {
+fn shows_the_help_and_fails_if_there_are_no_arguments() {
     admin("").assert().code(2).stdout("").stderr(contains("Usage:"));
     admin("kv").assert().code(2).stdout("").stderr(contains("scan"));
 }
@@ -92,7 +92,7 @@ fn prints_requested_help_to_standard_output() {
 }
 
 #[test]
-fn only_the_help_of_the_program_lists_global_options() {
+fn only_the_top_level_help_lists_global_options() {
     let global = contains("--tls-ca");
     admin("--help").assert().code(0).stdout(global.clone());
     let get = admin("kv get --help").assert().code(0).stdout(global.not());
@@ -100,7 +100,7 @@ fn only_the_help_of_the_program_lists_global_options() {
 }
 
 #[test]
-fn reports_that_nothing_was_sent_without_a_connection() {
+fn reports_that_nothing_was_sent_if_the_connection_fails() {
     for command in [
         "cluster status",
         "cluster members",
@@ -170,8 +170,8 @@ fn tries_and_names_all_endpoints() {
         .stderr(contains("--endpoint 127").not());
 }
 
-/// The server accepts connections but never answers. The program sends a write only to a node that has already
-/// answered. So no write is sent, and the program reports `changed: false`.
+/// The server accepts connections but never answers. The program sends a write only after a node has answered a status
+/// query. So the program sends no write here.
 #[test]
 fn stops_waiting_for_a_silent_peer_after_the_timeout() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -210,7 +210,7 @@ fn rejects_a_misspelled_query_before_connecting() {
 }
 
 #[test]
-fn every_code_is_explained() {
+fn every_error_code_has_an_explanation() {
     assert!(admin("explain").ends_with(0)["data"]["codes"].as_array().unwrap().len() > 40);
     for code in ["EK-1003", "1003", "noquorum"] {
         admin("explain").arg(code).assert().code(0).stdout(starts_with("EK-1003 NoQuorum"));
@@ -219,7 +219,7 @@ fn every_code_is_explained() {
 }
 
 #[test]
-fn version_names_the_build() {
+fn the_version_output_identifies_the_build() {
     let result = admin("version").ends_with(0);
     assert_eq!(result["kind"], "Version");
     assert!(result["data"]["build_sha"].as_str().is_some_and(|sha| !sha.is_empty()));
@@ -274,7 +274,7 @@ fn prints_colors_only_on_request() {
 }
 
 #[test]
-fn tables_fit_the_number_of_columns() {
+fn tables_fit_the_terminal_width() {
     for columns in [40usize, 80, 200] {
         let assert = admin("explain").env("COLUMNS", columns.to_string()).assert().code(0);
         let text = String::from_utf8(assert.get_output().stdout.clone()).unwrap();

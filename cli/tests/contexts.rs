@@ -149,7 +149,7 @@ fn an_invalid_file_stops_only_commands_that_need_it() {
 }
 
 #[test]
-fn sends_no_requests_to_another_cluster_than_the_pinned_one() {
+fn sends_requests_only_to_the_pinned_cluster() {
     let (home, node) = (Home::new(), FakeNode::start(node_state(v1::OperationKind::Rotate)));
     let endpoint = &node.address;
     let added = home.succeeds(&format!("context add ours --endpoint {endpoint} --pin --use"));
@@ -250,8 +250,8 @@ fn uses_a_remembered_member_if_the_endpoint_is_down() {
     let with_down_in = |list: &str| {
         remembered.replacen(&format!("\"{list}\": ["), &format!("\"{list}\": [\n      \"{down}\","), 1)
     };
-    // The program fails over only from the address of a known member. Any other endpoint may be a tunnel that now
-    // points to another cluster.
+    // If the endpoint is down, the program may try the other members that it remembers. It does so only if the endpoint
+    // is a member's own address. Any other endpoint may be a tunnel to a different cluster.
     std::fs::write(&members, with_down_in("endpoints")).unwrap();
     home.refused(&line, 5, "EK-1001");
     std::fs::write(&members, with_down_in("members")).unwrap();
@@ -267,7 +267,7 @@ fn uses_a_remembered_member_if_the_endpoint_is_down() {
 }
 
 #[test]
-fn an_unreachable_endpoint_names_its_context() {
+fn the_error_for_an_unreachable_endpoint_names_the_context() {
     let home = Home::new();
     home.succeeds("context add forgotten --endpoint 127.0.0.1:1 --use");
     let message = home.refused("cluster status", 5, "EK-1001")["error"]["message"].to_string();

@@ -88,7 +88,7 @@ fn a_dry_run_only_runs_the_preflight_checks() {
 }
 
 #[test]
-fn failed_checks_come_before_the_confirmation() {
+fn the_operation_is_not_sent_if_its_preflight_checks_fail() {
     let node = FakeNode::start(FakeState { judgement: blocks(), ..node_state(Kind::EnableStorage) });
     let document = encryption(&node, &format!("enable-storage-envelope {YES}")).fails_with(3, "EK-1201");
     assert_eq!(document["error"]["blocking"][0]["member"], "n3");
@@ -150,7 +150,7 @@ fn the_outcome_is_unknown_if_all_responses_are_lost() {
 }
 
 #[test]
-fn an_unfinished_operation_has_exit_status_8_and_a_command_to_continue() {
+fn an_unfinished_operation_gives_exit_status_8_and_prints_how_to_continue() {
     let rotate = "rotate-dek --purpose raft";
     for flags in ["--no-wait", "--deadline 1s"] {
         let node = node_with_endless_rotation();

@@ -53,7 +53,7 @@ fn all_reasons_in_the_servers_code_are_known() {
     assert_known(names);
 }
 
-/// The server does not send all of these reasons at present.
+/// The documentation also lists reasons that the server currently never sends.
 #[test]
 fn all_documented_reasons_have_a_code() {
     assert_known(["NotLeader", "NoLeader", "NoQuorum", "OutcomeUnknown", "Busy", "StorageFull", "NotReady"]);

@@ -119,7 +119,7 @@ pub mod tests {
     }
 
     #[test]
-    fn every_call_has_a_class() {
+    fn every_rpc_has_an_access_class() {
         assert!(all_rpcs().len() > 20);
         for (path, _) in all_rpcs() {
             assert!(class_of(&path).is_some(), "{path}");
@@ -128,7 +128,7 @@ pub mod tests {
     }
 
     #[test]
-    fn the_page_on_security_says_what_each_call_needs() {
+    fn the_security_page_lists_the_access_class_of_each_rpc() {
         let page = include_str!("../../docs/security.md");
         let (_, table) = page.split_once("| call | needs |").unwrap();
         let mut rows = 0;

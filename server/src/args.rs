@@ -160,11 +160,11 @@ pub struct Flags {
     /// Take a snapshot and purge the Raft log after this many entries; 0 disables it [default: 500000].
     #[arg(long, env = "ELASTICKV_SNAPSHOT_ENTRIES", value_name = "N")]
     pub snapshot_entries: Option<String>,
-    /// Also take a snapshot when the new log entries reach this size. If the last snapshot is larger, its size is the
-    /// limit instead [default: 1GiB].
+    /// Also take a snapshot when the new log entries are larger than both this size and the last snapshot [default:
+    /// 1GiB].
     #[arg(long, env = "ELASTICKV_SNAPSHOT_LOG_SIZE", value_name = "SIZE")]
     pub snapshot_log_size: Option<String>,
-    /// Number of Raft log entries to keep after a snapshot; --snapshot-log-size limits their size [default: 50000].
+    /// Raft log entries to keep after a snapshot, up to a total size of --snapshot-log-size [default: 50000].
     #[arg(long, env = "ELASTICKV_KEEP_LOG_ENTRIES", value_name = "N")]
     pub keep_log_entries: Option<String>,
     /// Free disk space below which writes are rejected [default: 256MiB].
@@ -198,7 +198,7 @@ pub struct Flags {
     /// When this node becomes the leader, rotate all DEKs that were created before this node started.
     #[arg(long, env = "ELASTICKV_ROTATE_ON_STARTUP")]
     pub rotate_on_startup: bool,
-    /// Start even if this node has reached the restart limit (the last epoch) of a DEK. You must then rotate the DEK.
+    /// Start even if this node has reached the maximum number of restarts for a DEK. You must then rotate the DEK.
     #[arg(long, env = "ELASTICKV_ACCEPT_EXHAUSTED_EPOCH")]
     pub accept_exhausted_epoch: bool,
     #[command(flatten)]

@@ -40,7 +40,7 @@ pub fn authorize(
 }
 
 /// Rate-limits the log lines about unknown callers, so that these lines cannot fill the disk. Known callers are always
-/// logged. A node that the access file blocks is a known caller.
+/// logged, even if the access file blocks them.
 fn may_log(authorizer: &Authorizer, refusal: &ErrorResponse) -> bool {
     if refusal.reason != "Unauthenticated" || refusal.facts.contains_key("actor") {
         return true;

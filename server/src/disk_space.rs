@@ -23,13 +23,13 @@ pub fn store_reserve(reserve: u64) -> u64 {
     reserve / 2
 }
 
-/// Free space in bytes below which deletes are rejected. This limit is higher than the store's reserve, so that the
-/// store can still apply every accepted delete. An entry that cannot be applied would block all later entries.
+/// Deletes are rejected if fewer bytes than this are free. The limit is higher than the store's reserve, so the store
+/// can apply every accepted delete. Otherwise, a delete that cannot be applied would block all later log entries.
 pub fn delete_floor(reserve: u64) -> u64 {
     store_reserve(reserve) + reserve / 8
 }
 
-/// Free space in bytes below which even a compaction is cancelled.
+/// A compaction is cancelled if fewer bytes than this are free.
 fn compaction_floor(reserve: u64) -> u64 {
     store_reserve(reserve) + reserve / 32
 }

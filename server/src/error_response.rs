@@ -29,7 +29,7 @@ const RETRY_AFTER_MS: u64 = 20;
 #[derive(Debug)]
 pub struct ErrorResponse {
     pub code: Code,
-    /// The stable name of the error. It is not always a constant, because it can come from the replicated state.
+    /// The stable name of the error. Some names come from the replicated state, so the type is not `&'static str`.
     pub reason: Cow<'static, str>,
     pub message: String,
     pub facts: HashMap<String, String>,

@@ -3,8 +3,8 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-/// After a fault, a supervisor should restart the process with a delay. After any other failure, a restart does not
-/// help.
+/// The exit status of the server. After `Fault`, a supervisor such as systemd should restart the process with a delay.
+/// After any other failure, a restart does not help.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ServerExitCode {
     Done = 0,

@@ -91,8 +91,8 @@ impl LocalIdentity {
         self.record.lock().begins_with.iter().filter_map(entry).collect()
     }
 
-    /// Joins a cluster permanently. A repeated call can only increase the indexes in `required`. They increase if
-    /// encryption was enabled after the first invitation.
+    /// Joins a cluster permanently. If the node has already joined, the call can only increase the indexes in
+    /// `required`. This happens if the cluster enabled encryption between two invitations.
     pub fn join(&self, cluster: &ClusterIdentity, required: &RequiredSnapshots) -> Result<(), JoinError> {
         let mut record = self.record.lock();
         if let Some((id, name)) = record.cluster.clone()

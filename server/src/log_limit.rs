@@ -26,7 +26,8 @@ impl Default for LogLimit {
 }
 
 impl LogLimit {
-    /// Returns `None` if the line must be dropped. Otherwise, returns how many lines were dropped before this line.
+    /// Returns `None` if the line must be dropped. Otherwise, this method returns how many lines were dropped before
+    /// this line.
     pub fn admit(&self, now: MonotonicTime) -> Option<u64> {
         let mut bucket = self.0.lock();
         let elapsed = bucket.last_refill.replace(now).map(|last| now.since(last)).unwrap_or_default();

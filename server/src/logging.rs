@@ -1,7 +1,7 @@
 //! Structured logs on standard error. The log level can be changed at runtime, for a limited time.
 //!
-//! A change at runtime can make only this program's own modules more verbose than `info`. At higher verbosity,
-//! libraries can log HTTP headers and frames, which contain tokens and user data.
+//! A change at runtime can enable `debug` and `trace` only for this program's own modules. At these levels, libraries
+//! could log HTTP headers and frames, which contain tokens and user data.
 //!
 //! Each line contains the name of the module that wrote it. Levels can be set per module. `support-bundle` uses the
 //! module name to recognize lines of this program.
@@ -19,8 +19,8 @@ use tracing_subscriber::filter::LevelFilter;
 use crate::config::{Config, LogFormat};
 use crate::convert::millis;
 
-/// The log levels of libraries. They are quiet, because this program logs the important errors itself.
-/// `lsm_tree::compaction` warns whenever one compaction waits for another, although this wait is normal.
+/// Libraries log very little, because this program logs the important errors itself. For example,
+/// `lsm_tree::compaction` would warn about every normal wait between two compactions.
 const LIBRARY_LEVELS: &str = "openraft=error,h2=error,lsm_tree=warn,lsm_tree::compaction=error,rustls=warn";
 /// The libraries that call a KMS can log tokens and keys. So their logging is always off, at any configured level.
 const SILENT_LIBRARIES: &str = "ureq=off,ureq_proto=off,reqsign=off";
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_expiring_level_does_not_revert_a_later_change() {
+    async fn the_expiry_of_a_temporary_log_level_does_not_undo_a_later_change() {
         let (logs, reloads) = logs();
         let duration = Some(Duration::from_secs(600));
         logs.set("debug", duration).unwrap();

@@ -88,8 +88,8 @@ where
         let audit = is_audited.then(|| audit::PendingAudit::new(caller.clone()));
         request.extensions_mut().insert(caller.clone());
         let timer = RequestTimer::start(self.node.clone(), class, caller.clone());
-        // Only the original service was polled for readiness. So the original handles the call, and `self` keeps the
-        // clone.
+        // Tower requires that the call goes to the instance on which `poll_ready` was called. So take that instance,
+        // and leave a clone in `self`.
         let clone = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, clone);
         Box::pin(async move {

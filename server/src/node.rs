@@ -101,7 +101,8 @@ impl Node {
         self.coordinator.group()
     }
 
-    /// Makes the group reject log entries until a snapshot has arrived, if the invitation to the cluster requires this.
+    /// The invitation to the cluster can require that this node starts from a snapshot. If so, this function makes the
+    /// group reject log entries until the snapshot has arrived.
     pub fn require_first_snapshot(&self) {
         if let Some(&min_index) = self.identity.required_snapshots().get(&self.group().group())
             && !SafetyRule::FirstSnapshot.is_disabled()

@@ -56,8 +56,8 @@ pub struct Peers {
     pub connections: PeerConnections,
     /// The member that reported that this node was removed from the cluster.
     pub removed_by: Mutex<Option<String>>,
-    /// Set if a member called this node but expected another data directory. This means that another node has used this
-    /// node's name before. The values are the caller's name and the expected store id.
+    /// Set if another node has used this node's name before. This node notices it when a member expects a different
+    /// store id (the id of the data directory). The values are the member's name and the expected store id.
     pub predecessor: Mutex<Option<(String, StoreId)>>,
 }
 
@@ -274,7 +274,7 @@ impl Peers {
     }
 }
 
-/// Waits for the response to a transfer as long as the member keeps reading. Returns `None` if the transfer stalls.
+/// Waits for the response to a snapshot transfer. Returns `None` if the member stops reading for too long.
 async fn wait_while_transferring<T>(last_read: &Mutex<Instant>, call: impl Future<Output = T>) -> Option<T> {
     tokio::pin!(call);
     loop {

@@ -86,7 +86,7 @@ impl MetricsRecorder {
         };
         let registry = &mut recorder.registry;
         registry.register("write_stage_seconds", "Duration of each stage of a write", stages);
-        let help = "How long proposals were paused to propose the entry of a cutover";
+        let help = "How long writes were paused to enable log encryption";
         registry.register("encryption_cutover_pause_seconds", help, cutover_pause);
         registry.register("rpc_seconds", "Duration of RPCs", recorder.calls.clone());
         let help = "RPCs rejected before they reached their service";

@@ -61,7 +61,8 @@ fn revalidated(
     clock: SharedClock,
     authorize: impl Fn() -> Result<(), ErrorResponse> + Send + 'static,
 ) -> Body {
-    // Do not wrap an empty body. Its headers frame must close the stream, or some clients do not find the error status.
+    // An error response has only headers, and the headers frame must also close the stream. Otherwise, some clients do
+    // not find the error status. So do not wrap an empty body.
     if body.is_end_stream() {
         return body;
     }
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn all_streams_to_clients_are_authorized_again() {
+    fn permissions_are_rechecked_for_all_streams_to_clients() {
         let mut count = 0;
         for (path, streams) in all_rpcs() {
             // Streams between nodes are so short that they need no second check.

@@ -112,8 +112,8 @@ impl TestingSettings {
         Ok(files)
     }
 
-    /// Activates the settings that apply to the whole process. The files that these settings name belong to the test.
-    /// So they are on the real disk, not on the simulated disk.
+    /// Activates the settings that apply to the whole process. The test shares some files with the node, such as
+    /// `nonces_file`. These files are on the real disk, not on the simulated disk.
     pub fn activate(&self) -> io::Result<()> {
         self.without.iter().flat_map(|rule| rule.safety_rules()).for_each(|rule| rule.disable());
         if let Some(dir) = &self.points_dir {

@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missed_limit_is_an_error() {
+    fn exceeding_a_latency_limit_is_an_error() {
         let (met, no_limit) =
             (ResponseTimes::of("a", &[9.0], Some(10.0)), ResponseTimes::of("b", &[99.0], None));
         assert!(check_limits(&[met, no_limit]).is_ok());

@@ -20,7 +20,8 @@ pub fn environment() -> Result<Option<PathBuf>> {
     or_skip("Python", find_or_create())
 }
 
-/// If a tool is missing, prints a message and returns `None`. If `ELASTICKV_STRICT` is set, returns the error instead.
+/// If a tool is missing, this function prints a message and returns `None`. If `ELASTICKV_STRICT` is set, this function
+/// returns the error instead.
 pub fn or_skip<T>(tool: &str, found: Result<T>) -> Result<Option<T>> {
     match found {
         Ok(program) => Ok(Some(program)),

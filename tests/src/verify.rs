@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_write_may_take_effect_even_late() {
+    fn a_write_with_an_unknown_outcome_may_take_effect_late() {
         let writes = [(Put(1), UNKNOWN), (Put(2), ACKNOWLEDGED)];
         let late = check(&writes, &[(KEY, 1)]);
         assert!(late.is_clean());
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn unwritten_values_are_found_and_other_keys_are_ignored() {
+    fn values_that_were_never_written_are_detected_and_unrelated_keys_are_ignored() {
         let writes = [(Put(1), ACKNOWLEDGED)];
         assert_eq!(check(&writes, &[(KEY, 1), ("load/b", 1)]).foreign, 1);
         assert!(check(&writes, &[(KEY, 1), ("other", 1)]).is_clean());

@@ -26,7 +26,7 @@ Examples:
 #[derive(Subcommand, Debug, Clone)]
 #[command(after_help = LEGEND)]
 pub enum BackupCommand {
-    /// Create a backup of a running cluster in a new directory
+    /// Back up a running cluster to a new directory
     #[command(after_help = "\
 The backup contains all writes that were acknowledged before the backup began.
 Encrypted values stay encrypted. Until the backup is complete, the directory is
@@ -38,7 +38,7 @@ Examples:
   elastickv-admin backup create /backup/2026-11-21 --resume")]
     Create(CreateArgs),
 
-    /// Verify a backup, without a cluster; exits with 9 if it is damaged or incomplete
+    /// Verify a backup offline; exits with 9 if the backup is damaged or incomplete
     #[command(after_help = "\
 The command compares all files with the manifest and reads all values. It checks
 that the backup contains every DEK that the values need. With --kek, the command

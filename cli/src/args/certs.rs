@@ -42,13 +42,13 @@ Examples:
   elastickv-admin certs node n1 --dir certs --host 10.0.0.11 --host n1.example.com --days 90")]
     Node(NodeCertificateArgs),
 
-    /// Create a client certificate, and print the entry to add to the servers' access file
+    /// Create a client certificate, and print an entry for the servers' list of users (the access file)
     #[command(after_help = "\
 Examples:
   elastickv-admin certs client alice --dir certs")]
     Client(ClientCertificateArgs),
 
-    /// Create a token, and print the entry to add to the servers' access file
+    /// Create a token, and print an entry for the servers' list of users (the access file)
     #[command(after_help = "\
 Servers store only the hash of a token. Anyone who can read the token file can
 use the token.

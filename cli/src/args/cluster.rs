@@ -40,7 +40,7 @@ Examples:
   elastickv-admin cluster status -o json | jq '.data.members[] | {name, ready}'")]
     Status(ClusterStatusArgs),
 
-    /// List the members of the cluster, according to the leader
+    /// Ask the leader for the list of members
     #[command(after_help = "\
 Examples:
   elastickv-admin cluster members
@@ -58,7 +58,7 @@ Examples:
   elastickv-admin cluster promote n4")]
     AddLearner(AddLearnerArgs),
 
-    /// Make a learner a voter
+    /// Turn a learner into a voter
     #[command(after_help = "\
 The learner must have caught up with the leader. If a new voter is far behind,
 the cluster can lose its quorum.

@@ -23,7 +23,7 @@ Examples:
 #[derive(Subcommand, Debug, Clone)]
 #[command(after_help = LEGEND)]
 pub enum ContextCommand {
-    /// List all contexts
+    /// List all contexts (saved connection settings)
     #[command(
         after_help = "Examples:\n  elastickv-admin context list\n  elastickv-admin context list -o short"
     )]
@@ -31,7 +31,7 @@ pub enum ContextCommand {
     /// Set the default context
     #[command(after_help = "Examples:\n  elastickv-admin context use prod")]
     Use(ContextArgs),
-    /// Create a context with the given endpoints and files
+    /// Create a context with the given endpoints and credentials
     #[command(after_help = "\
 The context stores the values of --endpoint, --tls-* and --token-file. For
 files, only the absolute path is stored. With --pin, the context also stores the
@@ -45,7 +45,7 @@ Examples:
     /// Delete a context; the cluster is not affected
     #[command(after_help = "Examples:\n  elastickv-admin context remove staging")]
     Remove(ContextArgs),
-    /// Show the settings of a context; with --resolved, show all effective settings and their sources
+    /// Show the settings of a context; --resolved also includes options and environment variables
     #[command(after_help = "\
 Examples:
   elastickv-admin context show

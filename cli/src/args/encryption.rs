@@ -114,7 +114,7 @@ Examples:
   elastickv-admin encryption replace-deks --yes --expect-cluster prod-tokyo --reason 'every quarter'")]
     ReplaceDeks(ReplaceArgs),
 
-    /// Wrap all DEKs again, with the KEK that the leader has in its --kek option
+    /// Wrap all DEKs with a new KEK; first restart the nodes with that KEK
     #[command(after_help = "\
 To replace the KEK, restart every node with --kek NEW --kek-previous OLD. Then
 run this command. When `encryption status` says that the previous KEK can be
@@ -128,7 +128,7 @@ Examples:
   elastickv-admin encryption rewrap-deks")]
     RewrapDeks(OperationArgs),
 
-    /// Use the active DEK to encrypt all values that are plaintext or still use an old DEK
+    /// Encrypt old data with the active DEK; this includes plaintext values
     #[command(after_help = "\
 Each member encrypts all versions of its values, including tombstones. Then the
 member erases the previous copies of these values from its store, log and
@@ -164,7 +164,7 @@ Examples:
   elastickv-admin encryption retire-dek --key-id 2863 --yes --expect-cluster prod-tokyo --prepare")]
     RetireDek(RetireArgs),
 
-    /// Register nodes manually, so that they can encrypt with a DEK
+    /// Allow nodes to encrypt with a DEK; normally, nodes register for this automatically
     #[command(after_help = "\
 A node must be registered as a writer before it can encrypt with a DEK. Nodes
 register automatically whenever they start. Start the nodes before you run this
@@ -175,7 +175,7 @@ Examples:
   elastickv-admin encryption register-writer n3 n4 --key-id 0x12345678")]
     RegisterWriter(RegisterArgs),
 
-    /// Run the preflight checks of an operation, and change nothing; exits with 3 if a check fails
+    /// Check whether an encryption operation could run now; exits with 3 if a check fails
     #[command(after_help = "\
 The table has a row for each check and a column for each member. In the
 headings, * marks the leader and (L) marks a learner. All problems are reported
@@ -259,7 +259,7 @@ Examples:
     #[command(after_help = "Examples:\n  elastickv-admin encryption disable")]
     Disable,
 
-    /// Show the short ids of node names, and find names with the same short id
+    /// Compute the short id (a 16-bit hash) of each node name, and report collisions
     #[command(after_help = "\
 The short id of a node is computed from its name and is part of all its nonces.
 Each member of a cluster needs a different short id, so check a name before you
@@ -282,7 +282,7 @@ Examples:
   elastickv-admin encryption keys list --all     includes retired DEKs
   elastickv-admin encryption keys list -o short | while read key purpose state; do ...; done")]
     List(KeysListArgs),
-    /// Show a DEK with its KEK, its writers, and the last log entries that were encrypted with the DEK
+    /// Show the details of one DEK, such as its state and the nodes that may use it
     #[command(after_help = "\
 Examples:
   elastickv-admin encryption keys show 305419896

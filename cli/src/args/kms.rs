@@ -33,7 +33,7 @@ Examples:
 #[derive(Subcommand, Debug, Clone)]
 #[command(after_help = legend())]
 pub enum KmsCommand {
-    /// Create a KEK in a new file that only its owner can use; never overwrites a file
+    /// Create a KEK in a new file that only you can read; never overwrites a file
     #[command(after_help = "\
 Keep a copy of the KEK in a safe place, separate from the nodes and their
 backups. All nodes of a cluster use the same KEK.
@@ -65,7 +65,7 @@ Examples:
     )]
     Check(KekCheckArgs),
 
-    /// Print the minimal permissions that a node needs for a key in a KMS
+    /// Print the minimal permissions that a node needs to use a KEK in a KMS
     #[command(after_help = "\
 You can pass the output directly to the tools of the KMS. The command does not
 contact the KMS.
@@ -74,7 +74,7 @@ Examples:
   elastickv-admin kms policy vault-transit://transit/elastickv | vault policy write elastickv -")]
     Policy(KekPolicyArgs),
 
-    /// List the supported locations of a KEK
+    /// List the URI schemes for a KEK, such as file: and env:
     #[command(after_help = "Examples:\n  elastickv-admin kms list-schemes")]
     ListSchemes,
 }

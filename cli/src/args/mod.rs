@@ -150,7 +150,7 @@ pub enum AdminCommand {
     /// Manage contexts (saved connection settings of clusters)
     #[command(subcommand)]
     Context(ContextCommand),
-    /// Find problems of a cluster or a stopped node, and show what to do; exits with 9 if there is a fault
+    /// Diagnose a cluster or a stopped node, and suggest fixes; exits with 9 if there is a serious problem
     Doctor(DoctorArgs),
     /// Collect diagnostics for support into one file, without secrets
     SupportBundle(SupportArgs),
@@ -162,7 +162,7 @@ pub enum AdminCommand {
     Version,
     /// Explain an error code; works without a cluster
     Explain(ExplainArgs),
-    /// Print the JSON Schema of the documents that -o json prints; works without a cluster
+    /// Print the JSON Schema for the output of -o json; works without a cluster
     Schema(SchemaArgs),
     /// Print a completion script for a shell
     Completions(CompletionsArgs),

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn rewrite_has_options_or_a_subcommand() {
+    fn the_rewrite_command_takes_either_options_or_a_subcommand() {
         let parsed = |line: &str| {
             let line = format!("elastickv-admin encryption rewrite {line}");
             Cli::try_parse_from(line.split_whitespace())

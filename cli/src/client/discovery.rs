@@ -59,8 +59,9 @@ impl Session {
         }
     }
 
-    /// Chooses the endpoint to call first. If a node has already answered, returns that node. Otherwise, queries all
-    /// endpoints concurrently and returns the first one that is ready. A hanging endpoint thus causes no delay.
+    /// Chooses the endpoint to call first. If a node has already answered, this method returns that node. Otherwise,
+    /// this method queries all endpoints concurrently and returns the first one that is ready. A hanging endpoint thus
+    /// causes no delay.
     pub(super) async fn live_endpoint(&self) -> Option<PeerAddress> {
         if self.access.endpoints.len() < 2 && !self.endpoints_are_down.get() {
             return None;

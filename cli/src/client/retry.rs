@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_retry_after_a_rejection_depends_on_the_kind_of_call() {
+    fn the_kind_of_call_decides_whether_a_rejected_call_is_retried() {
         for (kind, reason, wanted) in [
             (Write, NotLeader, Elsewhere),
             (IdempotentWrite, OutcomeUnknown, Elsewhere),

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn stops_following_nodes_that_name_each_other() {
+    fn follows_a_limited_number_of_redirects() {
         let mut route = CallRoute::new(None, vec![address("a:1")]);
         let mut calls = 0;
         while route.next().is_some() {
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn reports_timeouts_before_failed_connections() {
+    fn prefers_to_report_a_timeout_rather_than_a_failed_connection() {
         let mut route = CallRoute::new(None, vec![address("a:1"), address("b:1")]);
         route.failed(timed_out("a:1"));
         route.failed(unconnected("b:1"));
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn reports_rejections_before_later_timeouts() {
+    fn prefers_to_report_a_rejection_rather_than_a_later_timeout() {
         let mut route = CallRoute::new(None, vec![]);
         route.failed(refused(NoLeader));
         route.failed(timed_out("b:1"));

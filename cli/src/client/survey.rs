@@ -268,7 +268,8 @@ fn newest_membership<'a>(
 }
 
 /// Removes and returns the reply of a member. Looks first for a successful reply with the member's name, because the
-/// member may have answered at another address. Otherwise, takes the reply from the member's advertised address.
+/// member may have answered at another address. Otherwise, this function takes the reply from the member's advertised
+/// address.
 fn take_reply(replies: &mut Vec<NodeReply>, entry: &MembershipEntry) -> Option<NodeReply> {
     let has_name = |reply: &NodeReply| reply.answer.as_ref().is_ok_and(|facts| facts.name == entry.name);
     let has_address = |reply: &NodeReply| reply.address.to_string() == entry.address;

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn needs_both_flags_or_a_terminal() {
+    fn confirmation_needs_both_flags_or_an_interactive_prompt() {
         assert_eq!(consent(true, true, false), Consent::Given);
         assert_eq!(consent(true, true, true), Consent::Given);
         assert_eq!(consent(false, true, true), Consent::Ask);

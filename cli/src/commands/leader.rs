@@ -33,15 +33,14 @@ pub fn leader_target(survey: &Survey) -> CallTarget {
     survey.leader().and_then(SurveyedMember::address).map_or(CallTarget::Anyone, CallTarget::Leader)
 }
 
-/// The cluster id to put in a request, so that other clusters reject the request. Empty if the cluster has no id yet.
-/// Servers do not check an empty id.
+/// The cluster id to put in a request. Other clusters then reject the request. If the cluster has no id yet, the result
+/// is empty, and servers skip this check.
 pub fn expected_cluster_id(survey: &Survey) -> Bytes {
     let id = survey.cluster_id.parse::<ClusterId>().ok();
     id.map(|id| Bytes::copy_from_slice(id.as_bytes())).unwrap_or_default()
 }
 
-/// Calls one member. If the member did not answer the initial status query (the survey), it is skipped to avoid another
-/// timeout.
+/// Calls one member. Skips a member that did not answer the initial status query, to avoid a second timeout.
 pub async fn ask_member<M: Clone, T>(
     session: &Session,
     member: &SurveyedMember,

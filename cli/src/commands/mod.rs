@@ -51,12 +51,12 @@ pub struct CommandRunner<'a> {
 }
 
 impl CommandRunner<'_> {
-    /// Does the work and prints its result. In a protected context, asks for confirmation first.
+    /// Does the work and prints its result. In a protected context, this method asks for confirmation first.
     pub async fn show<R: Report>(self, work: impl Future<Output = CommandResult<R>>) -> ExitStatus {
         self.ui.finish(&self.finished(self.perform(R::KIND, work).await))
     }
 
-    /// Runs `work` until it ends or a signal interrupts it. `kind` is the kind of the command's report.
+    /// Runs `work` until it ends or a signal interrupts it. `kind` is the `Report::KIND` of the command.
     async fn perform<T>(
         self,
         kind: &str,
@@ -76,7 +76,7 @@ impl CommandRunner<'_> {
         FinishedCommand::new(self.path, result, self.session.facts(), self.strictness)
     }
 
-    /// Rejects a `--query` that cannot match any document of this kind. Runs before any request is sent.
+    /// Rejects a `--query` for a field that the report does not have. This check runs before any request is sent.
     fn check_query(&self, kind: &str) -> Result<(), CliError> {
         let unknown = self.ui.query().and_then(|query| DocumentKind::find(kind)?.unknown_path(query));
         let Some(path) = unknown else { return Ok(()) };

@@ -1,7 +1,7 @@
 //! In a protected context (a saved connection profile), every change requires a reason and the cluster's name.
 //!
-//! Irreversible commands have their own prompt for the name, so this module does not ask again. Each command checks the
-//! value of `--expect-cluster` before it sends a change.
+//! An irreversible command asks for the cluster's name itself, so this module does not ask a second time. This module
+//! does not compare `--expect-cluster` with the real name. Each command does that before it sends a change.
 
 use super::confirm::ask_for_name;
 use super::leader::find_leader;

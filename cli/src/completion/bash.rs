@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn only_values_get_a_description_and_it_contains_no_shell_pattern() {
+    fn descriptions_are_shown_only_for_values_and_contain_no_shell_pattern() {
         let candidate = |help: &str| CompletionCandidate::new("7").help(Some(help.to_owned().into()));
         assert_eq!(explanation(&candidate("storage, retiring")).as_deref(), Some("storage, retiring"));
         assert_eq!(explanation(&candidate("storage\nmore")).as_deref(), Some("storage"));

@@ -48,7 +48,8 @@ impl MembersFile {
         Self(Some(contexts.with_file_name("members.json")))
     }
 
-    /// Finds the cluster with the id `pinned`. Without an id, finds the cluster that answered at one of the endpoints.
+    /// Finds the cluster with the id `pinned`. Without an id, this method finds the cluster that answered at one of the
+    /// endpoints.
     ///
     /// A loopback endpoint may be a tunnel that now points to another cluster. Loopback endpoints are therefore
     /// ignored, with two exceptions: a member advertises the address, or the user passed `--expect-cluster`

@@ -287,7 +287,7 @@ contexts:
     }
 
     #[test]
-    fn pinned_id_and_protection_always_apply() {
+    fn the_pinned_id_and_the_protection_apply_even_with_other_connection_flags() {
         let (_dir, given) = with_file(FILE);
         let settings = resolve(&given, "--endpoint x:1 --tls-ca mine.crt").unwrap();
         assert_eq!(settings.context.value.unwrap().as_str(), "prod");
@@ -301,7 +301,7 @@ contexts:
     }
 
     #[test]
-    fn selecting_no_context_ignores_an_invalid_file() {
+    fn an_invalid_file_is_ignored_if_the_context_is_none() {
         let (_dir, mut given) = with_file("nonsense: [");
         assert_eq!(resolve(&given, "").unwrap_err().code(), Code::BadContextFile);
         assert!(!resolve(&given, "--context none").unwrap().protected.value);

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn ignores_failed_changes_and_rejects_a_file_that_others_can_write() {
+    fn a_failed_change_is_not_saved_and_a_file_writable_by_others_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let store = ContextStore { path: dir.path().join("admin.yaml") };
         add(&store, "a").unwrap();

@@ -15,7 +15,7 @@ pub struct ExportReport {
     pub read_ts: Decimal,
     /// The number of pairs in the whole file.
     pub pairs: Decimal,
-    /// The number of pairs that were in the file before this command.
+    /// The number of pairs that an earlier, interrupted export had already written.
     pub resumed_behind: Decimal,
 }
 

@@ -35,7 +35,7 @@ pub struct DigestRow {
 }
 
 impl DigestReport {
-    /// A difference is worse than a missing answer, so it is reported first.
+    /// Returns the error of the command. Different digests have priority over missing answers.
     pub fn problem(&self) -> Option<CliError> {
         let differing = self.members.iter().filter(|row| row.differs);
         let names: Vec<&str> = differing.map(|row| row.member.as_str()).collect();

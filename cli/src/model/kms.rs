@@ -62,7 +62,7 @@ pub struct KekCheckReport {
     pub uri: String,
     #[schemars(schema_with = "kek_label")]
     pub kek: KekLabel,
-    /// The identity under which the KMS knows the caller, or `unknown (REASON)`. Null if the KEK is not in a KMS.
+    /// The caller's identity in the KMS, or `unknown (REASON)`. Null if the KEK is not in a KMS.
     pub identity: Option<String>,
     /// The key state that the KMS reports, or `unknown (REASON)`. Null if the KEK is not in a KMS.
     pub key_state: Option<String>,

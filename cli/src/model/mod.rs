@@ -129,7 +129,7 @@ pub struct FinishedCommand<R> {
     pub exit: ExitStatus,
 }
 
-/// Options that give a successful command another exit status.
+/// Options that change the exit status of a successful command.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Strictness {
     pub fail_on_warnings: bool,
@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_take_precedence_over_warnings_and_unchanged() {
+    fn an_error_takes_precedence_in_the_exit_status() {
         let exit = |result, warnings, strictness| {
             let warnings = vec![Warning::new(Code::MixedBuilds, "two"); warnings];
             let facts = CommandFacts { warnings, ..CommandFacts::default() };
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn the_changed_field_is_unknown_while_work_continues() {
+    fn the_field_named_changed_is_unknown_if_the_outcome_is_not_known_yet() {
         let changed = |result| {
             FinishedCommand::new("x", result, CommandFacts::default(), Strictness::default()).changed()
         };

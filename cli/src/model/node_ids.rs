@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_also_a_member_is_listed_once() {
+    fn a_given_name_that_belongs_to_a_member_is_listed_once() {
         let report = NodeIdsReport::of(&names(&["n1", "n2"]), &names(&["n1"]));
         assert_eq!(report.nodes.len(), 2);
         assert!(report.problem().is_none());

@@ -55,7 +55,7 @@ pub struct MemberView {
     pub disk: Option<DiskView>,
     /// The highest log index that the leader has replicated to this member.
     pub matched_index: Option<Decimal>,
-    /// The time since the member last answered the leader. Without any answer, the time since the election.
+    /// The time since the member last answered the leader. If the member never answered, the time since the election.
     pub last_contact_ms: Option<Millis>,
     pub groups: Vec<GroupView>,
 }

@@ -166,7 +166,7 @@ pub struct SchemasReport {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct SchemaRow {
     pub kind: &'static str,
-    /// Whether documents of this kind are the result of a command or items in a stream.
+    /// How documents of this kind are used: as the result of a command, or as items in a stream.
     pub form: &'static str,
 }
 

@@ -37,8 +37,8 @@ pub struct TxnReport {
     /// The commit timestamp; null for a read-only transaction.
     pub commit_ts: Option<Decimal>,
     pub commit_index: Option<Decimal>,
-    /// An earlier request with the same operation id has already committed the transaction, so this command wrote
-    /// nothing. The values that were read are current.
+    /// True if an earlier request with the same operation id has already committed the transaction. This command then
+    /// wrote nothing, and its `get` lines show the current values.
     pub already_applied: bool,
     /// How many times the transaction was retried because of conflicts.
     pub retries: u32,

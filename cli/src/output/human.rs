@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_are_never_broken() {
+    fn line_wrapping_never_splits_a_command() {
         let command = "elastickv-admin encryption resync-sidecar --data-dir /var/lib/elastickv/n1";
         let filled = fill(&format!("- try: when it is stopped: {command}   # then start it"), 40);
         assert_eq!(filled, ["- try: when it is stopped:", command, "# then start it"]);

@@ -227,13 +227,13 @@ mod tests {
     }
 
     #[test]
-    fn wide_shows_everything_at_any_width() {
+    fn the_wide_layout_shows_everything_at_any_width() {
         let wide = lay_out(&grid(), &theme(10), ColumnSelection::Everything);
         assert!(wide.text.starts_with("NODE        LAG  BUILD   STORE\n"));
     }
 
     #[test]
-    fn short_prints_only_required_columns() {
+    fn the_short_layout_prints_only_required_columns() {
         assert_eq!(short(&grid()), "n1\nn2-tokyo\n");
     }
 

@@ -31,7 +31,8 @@ impl Theme {
         format!("{style}{text}{style:#}")
     }
 
-    /// With `--ascii`, replaces `→`, `…` and `·` with similar ASCII text, and other non-ASCII characters with `?`.
+    /// With `--ascii`, this method replaces `→`, `…` and `·` with similar ASCII text, and other non-ASCII characters
+    /// with `?`.
     pub fn transliterate(&self, text: &str) -> String {
         if !self.ascii {
             return text.to_owned();

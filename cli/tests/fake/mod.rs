@@ -40,7 +40,7 @@ pub struct FakeState {
     pub behaviour: FakeBehaviour,
     pub judgement: v1::Judgement,
     pub stage: v1::EncryptionStage,
-    /// The first state of the operation, followed by the states that streams return. The last state is repeated.
+    /// The states that the node reports for the operation, in order. The node repeats the last state.
     pub operation_states: Vec<v1::Operation>,
     pub requests: Vec<(&'static str, Vec<u8>)>,
     pub checks: usize,

@@ -70,8 +70,8 @@ fn own_member(node: &Node) -> Member {
     }
 }
 
-/// Returns the cluster of this node. If the node has no cluster, generates a cluster id and stores it before other
-/// nodes learn the id.
+/// Returns the cluster of this node. If the node has no cluster, this function generates a cluster id and stores it
+/// before other nodes learn the id.
 fn get_or_create_cluster(node: &Node) -> Result<ClusterIdentity, StopReason> {
     if let Some(cluster) = node.identity.cluster() {
         return Ok(cluster);
@@ -105,7 +105,7 @@ async fn wait_for_former_cluster(node: &Node) -> Result<(), StopReason> {
     check_not_replaced(node)
 }
 
-/// Fails if members of a cluster have called this node but expected another data directory.
+/// Fails if this node has lost its data. Members of its former cluster then call it with the old store id.
 fn check_not_replaced(node: &Node) -> Result<(), StopReason> {
     let Some((by, store)) = node.peers.predecessor.lock().clone() else { return Ok(()) };
     let me = &node.config.node_name;
@@ -115,7 +115,7 @@ fn check_not_replaced(node: &Node) -> Result<(), StopReason> {
 }
 
 /// Waits until all listed nodes have answered and accepted the invitation. If a listed node belongs to another cluster,
-/// fails before a cluster id is generated.
+/// this function fails before a cluster id is generated.
 async fn invite_members(node: &Node, listed: &[(NodeName, PeerAddress)]) -> Result<Vec<Member>, StopReason> {
     let mut attempts = 0;
     loop {

@@ -63,9 +63,9 @@ pub fn probe_file_system(files: &SharedFiles, dir: &Path) -> Result<(), StopReas
     })
 }
 
-/// Fails if a member has neither a log nor a store. The member has then lost its votes, its acknowledged entries and
-/// the record of its used nonce epochs. This check must run before the log and the store are opened, because a missing
-/// log or store is then created empty.
+/// Fails if a member has neither a log nor a store. Such a member has lost its votes and its acknowledged entries. It
+/// also no longer knows which nonces it has used. This check must run first, because opening a missing log or store
+/// creates an empty one.
 pub fn check_has_data(files: &SharedFiles, dir: &Path, identity: &LocalIdentity) -> Result<(), StopReason> {
     let group = elastickv_datadir::group_dir(dir, GroupId::CONTROL);
     let exists = |path: &Path| files.exists(path).map_err(|error| refusal::data_dir(path, &error));

@@ -44,8 +44,8 @@ pub fn check_behind(found: Option<&DurableSidecar>, state: &GroupState) -> Resul
     }
 }
 
-/// Fails if the store still needs an old key that has no epochs left. The store encrypts rows with the old key until it
-/// has applied the rotation.
+/// After a key rotation, the store keeps encrypting with the old key until it has applied the rotation. This check
+/// fails if the old key cannot encrypt any more, because its epoch (restart counter) is at the maximum.
 pub fn check_exhausted(found: Option<&DurableSidecar>, stored: &StoredGroup) -> Result<(), StopReason> {
     let (Some(found), Some(control)) = (found, &stored.applied.state.control) else { return Ok(()) };
     let (sidecar, purpose) = (found.sidecar(), Purpose::Storage);

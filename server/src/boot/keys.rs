@@ -126,8 +126,8 @@ impl KeyStartup<'_> {
         Ok(replayed.map_err(OpenGroupError::from)?)
     }
 
-    /// Fails if the log records a later startup of this node than the sidecar does. This can happen after a partial
-    /// restore. The node would then use the same epochs again.
+    /// Fails if the sidecar has older epochs than the log, for example after a partial restore. Without this check, the
+    /// node would use the same epochs again.
     fn check_later_load(
         &self,
         rows: &[WriterRegistration],
@@ -148,7 +148,7 @@ impl KeyStartup<'_> {
         }
     }
 
-    /// Returns the KEKs, or `None` without encryption. A node that once had keys cannot start without KEKs, because it
+    /// Returns the KEKs, or `None` without encryption. A node that has ever had keys must not start without KEKs. It
     /// would store plaintext in an encrypted cluster.
     fn keks(&self, file: &SidecarFile, stored: &StoredGroup) -> Result<Option<&Keks>, StopReason> {
         if self.context.config.encryption.enabled {
@@ -166,7 +166,7 @@ impl KeyStartup<'_> {
         }
     }
 
-    /// Checks whether the store, the snapshot or the log shows that the cluster has keys. If the store is lost, the
+    /// Checks whether the cluster has keys, according to the store, the snapshot or the log. If the store is lost, the
     /// whole log is read. A partly rebuilt store may not contain the keys yet, so the load mark is checked too.
     fn evidence_of_keys(&self, stored: &StoredGroup) -> Result<Option<String>, StopReason> {
         if let Some(stage) = stage_with_keys(&stored.applied.state) {
@@ -212,8 +212,8 @@ impl KeyStartup<'_> {
         }
     }
 
-    /// Returns the keys that may use their reserved (highest) epochs. Such a key is active in the sidecar and has no
-    /// normal epochs left. In addition, the cluster must have replaced the key while this node was down.
+    /// The highest epochs of a key are reserved. A node may use them if the cluster replaced the key while the node was
+    /// down. Returns the active keys in the sidecar that need a reserved epoch and meet this condition.
     async fn replaced_keys(&self, found: Option<&DurableSidecar>, members: &Membership) -> BTreeSet<KeyId> {
         let Some(sidecar) = found.map(DurableSidecar::sidecar) else { return BTreeSet::new() };
         let active = Purpose::ALL.map(|purpose| sidecar.active.get(purpose));

@@ -143,7 +143,7 @@ impl From<KeyringError> for StopReason {
 pub const SIDECAR_LOST: &str = "recreate it: elastickv-admin encryption resync-sidecar --data-dir DIR; if \
                                 the cluster is running, add --endpoint HOST:PORT of a member";
 pub const OTHER_KEK: &str =
-    "pass the KEK of the cluster with --kek, and the one before it with --kek-previous";
+    "pass the KEK of the cluster with --kek, and the previous KEK with --kek-previous";
 
 impl From<MissingRequiredSetting> for StopReason {
     fn from(error: MissingRequiredSetting) -> Self {

@@ -14,7 +14,7 @@ pub struct EncryptionConfig {
     pub accept_exhausted_epoch: bool,
 }
 
-/// The error for a setting that was given without another setting that it requires.
+/// The error if one setting requires another setting, which is missing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{given} requires {required}")]
 pub struct MissingRequiredSetting {

@@ -98,13 +98,13 @@ impl ServerSettings {
                 _ => continue,
             };
             let value = given.get_raw(&id).and_then(|mut values| values.next()).unwrap_or_default();
-            // A boolean variable with the value `false` does not override the configuration file.
+            // If an environment variable sets a boolean to `false`, the value from the configuration file is kept.
             if name.default() != Some("false") || value != "false" {
                 settings.values.insert(name, (value.to_string_lossy().into_owned(), source));
             }
         }
-        // Do not make a relative path absolute. The value may be the secret key, passed by mistake. As a relative path
-        // it is rejected without being shown, but an absolute path would appear in error messages.
+        // Do not make a relative path absolute. The operator may have passed the secret key instead of a path. The node
+        // rejects a relative path without printing it. An absolute path would appear in error messages.
         if let Some(path) = given.get_one::<String>("kek_file") {
             settings.values.insert(SettingName::Kek, (format!("file:{path}"), "flag"));
         }

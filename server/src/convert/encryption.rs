@@ -251,7 +251,7 @@ pub fn judgement(judgement: &Judgement) -> v1::Judgement {
     }
 }
 
-/// The preflight checks to list: all common checks, and the key-specific checks that were run.
+/// Lists the preflight checks to show. A check of a single key is listed only if it has run.
 fn checks_of(judgement: &Judgement) -> Vec<GateCheck> {
     let was_run = |check: &GateCheck| judgement.findings.iter().any(|finding| finding.check == *check);
     let key_checks = GateCheck::KEY_CHECKS.into_iter().filter(was_run);

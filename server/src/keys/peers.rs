@@ -46,9 +46,8 @@ impl KeyPeers {
         members.filter(|member| member.name != self.peers.me).cloned().collect()
     }
 
-    /// Asks the leader to register this running node. The request does not include the id of the last log entry. The
-    /// log keeps growing, so the id would be outdated when the leader checks it. The leader would then wrongly conclude
-    /// that this node has lost acknowledged entries.
+    /// Asks the leader to register this running node. The request omits the id of the last log entry, because the log
+    /// keeps growing. The leader would see an outdated id, and wrongly conclude that this node has lost entries.
     pub async fn register(&self, rows: &[WriterRegistration]) -> Option<RegistrationResult> {
         let group = self.group.get()?;
         let leader = group.leader().and_then(|leader| group.member(leader))?;
@@ -67,7 +66,7 @@ impl KeyPeers {
         self.send_registration(self.other_members(), request, responders).await
     }
 
-    /// Whether the responders and this node together are a majority of the voters, according to the store.
+    /// Whether the responders and this node together are a majority of the voters in the stored membership.
     pub fn is_quorum(&self, responders: &BTreeSet<FullNodeId>) -> bool {
         let me = self.peers.me.full_id();
         self.stored.voters.iter().all(|voters| {
@@ -104,7 +103,8 @@ impl KeyPeers {
                 responders.insert(member);
             }
             match response {
-                // Do not stop here. A removed member detects its removal in other ways.
+                // This node may have been removed from the cluster. Other code detects a removal, so only log a
+                // warning.
                 Ok(Some(Err(rejected))) if rejected.reason == "UnknownMember" => {
                     tracing::warn!(message = rejected.message, "this node is not registered as a writer");
                 }
@@ -116,8 +116,8 @@ impl KeyPeers {
         None
     }
 
-    /// Returns the purposes (storage, raft) for which another member has a newer key. A key is newer if this node does
-    /// not know it or has not activated it yet.
+    /// Returns the purposes (storage, raft) for which another member has a newer key. "Newer" means that this node has
+    /// never activated the key.
     pub async fn purposes_of_newer_keys(&self, known: &BTreeMap<KeyId, SidecarKey>) -> Vec<Purpose> {
         let members = self.other_members();
         let responses =
@@ -130,10 +130,10 @@ impl KeyPeers {
         newer.filter_map(|wrap| encryption::purpose_from_wire(wrap.purpose)).collect()
     }
 
-    /// Unwraps a key. If the KEKs cannot unwrap the local copy, fetches the wrapped key from other members.
+    /// Unwraps a key. If the KEKs cannot unwrap the local copy, this method fetches the wrapped key from other members.
     ///
-    /// A later log entry may have wrapped the key with a new KEK. The node cannot wait for that entry, because an
-    /// earlier entry may need the key.
+    /// The local copy is outdated if a later log entry has wrapped the key with a new KEK. The node cannot simply apply
+    /// that entry first, because it may need the key to apply earlier entries.
     pub async fn unwrap(
         &self,
         keks: &Keks,
@@ -148,8 +148,8 @@ impl KeyPeers {
         }
     }
 
-    /// Fetches a wrapped key from another member, and unwraps it. The result is checked against the commitment (a hash
-    /// of the key), so any member can be asked.
+    /// Fetches a wrapped key from another member, and unwraps it. The result must match the commitment (a hash of the
+    /// key). So a member cannot supply a wrong key.
     async fn unwrap_current_form(
         &self,
         context: WrapContext,
@@ -167,8 +167,7 @@ impl KeyPeers {
                 match keks.unwrap(context, &wrapped, commitment, KEK_TIMEOUT).await {
                     Ok((material, _)) => return Ok(material),
                     Err(KekError::Mismatch { .. }) => {}
-                    // This error does not prove that the KEK is wrong. So the node must retry instead of refusing to
-                    // start.
+                    // The KEK may still be correct. Return this error instead of `Mismatch`, so that the node retries.
                     Err(error) => failure = error,
                 }
             }

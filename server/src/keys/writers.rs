@@ -50,8 +50,8 @@ impl WriterRegistrar {
     /// Registers this node before its group runs, if there is a leader.
     ///
     /// If the store was lost, the node must rebuild it and encrypt all rows again. Without the old store, the node
-    /// cannot check which epochs it has used. So it waits until a leader accepts the registration, or until a quorum
-    /// has responded without an objection.
+    /// cannot check which epochs it has used. So it waits until a leader accepts the registration. If there is no
+    /// leader, it is enough that a quorum responds and no member objects.
     pub async fn register_before_start(
         &self,
         last_log: Option<LogId>,

@@ -51,8 +51,8 @@ async fn run_probe(node: &Node, probe: &v1::KekProbe) -> (Outcome, Option<v1::Re
         Err(error) if error.is_transient() => {
             (Outcome::Unavailable, reason("KekUnavailable", error.to_string()))
         }
-        // This error is permanent, but it also uses `Unavailable`, with a different reason. An older leader would treat
-        // a new `Outcome` variant as a mismatch and drop the error message.
+        // The error is permanent, but there is no `Outcome` variant for this case. An older leader would treat a new
+        // variant as a mismatch. So use `Unavailable` with its own reason.
         Err(error) => (Outcome::Unavailable, reason(encryption::KEK_REFUSED, error.to_string())),
     }
 }
@@ -65,12 +65,11 @@ fn decode_probe(node: &Node, probe: &v1::KekProbe) -> Option<(WrapContext, Wrapp
 }
 
 pub fn member_facts(node: &Node) -> v1::MemberFacts {
-    // Read this value before the status. A snapshot may finish between the two reads. With this order, the snapshot
-    // appears in at least one of the two values.
+    // Read `building` before `status`. If a snapshot finishes in between, it still appears in one of the two values. In
+    // the opposite order, it would appear in neither.
     let building = node.group().building_snapshot();
     let (status, applied) = (node.group().status(), node.group().applied());
-    // Read this value after the status. A transfer that starts later cannot send an older snapshot than the status
-    // shows.
+    // Read `sent` after `status`. Any later transfer sends the snapshot in `status` or a newer snapshot.
     let sent = node.group().oldest_sent_snapshot();
     let control = applied.state.control.clone().unwrap_or_default();
     let (cluster_id, cluster_name) = convert::cluster(node.identity.cluster());

@@ -11,7 +11,7 @@ use super::facts;
 use crate::convert::encryption;
 use crate::node::Node;
 
-/// If a member has just restarted, the old connection fails and the next attempt uses a new connection.
+/// The first attempt can fail on an old connection, if the member has just restarted.
 const ATTEMPTS: usize = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(150);
 

@@ -61,8 +61,8 @@ impl Listener {
         }
     }
 
-    /// The current TLS configuration, and the generation (version number) of the certificate files. The generation is
-    /// read first, so it is never newer than the configuration.
+    /// Returns the current TLS configuration and the version number of the certificate files. The number is read first.
+    /// So if the files change meanwhile, an old configuration never gets the new number.
     fn config(&self) -> Option<(Arc<ServerConfig>, u64)> {
         let certificates = self.certificates.as_ref()?;
         let generation = certificates.generation();
@@ -124,8 +124,8 @@ async fn tls_handshake(
     Ok((stream, ConnectionInfo::new(address, certificate, budgets)))
 }
 
-/// Reads until the client closes the connection. If the server closed the connection first, with unread data, the
-/// client would lose the TLS alert that explains the error.
+/// Reads until the client closes the connection. Closing a socket with unread data resets the connection. The client
+/// would then lose the TLS alert that explains the error.
 async fn wait_until_closed(mut stream: TcpStream) -> io::Result<()> {
     stream.shutdown().await?;
     let mut unread = [0; 1024];

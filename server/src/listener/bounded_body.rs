@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn incomplete_messages_are_charged_until_they_are_passed_on_or_the_call_ends() {
+    async fn incomplete_messages_use_the_memory_budget_until_they_are_complete_or_dropped() {
         let budgets = MemoryBudgets::of_node().of_connection();
         let part = message(1 << 20, &[0; 200 << 10]);
         let mut first = body(&[&part], &budgets);

@@ -1,7 +1,7 @@
 //! Memory budgets for incomplete requests.
 //!
-//! Each kind of call has its own budget. So unauthenticated callers cannot block clients, and clients cannot block
-//! members. Each connection has a limit, and the node has a limit for all connections together.
+//! Each kind of call has its own budget. So unauthenticated callers cannot use up the memory for clients, and clients
+//! cannot use up the memory for members. Each connection has a limit, and the node has a total limit.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -106,8 +106,8 @@ impl MemoryCharge {
         fits
     }
 
-    /// The list of waiting calls, if this call is unauthenticated. A waiting unauthenticated call is added to this list
-    /// and is not charged for the wait.
+    /// Returns the list of waiting calls if this call is unauthenticated. For these calls, the list limits how many can
+    /// wait. So they use no budget for waiting.
     pub fn waiting_calls(&self) -> Option<&WaitingCalls> {
         self.budget.waiting.as_deref()
     }
@@ -132,7 +132,8 @@ impl Drop for MemoryCharge {
 #[derive(Clone, Debug)]
 pub struct MemoryBudgets {
     open: Arc<MemoryBudget>,
-    /// The budget for `Health/Watch` calls. It has no node-wide limit, so one connection cannot block the others.
+    /// The budget for `Health/Watch` calls. Only a limit per connection applies. With a limit for the whole node, one
+    /// client could block all other clients.
     pub(super) watchers: Arc<MemoryBudget>,
     clients: Arc<MemoryBudget>,
     members: Arc<MemoryBudget>,

@@ -12,7 +12,7 @@ use super::connection::ConnectionInfo;
 use crate::access::FORWARDED_HEADER;
 
 const REASON_HEADER: &str = "x-reason-bin";
-/// The history of encryption operations has the same limit for reasons.
+/// The maximum length of the reason that a caller gives. The history of encryption operations has the same limit.
 const MAX_REASON_BYTES: usize = 512;
 
 /// The caller and the metadata of an authorized call.

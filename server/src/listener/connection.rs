@@ -48,8 +48,8 @@ impl ConnectionInfo {
         self.authenticated.store(true, Ordering::Relaxed);
     }
 
-    /// The memory budget for a call of this class. Health checks on an authenticated connection use the clients'
-    /// budget. So unauthenticated callers cannot block these health checks.
+    /// The memory budget for a call of this class. On an authenticated connection, health checks use the budget for
+    /// clients. Unauthenticated callers cannot use up that budget.
     pub(super) fn budget(&self, class: AccessClass) -> Option<Arc<MemoryBudget>> {
         let class =
             if class == AccessClass::Open && self.is_authenticated() { AccessClass::Known } else { class };

@@ -2,8 +2,7 @@
 //!
 //! Each connection needs a file descriptor. The node also needs descriptors for its store and for calls to other
 //! members. Clients without a certificate can use only half of the connections. The other half stays available for
-//! callers that have a certificate. A connection is counted only after its TLS handshake, so handshakes have a separate
-//! limit.
+//! callers that have a certificate. Unfinished TLS handshakes have a separate limit.
 
 use std::sync::Arc;
 
@@ -87,7 +86,8 @@ impl ConnectionLimit {
         }
     }
 
-    /// Returns `None` if a failed connection must not be logged. Otherwise, returns the number of suppressed lines.
+    /// Returns `None` if a failed connection must not be logged. Otherwise, this method returns the number of
+    /// suppressed lines.
     pub fn may_log(&self) -> Option<u64> {
         self.log.admit(self.clock.now())
     }
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_with_a_certificate_can_connect_when_others_have_used_their_share() {
+    fn clients_without_a_certificate_cannot_use_up_all_connections() {
         let limit = ConnectionLimit::new(10, Some(12), SystemClock::shared(), None);
         let anonymous: Vec<_> = (0..3).map(|_| limit.acquire_without_certificate().unwrap()).collect();
         assert!(limit.acquire_without_certificate().is_none());

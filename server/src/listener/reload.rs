@@ -1,7 +1,7 @@
 //! Reloads certificates and the access file when they change.
 //!
-//! If a new file is invalid, the previous file stays in use. Callers that the new file revokes then still have access,
-//! and a restart of the node would fail. So the error is logged repeatedly.
+//! If a new file is invalid, the previous file stays in use. This state is dangerous: revoked callers still have
+//! access, and the node cannot restart. So the error is logged repeatedly.
 //!
 //! A partially written file can look valid. So a change is applied only after two reads have returned the same content.
 

@@ -4,8 +4,8 @@
 //! So the node reads from an unauthenticated connection in small pieces, and lets other tasks run in between.
 //!
 //! Anonymous calls (health checks, reflection and rejected calls) also have a rate limit. If a connection exceeds the
-//! limit, the node stops reading, waits a second, and closes the connection. The delay slows down a client that
-//! reconnects. Other calls have no rate limit, because a client may start hundreds of writes on a new connection.
+//! limit, the node stops reading, waits a second, and closes the connection. So the client cannot quickly reconnect and
+//! continue. Other calls have no rate limit, because a client may send hundreds of writes on a new connection.
 //!
 //! The throttling ends when the client authenticates. Without TLS, the throttling ends after the first successful call.
 //! Health checks and reflection never end the throttling.
@@ -20,7 +20,7 @@ use elastickv_sys::task::{self, JoinHandle};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-/// The smallest piece can start about eight calls. The piece size grows as long as no anonymous calls arrive.
+/// The smallest read size, which is enough for about eight calls. The size grows while no anonymous calls arrive.
 const MIN_PIECE_BYTES: usize = 128;
 const MAX_PIECE_BYTES: usize = 1024;
 /// After a burst, a connection may start one anonymous call per interval.
@@ -53,8 +53,8 @@ pub(super) struct ReadThrottle {
     piece_bytes: usize,
     /// The timer for closing the connection. It starts when the bucket is empty.
     closing: Option<Pin<Box<Sleep>>>,
-    /// A task that ends after other tasks have run. Returning `Pending` once would not be enough: after each new call,
-    /// the HTTP/2 library reads again without yielding.
+    /// The throttle waits for this task, so that other tasks can run. Returning `Pending` once is not enough, because
+    /// the HTTP/2 library immediately reads again after each new call.
     pause: Option<JoinHandle<()>>,
 }
 

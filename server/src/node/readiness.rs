@@ -75,7 +75,7 @@ impl Node {
         self.peers.removed_by.lock().clone().or_else(by_log)
     }
 
-    /// If the cluster requires encryption and this node has no usable key, returns the reason.
+    /// If the cluster requires encryption and this node has no usable key, this method returns the reason.
     fn missing_key(&self) -> Option<String> {
         let keys = self.keys.as_ref()?;
         let keyring = keys.store.keyring();

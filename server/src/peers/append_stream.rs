@@ -43,8 +43,8 @@ impl AppendStream {
         ))
     }
 
-    /// Returns `None` if the stream has ended. Appends are idempotent, so the caller can retry on a new stream. If the
-    /// receiver rejected the request, the retry returns the reason.
+    /// Returns `None` if the stream has ended. Appends are idempotent, so the caller can retry on a new stream. A
+    /// rejected request also ends the stream. In that case, the retry returns the reason for the rejection.
     pub async fn send(mut self, request: &v1::AppendRequest) -> Option<(Self, v1::AppendResponse)> {
         if Instant::now() >= self.usable_until {
             return None;

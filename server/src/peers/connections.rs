@@ -1,8 +1,8 @@
 //! Connections to other nodes.
 //!
-//! A connection can be dead without an error, for example if a firewall has dropped it. TCP and HTTP/2 need more than
-//! an election timeout to notice this. So a connection is replaced if it gets no response for one election timeout.
-//! Calls on the old connection can still finish. Connections are also replaced when the certificate changes.
+//! A connection can die without any error, for example if a firewall drops it. TCP and HTTP/2 need more than an
+//! election timeout to notice this. So this module replaces a connection that gets no response for one election
+//! timeout. Calls on the old connection can still finish. Connections are also replaced when the certificate changes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_bulk_connection_without_a_response_is_replaced_and_the_other_one_is_kept() {
+    async fn a_silent_bulk_connection_is_replaced_and_the_request_connection_is_kept() {
         let (address, accepted) = silent_server().await;
         let connections = PeerConnections::new(Duration::MAX, None);
         call(&connections, &address).await;

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_calls_of_clients_since_the_last_reading_count() {
+    fn the_latency_includes_only_client_calls_since_the_last_measurement() {
         let clients = ClientLatency::default();
         for ms in 1..=100 {
             clients.record("/RawKV/RawPut", Duration::from_millis(ms));

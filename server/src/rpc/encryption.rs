@@ -23,11 +23,11 @@ use crate::lifecycle::{member_facts, sidecar_state};
 const MAX_RECORDS: usize = 500;
 /// How often the state of a watched operation is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The poll interval while an ended operation waits for members to apply it. This interval is longer, because each poll
-/// queries all members.
+/// The poll interval after an operation has ended, until all members have applied it. This interval is longer, because
+/// each poll queries all members.
 const SETTLING_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long members may take to confirm that they no longer need the previous KEK. This must be less than the two
-/// seconds that `elastickv-admin` waits for the response.
+/// How long members may take to confirm that they no longer need the previous KEK. `elastickv-admin` waits only two
+/// seconds for the whole response, so this timeout must be shorter.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl OperationRunner {
@@ -83,8 +83,7 @@ impl Encryption for OperationRunner {
     }
 
     async fn check(&self, request: Request<v1::CheckRequest>) -> RpcResult<v1::CheckResponse> {
-        let unknown =
-            || ErrorResponse::malformed("the request names no preflight checks that this build knows");
+        let unknown = || ErrorResponse::malformed("this build does not know the requested preflight checks");
         let gate = encryption::gate_from_wire(request.get_ref()).ok_or_else(unknown)?;
         let judgement = self.operations.check(gate).await.map_err(|error| match error {
             GateError::Propose(error) => self.not_proposed(error),

@@ -32,8 +32,8 @@ pub enum RequestKind {
     Write,
 }
 
-/// Executes a request on the leader. If this node is the leader, calls `local`. Otherwise, sends the same RPC to the
-/// leader.
+/// Executes a request on the leader. If this node is the leader, this function calls `local`. Otherwise, this function
+/// sends the same RPC to the leader.
 pub async fn on_leader<M, T, L>(
     node: &Node,
     caller: &Caller,
@@ -116,8 +116,8 @@ impl LeaderForwarder<'_> {
         let mut quorum = self.node.quorum.clone();
         let lost = async move {
             quorum.mark_unchanged();
-            // Wait only for a loss of the quorum during the attempt. If the quorum is already lost, the attempt fails
-            // by itself.
+            // Wait until the quorum changes from present to lost. If there is no quorum at the start, the local attempt
+            // fails with its own error.
             loop {
                 if quorum.changed().await.is_err() {
                     std::future::pending::<()>().await;

@@ -23,7 +23,7 @@ use crate::error_response::ErrorResponse;
 use crate::listener::Caller;
 use crate::node::Node;
 
-/// How often to check an operation if it reports no progress.
+/// How often to poll while waiting for an operation.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a response waits for members that have not applied the operation yet.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -221,7 +221,8 @@ impl OperationRunner {
         Ok(OperationOutcome { operation, done: record.outcome.ok(), judgement })
     }
 
-    /// Waits until all members have applied the operation. If the timeout expires, returns the remaining members.
+    /// Waits until all members have applied the operation. If the timeout expires, this method returns the remaining
+    /// members.
     async fn wait_for_members(&self, first: LogIndex, timeout: Duration) -> Vec<WaitReason> {
         let deadline = Instant::now() + timeout;
         loop {

@@ -110,8 +110,8 @@ impl PeerService {
         Ok(convert::append_answer_to_wire(answer))
     }
 
-    /// Rejects vote requests from nodes that were removed from the cluster. Appends have no such check, because a
-    /// leader must still send entries while it is being removed. The term decides whether an append is accepted.
+    /// Rejects vote requests from nodes that were removed from the cluster. Append requests need no such check: the
+    /// Raft term decides whether they are accepted. Also, a leader must still send entries during its own removal.
     fn checked_vote(&self, request: Request<v1::VoteRequest>) -> Result<VoteCall, ErrorResponse> {
         let (caller, mut request) = Caller::with_message(request);
         let from = self.check(&caller, request.envelope.take())?;
@@ -137,7 +137,7 @@ impl PeerService {
     fn check_store(&self, from: &NodeName, store: &[u8]) -> Result<(), ErrorResponse> {
         let listed = self.node.group().member(from.full_id());
         if listed.is_some_and(|member| member.store_id.as_bytes() != store) {
-            let text = format!("{from} is a member, but with another store than the sender");
+            let text = format!("{from} is a member, but the sender has another store id");
             return Err(ErrorResponse::precondition("ForeignStore", text));
         }
         Ok(())
@@ -199,7 +199,7 @@ impl Peer for PeerService {
     ) -> RpcResult<Self::StreamAppendsStream> {
         let expired = tokio::time::sleep(APPEND_STREAM_LIFETIME);
         let (caller, mut requests) = Caller::with_message(request);
-        // Check the first request before returning a success. A successful call ends the throttling of the connection.
+        // A successful response ends the throttling of the connection. So check the first request before responding.
         let first = requests.message().await?.ok_or_else(malformed)?;
         let first = self.answer_append(&caller, first).await?;
         let service = self.clone();

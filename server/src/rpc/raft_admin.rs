@@ -27,7 +27,7 @@ use crate::node::Node;
 const MAX_PROMOTION_LAG: u64 = 10_000;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long to wait until a new leader has applied the current membership, or has heard from the members.
+/// How long a new leader may take to apply the current membership, or to learn the progress of the members.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Changed = Response<RaftAdminConfigurationChangeResponse>;
@@ -97,7 +97,7 @@ impl RaftAdminService {
         Ok(Response::new(RaftAdminConfigurationChangeResponse { index, unchanged: false }))
     }
 
-    /// Fails while log encryption is being enabled. The preflight checks of that operation covered only the current
+    /// Fails while the operation that enables log encryption is running. That operation has checked only the current
     /// members, so no member may be added.
     fn check_no_cutover(&self) -> Result<(), ErrorResponse> {
         let state = self.node.group().applied().state;
@@ -178,7 +178,8 @@ impl RaftAdminService {
         Ok(Member { name, address, store_id })
     }
 
-    /// If the cluster has DEKs, checks that the node supports encryption, and registers it as a writer of the DEKs.
+    /// If the cluster has DEKs, this method checks that the node supports encryption, and registers the node as a
+    /// writer of the DEKs.
     async fn admit(&self, member: &Member) -> Result<MemberAdmission, ErrorResponse> {
         let name = &member.name;
         self.operations.admit(member).await.map_err(|error| match error {
@@ -238,9 +239,9 @@ impl RaftAdminService {
                 // again.
                 return Ok(unchanged(&self.require_leader()?));
             }
-            // Invite the node again, to tell it which snapshot it must start with. In an encrypted cluster, this
-            // snapshot must contain the node's registration. The node could not encrypt earlier log entries, and it
-            // must not store them as plaintext.
+            // The second invitation tells the node which snapshot it must start from. In an encrypted cluster, the node
+            // can encrypt only after its registration as a writer. It would have to store earlier log entries as
+            // plaintext. So it must start from a snapshot that includes the registration.
             self.invite(&member).await?;
             self.check_no_cutover()?;
             match group.add_learner(member.clone(), expected(previous_index), admission).await {

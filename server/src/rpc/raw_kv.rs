@@ -88,7 +88,6 @@ impl RawKv for Node {
             keys_only: message.keys_only,
             limit: wire::limit(message.limit),
             token: wire::token(&message.token)?,
-            // These fields show that the client can request further pages of the scan.
             resumes: message.pages || !message.token.is_empty(),
             hold: None,
         };

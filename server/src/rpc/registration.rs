@@ -58,8 +58,8 @@ pub async fn register(
     }
 }
 
-/// Checks the epochs of a starting node against this node's copy of the writer registry. Any member can run this check.
-/// Epochs never decrease, so even an outdated copy never rejects a valid epoch.
+/// Checks that a starting node does not reuse an epoch. Any member can run this check on its own copy of the writer
+/// registry. Epochs never decrease, so even an outdated copy never rejects a valid epoch.
 pub fn later_load(
     control: &ControlState,
     node: FullNodeId,
@@ -97,8 +97,8 @@ fn rejected(reason: &str, code: u32, message: String) -> RegistrationAnswer {
     RegistrationAnswer::Rejected(v1::WritersRejected { code, reason, message, metadata: Default::default() })
 }
 
-/// A leader without a quorum responds as if it were not the leader. Otherwise, two nodes that restart at the same time
-/// would wait for each other.
+/// Builds the answer "not the leader". A leader without a quorum also gives this answer. It may need the caller for its
+/// quorum, so the caller must not wait for this leader.
 fn not_leader(node: &Node, error: ProposeError) -> Result<RegistrationAnswer, ErrorResponse> {
     let leader = match error {
         ProposeError::Group(GroupError::NotLeader { leader }) => {
@@ -112,8 +112,8 @@ fn not_leader(node: &Node, error: ProposeError) -> Result<RegistrationAnswer, Er
     Ok(RegistrationAnswer::NotLeader(v1::OtherLeader { leader, leader_address }))
 }
 
-/// Checks whether the node has lost log entries that it acknowledged. The leader may have committed entries because of
-/// these acknowledgements, so committed data could be lost.
+/// Checks whether the node has lost log entries that it acknowledged. The leader relied on these acknowledgements when
+/// it committed the entries. So accepting the node could lose committed data.
 fn find_lost_entries(node: &Node, member: FullNodeId, logs: &[v1::GroupLog]) -> Option<String> {
     logs.iter().find_map(|log| {
         let group = GroupId::from_u64(log.group_id).and_then(|id| node.group_named(id.get()))?;

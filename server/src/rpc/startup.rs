@@ -1,6 +1,8 @@
-//! Answers `Identify` and `RegisterWriters` while this node is starting. Several members may start at the same time and
-//! look for a leader. They must not wait for each other, so a starting node responds that it is not the leader. If a
-//! registration conflicts with this node's stored writer registry, the node rejects the registration instead.
+//! Answers `Identify` and `RegisterWriters` while this node is starting.
+//!
+//! Several members may start at the same time, and they must not wait for each other. So this node answers registration
+//! requests before it runs. It rejects a registration that conflicts with its stored registry. Otherwise, it answers
+//! "not the leader".
 
 use std::sync::Arc;
 
@@ -47,8 +49,8 @@ pub async fn answer(
             let identity = identify_response(&node.identity, node.encryption, load);
             Some(unary(request, move |_: v1::IdentifyRequest| identity).await)
         }
-        // The node cannot check a registration before it has read its state. So it must not answer earlier: the caller
-        // would treat the answer as approval.
+        // The caller treats the answer "not the leader" as "no objection". So answer only after this node has read its
+        // state and can check the registration.
         "/elastickv.v1.Peer/RegisterWriters" if node.start_info.is_some() => {
             let respond = move |request: v1::RegisterWritersRequest| {
                 let not_leader = RegistrationAnswer::NotLeader(v1::OtherLeader::default());

@@ -39,15 +39,16 @@ pub fn request_id(given: &[u8]) -> Result<Option<RequestId>, ErrorResponse> {
             .with("limit", 16)
             .with("value", given.len())
     })?;
-    // Only a UUID of version 7 contains a time. The server needs this time, because it remembers only recent ids.
+    // The server remembers only recent ids, so it must know the age of an id. A UUID of version 7 contains its creation
+    // time.
     match request_created_at(&id) {
         Some(_) => Ok(Some(id)),
         None => Err(ErrorResponse::bad_request("BadRequestId", "a request id must be a UUID of version 7")),
     }
 }
 
-/// Waits until this node is the leader and its clock has passed all timestamps of earlier leaders. Before that, the
-/// clock can be seconds behind, and expiry times would be too early.
+/// Waits until this node is the leader and its clock has passed all timestamps of earlier leaders. The clock of a new
+/// leader can be seconds behind. Values would then expire too early.
 pub async fn time_of_leader(node: &Node) -> Result<(), ErrorResponse> {
     node.coordinator.wait_for_leadership().await.map_err(|error| ErrorResponse::read(node.group(), error))
 }

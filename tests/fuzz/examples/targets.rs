@@ -1,4 +1,5 @@
-//! Lists the decoders. With the arguments NAME and DIRECTORY, writes the valid inputs of decoder NAME to DIRECTORY.
+//! Lists the decoders. With the arguments NAME and DIRECTORY, this program writes the valid inputs of decoder NAME to
+//! DIRECTORY.
 
 #![allow(clippy::print_stdout, clippy::disallowed_methods, reason = "a small program of its own")]
 

@@ -67,7 +67,7 @@ exit status 0
     }
 
     #[test]
-    fn changing_values_are_ignored() {
+    fn values_that_vary_between_runs_are_ignored() {
         assert!(!differ("09:14:03Z", "10:00:59Z"));
         assert!(!differ("184", "1843"));
         assert!(!differ("n1        184  0.1s\nn2        184  0.0s", "n2  9  3ms\nn1  9  12s"));

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changing_values_are_replaced_and_words_stay() {
+    fn values_that_vary_between_runs_are_replaced_and_words_are_kept() {
         assert_eq!(line("n1      12 KiB   0.3s"), "n1  # B  #");
         assert_eq!(line("key 305419896 (0x12345678), EK-1203."), "key # (#), EK-1203.");
         assert_eq!(line("at 2026-11-22T00:35:04.123Z, 09:14:03Z"), "at <time>, <time>");

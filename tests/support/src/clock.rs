@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_shifts_only_the_wall_clock() {
+    fn the_offset_file_affects_only_the_wall_clock() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("offset");
         let clock = ShiftedClock::over(ManualClock::at_unix_ms(10_000), &file);

@@ -175,8 +175,9 @@ impl SimulatedDisk {
         variants.fold(names, u64::saturating_mul)
     }
 
-    /// Returns all states that a power failure may leave. If there are more than `max_states`, returns a random sample
-    /// of that size. Two states are always included: all unsynced changes are lost, and all unsynced changes survive.
+    /// Returns all states that a power failure may leave. If there are more than `max_states`, this method returns a
+    /// random sample of that size. Two states are always included: all unsynced changes are lost, and all unsynced
+    /// changes survive.
     pub fn states(&self, max_states: u64, seed: u64) -> impl Iterator<Item = DiskImage> + '_ {
         let variants: Vec<_> = self.files.iter().map(FileContent::variants).collect();
         let (all, mut seeds) = (self.count(), StdRng::seed_from_u64(seed));
@@ -358,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_of_names_are_durable_in_any_combination_and_a_rename_is_atomic() {
+    fn any_subset_of_directory_changes_can_survive_a_crash_and_a_rename_is_atomic() {
         let rename = FileOperation::Rename { from: at("a"), to: at("b") };
         let disk = disk(&[FileOperation::Create(at("a")), rename, FileOperation::Create(at("c"))]);
         let names = |image: DiskImage| image.files().keys().cloned().collect::<Vec<_>>();
@@ -372,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn if_there_are_too_many_states_a_seed_selects_them() {
+    fn a_seed_selects_a_sample_if_there_are_too_many_states() {
         let creates: Vec<_> = (0..70).map(|name| FileOperation::Create(at(&format!("{name}")))).collect();
         let disk = disk(&creates);
         assert_eq!(disk.count(), u64::MAX);

@@ -186,7 +186,7 @@ fn may_encrypt(state: v1::KeyState) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_of_any_stage_is_restored_into_a_cluster_with_its_own_keys() -> Result<()> {
+async fn a_backup_of_any_stage_can_be_restored_and_the_new_cluster_gets_its_own_keys() -> Result<()> {
     let cluster = ClusterConfig::new("lifecycle").nodes(1).encrypted().with_fault_points().start().await?;
     let client = cluster.nodes()[0].client();
     let source = SourceCluster { cluster, client };

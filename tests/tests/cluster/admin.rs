@@ -39,12 +39,12 @@ pub async fn expect(cluster: &Cluster, line: &str, exit: i32, error: &str) -> Re
     Ok(document)
 }
 
-/// Returns the elements of a JSON array. For any other JSON value, returns an empty slice.
+/// Returns the elements of a JSON array. For any other JSON value, this function returns an empty slice.
 pub fn list(value: &Value) -> &[Value] {
     value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
-/// Returns the content of a JSON string. For any other JSON value, returns an empty string.
+/// Returns the content of a JSON string. For any other JSON value, this function returns an empty string.
 pub fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }

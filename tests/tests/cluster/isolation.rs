@@ -138,7 +138,7 @@ async fn check_leader_unchanged(cluster: &Cluster, leader: NodeIndex, term: u64)
 
 /// A disconnected leader must not report its keys, because the new leader may have replaced them.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deposed_leader_reports_no_keys() -> Result<()> {
+async fn a_disconnected_former_leader_does_not_report_its_keys() -> Result<()> {
     let config = ClusterConfig::new("old-keys").encrypted().with_links();
     let cluster = config.election_timeout(ELECTION_TIMEOUT).start().await?;
     let old_leader = cluster.leader(TIMEOUT).await?;

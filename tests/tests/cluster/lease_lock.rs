@@ -31,7 +31,7 @@ echo "${1:-healthy} $?" >>results
 "#;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn fifty_clients_lose_no_update_although_holders_are_paused_and_killed() -> Result<()> {
+async fn fifty_clients_lose_no_update_although_lock_holders_are_paused_and_killed() -> Result<()> {
     const CLIENTS: usize = 50;
     let _slot = test_slots::acquire().await?;
     let cluster = ClusterConfig::new("lock-fencing").start().await?;
@@ -100,7 +100,7 @@ fn results(cluster: &Cluster) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_command_behaves_as_without_a_lock_and_the_lock_is_always_released() -> Result<()> {
+async fn the_command_keeps_its_output_and_exit_status_and_the_lock_is_always_released() -> Result<()> {
     let cluster = ClusterConfig::new("lock-command").nodes(1).start().await?;
     let run = async |command: &[&str]| {
         let line = [&["kv", "lock", "l", "--ttl", "5m", "--max-wait", "0s", "--"], command].concat();

@@ -397,7 +397,7 @@ async fn timestamps_are_unique_and_monotonic_across_leaders() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_beyond_a_limit_are_rejected_with_limit_and_value() -> Result<()> {
+async fn the_error_for_an_exceeded_limit_contains_the_limit_and_the_actual_value() -> Result<()> {
     let cluster = ClusterConfig::new("txn-limits").nodes(1).start().await?;
     let client = cluster.nodes()[0].client();
     let many = (0..10_001).map(|number| put(&format!("{number}"), "")).collect();

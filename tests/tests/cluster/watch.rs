@@ -89,8 +89,8 @@ async fn inject_fault(cluster: &Cluster, round: usize) -> Result<()> {
     }
 }
 
-/// Commits the transactions, and retries each one until it is acknowledged. For each change, returns the commit
-/// timestamp, the key and the expected output line.
+/// Commits the transactions, and retries each one until it is acknowledged. For each change, this function returns the
+/// commit timestamp, the key and the expected output line.
 async fn write(
     cluster: &Cluster,
     transactions: impl Iterator<Item = usize>,
@@ -192,7 +192,7 @@ async fn stalled_readers_need_little_memory_and_miss_nothing() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_from_before_the_retention_fails_with_the_oldest_readable_timestamp() -> Result<()> {
+async fn a_watch_that_starts_too_far_back_fails_and_names_the_oldest_readable_timestamp() -> Result<()> {
     let cluster = ClusterConfig::new("watch-old").nodes(1).setting("gc-retention", "1s").start().await?;
     let client = cluster.nodes()[0].client();
     let written = put(&client, "a", "1").await?.commit_ts;

@@ -63,7 +63,7 @@ async fn leave_an_entry_unapplied(cluster: &Cluster, disk: &Tmpfs, index: NodeIn
     cluster.kill(&[index]).map(|_| ())
 }
 
-/// Check that a starting node reports the reason for its wait on all interfaces.
+/// Check that a starting node reports why it waits: in `/readyz`, in RPC errors and in its log.
 pub async fn check_waiting_start(cluster: &Cluster, index: NodeIndex) -> Result<()> {
     let node = cluster.node(index);
     wait::until("the start to wait for space", TIMEOUT, || async {

@@ -93,7 +93,7 @@ async fn lock(cluster: &Cluster, ttl_ms: u64, keys: &[&'static str], value: &'st
 
 /// The value of a locked key is written to the store and the Raft log before the transaction commits.
 #[tokio::test(flavor = "multi_thread")]
-async fn values_of_locked_keys_are_encrypted() -> Result<()> {
+async fn the_values_in_transaction_locks_are_encrypted() -> Result<()> {
     const LOCK_TTL_MS: u64 = 600_000;
     let cluster = ClusterConfig::new("seal-locks").encrypted().setting("keep-log-entries", 0).start().await?;
     let plaintext_ts = lock(&cluster, LOCK_TTL_MS, &["clear"], PLAINTEXT).await?;

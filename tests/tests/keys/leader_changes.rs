@@ -118,7 +118,7 @@ async fn control_without_the_readiness_wait_a_new_leader_writes_plaintext() -> R
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn control_a_cutover_whose_own_entry_must_be_encrypted_never_completes() -> Result<()> {
+async fn control_the_cutover_never_completes_if_its_own_entry_must_be_encrypted() -> Result<()> {
     let config = ClusterConfig::new("not-strictly").setting("testing-without", "strictly-above");
     let cluster = config.encrypted().with_fault_points().start().await?;
     let result = write_to_lagging_leader(&cluster, CONTROL_TIMEOUT).await;
@@ -225,7 +225,7 @@ async fn write_canary(via: &Node, number: usize, canary: &Canary, rejected: &Ato
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_plaintext_entry_after_the_cutover_is_proposed_again_encrypted() -> Result<()> {
+async fn a_plaintext_entry_after_the_cutover_is_encrypted_and_proposed_again() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let running = ClusterUnderLoad::start_with_transactions("forced-clear", nemesis::seed()).await?;
     run_once_commands(&running.cluster).await?;

@@ -28,7 +28,7 @@ async fn encrypted_cluster(label: &str) -> Result<Cluster> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_registers_before_it_serves_and_a_restarted_cluster_does_not_block_itself() -> Result<()> {
+async fn a_node_registers_before_it_serves_and_a_full_restart_does_not_deadlock() -> Result<()> {
     let cluster = encrypted_cluster("register").await?;
     let index = any_follower(&cluster).await?;
     let before = DataDirectory::of(cluster.node(index)).epochs()?;

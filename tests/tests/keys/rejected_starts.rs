@@ -50,7 +50,7 @@ async fn check_refused(cluster: &Cluster, name: &str) -> Result<String> {
 /// Start a node that has all problems, and fix them one at a time. The errors must report the problems in a fixed
 /// order.
 #[tokio::test(flavor = "multi_thread")]
-async fn start_checks_run_in_a_fixed_order() -> Result<()> {
+async fn startup_checks_run_in_a_fixed_order() -> Result<()> {
     let (cluster, directory) = cluster_with_keys("refusal-order").await?;
     let good = directory.sidecar()?;
     let missing = PathBuf::from("/nowhere/kek.bin");
@@ -129,7 +129,7 @@ async fn restored_parts_of_a_directory_are_rejected() -> Result<()> {
 
 /// A lost store is rebuilt from the log, and the sidecar remains valid.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_store_is_rebuilt_but_still_requires_encryption() -> Result<()> {
+async fn a_lost_store_is_rebuilt_and_the_node_still_requires_the_encryption_flags() -> Result<()> {
     let (cluster, directory) = cluster_with_keys("store-gone").await?;
     cluster.nodes()[0].remove_state()?;
     set_encryption_flags(&cluster, Vec::new());

@@ -13,7 +13,7 @@ use crate::data_directory::DataDirectory;
 const CANARY: &str = "a-canary-that-is-looked-for-in-files";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_start_without_keys_only_writes_load_marks() -> Result<()> {
+async fn a_node_without_keys_writes_load_marks_but_no_sidecar() -> Result<()> {
     let cluster = ClusterConfig::new("marks").nodes(1).encrypted().start().await?;
     let node = &cluster.nodes()[0];
     let directory = DataDirectory::of(node);
@@ -52,7 +52,7 @@ async fn a_kek_is_erased_from_the_environment() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_start_with_keys_uses_a_new_epoch() -> Result<()> {
+async fn a_node_with_keys_uses_a_new_epoch_at_each_startup() -> Result<()> {
     let cluster = ClusterConfig::new("epochs").nodes(1).encrypted().start().await?;
     let (index, node) = (cluster.node_indexes()[0], &cluster.nodes()[0]);
     let directory = DataDirectory::of(node);

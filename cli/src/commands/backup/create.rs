@@ -1,8 +1,8 @@
 //! `backup create`
 //!
-//! The leader writes a snapshot of its data and sends the snapshot. If the transfer breaks, this command resumes it
-//! from the same member, even after that member has restarted. If the member no longer has the snapshot, the backup
-//! starts again with a new snapshot from the current leader.
+//! The leader writes a snapshot of its data and sends the snapshot. If the transfer breaks, this command resumes the
+//! transfer from the same member. Resuming works even after that member has restarted. If the member no longer has the
+//! snapshot, the backup starts again with a new snapshot from the current leader.
 
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -26,7 +26,7 @@ use crate::model::{BackupReport, CommandOutput, utc};
 
 const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of attempts. Damaged data or a replaced snapshot causes a new attempt.
+/// The command starts a new attempt if the received data is damaged, or if the member has replaced the snapshot.
 const MAX_ATTEMPTS: usize = 5;
 
 pub async fn run(session: &Session, args: &CreateArgs) -> CommandResult<BackupReport> {
@@ -62,7 +62,7 @@ pub async fn run(session: &Session, args: &CreateArgs) -> CommandResult<BackupRe
         }
         session.progress().say("the member has replaced its snapshot; starting again");
     }
-    let text = "the member replaced its snapshot each time before it was received";
+    let text = "in every attempt, the member replaced its snapshot during the transfer";
     Err(CliError::new(Code::SnapshotFailed, text))
 }
 
@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_to_resume_keeps_the_rate() {
+    fn the_suggested_resume_command_includes_the_rate() {
         let mut args = CreateArgs {
             dir: "nightly".into(),
             resume: false,

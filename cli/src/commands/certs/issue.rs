@@ -17,7 +17,7 @@ use crate::model::{Credential, CredentialReport, utc};
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 const DAY: Duration = Duration::from_secs(86_400);
-/// Certificates are backdated by this time, because the clocks of other machines may be behind.
+/// A certificate becomes valid this long before its creation, because the clocks of other machines may be behind.
 const BACKDATING: Duration = Duration::from_secs(3600);
 
 pub fn authority(args: &CaArgs, now_ms: u64) -> Result<CredentialReport, CliError> {

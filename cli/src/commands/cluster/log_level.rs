@@ -96,7 +96,7 @@ mod tests {
     use crate::error::Code;
 
     #[test]
-    fn reports_changes_although_other_members_refused() {
+    fn reports_a_partial_change_if_only_some_members_refuse() {
         let member =
             ["n1", "n2"].map(|name| SurveyedMember { entry: entry(name, true), reply: None, impostor: None });
         let selected: Vec<&SurveyedMember> = member.iter().collect();

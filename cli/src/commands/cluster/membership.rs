@@ -124,7 +124,7 @@ fn quorum_after_removal(survey: &Survey, leaving: &str) -> Vec<String> {
     let has_quorum = answering.len() >= needed;
     let (answering, silent) = (member_names(answering), member_names(silent));
     if !silent.is_empty() {
-        lines.push(format!("remaining voters that answer: {answering}; that do not: {silent}"));
+        lines.push(format!("remaining voters that answer: {answering}; not answering: {silent}"));
     }
     if !has_quorum {
         let silent = silent.replace(", ", " or ");
@@ -133,7 +133,7 @@ fn quorum_after_removal(survey: &Survey, leaving: &str) -> Vec<String> {
     lines
 }
 
-/// The index of the membership that the change is based on. Defaults to the current membership.
+/// The log index of the membership that the change expects. The default is the index of the current membership.
 fn previous_index(given: &PreviousIndexArgs, survey: &Survey) -> u64 {
     given.previous_index.map_or(survey.membership_index, |index| index.get())
 }
@@ -182,7 +182,7 @@ mod tests {
         assert!(text.contains("voters 3 → 2, of which 2 must answer"), "{text}");
         assert!(!text.contains("will refuse") && !text.contains("it is the leader"), "{text}");
         let text = removal_of("n2", false);
-        assert!(text.contains("remaining voters that answer: n1; that do not: n3"), "{text}");
+        assert!(text.contains("remaining voters that answer: n1; not answering: n3"), "{text}");
         assert!(text.contains("will refuse: start n3 again, or remove n3 first"), "{text}");
         let text = removal_of("n3", false);
         assert!(text.contains("n3 (voter, 10.0.0.13:50051)") && !text.contains("will refuse"), "{text}");

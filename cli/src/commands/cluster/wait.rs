@@ -63,7 +63,6 @@ fn missing(condition: &WaitCondition, survey: &Survey, max_lag: u64) -> Vec<Stri
     match condition {
         WaitCondition::Leader => leaderless.into_iter().collect(),
         WaitCondition::Ready => leaderless.into_iter().chain(members.filter_map(unready)).collect(),
-        // The warnings also cover the conditions `Leader` and `Ready`.
         WaitCondition::Healthy => {
             status_warnings(survey).into_iter().map(|warning| warning.message).collect()
         }
@@ -121,7 +120,7 @@ fn not_caught_up(survey: &Survey, name: &str, max_lag: u64) -> Option<String> {
     // If the log is short, even a member without any data has a small lag. So the lag is checked only after the member
     // has answered the leader.
     if member.entry.matched.is_none() && leader.entry.name != name {
-        return unready(member).or_else(|| Some(format!("the leader does not know yet how far {name} is")));
+        return unready(member).or_else(|| Some(format!("the leader does not know the lag of {name} yet")));
     }
     match survey.lag(member) {
         Some(lag) if lag <= max_lag => None,
@@ -176,12 +175,12 @@ mod tests {
     }
 
     #[test]
-    fn measures_catching_up_against_the_leader() {
+    fn a_member_is_caught_up_if_it_is_close_enough_to_the_leader() {
         let caught_up = WaitCondition::CaughtUp("n2".to_owned());
         let lacking = |matched, applied| missing(&caught_up, &survey(matched, Some(learner(applied))), 10);
         assert!(lacking(Some(1), 90).is_empty());
         assert_eq!(lacking(Some(1), 89), ["n2 is 11 entries behind"]);
-        assert_eq!(lacking(None, 90), ["the leader does not know yet how far n2 is"]);
+        assert_eq!(lacking(None, 90), ["the leader does not know the lag of n2 yet"]);
     }
 
     #[test]

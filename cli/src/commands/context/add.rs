@@ -55,7 +55,7 @@ async fn query_cluster_id(session: &Session) -> Result<ClusterId, CliError> {
         .map_err(|_| CliError::new(Code::NotReady, "the nodes that answer do not belong to a cluster yet"))
 }
 
-/// Combines the given settings with the saved settings. A protection is removed only on explicit request.
+/// Combines the given settings with the saved settings. A protected context stays protected by default.
 fn merge(
     given: ContextEntry,
     saved: ContextEntry,

@@ -95,7 +95,6 @@ async fn test(session: &Session, settings: &ContextSettings) -> CommandResult<Co
         context: settings.context.value.as_ref().map(ToString::to_string),
         cluster_name: survey.cluster_name.clone(),
         cluster_id: survey.cluster_id.clone(),
-        // If the cluster's id differed from the pinned id, the command would already have failed.
         pinned: settings.cluster_id.value.is_some(),
         encrypted: settings.tls_ca.value.is_some(),
         leader: survey.working_leader().map(|leader| leader.entry.name.clone()),

@@ -1,7 +1,7 @@
-//! Child processes that end with this process.
+//! Starts child processes that are killed when the demo ends.
 //!
-//! On Linux, a process can ask the kernel to kill it when its parent ends. Only the child can make this request. So
-//! each child starts as `elastickv-admin demo attached`, makes the request, and then executes the actual program.
+//! On Linux, a process can ask the kernel: "kill me when my parent ends". So each child starts as
+//! `elastickv-admin demo attached`, which sends this request to the kernel and then executes the actual program.
 
 use std::io;
 use std::os::unix::process::CommandExt;

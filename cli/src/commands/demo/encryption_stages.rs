@@ -47,7 +47,7 @@ impl DemoRun<'_> {
         Ok(format!("{LEARNER} is a learner and has caught up"))
     }
 
-    /// Shows that the leak scan can find plaintext. This is the control for the last scan, which must find nothing.
+    /// Shows that the leak scan can find plaintext. At the end of the demo, the same scan must find nothing.
     pub async fn first_leak_scan(&mut self) -> Result<String, CliError> {
         let index = self.follower().await?;
         let node = self.node(index)?;
@@ -87,8 +87,8 @@ impl DemoRun<'_> {
         self.done(&[&["encryption", step][..], &YES].concat()).await
     }
 
-    /// Kills the leader as soon as it has accepted the request. The next leader may continue the operation. But the
-    /// preflight checks may also fail, because a member is down. In that case, this stage repeats the request.
+    /// Requests log encryption, and kills the leader as soon as it has accepted the request. The next leader may refuse
+    /// the operation, because a member is down. In that case, this stage repeats the request.
     pub async fn seal_log_with_failover(&mut self) -> Result<String, CliError> {
         let leader = self.leader().await?;
         let index = self.nodes.iter().position(|node| node.name == leader);
@@ -112,7 +112,7 @@ impl DemoRun<'_> {
             output.data()?
         };
         self.check_sidecars_in_sync().await?;
-        let how = if refused { "rejected while it was down, then repeated: " } else { "" };
+        let how = if refused { "the request was rejected and repeated; " } else { "" };
         Ok(format!("{leader} killed, {successor} leads; {how}encrypted {}", since(&done)))
     }
 }

@@ -1,7 +1,7 @@
 //! A client that writes all the time and remembers the acknowledged writes.
 //!
-//! Each key is written only once. So if a read returns a different value, the write was lost. Each value contains a
-//! canary: a marker that leak scans search for.
+//! Each key is written only once. So a read must return exactly the written value. Each value contains a canary: a
+//! unique marker that the leak scan searches for in the files of the nodes.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -117,7 +117,7 @@ impl DemoTraffic {
         let Some(number) = self.acknowledged.borrow().last().copied() else { return };
         let request = RawGetRequest { key: key(number).into(), ..RawGetRequest::default() };
         let result = session.call(CallPlan::read(CallTarget::Anyone), &request, rpc::raw_get).await;
-        // A failed read proves nothing.
+        // A failed read does not show that the write was lost.
         let Ok(response) = result else { return };
         self.read.update(|count| count + 1);
         if !response.message.exists || response.message.value[..] != *self.value(number).as_bytes() {

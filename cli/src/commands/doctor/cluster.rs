@@ -27,7 +27,6 @@ pub async fn run(session: &Session, args: &DoctorArgs, cli: &str) -> CommandResu
     let mut examination = Examination::default();
     let members = "members, leader, majority, lag, disks, clocks, certificates, builds";
     examination.examined(members, doctor::of_survey(&survey, session.unix_ms()));
-    // `examine_keys` reports the warnings of this status as findings.
     let report = status::of(session, &survey).await;
     examine_keys(session, &report, &mut examination);
     if survey.working_leader().is_some() {

@@ -24,7 +24,7 @@ pub async fn run(
     Ok(CommandOutput::read(report).with_problem(problem))
 }
 
-/// Fetches the KEK labels of the members. Skips members that did not answer the leader, to avoid a second timeout.
+/// Asks each member which KEK it uses. Skips members that did not answer the leader, to avoid a second timeout.
 async fn member_keks(session: &Session, judgement: &JudgementView) -> Vec<MemberKek> {
     let queries = judgement.members.iter().filter(|member| member.answered).map(|member| async move {
         let response = status::query(session, member.address.parse().ok()?).await.ok()?;

@@ -12,8 +12,8 @@ use crate::commands::next_message;
 use crate::error::{Code, Warning};
 use crate::model::encryption::{JobView, OperationView};
 
-/// If a stream sends no message for this long, its node may be down. The timeout must exceed three seconds, which the
-/// leader needs to notice that a member does not answer.
+/// If a stream sends no message for this long, the sender may be down. A healthy leader can be silent for three seconds
+/// while it waits for a member. So this timeout must be longer than three seconds.
 const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for slow members after an operation has succeeded without them.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(3);
@@ -83,8 +83,8 @@ async fn follow<T, R: Clone, M>(
         {
             let Some(update) = state(update) else { break };
             last = update;
-            // While a member is down, the stream never ends. A rotation succeeds without that member, so limit the
-            // wait.
+            // The stream stays open until all members have applied the operation. A rotation succeeds even while a
+            // member is down, so wait only for a short time.
             let since = *fulfilled_since.get_or_insert_with(|| session.elapsed());
             match show(&last) {
                 WorkState::Running => fulfilled_since = None,

@@ -111,7 +111,7 @@ async fn step(runner: CommandRunner<'_>, step: EncryptionStep, args: &OperationA
     runner.show(operation::run(session, ui, step, args)).await
 }
 
-/// The operation whose preflight checks `encryption check` runs.
+/// Returns the operation that the arguments of `encryption check` select.
 async fn checked_step(session: &Session, args: &PreflightCheckArgs) -> Result<EncryptionStep, CliError> {
     let purpose = (CheckedOperation::RotateDek, "--purpose", args.purpose.is_some());
     let key = (CheckedOperation::RetireDek, "--key-id", args.key_id.is_some());

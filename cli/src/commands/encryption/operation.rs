@@ -66,7 +66,7 @@ impl EncryptionStep {
         format!("encryption {}{option}", kind_word(self.kind().into()))
     }
 
-    /// What the operator must confirm. Empty for operations that can be repeated at any time.
+    /// The lines of the confirmation prompt. If the list is empty, there is no prompt.
     fn consequences(self) -> &'static [&'static str] {
         match self {
             Self::Bootstrap => &["the cluster gets its DEKs; nothing is encrypted yet"],
@@ -150,8 +150,8 @@ pub async fn run(
     {
         return Ok(run.report(&survey, refused));
     }
-    // If the leader knows the id, it does not run the operation again. The leader then returns the earlier result, or
-    // an error if the id belongs to another operation.
+    // If the leader already knows the id, it returns the earlier result and does not run the operation again. If the id
+    // belongs to a different operation, the leader returns an error.
     let last = run.perform(&survey).await?;
     Ok(run.report(&survey, OperationView::from(&last)))
 }
@@ -187,7 +187,7 @@ impl<'a> OperationRun<'a> {
     }
 
     /// Runs the preflight checks and asks for confirmation. Skips both steps if the operation needs no confirmation or
-    /// is already done. If the checks fail, returns the refused operation.
+    /// is already done. If the checks fail, this method returns the refused operation.
     async fn check_and_confirm(&self, ui: &Ui, survey: &Survey) -> Result<Option<OperationView>, CliError> {
         if self.step.consequences().is_empty() || self.is_reached(survey).await? {
             return Ok(None);
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn only_completed_stages_and_repeatable_operations_need_no_confirmation() {
+    fn confirmation_is_skipped_only_for_completed_stages_and_repeatable_operations() {
         let stage =
             v1::EncryptionStage { bootstrap_index: Some(2), storage_index: Some(5), ..Default::default() };
         for step in STEPS {

@@ -89,7 +89,7 @@ impl<'a> KeyOperations<'a> {
         self.retire(Some(rate)).await
     }
 
-    /// Retires all replaced keys. If `rate` is given, one rewrite re-encrypts the data that still needs these keys.
+    /// Retires all replaced keys. If `rate` is given, also re-encrypts the data that still needs these keys.
     async fn retire(&mut self, rate: Option<RateLimit>) -> Result<(), CliError> {
         let keys = keys::table(self.session, &self.survey, false).await?.keys;
         let mut needed = Vec::new();

@@ -1,8 +1,10 @@
 //! `encryption resync-sidecar`
 //!
 //! Recreates the sidecar (the node's file of wrapped keys). The keys come from the node's own store. If the store
-//! cannot be read, they come from the leader. If the leader is reachable, the command also reads the node's epochs from
-//! the leader's writer registry. This registry may be the only record of the latest epochs.
+//! cannot be read, the keys come from the leader.
+//!
+//! The sidecar also contains the node's epochs (restart counters that keep nonces unique). The leader may have the only
+//! record of the latest epochs. So the command also asks the leader for the epochs, if the leader is reachable.
 
 use std::collections::BTreeMap;
 
@@ -101,7 +103,6 @@ fn key_of_wire(key: &v1::SidecarKey) -> Option<KeyTableEntry> {
         wrapped: WrappedKey::new(key.wrapped.clone())?,
         commitment: Commitment::new(key.commitment.as_ref().try_into().ok()?),
         kek: KekLabel { provider: kek.provider, key: kek.key, version: kek.version },
-        // Registered epochs are returned separately.
         registered: None,
     })
 }
@@ -113,8 +114,7 @@ impl From<ResyncError> for CliError {
             ResyncError::NoKeyTable { .. } => found(Code::OwnStateUnreadable),
             ResyncError::LocalKeyState(state) if !state.is_damage() => found(Code::LocalFile),
             ResyncError::LocalKeyState(LocalKeyStateError::Log(_)) => found(Code::LogUnfit),
-            // The unreadable data may be the only record of some epochs. So the leader's state cannot replace this
-            // data.
+            // The unreadable data may contain epochs that the leader does not know. So asking the leader is not enough.
             ResyncError::LocalKeyState(_) => {
                 found(Code::OwnStateUnreadable).hint(Code::LogUnfit.entry().hint)
             }

@@ -1,8 +1,8 @@
 //! `encryption retire-dek`: removes a replaced key from all members.
 //!
-//! First, the servers close the key: they stop encrypting new data with it. Then their preflight checks list all data
-//! that still needs the key. With `--prepare`, this command re-encrypts old values, erases their previous form, and
-//! counts all values. Then it tries again to retire the key.
+//! First, the servers *close* the key: they stop encrypting new data with it. Then they check whether any data still
+//! needs the key. With `--prepare`, this command re-encrypts that data and erases the old ciphertext from disk. It then
+//! makes the members count their values by key, and tries again to retire the key.
 
 use std::path::PathBuf;
 
@@ -84,7 +84,7 @@ pub fn is_resolved_by_prepare(ended: &v1::Operation) -> bool {
     judgement.is_some_and(|judgement| JudgementView::from(judgement).is_resolved_by_prepare())
 }
 
-/// Re-encrypts the values that use closed keys, erases their previous form, and counts all values. If this work is
+/// Re-encrypts the values that use closed keys, erases the old ciphertext, and counts all values. If this work is
 /// interrupted, the operator can resume it with `command`.
 pub async fn prepare(
     session: &Session,
@@ -98,7 +98,7 @@ pub async fn prepare(
     session.set_unknown_outcome_hint(&resume_command);
     session.set_interruption_error(interrupted.hint(resume_command));
     let (job, is_new) = match start_or_find_rewrite(session, survey, rate).await {
-        // Values are not encrypted yet, so only log entries can need the key. Take snapshots and purge these entries.
+        // The cluster does not encrypt values yet. So only log entries can need the key. Purge these entries.
         Err(error) if error.code() == Code::RowsNotSealed => return purge_logs(session).await,
         job => job?,
     };
@@ -130,7 +130,7 @@ async fn count(session: &Session, survey: &Survey) -> Result<(), CliError> {
     Err(CliError::new(Code::Partial, format!("{member} did not count its values: {error}")))
 }
 
-/// Starts a rewrite, or finds the running one. Also returns whether the rewrite is new.
+/// Starts a rewrite, or finds the running rewrite. The returned flag is true if the rewrite is new.
 async fn start_or_find_rewrite(
     session: &Session,
     survey: &Survey,
@@ -160,7 +160,7 @@ pub async fn simulate(session: &Session, args: &RetireArgs) -> CommandResult<Sim
     Ok(CommandOutput::read(report).with_problem(problem))
 }
 
-/// Reads only the manifests. `backup verify` checks whether a backup is complete.
+/// Checks which backups need the key. Reads only the manifest of each backup, and does not verify the data.
 fn backup_needs(survey: &Survey, args: &RetireArgs, key: u32) -> Result<Vec<BackupNeed>, CliError> {
     let key = KeyId::from_u32(key).ok_or_else(|| CliError::new(Code::UnknownKeyId, "no DEK has the id 0"))?;
     let cluster: Option<ClusterId> = survey.cluster_id.parse().ok();

@@ -17,7 +17,6 @@ pub async fn run(session: &Session, args: &EncryptionStatusArgs) -> CommandResul
     let survey = query_members(session).await?;
     let mut report = of(session, &survey).await;
     if args.verify {
-        // The verification needs to know which key the last finished rewrite used.
         let job = rewrite::get(session, &survey).await?;
         let finished = job.filter(|job| job.state() == v1::JobState::Finished);
         let counts = verify::count(session, &survey, args.verify_rate.unwrap_or(0)).await;

@@ -65,7 +65,7 @@ pub async fn run(session: &Session, args: &KekCheckArgs) -> CommandResult<KekChe
         unwrap_ms: precise_ms(unwrapping),
         context_bound,
     };
-    let text = "the KEK unwraps a key for another cluster, id or purpose than the key was wrapped for";
+    let text = "the KEK unwraps a key even with a wrong cluster id, key id or purpose";
     let problem = (!context_bound).then(|| CliError::new(Code::KekUnusable, text));
     Ok(CommandOutput::read(report).with_problem(problem))
 }
@@ -74,7 +74,7 @@ fn deadline() -> Instant {
     Instant::now() + CALL_TIMEOUT
 }
 
-/// Whether the KEK rejects the wrapped key in all these contexts.
+/// Whether unwrapping fails in each of these contexts. A context is a cluster id, a key id and a purpose.
 async fn is_bound(
     kek: &Kek,
     key: &KeyMaterial,

@@ -22,8 +22,8 @@ pub struct ChangeStream<'a> {
     open: Option<(PeerAddress, Streaming<v1::WatchResponse>)>,
     /// Changes of an incomplete transaction. One transaction can be split over several responses.
     unresolved: Vec<v1::KeyChange>,
-    /// True if the last response advanced the resolved timestamp. The deadline restarts only in this case. So if nodes
-    /// keep failing without progress, the command times out.
+    /// True if the last response made progress (it advanced the resolved timestamp). Only progress resets the deadline.
+    /// So the command times out if the nodes keep failing.
     has_advanced: bool,
 }
 

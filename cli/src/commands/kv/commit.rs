@@ -52,7 +52,7 @@ pub fn keep_partial_write(session: &Session, done: &str, again: &str) {
     session.set_interruption_error(CliError::new(Code::WrittenInPart, text).hint(again));
 }
 
-/// Adds to an error that the earlier writes of the command have succeeded.
+/// Extends the error message, to say that the earlier writes of the command have succeeded.
 pub fn partial_write_error(error: CliError, done: &str, again: &str) -> CliError {
     if error.exit() == ExitStatus::OutcomeUnknown {
         return error;

@@ -13,7 +13,7 @@ use crate::model::{CommandOutput, Decimal, DeleteReport, DisplayBytes};
 pub async fn run(session: &Session, args: &DeleteArgs) -> CommandResult<DeleteReport> {
     let key = key(&args.key, args.keys)?;
     let given = commit::expected(&args.condition);
-    // Always send a condition. Its result is the only way to learn whether the key had a value.
+    // The default condition is "the key exists". The response then shows whether the key had a value.
     let expected = given.unwrap_or(Expected::Exists(Exists {}));
     let done = commit::write_key(session, &args.change, Some(expected), commit::delete(key.clone())).await;
     let (existed, told) = match done {

@@ -17,8 +17,8 @@ use crate::error::{CliError, Code};
 use crate::local_files;
 use crate::model::{CommandOutput, Decimal, ExportReport};
 
-/// The server keeps the export's timestamp readable for a limited time (a "hold"). Each page request renews the hold.
-/// Pages are small, so that requests are frequent even if the output is consumed slowly.
+/// The server keeps the snapshot of an export readable for a limited time (a "hold"). Each request for a page renews
+/// the hold. Pages are small, so the hold is renewed in time even if the output is slow.
 const PAGE_PAIRS: u32 = 1000;
 
 pub async fn run(runner: CommandRunner<'_>, args: &ExportArgs) -> CommandResult<ExportReport> {

@@ -137,7 +137,7 @@ impl Import<'_> {
     }
 }
 
-/// Adds a hint if the request id of a batch has expired. The servers then no longer know whether the batch took effect.
+/// Adds a hint if the request id of a batch is too old. The servers cannot tell whether such a batch took effect.
 fn forgotten(error: CliError) -> CliError {
     match error.code() {
         Code::RequestExpired => error.hint(

@@ -1,10 +1,10 @@
 //! A distributed lock with a lease and a fencing token. The lock uses conditional writes on two keys:
 //!
 //! - `NAME/lease` has a time to live, which the holder renews. The lock is free while this key has no value.
-//! - `NAME/holder` is written once, together with the first lease. Its commit timestamp is the fencing token.
+//! - `NAME/holder` is written when a client acquires the lock. The commit timestamp of this write is the fencing token.
 //!
-//! The next holder overwrites `NAME/holder`. From then on, every transaction that checks the old token fails. Renewing
-//! and releasing the lock also check the token. So safety does not depend on any clock.
+//! The next holder overwrites `NAME/holder`. From then on, a transaction fails if it checks the old token. The holder
+//! also checks its token when it renews or releases the lock. So safety does not depend on any clock.
 
 use std::time::Duration;
 

@@ -40,8 +40,7 @@ async fn from_standard_input() -> Result<Vec<u8>, CliError> {
     read.unwrap_or_else(|error| Err(CliError::new(Code::Unexpected, error.to_string())))
 }
 
-/// Rejects empty input, which is probably a mistake. For example, a script may have omitted the value because a
-/// variable was unset.
+/// Rejects empty input, because it is probably a mistake, such as an unset variable in a script.
 async fn piped_value() -> Result<Vec<u8>, CliError> {
     let value = if io::stdin().is_terminal() { Vec::new() } else { from_standard_input().await? };
     match value.is_empty() {

@@ -32,7 +32,7 @@ impl KeyBounds {
         self.start.is_empty() && self.end.is_empty()
     }
 
-    /// The part of the range that a scan has not read yet. `last` is the last key that the scan has read.
+    /// Returns the remaining part of the range, after a scan has read up to the key `last`.
     pub fn rest(self, last: Vec<u8>, reverse: bool) -> Self {
         if reverse {
             return KeyBounds { end: last, ..self };
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_ends_before_the_next_sibling() {
+    fn a_prefix_range_ends_at_the_incremented_prefix() {
         assert_eq!(after_prefix(b"user/"), b"user0");
         assert_eq!(after_prefix(b"a\xff"), b"b");
         assert_eq!(after_prefix(b"\xff\xff"), b"");
@@ -94,7 +94,7 @@ mod tests {
         }
 
         #[test]
-        fn the_rest_of_a_range_excludes_only_fetched_keys(
+        fn the_remaining_range_starts_right_after_the_last_fetched_key(
             last in prop::collection::vec(any::<u8>(), 1..4),
             key in prop::collection::vec(any::<u8>(), 1..5),
             reverse in any::<bool>(),

@@ -10,7 +10,7 @@ use crate::model::{BundledFile, Decimal, LeftOut, utc};
 const ALWAYS_LEFT_OUT: [(&str, &str); 4] = [
     ("keys and values of users", "they are never requested"),
     ("DEKs, wrapped or not", "they must not leave the cluster"),
-    ("the settings kek and kek-previous", "private; reports can still name a KEK"),
+    ("the settings kek and kek-previous", "confidential (reports can still name a KEK)"),
     ("tokens, private keys of certificates", "they give access to the cluster"),
 ];
 

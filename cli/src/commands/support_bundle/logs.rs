@@ -1,9 +1,9 @@
 //! Selects the log lines that may be included in a support bundle.
 //!
 //! Each log line of a server names the component that wrote it (`elastickv::rpc:`, `audit:`). At the levels info, warn
-//! and error, the server's own components never log user keys or values. Only these lines are included. All other
-//! lines, such as panic messages, may contain secrets, so they are only counted. This module also removes the prefix
-//! that `journalctl` adds to each line.
+//! and error, the server's own components never log user keys or values. Only these lines are included. Other lines,
+//! such as panic messages, may contain secrets. The bundle shows only how many lines were omitted. This module also
+//! removes the prefix that `journalctl` adds to each line.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -58,7 +58,7 @@ pub fn tail(path: &Path) -> io::Result<SelectedLines> {
     Ok(SelectedLines { cut, ..select(whole) })
 }
 
-/// Reads the last bytes of a source, which may be a pipe, and returns whether earlier bytes were skipped.
+/// Reads the last bytes of a file or a pipe. The returned flag is true if earlier bytes were skipped.
 fn read_tail(mut source: impl Read) -> io::Result<(Vec<u8>, bool)> {
     let (mut bytes, mut cut) = (Vec::new(), false);
     loop {

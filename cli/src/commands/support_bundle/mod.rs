@@ -67,7 +67,7 @@ fn missing_members(session: &Session) -> (Vec<String>, Option<CliError>) {
     (silent, Some(problem.state("the bundle contains all available data")))
 }
 
-/// Adds the reports of several commands. If a command fails, adds its error.
+/// Adds the reports of several commands. Adds the error instead if a command fails.
 async fn collect_reports(session: &Session, survey: &Survey, cli: &str, bundle: &mut Bundle) {
     let mut reports = BundledReports { session, cli, bundle };
     reports.add("status.json", "cluster status", cluster::status::run(session).await);
@@ -147,7 +147,7 @@ fn log(session: &Session, path: &Path, number: usize, bundle: &mut Bundle) {
     };
     if kept.left_out > 0 {
         let because =
-            "they are not log lines of a server at the levels error to info, so they may contain user data";
+            "they may contain user data; only server lines at the levels info, warn and error are safe";
         bundle.leave_out(format!("{} lines of {shown}", kept.left_out), because);
     }
     if kept.cut {

@@ -34,7 +34,7 @@ fn is_word_character(letter: char) -> bool {
 fn is_secret(word: &str) -> bool {
     let is_hex = word.len() >= HEX_KEY_LENGTH && word.bytes().all(|byte| byte.is_ascii_hexdigit());
     let has = |kind: fn(&u8) -> bool| word.bytes().any(|byte| kind(&byte));
-    // Names of components and metrics can be as long as a token, but have no capital letters.
+    // A name of a component or a metric can be as long as a token. But such a name has no capital letters.
     let is_random = has(u8::is_ascii_uppercase) && has(u8::is_ascii_lowercase) && has(u8::is_ascii_digit);
     is_hex || (word.len() == TOKEN_LENGTH && is_random)
 }

@@ -26,7 +26,7 @@ super::entries! {
         title: "invalid input",
         state: "nothing was sent",
         hint: "{cli} kv --help",
-        story: "A key or value does not match the notation that you chose with --keys or --values. This error also \
+        story: "A key or value does not match the encoding that you chose with --keys or --values. This error also \
                 occurs if an input file cannot be read, is too long, or has the wrong content.",
     }
     UnknownCode 5 Usage {
@@ -41,11 +41,11 @@ super::entries! {
         state: "nothing was sent",
         hint: "run the command on a terminal, or add --yes --expect-cluster NAME",
         story: "Before an irreversible step, the command asks you to type the name of the cluster. This needs a \
-                terminal. In a script, pass both --yes and --expect-cluster NAME. The command then fails if it has \
-                connected to a cluster with another name.",
+                terminal. In a script, pass both --yes and --expect-cluster NAME. --expect-cluster makes the command \
+                fail if the cluster has a different name.",
     }
     Declined 7 Declined {
-        title: "not confirmed",
+        title: "the user did not confirm the step",
         state: "nothing was sent",
         hint: "run the command again, and type the name of the cluster exactly as shown",
         story: "You did not type the correct name of the cluster, or you closed the prompt.",
@@ -73,11 +73,11 @@ super::entries! {
     }
     LocalFile 11 Unexpected {
         title: "a local file cannot be read or written",
-        state: "the error is local to this machine",
+        state: "the error is local; any change already made to the cluster stays in effect",
         hint: "check the path, its permissions and the free disk space",
         story: "The command could not read or write a file on this machine, or could not write its result to standard \
-                output. The command may have changed the cluster before this error. Check the cluster before you run \
-                the command again.",
+                output. The command may have changed the cluster before this error. So check the cluster before you \
+                run the command again.",
     }
     BadContextFile 12 Usage {
         title: "invalid context file",
@@ -85,8 +85,7 @@ super::entries! {
         hint: "correct the line shown in the message, or use no context: --context none",
         story: "The context file ($XDG_CONFIG_HOME/elastickv/admin.yaml) has an unknown setting or an invalid value. \
                 This error also occurs if there is no home directory, or if other users can write to the file. To fix \
-                the permissions, use chmod 600. Until you fix the problem, you can connect to a cluster with --context \
-                none.",
+                the permissions, use chmod 600. To ignore the file for now, pass --context none.",
     }
     UnknownContext 13 Usage {
         title: "unknown context",
@@ -98,8 +97,8 @@ super::entries! {
         title: "the context already exists",
         state: "nothing was changed",
         hint: "{cli} context show NAME   # then add --replace to change it",
-        story: "`context add` changes an existing context only with --replace. Settings that you omit then keep their \
-                values.",
+        story: "`context add` changes an existing context only with --replace. With --replace, the settings that you \
+                omit stay unchanged.",
     }
     ContextFileBusy 15 Conflict {
         title: "another command is changing the context file",
@@ -109,7 +108,7 @@ super::entries! {
                 released when that process ends.",
     }
     ProtectedContext 16 Usage {
-        title: "a change in a protected context was not confirmed",
+        title: "a protected context needs a reason and the cluster name for each change",
         state: "no change was sent",
         hint: "add --reason TEXT; in a script, also add --expect-cluster NAME",
         story: "In a protected context, every change needs a reason and the name of the cluster. The reason is stored \
@@ -118,7 +117,7 @@ super::entries! {
                 --yes.",
     }
     UnknownKind 17 Usage {
-        title: "unknown kind of document",
+        title: "unknown kind of JSON document",
         state: "nothing was sent",
         hint: "{cli} schema --list",
         story: "Each JSON document of this program has a field `kind`. Pass the value of this field to `schema`, for \
@@ -135,7 +134,7 @@ super::entries! {
     }
     Unexpected 99 Unexpected {
         title: "unexpected error",
-        state: "if in doubt, check the data before you run the command again",
+        state: "unknown; check the data before you run the command again",
         hint: "{cli} version   # compare it with the BUILD column of: {cli} cluster status",
         story: "A node returned an unknown error, or it rejected a request that should be valid. Usually, the servers \
                 are newer than this program.",

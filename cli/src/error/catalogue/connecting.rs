@@ -6,10 +6,10 @@ super::entries! {
         state: "nothing was sent",
         hint: "elastickv-admin cluster status --endpoint HOST:PORT   # the gRPC address of a running node",
         story: "The command tried all endpoints and all known addresses of members. The message shows why each \
-                connection failed. 'connection refused' means that no process listens on the port. 'no connection \
-                within ...' means that packets are dropped or the host is down. The message may also list addresses \
-                that you did not specify. The members advertise these addresses (--advertise), and your machine must \
-                be able to reach them.",
+                connection failed. The text 'connection refused' means that no process listens on the port. The text \
+                'no connection within ...' means that packets are dropped or the host is down. The message may also \
+                list addresses that you did not specify. The members advertise these addresses (--advertise), and your \
+                machine must be able to reach them.",
     }
     NoLeader 1002 NotConnected {
         title: "the cluster has no leader",
@@ -33,11 +33,11 @@ super::entries! {
         state: "nothing was changed",
         hint: "fix any problem shown in the message, then: {cli} cluster wait --for ready",
         story: "The node answers but rejects requests. It may be starting, catching up with the log, or waiting for \
-                its KEK. It may also have a disk problem. The message shows the reason. While a node is starting, all \
-                commands get this error.",
+                its KEK. It may also have a disk problem. The message shows the reason. A node that is still starting \
+                returns this error for every command.",
     }
     NotElastickv 1005 NotConnected {
-        title: "not an elastickv node, or an incompatible version",
+        title: "the server is not an elastickv node, or has an incompatible version",
         state: "nothing was changed",
         hint: "check the port: use the gRPC port, not the metrics port",
         story: "The server at this address does not know the requested gRPC service. Usually, the endpoint contains \
@@ -51,12 +51,12 @@ super::entries! {
                 command. If a write gets no answer, the error is EK-1007 instead.",
     }
     OutcomeUnknown 1007 OutcomeUnknown {
-        title: "the outcome is unknown: there was no answer after the change was sent",
-        state: "the change took effect completely or not at all",
+        title: "the change was sent, but no answer arrived",
+        state: "unknown: either the whole change took effect, or none of it",
         hint: "run the same command again with the same --op-id",
         story: "The connection was lost, or the time limit passed, before an answer arrived. The change may or may not \
                 take effect. Run the same command again with the same --op-id. This is safe: the servers never apply \
-                the change twice. Commands that write key-value pairs retry automatically until their --deadline.",
+                the change twice. If the command writes key-value pairs, it has already retried until its --deadline.",
     }
     Busy 1008 NotConnected {
         title: "the node is overloaded",
@@ -73,15 +73,15 @@ super::entries! {
                 election is in progress, or the members advertise wrong addresses.",
     }
     MemberUnreachable 1010 NotConnected {
-        title: "the leader cannot reach the node",
+        title: "the leader cannot reach another node",
         state: "nothing was changed",
         hint: "check that the node runs, and that the leader can reach its address",
-        story: "The leader could not connect to the node in the message. The node must be reachable from the leader's \
-                machine, not only from your machine.",
+        story: "The leader could not connect to the node that the message names. The node must be reachable from the \
+                leader's machine, not only from your machine.",
     }
     Partial 1011 Partial {
-        title: "some members did not answer or failed",
-        state: "each row shows what happened on that member",
+        title: "some members failed or did not answer",
+        state: "the output shows the result for each member",
         hint: "{cli} cluster status",
         story: "The command was sent to several members. The output has one row for each member. A row with an error \
                 means that the member failed or did not answer. The other members succeeded. You can run the command \

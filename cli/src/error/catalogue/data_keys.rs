@@ -9,14 +9,14 @@ super::entries! {
                 match only one DEK.",
     }
     AmbiguousKeyId 1302 Usage {
-        title: "several DEKs match",
+        title: "the id prefix matches several DEKs",
         state: "nothing was changed",
         hint: "{cli} encryption keys list   # and type more digits of the id",
         story: "A prefix is accepted only if it matches the id of exactly one DEK.",
     }
     EpochNearlyExhausted 1306 Warnings {
-        title: "a node has been started almost 65,535 times with the same DEK",
-        state: "data is safe",
+        title: "a node is close to its limit of 65,535 restarts with one DEK",
+        state: "data is safe; the leader rotates the DEK before the limit is reached",
         hint: "{cli} encryption rotate-dek --purpose storage   # then run it with --purpose raft",
         story: "A node can start at most 65,535 times while it uses the same DEK. The leader rotates the DEK \
                 automatically before a node reaches this limit. With the new DEK, the count begins at zero.",
@@ -39,9 +39,10 @@ super::entries! {
         title: "a node has used most of its nonces for a DEK",
         state: "data is safe; when the nonces are used up, the node gets new ones automatically",
         hint: "{cli} encryption rotate-dek --purpose storage   # or --purpose raft",
-        story: "Each encryption needs a nonce (a unique number). A node gets 2^32 new nonces for each DEK whenever it \
-                starts or runs out of nonces. Each such period is called an epoch. A node has at most 65,535 epochs \
-                with one DEK. The leader rotates the DEK automatically when 90% of the nonces are used.",
+        story: "Each encryption needs a nonce (a unique number). A node gets a set of 2^32 nonces for each DEK when it \
+                starts, and another set when it runs out of nonces. Each set is called an epoch. A node can use at \
+                most 65,535 epochs with one DEK. The leader rotates the DEK automatically when a node has used 90% of \
+                a set.",
     }
     KeyOld 1311 Warnings {
         title: "a DEK has been active for more than 90 days",
@@ -51,16 +52,16 @@ super::entries! {
                 because it does not encrypt old data again.",
     }
     UnsealedRow 1313 FaultFound {
-        title: "a plaintext value was found after all values had been encrypted",
-        state: "elastickv did not write this value: find out who changed the files",
+        title: "a plaintext value was found in a fully encrypted store",
+        state: "elastickv did not write this value; find out who changed the files",
         hint: "{cli} encryption status --verify   # counts such values on every member",
         story: "A rewrite has encrypted all values of this member. After a rewrite, elastickv never writes plaintext \
                 values. So another program or a person must have changed the files. Clients cannot read the value, and \
                 a rewrite will not encrypt it. Keep a copy of the member's files, then remove the member.",
     }
     RowsUnopened 1314 Warnings {
-        title: "some values cannot be decrypted",
-        state: "the damaged values cannot be read; all other values were encrypted again",
+        title: "a rewrite found damaged values that it cannot decrypt",
+        state: "the damaged values cannot be read; the rewrite skips them",
         hint: "{cli} cluster digest   # shows whether the other members have intact copies",
         story: "The rewrite could not decrypt some old values, so it left them unchanged. These values were damaged or \
                 forged.",
@@ -71,11 +72,12 @@ super::entries! {
         hint: "{cli} encryption rewrite   # moves values from old DEKs to the active DEK",
         story: "The command has checked the values of all members. Every value must have a valid format and use a \
                 known DEK. After a finished rewrite, plaintext values are errors (EK-1313). A value is also wrong if \
-                its DEK was replaced before that rewrite. The message shows how many wrong values each member has.",
+                it still uses a DEK that had been replaced before that rewrite. The message shows how many wrong \
+                values each member has.",
     }
     BudgetEnds 1316 Warnings {
-        title: "a DEK will soon reach one of its limits",
-        state: "data is safe; the leader rotates the DEK before a node has used all its nonces or epochs",
+        title: "a DEK will soon reach a limit: encryptions, node restarts or age",
+        state: "data is safe; the leader rotates the DEK in time, except for the age limit",
         hint: "{cli} encryption rotate-dek --purpose storage   # or --purpose raft",
         story: "A DEK has three limits: the number of encryptions, the number of node restarts, and a recommended \
                 maximum age. The DEK will probably reach a limit during the forecast period (--within).",

@@ -9,13 +9,13 @@ super::entries! {
                 so that the files cannot change while it reads them.",
     }
     NoDataDir 1702 Usage {
-        title: "not the data directory of a member",
+        title: "the path is not the data directory of a member",
         state: "nothing was read or changed",
         hint: "use the directory with which the node was started (--data-dir)",
         story: "The file identity.json is missing or damaged, or the directory does not belong to a cluster yet.",
     }
     NotAFile 1703 Warnings {
-        title: "a special file was skipped",
+        title: "a pipe, socket or device file was skipped",
         state: "nothing was changed",
         hint: "find out where the file comes from; elastickv creates no special files",
         story: "Pipes, sockets and devices contain no data of their own, so they are not read.",
@@ -24,8 +24,8 @@ super::entries! {
         title: "the data directory belongs to another user",
         state: "nothing was read or changed",
         hint: "run the command as the user of the node: runuser -u USER -- COMMAND",
-        story: "The command creates files in the data directory, even if it only reads data. If these files belonged \
-                to another user, the node could no longer use its directory. So run the command as the OS user of the \
+        story: "The command creates files in the data directory, even if it only reads data. These files would belong \
+                to you, and the node could then no longer use its directory. So run the command as the OS user of the \
                 node. If that user cannot read the KEK, the operator guide shows a solution.",
     }
     BackupIncomplete 1710 FaultFound {
@@ -49,12 +49,12 @@ super::entries! {
         story: "The file is shorter than the manifest says. A copy was interrupted, or a disk was full.",
     }
     BackupAltered 1713 FaultFound {
-        title: "the backup is damaged or was changed",
+        title: "the backup was damaged or modified after its creation",
         state: "nothing was changed by this command",
         hint: "use another copy, and find out what changed this copy",
         story: "A file or its checksum has changed since the backup was created. Checksums detect accidental changes. \
-                They do not protect against an attacker, who can compute new checksums. Only encrypted values are \
-                protected against deliberate changes.",
+                However, they do not protect against an attacker, who can compute new checksums. Only encrypted values \
+                are protected against deliberate changes.",
     }
     BackupForeign 1714 FaultFound {
         title: "the directory contains parts of different backups",
@@ -87,24 +87,24 @@ super::entries! {
         title: "the data directory is not empty",
         state: "nothing was changed",
         hint: "use an empty directory, or the directory of an interrupted restore",
-        story: "A restore needs an empty directory. You can also reuse the directory of an interrupted restore. That \
-                directory contains identity.json.restoring instead of identity.json. The new restore replaces its \
-                content.",
+        story: "A restore needs an empty directory. As an exception, you can reuse the directory of an interrupted \
+                restore. That directory contains identity.json.restoring instead of identity.json. The new restore \
+                replaces its content.",
     }
     BackupNeedsKey 1730 Warnings {
-        title: "a backup needs the DEK that you want to retire",
-        state: "the backup stays readable, because it has its own wrapped copy of the DEK",
+        title: "the DEK that you want to retire is also used by a backup",
+        state: "you can still retire the DEK, because the backup has its own copy",
         hint: "keep the KEK for as long as you keep the backup, or create a new backup after the rewrite",
-        story: "A retired DEK is removed from the cluster, but not from backups. Each backup depends on the KEK that \
-                was in use when the backup was created. Replacing the KEK of the cluster does not change old backups. \
-                If you retire the DEK because it has leaked, delete the backup as well.",
+        story: "A retired DEK is removed from the cluster, but not from backups. A backup has its own wrapped copy of \
+                the DEK. To unwrap this copy, you need the KEK that was in use when the backup was created, even if \
+                the cluster has a new KEK. If you retire the DEK because it has leaked, delete the backup as well.",
     }
     BackupOfAnother 1731 Usage {
         title: "the backup belongs to another cluster",
         state: "nothing was changed",
         hint: "use backups of this cluster; the MANIFEST.json of a backup names its cluster",
-        story: "Each cluster has its own DEKs, so this backup cannot depend on a DEK of this cluster. Even two DEKs \
-                with the same id are different keys.",
+        story: "Each cluster has its own DEKs, so this backup cannot depend on a DEK of this cluster. DEKs of \
+                different clusters are different keys, even if they have the same id.",
     }
     StoreUnfit 1740 Warnings {
         title: "the store of a node cannot be opened",
@@ -116,14 +116,14 @@ super::entries! {
     }
     LogUnfit 1741 FaultFound {
         title: "the Raft log of a node cannot be read",
-        state: "data is safe as long as a majority of the other voters has the data",
+        state: "data is safe as long as a majority of the other voters is intact",
         hint: "remove the member, empty its disk, and add the node under a new name",
-        story: "The log is damaged. It cannot be truncated, because the node would lose entries that it has \
-                acknowledged to the leader. Use `cluster remove` and `cluster add-learner` to add the machine as a new \
-                member.",
+        story: "The log is damaged. The damaged part cannot be cut off, because the node would lose entries that it \
+                has acknowledged to the leader. Use `cluster remove` and `cluster add-learner` to add the machine as a \
+                new member.",
     }
     SetAside 1742 Warnings {
-        title: "old files are kept beside the data",
+        title: "the data directory contains old files from before a repair",
         state: "the node does not need the old files",
         hint: "the files are removed when you next run encryption rewrite or retire-dek",
         story: "The store or the key file (sidecar) was rebuilt, and the old files were kept as a precaution. These \

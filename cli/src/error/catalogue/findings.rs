@@ -3,7 +3,7 @@
 super::entries! {
     DigestsDiffer 2001 FaultFound {
         title: "replicas have different data",
-        state: "at least one replica is wrong; nothing was changed",
+        state: "at least one replica has wrong data; nothing was changed",
         hint: "{cli} cluster digest   # run it once more; if the digests still differ, keep the data directories \
                and logs of all members",
         story: "All replicas of a group must have the same data at the same index. But their digests (hashes) differ, \
@@ -11,16 +11,17 @@ super::entries! {
                 anything before you know the cause.",
     }
     LeakFound 2002 FaultFound {
-        title: "canaries were found in files",
+        title: "test values (canaries) were found in files",
         state: "nothing was changed; the listed files contain plaintext values",
         hint: "{cli} encryption status   # shows what is encrypted, and what is still plaintext",
-        story: "A canary is a unique test value that you wrote to the cluster. A file contains a canary as raw bytes, \
-                in hexadecimal or in Base64. This is normal until encryption is enabled and `encryption rewrite` has \
-                erased the old plaintext. A canary is unexpected in the directory encryption/ and in files of other \
-                programs. In those cases, find out which program wrote the canary.",
+        story: "A canary is a unique test value that you wrote to the cluster. The scan has found a canary in a file, \
+                as raw bytes, in hexadecimal or in Base64. In the data files of a node, this is normal until you have \
+                enabled encryption and run `encryption rewrite`. However, a canary should never appear in the \
+                directory encryption/ or in a file of another program. If it does, find out which program wrote it \
+                there.",
     }
     BadCanaries 2003 Usage {
-        title: "invalid canary file",
+        title: "the file with the test values (canaries) is invalid",
         state: "nothing was searched",
         hint: "{cli} scan leak --help   # shows the format of the file",
         story: "Each line is hex:DIGITS, base64:LETTERS or text:LETTERS. Empty lines and lines that start with # are \
@@ -35,15 +36,15 @@ super::entries! {
                 Without --keep, the directories and logs of the demo nodes are deleted.",
     }
     PatientIll 2010 FaultFound {
-        title: "doctor has found a fault",
+        title: "the doctor command has found a serious problem",
         state: "the report shows how each problem affects the data",
         hint: "{cli} doctor",
-        story: "At least one check has found a fault. For each problem, the report shows an error code, the effect on \
-                your data, and a command to run. If there are only warnings and notes, the exit status is 0. With \
-                --fail-on warn, warnings cause exit status 4.",
+        story: "At least one check has found a fault (a serious problem). For each problem, the report shows an error \
+                code, the effect on your data, and a command to run. If there are only warnings and notes, the exit \
+                status is 0. With --fail-on warn, warnings cause exit status 4.",
     }
     ClocksApart 2011 Warnings {
-        title: "the clock of a member differs from the others",
+        title: "the clock of a member differs from the clocks of the other members",
         state: "lock timeouts and recorded times may be wrong; commit timestamps are not affected",
         hint: "check the time service of that machine: chronyc tracking, or timedatectl",
         story: "The command compares the clocks of the members with each other. Differences of more than half a second \
@@ -57,23 +58,24 @@ super::entries! {
         story: "Nodes check their certificate files every second, and load new certificates without a restart.",
     }
     JobStands 2013 Warnings {
-        title: "a job makes no progress",
-        state: "no progress is lost, and the job continues as soon as it can",
+        title: "a job, such as a rewrite, is paused or waiting",
+        state: "completed work is kept, and the job can continue later",
         hint: "{cli} encryption rewrite status",
         story: "A job, such as a rewrite, was paused or has waited for more than five minutes. \
                 `encryption rewrite status` shows what the job waits for, such as free disk space or a member that is \
                 down. A job also waits while a member is busy, because client requests have priority.",
     }
     OperationStands 2014 Warnings {
-        title: "an encryption operation takes very long",
-        state: "each step is atomic; other encryption operations have to wait",
+        title: "an encryption operation has run for more than five minutes",
+        state: "data is safe; other encryption operations have to wait",
         hint: "{cli} encryption history",
         story: "Operations usually take seconds. This operation has been running for more than five minutes. The usual \
-                cause is a member that is down. If the operation misses its deadline, the leader ends the operation.",
+                cause is a member that is down. If the operation misses its deadline, the leader ends the operation. \
+                No step is left half done.",
     }
     BackupOld 2015 Warnings {
         title: "a backup is older than a week",
-        state: "the backup does not contain newer writes",
+        state: "the backup lacks all writes since its creation",
         hint: "{cli} backup create DIR",
         story: "The age of a backup is computed from the time in its manifest. The cluster keeps no list of backups, \
                 so only the backups that you pass with --backup are checked.",
@@ -94,14 +96,14 @@ super::entries! {
     }
     NotLookedAt 2018 Warnings {
         title: "a check could not run",
-        state: "it is unknown whether there is a problem",
+        state: "the check might have found a problem, so the report is incomplete",
         hint: "{cli} doctor   # run the command again when the cause is resolved",
-        story: "Some checks did not run. Possible causes are a leader change, a member that did not answer, or the \
-                deadline. The reported problems are real, but there may be more.",
+        story: "Some checks did not run. Possible causes are a leader change, a member that did not answer, or a \
+                timeout. The reported problems are real, but there may be more.",
     }
     FilesRejected 2019 Warnings {
-        title: "a node cannot load its changed access file or certificates",
-        state: "the node still uses the previous file, so removed users still have access",
+        title: "a node cannot reload its access file or its certificates",
+        state: "the node keeps the old content, so users that you removed still have access",
         hint: "correct the file; the server log names the error, and no restart is needed",
         story: "Nodes check their access file and certificates every second. If a changed file is invalid, the node \
                 keeps using the previous content. This way, a mistake in the file does not lock out all users. \

@@ -2,7 +2,7 @@
 
 super::entries! {
     WaitEnded 1601 StillGoing {
-        title: "the condition was not met in time",
+        title: "the wait timed out before its condition was true",
         state: "nothing was changed; the condition may still become true",
         hint: "{cli} cluster status   # or wait again with a longer --deadline",
         story: "`cluster wait` ended before all its conditions were true. The message shows which conditions were \
@@ -12,20 +12,20 @@ super::entries! {
         title: "the snapshot could not be written or read",
         state: "data and log are not affected, and the last complete snapshot remains",
         hint: "read the server log of that node, then run this command again",
-        story: "There are two possible causes. The node could not write a snapshot. Or the command tried to read a \
-                snapshot, but each time a newer snapshot replaced it. The node keeps its last snapshot and its Raft \
+        story: "Either the node could not write a snapshot, or the command could not download one. A download fails if \
+                the node keeps replacing the snapshot with a newer one. The node keeps its last snapshot and its Raft \
                 log, so no data is lost.",
     }
     OperationGoesOn 1603 StillGoing {
-        title: "the operation continues, or a member has not applied it yet",
-        state: "the servers continue until the operation is done or its deadline passes",
+        title: "the operation has not finished on all members yet",
+        state: "the servers continue the operation until it is done or times out",
         hint: "{cli} encryption status",
         story: "The command stopped waiting: its --deadline passed, you interrupted it, or you used --no-wait. The \
                 servers continue the operation. To wait again, run the same command with the same --op-id. This does \
                 not start a second operation.",
     }
     JobGoesOn 1604 StillGoing {
-        title: "the rewrite continues",
+        title: "the command stopped waiting for the rewrite",
         state: "the members continue the rewrite, and you do not need to start it again",
         hint: "{cli} encryption rewrite status --watch",
         story: "The command stopped waiting: its --deadline passed, you interrupted it, or you used --no-wait. Each \
@@ -46,7 +46,7 @@ super::entries! {
                 new DEK. You do not need a second rewrite.",
     }
     JobOver 1607 Conflict {
-        title: "the rewrite has ended",
+        title: "the rewrite has already finished or was cancelled",
         state: "values that the rewrite has encrypted stay encrypted",
         hint: "{cli} encryption rewrite   # starts a new rewrite",
         story: "A finished or cancelled rewrite cannot be resumed. Start a new rewrite to encrypt the remaining \
@@ -60,7 +60,7 @@ super::entries! {
                 enable-storage-envelope`.",
     }
     LogStillClear 1609 Warnings {
-        title: "plaintext may remain on the disks of the members",
+        title: "the Raft log was not encrypted during the rewrite, so plaintext may remain",
         state: "anyone who can read the Raft log of a member can read recent values",
         hint: "{cli} encryption enable-raft-envelope   # then run encryption rewrite once more",
         story: "Each value is first written to the Raft log, and then to the store. Log entries are not encrypted yet, \

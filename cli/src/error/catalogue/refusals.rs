@@ -8,16 +8,16 @@ super::entries! {
         story: "Before an encryption operation, the leader checks every member. Each member must answer, run a recent \
                 build, and have encryption enabled. Each member must also have the same KEK and the same encryption \
                 state as the leader. If a member is down, start it or remove it. You can run the same checks at any \
-                time with `encryption check`. A refused `retire-dek` may leave the old DEK closed. This is harmless: a \
-                closed DEK can still decrypt data, but cannot encrypt new data.",
+                time with `encryption check`. A refused `retire-dek` may have one harmless effect: the old DEK can no \
+                longer encrypt new data. The DEK can still decrypt data.",
     }
     GateWarns 1202 Warnings {
         title: "a preflight check has a warning",
         state: "the operation is allowed",
         hint: "{cli} encryption check OPERATION",
         story: "Nothing prevents the operation, but there is a risk. For example, disk space is low, the clocks \
-                differ, or a member is down. A member that is down gets the new DEK when it returns. Another warning \
-                is about restarts: a node can start at most 65,535 times with one DEK.",
+                differ, or a member is down. A member that is down gets the new DEK when it returns. A check also \
+                warns if a node is close to its limit of 65,535 restarts with one DEK.",
     }
     MemberSilent 1203 Partial {
         title: "a member does not answer",
@@ -43,7 +43,7 @@ super::entries! {
                 and add the node under a new name.",
     }
     NodeNameUsed 1206 Refused {
-        title: "the name of the node was used before",
+        title: "the node name was already used by an earlier member",
         state: "nothing was changed",
         hint: "start the node under a new name, and add it again",
         story: "Names of nodes cannot be reused, even after the member was removed. A new node with an old name would \
@@ -57,7 +57,7 @@ super::entries! {
                 has caught up with the leader.",
     }
     AlreadyAMember 1208 Refused {
-        title: "a member with this name has another address or role",
+        title: "a member with this name exists, but with a different address or role",
         state: "nothing was changed",
         hint: "{cli} cluster members",
         story: "There is already a member with this name, but its address or its role differs from the request.",
@@ -73,11 +73,11 @@ super::entries! {
         state: "nothing was changed",
         hint: "{cli} cluster wait --for learner-caught-up=NAME",
         story: "If a learner becomes a voter while it is far behind, the cluster may lose its quorum. If a voter \
-                becomes the leader while it is far behind, writes stop until it has caught up. Wait until LAG in \
-                `cluster status` is small.",
+                becomes the leader while it is far behind, writes stop until it has caught up. Wait until the column \
+                LAG in `cluster status` is small.",
     }
     MembershipConflict 1211 Conflict {
-        title: "the membership has changed in the meantime",
+        title: "the membership changed after the command had read it",
         state: "nothing was changed by this command",
         hint: "{cli} cluster members   # check whether you still need the change",
         story: "The list of members changed after this command had read it. Check the current members, and run the \
@@ -87,11 +87,11 @@ super::entries! {
         title: "another membership change is in progress",
         state: "nothing was changed by this command",
         hint: "{cli} cluster wait --for ready   # then run the command again",
-        story: "Only one membership change can run at a time. A majority of the voters must first store the earlier \
-                change.",
+        story: "Only one membership change can run at a time. The earlier change is finished once a majority of the \
+                voters has stored it.",
     }
     ClusterMismatch 1213 Refused {
-        title: "not the expected cluster",
+        title: "the cluster is not the expected one",
         state: "nothing was changed",
         hint: "{cli} cluster status",
         story: "The command expected a different cluster. The expected cluster comes from --expect-cluster, from an \
@@ -102,9 +102,9 @@ super::entries! {
         state: "nothing was written; reads still work",
         hint: "{cli} cluster snapshot --all --purge   # frees the space of the log",
         story: "If the free space is below --storage-reserve, a node rejects writes. Deletes and log purges still \
-                work, because they free space. If the free space falls below 5/8 of the reserve, the node also rejects \
-                deletes. The node needs the remaining space to apply committed entries. You must then remove other \
-                files or enlarge the disk. No restart is needed.",
+                work, because they free space. However, if the free space falls below 5/8 of the reserve, the node \
+                also rejects deletes. It keeps the remaining space to apply committed entries. In that case, remove \
+                other files or enlarge the disk. No restart is needed.",
     }
     NoSuccessor 1215 Refused {
         title: "no other voter can become the leader",
@@ -121,10 +121,10 @@ super::entries! {
     }
     MemberLagging 1217 Warnings {
         title: "a member is far behind the leader",
-        state: "data is safe; stale reads from this member return old data",
+        state: "data is safe; reads with --stale may get old data from this member",
         hint: "{cli} cluster wait --for applied=INDEX",
-        story: "LAG is the number of committed entries that the member has not applied yet. LAG grows while the member \
-                is down, has a slow disk, or receives a snapshot.",
+        story: "The column LAG in `cluster status` shows the number of committed entries that the member has not \
+                applied yet. LAG grows while the member is down, has a slow disk, or receives a snapshot.",
     }
     DiskLow 1219 Warnings {
         title: "the disk of a member is almost full",
@@ -135,7 +135,7 @@ super::entries! {
     }
     MixedBuilds 1220 Warnings {
         title: "members run different builds",
-        state: "this is normal during an upgrade",
+        state: "data is not affected; different builds are normal during an upgrade",
         hint: "{cli} cluster status   # shows the builds; finish the upgrade",
         story: "Different builds are normal during a rolling upgrade, but all members should run the same build soon \
                 afterwards.",
@@ -155,7 +155,7 @@ super::entries! {
     }
     MembershipPending 1223 Warnings {
         title: "a membership change is not committed yet",
-        state: "the old membership applies until a majority of the voters agrees",
+        state: "the change is complete once a majority of the voters has stored it",
         hint: "{cli} cluster wait --for ready",
         story: "The leader has proposed a new membership, and waits until a majority of the voters has stored the \
                 change.",
@@ -169,7 +169,7 @@ super::entries! {
                 member and which cluster answered. Check that this is the correct cluster.",
     }
     NodeIdCollision 1226 Refused {
-        title: "two nodes would have the same short id",
+        title: "two node names have the same short id (a 16-bit hash)",
         state: "nothing was changed",
         hint: "give the new node another name",
         story: "The short id is a 16-bit hash of the node's name, and must be unique in a cluster. Collisions are \
@@ -184,22 +184,23 @@ super::entries! {
     }
     HandOverFailed 1228 Refused {
         title: "the leadership transfer has failed",
-        state: "no data is affected; the cluster may elect a leader again",
+        state: "no data is affected; a leader election may follow",
         hint: "{cli} cluster wait --for leader   # then run the command again",
         story: "The leader asked a voter to take over, but the voter did not become the leader in time. The cluster \
                 accepts writes again as soon as it has a leader. The old leader may be elected again.",
     }
     PinnedOtherwise 1229 Refused {
-        title: "the endpoint does not belong to the cluster of the context",
-        state: "the command only asked the node for its cluster id, and sent nothing else",
-        hint: "{cli} context test   # if the cluster was replaced on purpose: context add NAME --endpoint HOST:PORT --pin --replace",
+        title: "the node's cluster id differs from the cluster id in the context",
+        state: "nothing was changed; the command only asked for the cluster id",
+        hint: "{cli} context test   # if the cluster was replaced on purpose: \
+               context add NAME --endpoint HOST:PORT --pin --replace",
         story: "The context was created with --pin or --cluster-id, so it accepts only one cluster. The node at the \
                 endpoint belongs to another cluster. Perhaps the address was reassigned, a tunnel points to the wrong \
                 host, or the cluster was recreated. The command does not try other endpoints. Correct this endpoint \
                 first.",
     }
     QuorumLoss 1230 Refused {
-        title: "the cluster would lose its majority",
+        title: "removing the member would leave the cluster without a quorum",
         state: "nothing was changed",
         hint: "start the members that are down, or remove them first: {cli} cluster remove NAME",
         story: "After the removal, too few voters would be running to form a majority. The cluster could not elect a \
@@ -216,21 +217,21 @@ super::entries! {
                 for.",
     }
     OperationGivenUp 1241 Partial {
-        title: "the operation has missed its deadline",
-        state: "completed steps are not undone; the other steps had no effect",
+        title: "the servers ended the operation because it took too long",
+        state: "completed steps stay in effect; the remaining steps had no effect",
         hint: "{cli} encryption status   # then run the command again without --op-id, to continue",
         story: "If an operation is not finished at its deadline, the leader ends the operation, so that other \
                 operations can run. Completed steps are not undone. To run the remaining steps, run the command again \
                 without --op-id.",
     }
     OperationIdSpent 1242 Usage {
-        title: "the operation id cannot be used",
+        title: "the operation id was already used, is too old, or is from the future",
         state: "nothing was changed by this command",
         hint: "leave out --op-id, so that a new id is generated",
         story: "An operation id can be used for only one operation. The id must be a UUID of version 7, which contains \
-                its creation time. The servers reject the id if it is older than their history of operations. They \
-                also reject an id from more than ten minutes in the future. Without --op-id, the command generates a \
-                valid id, even if the clock of this machine is wrong.",
+                its creation time. The servers reject the id if this time is before the oldest operation that they \
+                remember. They also reject the id if the time is more than ten minutes in the future. Without --op-id, \
+                the command generates a valid id, even if the clock of this machine is wrong.",
     }
     UnknownOperation 1244 Usage {
         title: "unknown operation id",

@@ -16,7 +16,7 @@ super::entries! {
                 Recreate the file with `encryption resync-sidecar`.",
     }
     DataDirRolledBack 1403 Refused {
-        title: "a data directory, or a part of it, is an old copy",
+        title: "all or part of a data directory was replaced with an old copy",
         state: "nothing was changed; the cluster rejects the node",
         hint: "remove the member, empty its disk, and add the node under a new name",
         story: "Some or all files in the directory were replaced with older copies. With these files, the node would \
@@ -24,14 +24,14 @@ super::entries! {
                 node would also lack log entries that it has acknowledged. No option overrides this check.",
     }
     StateDiffers 1404 FaultFound {
-        title: "two members have different DEKs or encryption stages at the same log index",
-        state: "at least one member is wrong; nothing was changed",
+        title: "two members applied the same log, but have different DEKs or encryption stages",
+        state: "at least one member has a wrong state; nothing was changed",
         hint: "keep the data directories and logs of both members, and do not change any DEK or KEK",
-        story: "All members apply the same log, so they must have the same DEKs and the same encryption stage. Either \
-                a member has processed the log incorrectly, or its disk is damaged.",
+        story: "Members that have applied the same log entries must have the same DEKs and the same encryption stage. \
+                Either a member has processed the log incorrectly, or its disk is damaged.",
     }
     OwnStateUnreadable 1405 Refused {
-        title: "the DEKs cannot be read from the node's own files",
+        title: "the DEKs cannot be read from the files of the stopped node",
         state: "nothing was written",
         hint: "pass the address of a running member: --endpoint HOST:PORT",
         story: "The command normally recreates the sidecar from the node's own store. In this case, the store is \
@@ -39,7 +39,7 @@ super::entries! {
                 instead, so it needs --endpoint.",
     }
     SidecarUnfit 1406 Refused {
-        title: "the sidecar cannot be recreated from the available data",
+        title: "the DEKs for the sidecar do not match the other files of the node",
         state: "nothing was written",
         hint: "keep the directory as it is, and ask for help; the message names the DEK or the file",
         story: "The DEKs for the new sidecar do not match the other files of the node. For example, two different DEKs \

@@ -60,8 +60,8 @@ super::entries! {
         hint: "leave out --at, or use a later timestamp",
         story: "Garbage collection removes old versions after a while (the server's --gc-retention). The message shows \
                 the oldest timestamp that can be read. A running export protects its versions from garbage collection \
-                for up to a day. If an export is interrupted for more than a minute, you may have to start it from the \
-                beginning.",
+                for up to a day. However, if an export is interrupted for more than a minute, you may have to start it \
+                from the beginning.",
     }
     ReadInFuture 1912 Refused {
         title: "the timestamp is in the future",
@@ -71,11 +71,11 @@ super::entries! {
                 Timestamps are milliseconds since 1970, multiplied by 65536.",
     }
     RequestExpired 1913 OutcomeUnknown {
-        title: "the operation id is too old",
-        state: "the write has taken effect completely or not at all",
+        title: "the operation id is too old for a retry",
+        state: "this retry had no effect; the original write may or may not have taken effect",
         hint: "check the data first; to send the write again as a new operation, leave out --op-id",
-        story: "Servers remember the ids of the last 262,144 writes. This id is older, so the servers cannot tell \
-                whether an earlier attempt has taken effect. This attempt was not executed.",
+        story: "Servers remember the ids of the last 262,144 writes. Your id is older than all of these ids, so the \
+                servers cannot tell whether an earlier attempt has taken effect. This attempt was not executed.",
     }
     WriteTooLarge 1915 Usage {
         title: "the write is too large",
@@ -92,30 +92,30 @@ super::entries! {
                 and an expiry time.",
     }
     BadScript 1918 Usage {
-        title: "invalid script",
+        title: "invalid transaction script",
         state: "nothing was sent",
         hint: "{cli} kv txn --help",
         story: "The message names the invalid line. Each line must be `get KEY`, `put KEY VALUE`, `delete KEY` or \
                 `check KEY CONDITION`. If a key contains spaces, enclose the key in double quotes.",
     }
     BadExport 1919 Usage {
-        title: "invalid export file",
-        state: "only complete batches before the invalid line were imported",
+        title: "the export file has an invalid line",
+        state: "batches that were already imported stay in the cluster",
         hint: "{cli} kv export --help   # shows the format of the file",
         story: "The first line of the file describes the export. Then come the key-value pairs, one per line and \
                 sorted by key. The last line contains the number of pairs. The message names the first line that is \
                 wrong.",
     }
     ExportThere 1920 Refused {
-        title: "the file already exists",
+        title: "the export file already exists",
         state: "the file was not changed",
         hint: "continue the export with --resume, or use another name",
         story: "`kv export` never overwrites a file. If the file contains an interrupted export, --resume continues \
                 that export.",
     }
     ExportCutShort 1921 Partial {
-        title: "the export file is truncated",
-        state: "all pairs in the file were imported",
+        title: "the file to import is an incomplete export",
+        state: "the import has written what the file contains, but some pairs may be missing",
         hint: "finish the export with --resume, then continue the import with --resume",
         story: "The last line of an export contains the number of pairs. In this file, that line is missing or the \
                 number is wrong. Either the export was interrupted, or the file was not copied completely.",
@@ -128,7 +128,7 @@ super::entries! {
                 batch is applied twice.",
     }
     RequestAhead 1923 Refused {
-        title: "the operation id is from the future",
+        title: "the operation id contains a time in the future",
         state: "nothing was changed",
         hint: "run the command again without --op-id",
         story: "An operation id contains the time at which it was generated. The time in this id is more than two \
@@ -152,20 +152,20 @@ super::entries! {
                 command stopped.",
     }
     LockBusy 1926 Conflict {
-        title: "another client has the lock",
-        state: "the command was not started",
+        title: "another client holds the lock",
+        state: "the command that needs the lock was not started",
         hint: "try again later, or use a longer --max-wait",
         story: "Another client still had the lock at the end of --max-wait. The lock becomes free when its holder \
-                releases it, or when the holder stops renewing its lease. The key NAME/holder names the process that \
-                has the lock.",
+                releases it, or when the holder stops renewing its lease. To see which process has the lock, read the \
+                key NAME/holder.",
     }
     LockLost 1927 Conflict {
-        title: "the lock was lost while the command was running",
-        state: "your command may be unfinished; another client may have taken the lock",
+        title: "the lock was lost while your command was running",
+        state: "your command was stopped and may be unfinished; another client may have the lock",
         hint: "check what the command has done; with a longer --ttl, the lock survives longer outages",
         story: "`kv lock` could not renew its lease, because its process was paused or could not reach the cluster. \
                 `kv lock` has therefore stopped your command. Your command may have run for a while without the lock. \
-                During that time, only transactions that check the fencing token were safe. The servers reject these \
-                transactions once another client has the lock.",
+                Its writes may then have conflicted with the next holder of the lock. Transactions that check the \
+                fencing token are safe, because they fail once another client has the lock.",
     }
 }

@@ -5,10 +5,10 @@ super::entries! {
         title: "the KEK cannot be used",
         state: "nothing was read or changed in any cluster",
         hint: "fix the problem shown in the message, then: {cli} kms check URI",
-        story: "The problem is permanent, and the message shows its cause. For example, the environment variable is \
-                not set, or the KMS denies access. `kms policy` prints the permissions that a KMS must grant. A KEK \
-                file must be a regular file of 32 bytes, with mode 0600 or 0400, and you must own it. `kms generate` \
-                creates a valid file. This error also occurs if the KEK fails a safety test of `kms check`.",
+        story: "A retry will not help. The message shows the cause. For example, the environment variable is not set, \
+                or the KMS denies access. `kms policy` prints the permissions that a KMS must grant. A KEK file must \
+                be a regular file of 32 bytes, with mode 0600 or 0400, and you must own it. `kms generate` creates a \
+                valid file. This error also occurs if the KEK fails a safety test of `kms check`.",
     }
     KekUnavailable 1502 Kms {
         title: "the KEK is temporarily unavailable",
@@ -26,7 +26,7 @@ super::entries! {
                 because you may have typed the secret itself by mistake.",
     }
     KekFileExists 1504 Refused {
-        title: "the file already exists",
+        title: "the KEK file already exists",
         state: "the file was not changed",
         hint: "use another path, and never overwrite a KEK that is in use",
         story: "`kms generate` never overwrites a file. If a KEK is overwritten, everything that was wrapped with it \
@@ -34,7 +34,7 @@ super::entries! {
     }
     KekInEnvironment 1506 Warnings {
         title: "the KEK is in an environment variable",
-        state: "no data is affected; everyone who can inspect the process can read the KEK",
+        state: "data is intact, but anyone who can inspect the process can read the KEK",
         hint: "{cli} kms generate FILE   # then use file:FILE instead",
         story: "The environment of a running process can be read by its user and by root. The environment is also \
                 passed to child processes and appears in core dumps. Use env:NAME only for tests. In production, keep \
@@ -56,8 +56,8 @@ super::entries! {
                 DEKs, and restart the nodes without --kek-previous.",
     }
     PreviousKekNeeded 1509 Warnings {
-        title: "the previous KEK is still needed",
-        state: "all DEKs were rewrapped, but some nodes still have old copies",
+        title: "the KEK was replaced, but the previous KEK is still needed",
+        state: "some nodes still have DEK copies that only the previous KEK can unwrap",
         hint: "{cli} cluster snapshot --all --purge   # then check with: {cli} encryption status",
         story: "`encryption rewrap-deks` has wrapped the DEKs with the new KEK. But some nodes still have copies that \
                 were wrapped with the previous KEK, for example in a snapshot. These nodes need the previous KEK to \

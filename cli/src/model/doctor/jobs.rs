@@ -67,7 +67,7 @@ fn undecryptable_rows(member: &v1::JobMember) -> Option<Finding> {
     (rows > 0).then(|| Finding::new(Code::RowsUnopened, &member.name, text))
 }
 
-/// Reads only the manifest. `backup verify` checks the content.
+/// Checks the cluster id and the age of a backup. The data of the backup is not verified.
 pub fn of_backup(dir: &Path, manifest: &Manifest, cluster_id: &str, now_ms: u64) -> Vec<Finding> {
     let path = dir.display().to_string();
     let mut found = Vec::new();
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn reports_unreadable_values_after_the_job_as_well() {
+    fn reports_unreadable_values_during_and_after_a_job() {
         let part = v1::JobPart { unopened_rows: 3, done: true, ..Default::default() };
         for state in [v1::JobState::Running, v1::JobState::Finished] {
             assert_eq!(of_job(&job(state, part.clone()), 0).len(), 1);

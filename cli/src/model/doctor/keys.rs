@@ -68,6 +68,5 @@ fn of_check(finding: &FindingView) -> Finding {
     let code = reason.map_or(Code::GateWarns, RejectionReason::code);
     let subject = finding.member.clone().unwrap_or_else(|| "cluster".to_owned());
     let found = Finding::new(code, &subject, format!("{subject}: {}", finding.reason_text()));
-    // A failed check is always a fault. For a check that only warns, the error code determines the severity.
     if finding.blocks() { found.with_severity(Severity::Fault) } else { found }
 }

@@ -35,7 +35,7 @@ fn downgrade_if_drained(survey: &Survey, finding: &mut Finding) {
     }
 }
 
-/// Mentions `recover` if a majority of the voters does not answer. That command is needed if their data is lost.
+/// Adds `recover` to the advice if a majority of the voters does not answer, because their data may be lost.
 fn suggest_recovery(survey: &Survey, finding: &mut Finding) {
     let no_leader = matches!(finding.code, Code::NoLeader | Code::NoQuorum);
     if no_leader && survey.voters_answering() <= survey.voters() / 2 {
@@ -45,7 +45,7 @@ fn suggest_recovery(survey: &Survey, finding: &mut Finding) {
     }
 }
 
-/// Compares each member's clock with the median of all members' clocks, so this machine's clock does not matter.
+/// Compares each member's clock with the median of all members. The clock of the operator's machine is not used.
 pub fn clocks(survey: &Survey) -> Vec<Finding> {
     let answering = survey.members.iter().filter(|member| member.facts().is_some());
     let clocks =

@@ -1,8 +1,8 @@
 //! `doctor`: what is wrong, what it means, and what to do.
 //!
-//! Pure functions convert the answers of members to findings. If a check could not run, it is reported as a warning. So
-//! an incomplete examination never looks like a healthy cluster. Optional checks, such as the backup check, run only on
-//! request. A skipped optional check causes no warning.
+//! Pure functions convert the answers of members to findings. If a check cannot run, `doctor` reports a warning. So the
+//! cluster never looks healthy only because a check is missing. Optional checks, such as the backup check, are
+//! different: skipping them causes no warning.
 
 mod finding;
 mod jobs;

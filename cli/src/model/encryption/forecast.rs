@@ -1,9 +1,10 @@
 //! `encryption forecast`: when the budgets of the active keys will be used up.
 //!
-//! Each key has three budgets (limits): the nonces that a node uses between two restarts, the number of node restarts,
-//! and the key's age. A forecast needs a usage rate, which is measured or given by the operator. Nonces and restarts
-//! are forecast for each member. The report shows the member that will reach the limit first. This member does not
-//! always have the highest usage so far.
+//! Each key has three budgets (limits): the number of nonces per node, the number of restarts per node (epochs), and
+//! the key's age. The nonce count starts again at each restart.
+//!
+//! A forecast needs a usage rate. The program measures the rate, or the operator gives it. For nonces and restarts, the
+//! report shows the member that will reach the limit first.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -66,8 +67,7 @@ pub struct KeyBudget {
 }
 
 impl KeyBudget {
-    /// The sort key. Budgets with a known end date come first, and budgets that never end come last. In a tie, the
-    /// budget with the highest usage comes first.
+    /// The sort key. Budgets are sorted by the date on which they will be used up, and then by highest usage.
     fn rank(&self) -> (u8, Duration, Reverse<u64>) {
         let class = match (self.left, &self.unknown_because) {
             (Some(_), _) => 0,
@@ -127,7 +127,7 @@ impl KeyUsage<'_> {
         self.status.age_of(&self.standing.key).unwrap_or_default()
     }
 
-    /// How long a member has been counting the nonces of the key: its uptime or the key's age, whichever is shorter.
+    /// The period in which a member has counted nonces. This is the minimum of its uptime and the key's age.
     fn counted_for(&self, member: &str) -> Option<Duration> {
         let uptime = self.survey.member(member).and_then(SurveyedMember::facts)?.uptime_ms;
         Some(Duration::from_millis(uptime).min(self.key_age()))
@@ -195,7 +195,6 @@ impl KeyUsage<'_> {
         let Some(rate) = given.or(measured) else {
             return KeyBudget { unknown_because: Some(unmeasured.to_owned()), ..budget };
         };
-        // A budget that is used up ends now, even if the rate is zero.
         let left = match budget.limit.0.saturating_sub(budget.used.0) {
             0 => 0.0,
             left => left as f64 / rate * rate_seconds,
@@ -262,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn reports_the_member_that_runs_out_first_not_the_one_with_the_highest_usage() {
+    fn reports_the_member_whose_key_budget_runs_out_first() {
         let earliest = |budgets: Vec<KeyBudget>| {
             KeyUsage::earliest(budgets.into_iter(), budget("", 0, None, true)).member.unwrap()
         };

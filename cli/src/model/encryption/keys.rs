@@ -26,7 +26,7 @@ pub struct KeyView {
     pub commitment: String,
     pub writers: Vec<WriterView>,
     pub last_sealed: Vec<LastSealedView>,
-    /// The ids of the Raft groups that reject new log entries if they are encrypted with this key.
+    /// The ids of the Raft groups in which new log entries may no longer use this key.
     pub floors: Vec<Decimal>,
 }
 

@@ -144,7 +144,7 @@ impl OperationView {
         Self { operation_id, kind, judgement: Some(judgement), ..Self::from(&blank) }
     }
 
-    /// What the operation waits for, phrased as the end of a sentence. Empty if unknown.
+    /// A text like "; waiting for n3". Empty if `waiting` is empty.
     fn waiting_suffix(&self, separator: &str) -> String {
         let texts: Vec<String> = self.waiting.iter().map(WaitingView::text).collect();
         let text = non_empty(&texts.join("; "));
@@ -179,8 +179,7 @@ impl OperationView {
             .collect()
     }
 
-    /// The error if the operation has not succeeded. With `retry_command`, the operator can wait for the operation
-    /// again.
+    /// The error if the operation has not succeeded. `retry_command` is the command to suggest in the hint.
     pub fn problem(&self, retry_command: &str) -> Option<CliError> {
         match self.state {
             "done" if self.is_fulfilled() => None,
@@ -387,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn names_what_it_waits_for() {
+    fn a_running_operation_names_the_members_that_it_waits_for() {
         let waiting =
             vec![v1::Waiting { member: "n3".into(), message: "no key".into(), ..Default::default() }];
         let running =

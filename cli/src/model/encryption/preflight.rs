@@ -12,7 +12,7 @@ use crate::model::{Decimal, Millis, Report, non_empty, role_name, utc};
 use crate::output::ColumnVisibility::Always;
 use crate::output::{Cell, Grid, Table, Tone};
 
-/// The checks whose failures `retire-dek --prepare` can resolve. If any other check fails, `--prepare` does nothing.
+/// `retire-dek --prepare` can resolve failures of these checks. If any other check fails, `--prepare` does nothing.
 const RESOLVED_BY_PREPARE: [&str; 7] = [
     // Members that are slightly behind catch up by themselves.
     "state-in-sync",
@@ -183,7 +183,7 @@ impl JudgementView {
         places
     }
 
-    /// Whether `--prepare` resolves all blocking findings. This includes "KeyNotClosed", because it closes the key.
+    /// Whether `--prepare` can resolve all findings that block the operation.
     pub fn is_resolved_by_prepare(&self) -> bool {
         let is_resolved = |finding: &FindingView| {
             RESOLVED_BY_PREPARE.contains(&finding.check.as_str())
@@ -346,14 +346,14 @@ mod tests {
     }
 
     #[test]
-    fn a_blocker_or_a_refusal_alone_is_a_failure() {
+    fn preflight_checks_fail_if_there_is_a_blocker_or_a_refusal() {
         assert!(judged(true, vec![finding("n1", v1::Verdict::Blocks, "x")]).refusal().is_some());
         assert!(judged(false, Vec::new()).refusal().is_some());
         assert!(judged(true, vec![finding("n1", v1::Verdict::Passes, "")]).refusal().is_none());
     }
 
     #[test]
-    fn suggests_the_preparation_if_it_resolves_everything() {
+    fn suggests_the_prepare_flag_and_says_whether_it_resolves_all_blockers() {
         let blocks = |check: &str, reason: &str| v1::Finding {
             check: check.to_owned(),
             reason: reason.to_owned(),

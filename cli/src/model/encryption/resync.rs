@@ -37,7 +37,7 @@ pub struct ResyncKey {
     pub key_hex: String,
     pub purpose: &'static str,
     pub state: &'static str,
-    /// When the node starts again, it uses an epoch above this one.
+    /// The node's last epoch (restart counter) for this key. The node uses a higher epoch when it starts again.
     pub local_epoch: u32,
 }
 

@@ -1,4 +1,4 @@
-//! `encryption retire-dek --simulate`: what prevents the retirement of a key, and what would become unreadable.
+//! `encryption retire-dek --simulate`: shows which data would become unreadable without a key.
 //!
 //! The preflight checks report which data on the members still needs the key. The cluster has no list of its backups.
 //! So the operator names the backups, and this command reads their manifests.
@@ -40,7 +40,7 @@ pub struct Unreadable {
     /// data on the member may need the key.
     pub what: &'static str,
     pub because: String,
-    /// True if the member has already searched for this data.
+    /// False if the member has not searched for this data yet.
     #[serde(skip)]
     searched: bool,
 }

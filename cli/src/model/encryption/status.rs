@@ -219,7 +219,7 @@ impl EncryptionStatusReport {
     }
 }
 
-/// Selects the leader's answer. If there is none, selects the answer with the newest encryption state.
+/// Selects the leader's answer. Without a leader, this function selects the answer with the newest encryption state.
 fn source<'a>(
     survey: &'a Survey,
     replies: &'a MemberReply,
@@ -230,7 +230,7 @@ fn source<'a>(
     leader.or_else(|| responses.max_by_key(|(_, response)| response.facts.as_ref()?.control_index))
 }
 
-/// Whether the member has counted plaintext rows after the rewrite ended.
+/// Whether the member found plaintext rows in a count that ran after the rewrite.
 fn found_clear_rows(facts: &v1::MemberFacts, stage: &v1::EncryptionStage) -> bool {
     let Some(rewritten) = stage.rewritten_index else { return false };
     let counts = facts.groups.iter().filter_map(|group| group.counted.as_ref());
@@ -239,8 +239,8 @@ fn found_clear_rows(facts: &v1::MemberFacts, stage: &v1::EncryptionStage) -> boo
 
 /// Suggests the next rewrite command, based on the members' progress in the last rewrite.
 fn next_of_rewrite<'a>(parts: impl Iterator<Item = &'a v1::JobPart>) -> &'static str {
-    // A member that is done and has no plaintext in its log is treated as unfinished. The leader is about to record the
-    // end of the rewrite, so no new rewrite is needed.
+    // If a member is done and its log has no plaintext, the leader may not have recorded the result yet. Keep this
+    // member in the list, so that the hint suggests waiting instead of a new rewrite.
     let unfinished = |part: &&v1::JobPart| part.activity != "cancelled" && (!part.done || part.log_sealed);
     let activities: Vec<&str> = parts.filter(unfinished).map(|part| part.activity.as_str()).collect();
     match activities.contains(&"paused") {

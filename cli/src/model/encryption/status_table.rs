@@ -10,7 +10,7 @@ use crate::model::{Report, non_empty};
 use crate::output::ColumnVisibility::{Always, IfRoom, Wide};
 use crate::output::{Cell, Grid, Table, Tone};
 
-/// These reasons to keep the previous KEK disappear after a new snapshot and a log purge.
+/// A new snapshot and a log purge remove these reasons for keeping the previous KEK.
 const RESOLVED_BY_PURGE: [&str; 2] = ["SnapshotBefore", "LogBefore"];
 
 impl Report for EncryptionStatusReport {

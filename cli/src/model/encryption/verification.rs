@@ -51,7 +51,7 @@ pub struct VerifiedKey {
     pub state: Option<String>,
 }
 
-/// The cluster's keys, against which the row counts are checked.
+/// The cluster's keys. The verification compares the row counts with these keys.
 struct ExpectedKeys<'a> {
     /// The state and the creation index of each key.
     keys: BTreeMap<u32, (&'a str, u64)>,
@@ -65,7 +65,7 @@ impl<'a> ExpectedKeys<'a> {
         self.keys.get(&key).map(|(state, _)| *state).filter(|state| *state != "retired")
     }
 
-    /// Whether the last rewrite should have replaced all rows that were encrypted with this key.
+    /// Whether this key is older than the key of the last rewrite. If so, no row should use this key.
     fn should_be_rewritten(&self, key: u32) -> bool {
         let created = |key: u32| self.keys.get(&key).map(|(_, created)| *created);
         let older = created(key).zip(self.sealed_under.and_then(created)).is_some_and(|(key, new)| key < new);
@@ -93,8 +93,8 @@ impl Verification {
             return None;
         }
         let error = CliError::new(Code::ClearRowsFound, texts.join("; ")).blocked_by(found);
-        // After a rewrite, a correct node never writes plaintext rows. So this member is faulty, and another rewrite
-        // would not encrypt these rows.
+        // A correct node never writes plaintext rows after a rewrite. So a member with such rows is faulty. Another
+        // rewrite would not help.
         let affected = self.members.iter().find(|row| row.was_sealed && row.clear_rows.0 > 0);
         Some(match affected.map(|row| &row.member) {
             Some(name) => {
@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn compares_counts_with_the_keys_of_the_cluster() {
+    fn reports_plaintext_rows_and_rows_with_unexpected_keys() {
         let held = |id: u32, state: &'static str| (id, (state, u64::from(id)));
         let keys = [held(5, "retiring"), held(6, "closed"), held(7, "active"), held(8, "retired")];
         let expected = |sealed_under| ExpectedKeys { keys: keys.into(), sealed_under };

@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_commit_index_waits_for_later_requests() {
+    async fn a_request_is_delayed_only_if_it_carries_just_a_new_commit_index() {
         assert_eq!(sent(&[(0, 1, false)]).await, [(0, 1)], "a heartbeat");
         assert_eq!(sent(&[(0, 1, true), (1, 2, true)]).await, [(0, 1), (1, 2)]);
         assert_eq!(sent(&[(0, 1, false), (1, 2, true), (9, 3, true)]).await, [(1, 2), (9, 3)]);

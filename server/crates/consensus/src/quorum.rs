@@ -61,7 +61,8 @@ impl Quorum {
         *self.last_heard.lock() = self.clock.now();
     }
 
-    /// For a leader, returns whether a majority answers. For other nodes, returns whether a leader's messages arrive.
+    /// For a leader, this method returns whether a majority answers. For other nodes, this method returns whether a
+    /// leader's messages arrive.
     pub fn is_reachable(&self, metrics: &RaftMetrics<TypeConfig>) -> bool {
         if metrics.state == ServerState::Leader {
             return self.time_without_quorum(metrics) <= self.timeout;
@@ -115,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_without_a_quorum_allows_an_election_before_it_sends_again() {
+    fn a_leader_without_a_quorum_pauses_its_messages_to_allow_an_election() {
         let config = GroupConfig::default();
         let quorum = Quorum::new(SystemClock::shared(), &config);
         let election = config.election_timeout;

@@ -359,8 +359,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
     type SnapshotData = SnapshotFile;
 
-    /// Returns the snapshot that was prepared for this request, or else the current snapshot. If neither exists, builds
-    /// a new snapshot.
+    /// Returns the snapshot that was prepared for this request, or else the current snapshot. If neither exists, this
+    /// method builds a new snapshot.
     async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
         if let Some(ready) = self.snapshots.take_ready().or_else(|| self.snapshots.current()) {
             return raft_snapshot(ready);

@@ -37,7 +37,7 @@ fn with_scratch_buffer<T>(work: impl FnOnce(&mut Vec<u8>) -> T) -> T {
     })
 }
 
-/// Appends the compressed value. If compression saves too little, appends nothing and returns `false`.
+/// Appends the compressed value. If compression saves too little, this function appends nothing and returns `false`.
 pub(crate) fn append_compressed(value: &[u8], out: &mut BytesMut) -> bool {
     if value.len() < MIN_BYTES || is_probably_random(value) {
         return false;

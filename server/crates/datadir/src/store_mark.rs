@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_store_keeps_its_mark() {
+    fn the_load_mark_survives_reopening_the_store() {
         let dir = tempfile::tempdir().unwrap();
         let mark = LoadMark::Starting { token: LoadToken::new(2), previous: Some(LoadToken::new(1)) };
         let record = LoadRecord { mark, reached: Some(LocalEpoch::new(9)) };

@@ -464,7 +464,7 @@ fn explore(rules: Rules, until: HasDiscoveries) -> impl Checker<Cluster> {
 }
 
 #[test]
-fn no_interleaving_leaks_plaintext_loses_writes_or_faults() {
+fn no_interleaving_causes_a_plaintext_leak_a_lost_write_or_a_fault() {
     explore(ALL, HasDiscoveries::AnyFailures).assert_properties();
 }
 
@@ -475,16 +475,16 @@ fn assert_violates(rules: Rules, property: &'static str) {
 }
 
 #[test]
-fn control_without_readiness_cleartext_follows_the_cutover() {
+fn control_without_the_readiness_wait_plaintext_is_logged_after_the_cutover() {
     assert_violates(Rules { readiness: false, ..ALL }, NO_CLEARTEXT);
 }
 
 #[test]
-fn control_without_own_marker_cleartext_follows_the_cutover() {
+fn control_without_the_marker_rule_plaintext_is_logged_after_the_cutover() {
     assert_violates(Rules { marker: false, ..ALL }, NO_CLEARTEXT);
 }
 
 #[test]
-fn control_without_key_floor_a_late_entry_faults_replicas() {
+fn control_without_a_key_floor_an_entry_with_an_old_key_stops_replicas() {
     assert_violates(Rules { floor: false, ..ALL }, NO_FAULT);
 }

@@ -266,7 +266,8 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// Reads a credential. If the variable `NAME_FILE` is set, reads that file. Otherwise reads the variable `NAME`.
+/// Reads a credential. If the variable `NAME_FILE` is set, this function reads that file. Otherwise, the credential is
+/// in the variable `NAME`.
 fn credential(name: &str) -> KmsResult<Option<String>> {
     match variable(&format!("{name}_FILE")) {
         Some(path) => read_credential(&path).map(Some),

@@ -97,7 +97,7 @@ impl SidecarResync<'_> {
             && self.table.keys.keys().all(holds)
     }
 
-    /// Returns the load mark of the store and the log. If they have no mark, returns a new mark.
+    /// Returns the load mark of the store and the log. If they have no mark, this method returns a new mark.
     fn mark(&self, last: Option<&Sidecar>, records: LoadRecords) -> Result<LoadMark> {
         if let Some(last) = last
             && let Ok(Some(agreed)) = records.agree(Some(last.load))

@@ -68,7 +68,8 @@ impl Operations {
     }
 }
 
-/// Returns the epoch to register. If the node does not have the key yet, returns the epoch that it will use later.
+/// Returns the epoch to register. If the node does not have the key yet, this function returns the epoch that the node
+/// will use later.
 fn epoch(
     view: &ClusterView,
     candidate: &Member,

@@ -282,7 +282,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Buffers a record. If the segment is still empty, buffers the opening record first.
+    /// Buffers a record. If the segment is still empty, this method buffers the opening record first.
     fn put(&mut self, record: &LogRecord, payload: &Bytes) -> Result<u32, LogError> {
         self.open()?;
         let at = self.frame(record, payload)?;

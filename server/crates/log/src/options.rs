@@ -27,7 +27,8 @@ pub struct LogOptions {
     pub mark_after_idle: Duration,
     /// How long to wait before the next attempt to allocate space on a full disk.
     pub retry_allocation_after: Duration,
-    /// If true, appends wait for free space on a full disk, and later calls wait behind them. If false, appends fail.
+    /// If true, an append waits for free space on a full disk, and later calls wait behind it. If false, the append
+    /// fails.
     pub wait_when_full: bool,
     /// The source of segment ids.
     pub random: SharedRandom,

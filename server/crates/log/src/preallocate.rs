@@ -85,7 +85,8 @@ impl Preallocator {
         }
     }
 
-    /// Collects the result of the background thread. If the disk was full, sets `full` and returns no error.
+    /// Collects the result of the background thread. If the disk was full, this method sets `full` and returns no
+    /// error.
     pub(crate) fn collect(&mut self) -> Result<(), LogError> {
         let Some(pending) = &self.pending else { return Ok(()) };
         let created = match pending.created.try_recv() {
@@ -100,8 +101,8 @@ impl Preallocator {
         }
     }
 
-    /// Waits for the segment that is being created. If there is no such segment, creates one of at least `min_size`
-    /// bytes.
+    /// Waits for the segment that is being created. If there is no such segment, this method creates one of at least
+    /// `min_size` bytes.
     pub(crate) fn create_blocking(&mut self, min_size: u64) -> Result<(), LogError> {
         self.retry_now();
         let created = match self.pending.take() {

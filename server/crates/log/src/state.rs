@@ -132,7 +132,8 @@ impl LogState {
         self.fault.clone().or_else(|| self.closing.then_some(LogError::Closed))
     }
 
-    /// Makes entries visible to readers. If an index is not the next expected index, fails and changes nothing.
+    /// Makes entries visible to readers. If an index is not the next expected index, this method fails and changes
+    /// nothing.
     pub(crate) fn append(&mut self, entries: &[LogEntry], limit: u64) -> Result<(), LogError> {
         let mut expected = self.index.next_index();
         for entry in entries {

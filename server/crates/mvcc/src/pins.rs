@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn pins_hold_back_the_oldest_timestamp() {
+    fn pins_keep_the_oldest_timestamp_from_advancing() {
         let pins = ReadPins::new(ts(3));
         let [five, again, nine] = [5, 5, 9].map(|at| pins.pin(ts(at)).unwrap());
         assert_eq!(pins.raise(ts(7)).get(), ts(5));

@@ -26,8 +26,8 @@ impl EncryptingSealer {
         Self { keys, sealed_only }
     }
 
-    /// Whether a row must be re-encrypted before it is sent to another node. If row encryption is enabled, returns
-    /// `true` in two cases: the row is in plaintext, or its key is closed (no longer used to encrypt).
+    /// Whether a row must be re-encrypted before it is sent to another node. If row encryption is enabled, this method
+    /// returns `true` in two cases: the row is in plaintext, or its key is closed (no longer used to encrypt).
     fn is_outdated(&self, value: &Bytes) -> Result<bool> {
         let (header, body) = RowHeader::split(value.clone())?;
         if !self.keys.seals_rows() {

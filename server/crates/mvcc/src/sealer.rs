@@ -34,8 +34,8 @@ pub trait Sealer: Send + Sync + std::fmt::Debug + 'static {
     fn prepare_incoming(&self, _row_key: &[u8], value: Bytes) -> Result<Bytes> {
         Ok(value)
     }
-    /// Whether a stored row must be re-encrypted. If row encryption is enabled, returns `true` in two cases: the row is
-    /// in plaintext, or its encryption key was replaced.
+    /// Whether a stored row must be re-encrypted. If row encryption is enabled, this method returns `true` in two
+    /// cases: the row is in plaintext, or its encryption key was replaced.
     fn needs_sealing(&self, _value: &Bytes) -> Result<bool> {
         Ok(false)
     }

@@ -123,7 +123,7 @@ pub mod tests {
     }
 
     #[test]
-    fn mismatched_load_marks_are_reported_as_at_a_start() {
+    fn mismatched_load_marks_give_the_same_error_as_at_startup() {
         let stopped = StoppedNode::new();
         let mark = |token| LoadMark::Settled { token: LoadToken::new(token) }.into();
         let log = LoadMarkFile::at(SystemFiles::shared(), log_load_mark_path(&stopped.group()));

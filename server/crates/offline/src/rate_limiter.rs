@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_delay_follows_the_rate_and_idle_time_is_not_saved() {
+    fn the_delay_matches_the_rate_and_idle_time_does_not_allow_a_burst() {
         let clock = ManualClock::at_unix_ms(0);
         let mut limiter = RateLimiter::new(NonZeroU64::new(1000).unwrap(), clock.clone());
         assert_eq!(limiter.delay_for(500), Duration::from_millis(500));

@@ -41,8 +41,8 @@ impl DataDir {
         Ok(LocalKeyState::read(self)?)
     }
 
-    /// Recreates the sidecar from the node's own key table. If the node has no table, uses the leader's table. If
-    /// `leader` is given, the new epochs are at least as high as the epochs that the leader knows.
+    /// Recreates the sidecar from the node's own key table. If the node has no table, this method uses the leader's
+    /// table. If `leader` is given, the new epochs are at least as high as the epochs that the leader knows.
     pub fn resync(
         &self,
         own: &LocalKeyState,

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn only_lost_and_found_may_be_unreadable() {
+    fn only_the_lost_and_found_directory_may_be_unreadable() {
         let denied = io::Error::from(io::ErrorKind::PermissionDenied);
         assert!(is_lost_and_found(Path::new("/data/lost+found"), &denied));
         assert!(!is_lost_and_found(Path::new("/data/groups"), &denied));

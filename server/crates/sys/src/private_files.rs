@@ -116,9 +116,9 @@ const FORBIDDEN_FOR_ROOT_FILES: u32 = 0o027;
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 const ROOT: u32 = 0;
 
-/// Reads a small file. Fails if another user could have modified the file. For a secret, also fails if
-/// another user could have read it. Symbolic links are followed, because orchestrators mount secrets through
-/// links. The check applies to the target of the link.
+/// Reads a small file. Fails if another user could have modified the file. For a secret, this function also fails if
+/// another user could have read it. Symbolic links are followed, because orchestrators mount secrets through links. The
+/// check applies to the target of the link.
 pub fn read(path: &Path, others: OthersAccess, limit: u64) -> io::Result<Vec<u8>> {
     let file = UncheckedFile::open(path)?;
     let metadata = file.metadata()?;

@@ -121,7 +121,7 @@ fn a_key_file_readable_by_others_is_refused() {
 }
 
 #[test]
-fn replaced_files_are_used_once_they_match_and_errors_are_reported_once() {
+fn a_new_certificate_is_used_once_its_key_matches_and_errors_are_reported_once() {
     let dir = tempfile::tempdir().unwrap();
     let ours = authority();
     let (first, second) = (node(&ours, "n1"), node(&ours, "n1"));

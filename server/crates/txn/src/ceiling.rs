@@ -52,7 +52,7 @@ impl Ceiling {
         self.limit
     }
 
-    /// If `at` is too close to the current ceiling, returns the new ceiling to propose.
+    /// If `at` is too close to the current ceiling, this method returns the new ceiling to propose.
     pub fn renewal(self, at: Timestamp) -> Option<Timestamp> {
         (at.saturating_add_ms(RENEWAL_MARGIN_MS) > self.limit).then(|| at.saturating_add_ms(WINDOW_MS))
     }

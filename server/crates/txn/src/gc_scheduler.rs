@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pause_throttles_to_the_rate() {
+    fn the_length_of_the_pause_matches_the_rate_limit() {
         let rate = NonZeroU32::new(50_000).unwrap();
         assert_eq!(pause_after(1_000, rate), Duration::from_millis(20));
         assert_eq!(pause_after(0, rate), Duration::ZERO);

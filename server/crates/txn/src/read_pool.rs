@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn the_threads_end_with_the_last_clone() {
+    async fn the_threads_end_when_the_last_clone_of_the_pool_is_dropped() {
         let pool = ReadPool::start().unwrap();
         let shared = Arc::downgrade(&pool.0.0);
         assert_eq!(pool.clone().run(|| 1).await, Some(1));

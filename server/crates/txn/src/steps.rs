@@ -75,7 +75,7 @@ impl TransactionStep {
 }
 
 impl QueuedStep {
-    /// Answers the caller. If the step has to be retried, queues it again instead.
+    /// Answers the caller. If the step has to be retried, this method queues the step again instead.
     pub fn handle_result(self, result: Result<ProposalAnswer, ProposeError>, retries: &StepRetryQueue) {
         let applied = match result.map(|answer| answer.result) {
             Ok(applied) => applied,

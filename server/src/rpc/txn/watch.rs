@@ -3,11 +3,13 @@
 //! All replicas apply the same changes in the order of their timestamps, so a follower can serve a watch. The follower
 //! contacts the leader when the watch starts. While nothing changes, it also contacts the leader for each heartbeat.
 //!
-//! A client resumes a watch from the last *resolved timestamp*. Each heartbeat advances this timestamp to the current
-//! time. Otherwise, garbage collection could remove the versions that an idle client needs to resume. If this node
-//! cannot reach the leader, the stream ends, and the client can continue on another node.
+//! The *resolved timestamp* tells the client that it has received all changes up to that time. The client resumes a
+//! broken watch from this timestamp. Each heartbeat advances the timestamp to the current time. Without heartbeats, the
+//! timestamp of an idle watch would become too old to resume from, because of garbage collection.
 //!
-//! The next response is read only after the transport has taken the previous one (backpressure).
+//! If this node cannot reach the leader, the stream ends, and the client can continue on another node.
+//!
+//! The server waits until the transport has taken a response before it reads more changes (backpressure).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +27,7 @@ use crate::listener::Caller;
 use crate::node::Node;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// The minimum pause between reads. Every write wakes the watch, even a write outside of its range.
+/// The minimum pause between reads. Without this pause, the watch would read again after every write to any key.
 const MIN_IDLE_TIME: Duration = Duration::from_millis(10);
 const READ_RPC: &str = "/elastickv.v1.Txn/Read";
 

@@ -71,7 +71,7 @@ fn write_skew_is_found() {
 }
 
 #[test]
-fn write_skew_of_unread_appends_is_found() {
+fn write_skew_is_found_even_if_the_appends_are_never_read() {
     let history = [during(0, 9).read(1, &[]).append(2, 1), during(0, 9).read(2, &[]).append(1, 1)];
     assert_only(Anomaly::WriteSkew, &history);
 }
@@ -204,7 +204,7 @@ fn unknown_and_reused_elements_are_found() {
 }
 
 #[test]
-fn unknown_transactions_take_effect_late_or_never() {
+fn transactions_with_an_unknown_outcome_take_effect_late_or_never() {
     let unknown = during(0, 1).append(1, 1).append(2, 1).outcome(CommitOutcome::Unknown);
     assert_clean(&[unknown.clone(), during(2, 3).read(1, &[]).read(2, &[])]);
     // The unknown transaction takes effect after its client has given up, and after a later transaction.
@@ -221,7 +221,7 @@ fn unknown_transactions_take_effect_late_or_never() {
 }
 
 #[test]
-fn reads_of_unknown_transactions_count_only_if_effective() {
+fn reads_of_a_transaction_with_an_unknown_outcome_are_checked_if_it_took_effect() {
     let read_old = |outcome| during(2, 3).read(1, &[]).append(2, 1).outcome(outcome);
     let before = during(0, 1).append(1, 1);
     let seen = during(4, 5).read(1, &[1]).read(2, &[1]);
@@ -232,7 +232,7 @@ fn reads_of_unknown_transactions_count_only_if_effective() {
 }
 
 #[test]
-fn a_chain_of_reads_proves_that_unknown_transactions_took_effect() {
+fn a_chain_of_reads_proves_that_transactions_with_an_unknown_outcome_took_effect() {
     // T3 read an element of T2, and T2 read an element of T1. So T1 and T2 took effect. But T1 missed the earlier
     // append of T0.
     let history = [

@@ -60,7 +60,7 @@ fn sequential_calls_see_the_last_value() {
 }
 
 #[test]
-fn after_a_get_has_seen_a_running_put_later_gets_must_see_it_too() {
+fn once_a_read_has_seen_a_running_write_all_later_reads_must_see_it() {
     assert_valid(&[ok(A, 0, 9), ok(found(0), 1, 2), ok(found(1), 3, 4)]);
     assert_valid(&[ok(A, 0, 9), ok(found(1), 1, 4), ok(found(0), 2, 3)]);
     assert_invalid(&[ok(A, 0, 9), ok(found(1), 1, 2), ok(found(0), 3, 4)]);

@@ -174,7 +174,7 @@ fn correct_store_has_no_findings() {
 }
 
 #[test]
-fn single_bugs_are_found_if_visible_and_repeated_bugs_always() {
+fn a_single_bug_is_often_found_and_a_repeated_bug_is_always_found() {
     for (bug, at_least) in [
         (RegisterBug::StaleRead, 90),
         (RegisterBug::LostWrite, 30),

@@ -70,8 +70,8 @@ fn place_part(part: &str, from: Option<&PathBuf>, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Start the member, and wait until it serves requests or refuses to start. If it refuses, returns the name of the
-/// error.
+/// Start the member, and wait until it serves requests or refuses to start. If it refuses, this function returns the
+/// name of the error.
 async fn start(cluster: &Cluster, index: NodeIndex) -> Result<Option<String>> {
     let node = cluster.node(index);
     let committed_index = control_group(&leader_client(cluster).await?.describe().await?)?.committed_index;
@@ -103,7 +103,7 @@ async fn write_and_snapshot(cluster: &Cluster, index: NodeIndex, key: &str) -> R
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn partly_restored_directories_serve_correctly_or_are_rejected() -> Result<()> {
+async fn a_node_with_a_partly_restored_directory_serves_correct_data_or_refuses_to_start() -> Result<()> {
     let cluster = encrypted_cluster("parts").await?;
     let index = any_follower(&cluster).await?;
     let dir = &cluster.node(index).data_dir;

@@ -138,7 +138,7 @@ async fn restore(servers: &KmsServers, cluster: &Cluster, kek: &str) -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_runbook_moves_a_cluster_from_a_file_through_each_kms_and_back() -> Result<()> {
+async fn the_runbook_moves_the_kek_from_a_file_to_each_kms_and_back() -> Result<()> {
     let services = scale::pick(&[Aws, Vault, Gcp][..], &[Aws, Vault, Gcp, Azure, Pkcs11]);
     let Some(servers) = KmsServers::start(services).await? else { return Ok(()) };
     let cluster = servers.prepare(ClusterConfig::new("kms-moves")).await?;

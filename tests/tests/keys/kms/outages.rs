@@ -48,7 +48,7 @@ struct Outage {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn starts_and_operations_survive_each_fault_at_each_call() -> Result<()> {
+async fn startups_and_operations_survive_each_kind_of_failure_at_each_kms_call() -> Result<()> {
     let services = scale::pick(&[Aws, Pkcs11][..], &KmsService::ALL);
     let Some(servers) = KmsServers::start(services).await? else { return Ok(()) };
     let _slot = test_slots::acquire().await?;
@@ -110,7 +110,7 @@ impl Outage {
         Ok(())
     }
 
-    /// Returns `None` if the outage has affected the activity. Otherwise, returns the number of KMS calls.
+    /// Returns `None` if the outage has affected the activity. Otherwise, this method returns the number of KMS calls.
     async fn run(self, servers: &KmsServers) -> Result<Option<usize>> {
         let case = async {
             let servers = servers.with_new_proxy().await?;
@@ -210,7 +210,7 @@ impl Outage {
     }
 
     /// Waits for the first failed call, repeats `check` during the outage, and then ends the outage. If the activity
-    /// ends before any call has failed, returns the number of KMS calls.
+    /// ends before any call has failed, this method returns the number of KMS calls.
     async fn check_until_end(
         self,
         servers: &KmsServers,
@@ -249,7 +249,7 @@ fn sidecar_keys(cluster: &Cluster) -> Result<Map<String, Value>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_serves_without_its_hsm_and_a_start_waits_for_it() -> Result<()> {
+async fn a_running_node_serves_without_its_hsm_and_a_starting_node_waits_for_the_hsm() -> Result<()> {
     let Some(servers) = KmsServers::start(&[Pkcs11]).await? else { return Ok(()) };
     let cluster = servers.start_cluster(ClusterConfig::new("hsm-outage").nodes(1), Pkcs11).await?;
     encrypt(&cluster).await?;

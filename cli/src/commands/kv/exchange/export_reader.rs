@@ -17,7 +17,7 @@ use crate::local_files;
 /// A batch ends as soon as it reaches one of these limits.
 const BATCH_PAIRS: usize = 500;
 const BATCH_BYTES: usize = 1 << 20;
-/// This limit is larger than the largest key-value pair in Base64.
+/// The longest accepted line. The largest key-value pair fits, even in Base64.
 const LONGEST_LINE: u64 = local_files::LONGEST_INPUT;
 
 /// A position between two lines.
@@ -73,8 +73,8 @@ impl ExportReader {
         Ok(Self::of(path.display().to_string(), Box::new(BufReader::new(file))))
     }
 
-    /// Reopens the file at the last batch that an earlier import sent. Returns `None` if the file has changed anywhere
-    /// before the end of that batch.
+    /// Reopens the file at the start of the batch `sent`. Returns `None` if this batch or an earlier part of the file
+    /// has changed.
     pub fn again(path: &Path, sent: &SentBatch) -> Result<Option<Self>, CliError> {
         let open = || -> io::Result<_> {
             let mut file = BufReader::new(local_files::open(path)?);
@@ -131,7 +131,7 @@ impl ExportReader {
         Ok(Some(line))
     }
 
-    /// Reads the pairs up to `until`. Without `until`, reads one batch of the usual size.
+    /// Reads the pairs up to `until`. Without `until`, this method reads one batch of the usual size.
     pub fn batch(&mut self, until: Option<FilePosition>) -> Result<ImportBatch, CliError> {
         let from = self.position;
         let mut read_until = from;
@@ -156,7 +156,7 @@ impl ExportReader {
                     return Err(invalid_line(self.position.line, "its key is not in order"));
                 }
                 Some(ExportLine::Begin(_)) => {
-                    return Err(invalid_line(self.position.line, "it is a first line in the wrong place"));
+                    return Err(invalid_line(self.position.line, "only the first line may be a header"));
                 }
                 None => return Err(invalid_line(self.position.line, "it is not a valid line of an export")),
             }

@@ -21,7 +21,7 @@ const SCHEMA: &str = "elastickv.import/v1";
 #[serde(deny_unknown_fields)]
 struct Record {
     schema: String,
-    /// The first line of the imported file. It is used to detect a different export with the same file name.
+    /// The first line of the imported file. If this line changes, the file contains a different export.
     begin: ExportHeader,
     /// The start and the end of the last batch that was sent.
     from: DecimalString,

@@ -16,7 +16,7 @@ use crate::error::Code;
 use crate::model::{CommandOutput, TxnReport};
 use attempt::TxnAttempt;
 
-/// The backoff between retries. Without a pause, two conflicting transactions would conflict again.
+/// The first backoff. Two conflicting transactions would conflict again if both retried immediately.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 

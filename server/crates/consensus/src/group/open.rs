@@ -276,8 +276,8 @@ impl PreparedGroup {
 }
 
 impl GroupHandle {
-    /// Reports a fault when the Raft library stops. If the log has failed, reports the error of the log as the root
-    /// cause.
+    /// Reports a fault when the Raft library stops. If the log has failed, this method reports the error of the log as
+    /// the root cause.
     fn watch_for_faults(&self) {
         let mut metrics = self.inner.raft.metrics();
         let (faults, log) = (self.inner.faults.clone(), self.inner.log.clone());

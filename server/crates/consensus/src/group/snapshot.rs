@@ -42,8 +42,8 @@ impl GroupHandle {
     }
 
     /// Takes a snapshot so that the log can be purged. The purge will free disk space, so this snapshot only has to
-    /// leave `reserve` bytes free. If a new snapshot still does not fit, returns the existing snapshot. The caller can
-    /// then purge the log up to the existing snapshot.
+    /// leave `reserve` bytes free. If a new snapshot still does not fit, this method returns the existing snapshot. The
+    /// caller can then purge the log up to the existing snapshot.
     pub async fn take_snapshot_to_purge(&self, reserve: u64) -> Result<SnapshotTaken, TakeSnapshotError> {
         match self.take_snapshot_with_reserve(reserve).await {
             Err(TakeSnapshotError::Snapshots(error)) if error.is_full() => {
@@ -96,8 +96,8 @@ impl GroupHandle {
     }
 
     /// Persists the store, purges the log up to the snapshot, and waits until the purge is done. Keeps the last `keep`
-    /// entries up to the snapshot. If a member is receiving an older snapshot, also keeps all entries after that
-    /// snapshot.
+    /// entries up to the snapshot. If a member is receiving an older snapshot, this method also keeps all entries after
+    /// that snapshot.
     pub async fn purge(&self, snapshot: LogId, keep: u64) -> Result<LogIndex, TakeSnapshotError> {
         let engine = self.inner.replica.engine.clone();
         let persisted = task::blocking(move || engine.persist()).await.map_err(stopped)?;

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_open_view_counts_as_older_once_a_new_era_starts() {
+    fn open_reads_from_earlier_eras_are_counted() {
         let reads = OpenReads::default();
         let first = reads.begin();
         assert_eq!(reads.older(), 0, "there is only one era");

@@ -83,7 +83,7 @@ fn single_file(dir: &Path) -> PathBuf {
 }
 
 #[test]
-fn a_received_snapshot_that_is_not_installed_leaves_no_file() {
+fn the_file_of_a_received_snapshot_is_removed_if_it_is_not_installed() {
     let ((_remote_dir, remote), (dir, local)) = (temp_snapshots(), temp_snapshots());
     let file = received(&local, &built(&remote, 10));
     assert_eq!(single_file(dir.path()), file.path);
@@ -115,7 +115,7 @@ fn a_received_snapshot_is_kept_while_it_is_current() {
 }
 
 #[test]
-fn a_transfer_is_reported_until_it_ends_even_if_a_newer_snapshot_replaced_the_file() {
+fn a_transfer_continues_after_a_newer_snapshot_has_replaced_its_file() {
     let (dir, local) = temp_snapshots();
     let older = built(&local, 10);
     let bytes = local.bytes_of(older.id).unwrap().unwrap();
@@ -145,7 +145,7 @@ fn a_snapshot_that_is_replaced_while_it_is_verified_can_still_be_sent() {
 }
 
 #[test]
-fn a_transfer_holds_the_log_only_after_the_member_accepts_it() {
+fn a_transfer_blocks_log_purging_only_after_the_member_has_accepted_the_transfer() {
     let (_dir, local) = temp_snapshots();
     let hold = local.hold_log(&built(&local, 10));
     assert!(local.log_holds().is_empty(), "the member may be down");

@@ -164,7 +164,7 @@ impl<'a> ApplyBatch<'a> {
         Ok(())
     }
 
-    /// If an action commits a transaction, decrypts the stored locks of that transaction. Fails if the node has not
+    /// Decrypts the stored locks of each transaction that one of the `actions` commits. Fails if the node has not
     /// loaded the encryption key of a lock yet. The caller then waits for the key and tries again.
     pub fn open_locks(&mut self, actions: &[PlannedAction]) -> Result<(), PerformError> {
         for action in actions {

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn drop_others_deletes_only_other_generations() {
+    fn dropping_other_generations_keeps_the_given_generation() {
         let engine = ModelEngine::new();
         let keyspaces = GroupKeyspaces::new(GroupId::CONTROL);
         engine.create_keyspace(keyspaces.meta()).unwrap();

@@ -74,7 +74,7 @@ impl UnwrittenVersions {
     }
 }
 
-/// Returns the change with the smaller key. If the keys are equal, returns the change with the later
+/// Returns the change with the smaller key. If the keys are equal, this function returns the change with the later
 /// timestamp.
 pub fn smaller_key(one: Option<ChangedKey>, other: Option<ChangedKey>) -> Option<ChangedKey> {
     one.into_iter().chain(other).min_by(|one, other| one.0.cmp(&other.0).then(other.1.cmp(&one.1)))

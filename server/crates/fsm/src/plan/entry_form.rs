@@ -64,7 +64,7 @@ pub(super) fn check(
     }
 }
 
-/// If the entry was encrypted, returns an action that records its key.
+/// Returns an action that records the encryption key of the entry, if the entry was encrypted.
 pub(super) fn record_key(header: EntryHeader) -> Option<PlannedAction> {
     match header.form {
         EntryForm::Clear => None,

@@ -156,9 +156,9 @@ fn check_commit(
     Ok(())
 }
 
-/// Checks whether a transaction other than `own` has locked the key. Fails if that lock is still valid at
-/// `at`. If the lock has expired, adds its transaction to `expired`. The caller has to roll that transaction
-/// back.
+/// Checks whether a transaction other than `own` has locked the key. Fails if that lock is still valid at `at`. If the
+/// lock has expired, this function adds the transaction of the lock to `expired`. The caller has to roll that
+/// transaction back.
 pub(super) fn check_lock(
     locks: &LockTable,
     expired: &mut Vec<Timestamp>,

@@ -6,7 +6,7 @@ use crate::*;
 
 /// If a replica stored an operation with too many steps, it would fail to load the operation later.
 #[test]
-fn too_many_steps_end_an_operation() {
+fn an_operation_ends_when_it_has_too_many_steps() {
     let kind = OperationKind::Close;
     let close_after = |steps: usize| {
         let tag = |id| StepId { kind: StepKind::Close, purpose: None, key: Some(key(id as u32)) };

@@ -115,8 +115,8 @@ impl BatchPlanner<'_> {
         }
     }
 
-    /// Fails if a key of the write has an unexpired lock. If all locks on these keys have expired, rolls back
-    /// the transactions that hold them.
+    /// Fails if a key of the write has an unexpired lock. If all locks on these keys have expired, this method rolls
+    /// back the transactions that hold them.
     fn check_locks(&mut self, write: &Write) -> Result<(), WriteRejection> {
         let locks = self.data.locks();
         if locks.is_empty() || !self.rules.is_enabled(PlanningRule::Locks) {

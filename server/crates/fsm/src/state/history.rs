@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn latest_records_are_kept_at_any_age() {
+    fn the_minimum_number_of_records_is_kept_regardless_of_age() {
         let mut history = OperationHistory::default();
         let year = 365 * 24 * 3600 * 1000;
         let forgotten: usize = (0..MIN_RECORDS as u64 + 5).map(|at| add(&mut history, at, at * year)).sum();
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn young_records_are_kept_up_to_the_maximum() {
+    fn recent_records_are_kept_up_to_the_maximum_number() {
         let mut history = OperationHistory::default();
         let forgotten: Vec<_> =
             (0..MAX_RECORDS as u64 + 3).map(|at| add(&mut history, at, 1000 + at)).collect();

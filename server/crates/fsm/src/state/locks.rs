@@ -154,7 +154,8 @@ impl LockTable {
         }
     }
 
-    /// Stores how a transaction ended. If the table is full, deletes the oldest result and returns its start timestamp.
+    /// Stores how a transaction ended. If the table is full, this method deletes the oldest result and returns its
+    /// start timestamp.
     pub fn record_outcome(&mut self, start_ts: Timestamp, outcome: TransactionOutcome) -> Option<Timestamp> {
         self.outcomes.insert(start_ts, outcome);
         if self.outcomes.len() <= Self::MAX_OUTCOMES {

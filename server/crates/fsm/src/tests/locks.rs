@@ -342,7 +342,7 @@ fn transactions_match_the_model_with_the_real_engine() {
 }
 
 #[test]
-fn control_without_locks_differs_from_the_model() {
+fn control_without_locks_the_results_differ_from_the_model() {
     let rules = PlanningRules::without(PlanningRule::Locks);
     assert!((0..SEEDS).any(|seed| run::<ModelEngine>(seed, rules, &mut Stats::default()).is_err()));
 }

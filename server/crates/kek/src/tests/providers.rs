@@ -94,7 +94,7 @@ async fn a_provider_that_returns_a_wrong_key_is_detected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn cancelled_and_late_calls_are_cancelled_at_the_provider() {
+async fn a_provider_call_ends_when_it_is_cancelled_or_times_out() {
     let wrapping = Arc::new(Mutex::new(()));
     let kek = Kek::new(Arc::new(FaultyProvider { unwraps_to: None, wrapping: wrapping.clone() }));
     let (key, deadline) = (material(3), in_5_seconds());

@@ -161,7 +161,7 @@ fn epochs_never_decrease() {
 }
 
 #[test]
-fn a_new_key_starts_after_the_registered_epoch() {
+fn the_local_epoch_of_a_new_key_continues_from_the_registered_epoch() {
     let (_, node, keystore, first) = bootstrapped();
     let (mine, other) = (keystore.load_token(), token(99));
     let rows = [
@@ -257,7 +257,7 @@ fn rotations_do_not_grow_the_sidecar() {
 }
 
 #[test]
-fn a_group_is_cut_over_once() {
+fn the_cutover_of_a_group_is_recorded_only_once() {
     let (_, node, keystore, table) = bootstrapped();
     let group = GroupId::from_u64(3).unwrap();
     keystore.record_cutover(group, index(77)).unwrap();
@@ -293,7 +293,7 @@ fn a_failed_write_blocks_later_writes_until_a_restart() {
 }
 
 #[test]
-fn exhausted_nonces_start_the_next_epoch() {
+fn the_next_epoch_starts_when_the_nonces_are_exhausted() {
     let (_, node, keystore, _) = bootstrapped();
     keystore.skip_to(Purpose::Storage, u32::MAX);
     let epoch = || keystore.keyring().seal_key(Purpose::Storage).unwrap().1.get();
@@ -306,7 +306,7 @@ fn exhausted_nonces_start_the_next_epoch() {
 }
 
 #[test]
-fn a_key_without_epochs_cannot_encrypt() {
+fn encryption_fails_if_the_epochs_of_the_key_are_exhausted() {
     let (_, node, _, _) = bootstrapped();
     node.set_epochs(0xFFFD);
     let keystore = Node { replaced: [key(1), key(2)].into(), ..node }.start().unwrap();

@@ -111,7 +111,7 @@ fn save_and_load(sidecar: Sidecar) -> usize {
 }
 
 #[test]
-fn the_largest_table_that_is_accepted_can_be_recorded() {
+fn the_largest_allowed_key_table_fits_into_the_sidecar() {
     let wrapping = largest_wrapping();
     let key_of = |id| new_key(id, wrapping.clone(), MAX_KEY_CREATION_TIME);
     let mut control = Control::new();

@@ -109,7 +109,7 @@ fn after_any_loss_of_the_sidecar_a_resync_reuses_no_epoch() {
 }
 
 #[test]
-fn a_rebuild_uses_all_known_epochs_and_keeps_a_valid_sidecar() {
+fn a_rebuild_skips_used_epochs_and_does_not_change_a_valid_sidecar() {
     let (image, table, _) = lost(Loss::Gone);
     let node = Node::new(image.to_memory(), 7);
     let again = |used: u32, epoch: u16| {
@@ -180,7 +180,7 @@ fn an_interrupted_rebuild_is_atomic_and_repeatable() {
     assert!(tried > 100, "only {tried} states");
 }
 
-/// For each loss, starts the node, destroys its sidecar and rebuilds the sidecar.
+/// For each loss, this function starts the node, destroys its sidecar and rebuilds the sidecar.
 fn run_losses(losses: &[usize], copied: bool) -> Recorder {
     let (node, mut recorder) = (node_with_a_fixed_salt(), Recorder::default());
     for loss in losses {
@@ -217,7 +217,7 @@ enum Remaining {
     StoreAndLog,
     /// The store has to be rebuilt.
     LogOnly,
-    /// The load marks contain no epoch, as in the old format. Nonces must repeat in this control case.
+    /// The load marks contain no epoch, as in the old format. This control case expects repeated nonces.
     WithoutEpochs,
 }
 
@@ -274,7 +274,7 @@ fn nonces_stay_unique_for_a_key_that_arrived_after_the_last_start() {
 /// The rebuild may use a key table that lacks a newer key. This happens if the store is lost too, and the table comes
 /// from a snapshot.
 #[test]
-fn a_key_missing_in_the_table_continues_after_its_used_epochs() {
+fn epochs_are_not_reused_for_a_key_that_is_missing_from_the_key_table() {
     let older = table(token(1));
     let newer = older.clone().at(20).set(2, KeyState::Retiring);
     let newer = newer.with(3, Purpose::Raft, KeyState::Active, registered(0, token(1)));
@@ -293,7 +293,7 @@ fn a_key_missing_in_the_table_continues_after_its_used_epochs() {
 }
 
 #[test]
-fn a_fully_restored_directory_is_detected_by_its_registration() {
+fn a_restored_directory_is_detected_because_its_epoch_is_below_the_registered_one() {
     let (image, table, _) = lost(Loss::Gone);
     let node = Node::new(image.to_memory(), 7);
     resync(&node, &table).unwrap();

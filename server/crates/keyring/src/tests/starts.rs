@@ -16,7 +16,7 @@ fn started(more: usize) -> (Arc<MemoryFiles>, Node) {
 }
 
 #[test]
-fn every_start_writes_a_new_epoch_and_token_to_all_parts() {
+fn every_startup_writes_a_new_epoch_and_updates_all_load_marks() {
     let (_, node) = started(0);
     assert_eq!(node.epochs(), [0, 0]);
     let mut tokens = vec![node.sidecar().load.token()];
@@ -89,7 +89,7 @@ fn a_node_starts_after_an_interrupted_start() {
 }
 
 #[test]
-fn a_start_without_a_sidecar_succeeds_after_an_interrupted_one() {
+fn a_node_without_a_sidecar_starts_after_an_interrupted_startup() {
     let files = MemoryFiles::shared();
     let fresh = every_crash_point(&DiskImage::empty(ROOT), None);
     Node::new(files.clone(), 3).start().unwrap();
@@ -99,7 +99,7 @@ fn a_start_without_a_sidecar_succeeds_after_an_interrupted_one() {
 
 /// Control test: the node writes its new token to all parts, without first recording that a startup is in progress.
 #[test]
-fn control_without_recording_the_start_a_crash_looks_like_a_rollback() {
+fn control_if_the_startup_is_not_recorded_a_crash_looks_like_a_rollback() {
     let (files, node) = started(3);
     let mut contradictions = 0;
     for calls in 0..60 {
@@ -142,7 +142,7 @@ fn an_interrupted_start_is_continued_with_the_same_epoch() {
 /// Each run interrupts a rotation at a different file-system call. After the restart, the node replays the log entry of
 /// the rotation, because the store has not applied that entry.
 #[test]
-fn an_interrupted_key_change_is_completed_by_its_replay() {
+fn an_interrupted_key_change_is_completed_when_the_log_is_replayed() {
     let (files, node) = started(1);
     let (base, id) = (image_of(&files), key(3));
     let rotated = table(node.sidecar().load.token()).at(20).set(1, KeyState::Retiring);
@@ -242,7 +242,7 @@ fn an_unreadable_load_mark_stops_the_start() {
 }
 
 #[test]
-fn the_exhausted_epoch_is_used_only_with_consent() {
+fn a_node_with_exhausted_epochs_starts_only_if_the_policy_allows_it() {
     let (files, node) = started(0);
     node.set_epochs(0xFF7F);
     node.start().unwrap();
@@ -301,7 +301,7 @@ fn each_reserved_epoch_of_a_replaced_key_is_used_once() {
 }
 
 #[test]
-fn closed_keys_get_a_new_epoch_but_never_stop_the_start() {
+fn closed_keys_get_a_new_epoch_but_never_prevent_a_startup() {
     let (_, node) = started(0);
     node.edit_sidecar(|sidecar| {
         let closed = SidecarKey { state: KeyState::Closed, ..sidecar.keys[&key(1)].clone() };

@@ -34,8 +34,8 @@ impl Operations {
         Ok(self.judge(gate, &view).await?.0)
     }
 
-    /// Begins an operation, which the leader then executes. If an operation with this id has already begun, returns
-    /// its state.
+    /// Begins an operation, which the leader then executes. If an operation with this id has already begun, this method
+    /// returns the state of that operation.
     pub async fn begin(&self, request: OperationRequest) -> Result<BegunOperation, OperationRequestError> {
         for _ in 0..MAX_ATTEMPTS {
             let view = self.cluster_view().await?;

@@ -103,7 +103,7 @@ impl Operations {
         self.progress.subscribe()
     }
 
-    /// If the preflight checks refused the operation on this node, returns their result.
+    /// Returns the result of the preflight checks if they refused the operation on this node.
     pub fn judgement(&self, operation: OperationId) -> Option<Arc<Judgement>> {
         let progress = self.progress.borrow().clone();
         if progress.operation == Some(operation) && progress.judgement.is_some() {
@@ -470,7 +470,7 @@ impl GateAttempt<'_> {
     }
 }
 
-/// Returns the result of a step. If the log entry had no effect, asks the driver to retry.
+/// Returns the result of a step. If the log entry had no effect, this function asks the driver to retry.
 fn step_result(answer: CommandAnswer) -> Result<Result<(), Rejection>, Halt> {
     match answer {
         CommandAnswer::Done(decided) => Ok(decided.map(drop)),

@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_count_that_began_after_the_closing_is_accepted() {
+    fn a_row_count_is_accepted_only_if_it_began_after_the_key_was_closed() {
         let mut facts = facts::sample();
         let check = |facts: &MemberCapabilities| rows(facts, key(7), Some(at(20)));
         assert_eq!(check(&facts), Some(GateProblem::NotCounted));
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_snapshot_from_after_the_closing_is_accepted() {
+    fn a_snapshot_is_accepted_only_if_it_was_taken_after_the_key_was_closed() {
         let mut facts = facts::sample();
         facts.snapshot = Some(at(20));
         let needed = at(20);
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn log_and_snapshot_must_begin_after_the_last_entry_under_the_key() {
+    fn log_and_snapshot_must_begin_after_the_last_entry_that_uses_the_key() {
         let mut facts = facts::sample();
         assert_eq!(log(&facts, None), None, "nothing was encrypted under the key");
         let last = Some(at(30));
@@ -209,7 +209,7 @@ mod tests {
 
     /// A member that lags behind has not seen all entries that are encrypted with the key.
     #[test]
-    fn the_last_entry_under_a_key_is_the_latest_that_any_member_reports() {
+    fn the_last_use_of_a_key_is_the_highest_index_that_any_member_reports() {
         let report = |sealed: Option<u64>| {
             let mut facts = facts::sample();
             facts.last_sealed = sealed.into_iter().map(|index| (key(7), at(index))).collect();
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn old_reads_leftover_files_and_encrypting_with_the_key_block_its_retirement() {
+    fn retirement_is_blocked_by_old_reads_leftover_files_or_a_key_in_use() {
         let mut facts = facts::sample();
         assert_eq!((rewrite(&facts), leftovers(&facts), seals_under(&facts, key(7))), (None, None, None));
         facts.leftovers = vec!["state.aside-1".to_owned()];

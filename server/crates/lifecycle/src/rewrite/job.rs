@@ -59,8 +59,8 @@ impl Operations {
     }
 }
 
-/// Returns `None` until every member has rewritten its rows with the active key. After that, returns `Some(true)` if no
-/// log contains plaintext user entries, and `Some(false)` otherwise.
+/// Returns `None` until every member has rewritten its rows with the active key. After that, this function returns
+/// `Some(true)` if no log contains plaintext user entries, and `Some(false)` otherwise.
 fn all_done(job: OperationId, active: KeyId, reports: &[MemberReport]) -> Option<bool> {
     reports.iter().try_fold(true, |all_sealed, report| {
         let part = report.answer.as_ref().ok()?.rewrite.as_ref()?;
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_ends_when_all_members_are_done_under_the_active_key() {
+    fn a_job_ends_when_all_members_have_rewritten_their_rows_with_the_active_key() {
         let over =
             |parts: [Option<JobPart>; 2]| all_done(job(), KeyId::from_u32(3).unwrap(), &parts.map(report));
         assert_eq!(over([Some(done(3)), Some(done(3))]), Some(true));

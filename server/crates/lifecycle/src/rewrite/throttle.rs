@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn the_speed_is_halved_while_that_lowers_the_latency() {
+    fn the_rewrite_slows_down_as_long_as_slowing_down_lowers_the_latency() {
         let mut now = MonotonicTime::default();
         let mut throttle = Throttle::new(now);
         let mut adjust_to = |p99: Option<u64>, throttle: &mut Throttle| {

@@ -105,7 +105,7 @@ fn a_member_that_does_not_answer_blocks_every_gate_except_rotation() {
 }
 
 #[test]
-fn an_answer_from_another_node_blocks() {
+fn preflight_checks_fail_if_the_wrong_node_answers() {
     let case = with(1, |facts| facts.name = "n9".parse().unwrap());
     let problem = GateProblem::WrongNode { found: "n9".parse().unwrap() };
     assert_eq!(case.blocker(Gate::Bootstrap, GateCheck::Identity, 1), problem);
@@ -117,7 +117,7 @@ fn an_answer_from_another_node_blocks() {
 }
 
 #[test]
-fn an_older_build_blocks() {
+fn preflight_checks_fail_if_a_member_runs_an_older_build() {
     let case = with(3, |facts| _ = facts.formats.remove("envelopes"));
     let problem =
         GateProblem::FormatTooOld { build: "build-1".into(), format: "envelopes", has: 0, needs: 1 };
@@ -125,7 +125,7 @@ fn an_older_build_blocks() {
 }
 
 #[test]
-fn a_member_without_encryption_or_kek_blocks() {
+fn preflight_checks_fail_if_a_member_lacks_encryption_or_a_kek() {
     let case = with(3, |facts| facts.encryption = false);
     assert_eq!(case.blocker(Gate::Bootstrap, GateCheck::Encryption, 3), GateProblem::EncryptionNotEnabled);
     assert_eq!(case.found(Gate::Bootstrap, GateCheck::Kek, 3).0, NotAsked);
@@ -178,7 +178,7 @@ fn a_kek_outage_on_all_members_is_temporary() {
 }
 
 #[test]
-fn a_different_state_blocks_permanently_and_an_older_state_temporarily() {
+fn a_diverged_member_is_a_permanent_blocker_and_a_lagging_member_a_temporary_one() {
     let case = with(2, |facts| facts.fingerprint = Fingerprint::new([0; 32]));
     for gate in GATES {
         assert_eq!(case.found(gate, GateCheck::State, 2).0, Blocks);
@@ -193,7 +193,7 @@ fn a_different_state_blocks_permanently_and_an_older_state_temporarily() {
 }
 
 #[test]
-fn cutovers_require_open_keys_on_all_members() {
+fn a_cutover_requires_that_all_members_have_unwrapped_the_keys() {
     let case = with(3, |facts| facts.keys.iter_mut().for_each(|held| held.open = false));
     for gate in GATES {
         let expected = if gate.requires_open_keys() { Blocks } else { Warns };
@@ -231,7 +231,7 @@ fn exhausted_epochs_block_every_gate_except_rotation() {
 }
 
 #[test]
-fn a_large_clock_skew_blocks_but_network_latency_does_not() {
+fn preflight_checks_fail_on_large_clock_skew_but_not_on_network_latency() {
     let of_gate = |gate, unix_ms, took| {
         let mut case = with(1, |facts| facts.unix_ms = unix_ms);
         case.reports[1].took = Duration::from_millis(took);
@@ -248,7 +248,7 @@ fn a_large_clock_skew_blocks_but_network_latency_does_not() {
 }
 
 #[test]
-fn an_unsupported_file_system_or_a_full_disk_blocks() {
+fn preflight_checks_fail_on_an_unsupported_file_system_or_a_full_disk() {
     let case = with(1, |facts| facts.syncs_directories = false);
     assert_eq!(case.found(Gate::Bootstrap, GateCheck::FileSystem, 1).0, Blocks);
     for (free, expected) in [(9, Blocks), (19, Warns), (20, Passes)] {
@@ -258,7 +258,7 @@ fn an_unsupported_file_system_or_a_full_disk_blocks() {
 }
 
 #[test]
-fn a_membership_change_blocks_temporarily() {
+fn a_membership_change_is_a_temporary_blocker() {
     let mut case = healthy();
     case.view.changing = true;
     for gate in GATES {
@@ -287,7 +287,7 @@ fn add_problem(case: &mut Case, position: usize, problem: u8) {
 proptest! {
     /// Problems of one member do not affect the findings about other members. All problems are reported together.
     #[test]
-    fn exactly_the_faulty_members_block(
+    fn exactly_the_faulty_members_are_reported_as_blockers(
         problems in proptest::collection::vec((0..4usize, 0..11u8), 0..6),
         order in Just([0usize, 1, 2, 3]).prop_shuffle(),
     ) {
@@ -310,7 +310,7 @@ proptest! {
 
     /// If the checks fail, they still fail after another problem is added.
     #[test]
-    fn further_problems_never_open_a_gate(
+    fn adding_a_problem_never_makes_failed_checks_pass(
         problems in proptest::collection::vec((0..4usize, 0..11u8), 1..6),
         gate in proptest::sample::select(&GATES[..]),
     ) {

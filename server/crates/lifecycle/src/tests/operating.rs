@@ -22,7 +22,7 @@ async fn bootstrap_creates_both_keys_with_all_members_as_writers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_operation_waits_until_members_have_opened_their_keys() {
+async fn an_operation_waits_until_the_members_have_unwrapped_their_keys() {
     let sim = Sim::start(3);
     sim.set(2, |node| node.opens = false);
     let request = sim.request(OperationKind::EnableStorage, 1);
@@ -87,7 +87,7 @@ async fn one_operation_at_a_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_gate_names_all_blockers_at_once_and_changes_nothing() {
+async fn failed_preflight_checks_name_all_blockers_and_change_nothing() {
     use GateCheck::{Clock, Encryption, Formats, Quorum, Reachable};
     let sim = Sim::start(4);
     sim.set(1, |node| node.down = true);
@@ -117,7 +117,7 @@ async fn a_refused_gate_names_all_blockers_at_once_and_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_leader_waits_for_the_previous_one() {
+async fn a_new_leader_continues_an_operation_once_the_old_leader_is_reachable() {
     let sim = Sim::after(OperationKind::EnableStorage, 3).await;
     sim.fail(0, Fault::AnswerLost);
     let request = sim.request(OperationKind::EnableRaft, 2);
@@ -147,7 +147,7 @@ async fn wrapped(sim: &Sim, id: u32, purpose: Purpose) -> SuppliedKey {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bootstrap_accepts_supplied_keys_and_later_refuses_others() {
+async fn bootstrap_accepts_supplied_keys_and_a_second_bootstrap_refuses_different_keys() {
     let sim = Sim::start(3);
     let writers = vec![SuppliedWriter { node: node_id(1), epoch: LocalEpoch::ZERO }];
     let supplied =

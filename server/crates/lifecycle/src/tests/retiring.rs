@@ -88,7 +88,7 @@ async fn unapplied_entries_in_the_log_of_a_lagging_member_block_a_retirement() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_in_use_or_with_an_unreachable_member_is_not_retired() {
+async fn retirement_is_refused_if_the_key_is_active_or_a_member_is_unreachable() {
     let (sim, old) = replaced(Purpose::Storage).await;
     let active = sim.active(Purpose::Storage);
     let text = refusal(&sim, active, 4).await;

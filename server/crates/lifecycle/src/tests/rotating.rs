@@ -59,7 +59,7 @@ async fn concurrent_rotations_create_one_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_next_rotation_uses_the_key_of_one_that_timed_out() {
+async fn after_a_rotation_times_out_the_next_rotation_reuses_its_key() {
     let sim = Sim::after(OperationKind::Bootstrap, 3).await;
     sim.set(1, |node| node.opens = false);
     let record = sim.ask(sim.rotation(Purpose::Storage, 2)).await.unwrap();
@@ -102,7 +102,7 @@ async fn a_key_is_rotated_if_a_silent_member_has_used_up_its_epochs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rotation_requested_at_startup_waits_until_the_node_leads() {
+async fn a_rotation_requested_at_startup_waits_until_the_node_is_the_leader() {
     let sim = Sim::after(OperationKind::Bootstrap, 3).await;
     let active = || Purpose::ALL.map(|purpose| sim.active(purpose));
     let before = active();

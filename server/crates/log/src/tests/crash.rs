@@ -158,7 +158,7 @@ proptest! {
 
 /// Checks the test setup: if syncs do nothing, `is_allowed` must detect the lost entries.
 #[test]
-fn without_syncs_answered_entries_are_lost() {
+fn without_syncs_acknowledged_entries_are_lost() {
     let (mut answered, mut missed) = (0, 0);
     for round in 0..20 {
         let dir = temp_dir();
@@ -212,7 +212,7 @@ fn answered_before_the_kill(dir: &Path, answers: usize) -> u64 {
 }
 
 #[test]
-fn answered_entries_survive_a_killed_process() {
+fn acknowledged_entries_survive_a_killed_process() {
     for lossy in [false, true] {
         let dir = temp_dir();
         if lossy {

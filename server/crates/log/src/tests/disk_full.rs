@@ -80,7 +80,7 @@ fn allocation_on_a_full_disk_is_retried_rarely() {
 }
 
 #[test]
-fn a_refused_append_also_refuses_later_appends_but_no_other_calls() {
+fn after_a_refused_append_queued_appends_are_refused_but_other_calls_succeed() {
     let (_dir, log, failures) = failing_log(small());
     failures.add(no_space());
     let held = fill_up(&log);
@@ -103,7 +103,7 @@ fn a_refused_append_also_refuses_later_appends_but_no_other_calls() {
 }
 
 #[test]
-fn votes_leave_space_for_a_truncation() {
+fn votes_do_not_use_up_the_space_that_a_truncation_needs() {
     let (dir, log, failures) = failing_log(small());
     failures.add(no_space());
     let held = fill_up(&log);
@@ -134,7 +134,7 @@ fn a_purge_frees_space() {
 
 /// If the disk is too full to record a purge, the entries become unreadable but stay in their files.
 #[test]
-fn an_unrecorded_purge_leaves_entries_in_files() {
+fn purged_entries_stay_on_disk_until_the_purge_is_recorded() {
     let (dir, log, failures) = failing_log(retrying());
     assert_eq!(log.first_index_on_disk(), None);
     (0..30).for_each(|index| log.append_now(vec![entry(1, index, &[3; 90])]).unwrap());
@@ -169,7 +169,7 @@ fn creating_a_log_on_a_full_disk_fails() {
 }
 
 #[test]
-fn waiting_entries_are_readable_and_answered_once_there_is_space() {
+fn entries_that_wait_for_disk_space_are_readable_and_are_acknowledged_later() {
     let (dir, log, failures) = log_on_a_full_disk(LogOptions { wait_when_full: true, ..retrying() });
     let outcomes = [
         start(|done| log.append(vec![entry(1, 6, &[4; 2000])], done).unwrap()),
@@ -189,7 +189,7 @@ fn waiting_entries_are_readable_and_answered_once_there_is_space() {
 }
 
 #[test]
-fn closing_refuses_only_the_waiting_entries() {
+fn closing_the_log_refuses_only_the_entries_that_wait_for_disk_space() {
     let (dir, log, _failures) = log_on_a_full_disk(LogOptions { wait_when_full: true, ..retrying() });
     let appended = start(|done| log.append(vec![entry(1, 6, &[4; 2000])], done).unwrap());
     let voted = start(|done| log.save_vote(vote(5), done));

@@ -92,7 +92,7 @@ fn a_failed_preallocation_stops_the_log_unless_the_disk_is_full() {
 /// After a failed sync, data may exist only in the page cache, although the kernel treats it as written. Reading the
 /// data succeeds, but the log must write it again to make it durable.
 #[test]
-fn opening_rewrites_records_that_may_not_be_durable() {
+fn opening_the_log_rewrites_records_that_may_not_be_durable() {
     let (dir, log) = new_log(small());
     log.append_now(vec![entry(1, 0, b"synced")]).unwrap();
     log.append_now(vec![entry(1, 1, b"uncertain")]).unwrap();

@@ -12,7 +12,7 @@ fn versions(engine: &dyn Engine) -> Vec<u64> {
 }
 
 #[test]
-fn a_tombstone_is_removed_with_the_last_version_below_it() {
+fn a_tombstone_is_removed_together_with_the_oldest_version_of_its_key() {
     let engine = engine();
     (1..=4).for_each(|at| put(&engine, b"k", ts(at), Some(b"v"), 0));
     put(&engine, b"k", ts(5), None, 0);

@@ -46,7 +46,7 @@ fn a_rewrite_does_not_restore_collected_rows() {
 }
 
 #[test]
-fn rows_are_compared_if_the_latch_was_taken_in_between() {
+fn a_rewrite_skips_rows_that_were_collected_after_it_read_them() {
     let (engine, latch) = (deleted(), RowLatch::default());
     let version = latch.version();
     let rows = rewritten(&engine);

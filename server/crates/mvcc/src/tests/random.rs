@@ -286,7 +286,7 @@ fn wrong_reads(rules: SafetyRules, respect_pins: bool) -> usize {
 }
 
 #[test]
-fn garbage_collection_removes_rows_in_the_runs_that_the_control_tests_use() {
+fn the_workload_of_the_control_tests_triggers_garbage_collection() {
     let runs = fixed_runs();
     let collected =
         runs.iter().map(|operations| run::<ModelEngine>(operations, SafetyRules::default(), true));

@@ -38,7 +38,7 @@ fn a_token_is_refused_for_another_request() {
 }
 
 #[test]
-fn a_token_cannot_leave_its_range() {
+fn a_token_with_a_position_outside_the_range_is_refused() {
     for direction in [Direction::Forward, Direction::Backward] {
         let original = request("b", "d", ts(5), direction);
         for (position, inside) in [("a", false), ("b", true), ("c", true), ("d", false), ("e", false)] {

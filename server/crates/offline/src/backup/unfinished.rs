@@ -129,7 +129,7 @@ impl UnfinishedBackup {
         Ok(PartFile { file, path, len })
     }
 
-    /// Checks the length and the checksum of a part. If either is wrong, removes the data of the part.
+    /// Checks the length and the checksum of a part. If either is wrong, this method removes the data of the part.
     pub fn check_part(&self, part: &BackupPart, part_file: PartFile) -> Result<bool, BackupError> {
         let failed = io_at(&part_file.path);
         let (mut crc, mut offset, mut buffer) = (0, 0, vec![0; 1 << 20]);

@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_whole_prefix_of_a_canary_matches() {
+    fn a_match_requires_all_searched_bytes_of_a_canary() {
         assert_eq!(found_in(&canary()[..SEARCHED_BYTES]).hits, 1);
         assert_eq!(found_in(&canary()[..SEARCHED_BYTES - 1]).hits, 0);
         assert_eq!(found_in(&canary()[1..]).hits, 0);

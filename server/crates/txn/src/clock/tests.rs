@@ -159,7 +159,7 @@ proptest! {
     }
 
     #[test]
-    fn wall_time_catches_up_after_twice_the_difference(lead in 2u64..100_000, part in 0.0f64..1.0) {
+    fn wall_time_needs_2n_ms_to_catch_up_with_a_clock_n_ms_ahead(lead in 2u64..100_000, part in 0.0f64..1.0) {
         let (manual, clock) = clocks();
         clock.advance_to(ms(START + lead));
         let run = (2.0 * lead as f64 * part) as u64;

@@ -274,7 +274,7 @@ async fn future_and_oversized_read_sets_are_rejected() {
 /// The clock of a new leader can be seconds ahead of wall time. If a short time to live were added to wall
 /// time, the value would expire immediately.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_ttl_counts_from_the_clock_of_the_leader() {
+async fn the_expiry_time_is_computed_from_the_clock_of_the_leader() {
     let mut cluster = InProcessCluster::one().await;
     cluster.coordinator().write(put("k", "1")).await.unwrap();
     cluster.restart_at(START_MS).await;

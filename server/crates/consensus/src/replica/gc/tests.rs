@@ -58,7 +58,7 @@ fn filled() -> (SharedEngine, Replica) {
 }
 
 #[test]
-fn a_round_resumes_after_a_restart_and_is_not_repeated() {
+fn garbage_collection_resumes_after_a_restart_and_does_not_repeat_a_round() {
     let (engine, replica) = filled();
     let pins = ReadPins::new(ts(0));
     assert!(!replica.needs_gc(&pins));

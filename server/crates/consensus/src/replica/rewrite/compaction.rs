@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_waits_for_compactions_under_a_replaced_key() {
+    fn a_scan_waits_for_compactions_that_use_a_replaced_key() {
         let name = || KeyspaceName::new("rows").unwrap();
         let no_throttle = Box::new(|_, _| Duration::ZERO);
         let rewriter =

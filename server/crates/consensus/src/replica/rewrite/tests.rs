@@ -138,7 +138,7 @@ fn a_step_is_dropped_if_a_snapshot_replaced_its_rows_meanwhile() {
 /// Newer versions of a row sort first. So a new version may be written at a position that the rewrite has already
 /// passed.
 #[test]
-fn rows_that_a_rotation_leaves_behind_are_rewritten_in_a_second_pass() {
+fn after_a_rotation_a_second_pass_rewrites_the_rows_that_use_the_old_key() {
     let node = Node::new();
     let from = node.begin();
     assert_eq!(from.under, key(1));
@@ -190,7 +190,7 @@ fn an_invalid_row_stays_unchanged() {
 }
 
 #[test]
-fn a_compaction_encrypts_everything_and_leaves_nothing_for_the_steps() {
+fn no_rows_are_left_to_rewrite_after_a_compaction() {
     let node = Node::new();
     let from = node.begin();
     let no_throttle = Box::new(|_, _| std::time::Duration::ZERO);

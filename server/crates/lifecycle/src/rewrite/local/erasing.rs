@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_log_that_is_still_needed_does_not_cause_the_store_to_be_erased_again() {
+    async fn the_store_is_erased_only_once_while_the_job_waits_for_a_log_purge() {
         let (mut erasing, done) = (Erasing::default(), Some(Erased::Everything { log_sealed: true }));
         let data = FakeData::with(vec![Ok(true), not_purged(), not_purged()]);
         assert_eq!(erase(&mut erasing, &data, pass(1, 4, 9)).await, None);
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn before_the_cutover_erasing_finishes_although_the_log_is_plaintext() {
+    async fn erasing_finishes_with_a_plaintext_log_if_there_is_no_raft_cutover() {
         let data = FakeData { cut_over: false, ..FakeData::with(vec![Ok(false)]) };
         let ended = erase(&mut Erasing::default(), &data, pass(1, 4, 9)).await;
         assert_eq!(ended, Some(Erased::Everything { log_sealed: false }));

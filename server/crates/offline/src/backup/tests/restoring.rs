@@ -59,7 +59,8 @@ impl RecordedRestore {
         self.root.path().join("node")
     }
 
-    /// Whether a node could start from this disk state. If it could, but a file is incomplete, returns an error.
+    /// Whether a node could start from this disk state. If it could, but a file is incomplete, this method returns an
+    /// error.
     fn is_node(&self, image: &DiskImage) -> Result<bool, PathBuf> {
         let identity = read_identity(&*image.to_memory(), &self.dir());
         let has_identity = identity.map_err(|_| identity_path(&self.dir()))?.is_some();
