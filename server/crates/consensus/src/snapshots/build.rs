@@ -59,7 +59,12 @@ impl Snapshots {
         let min_index = LogIndex::of(replica.applied().last);
         *self.in_progress.lock() = Some((name, min_index));
         let _guard = BuildGuard(self);
-        let written = self.write(replica, &building, reserve);
+        // After a crash, the store must not be older than the snapshot. Otherwise, the node would install the snapshot
+        // at startup, which needs disk space for a second copy of all rows.
+        let written = self.write(replica, &building, reserve).and_then(|written| {
+            replica.engine.persist()?;
+            Ok(written)
+        });
         if written.is_err()
             && let Err(error) = self.files.remove(&building)
         {

@@ -22,10 +22,8 @@ use crate::{Batch, EngineError, Result};
 
 /// The limit for a write that runs directly on a worker thread of the async runtime.
 const QUICK_WRITE_BYTES: u64 = 256 * 1024;
-/// If the disk is full, writes are refused when the unflushed data has this many times the size of a normal flush.
-/// Below this limit, a node can replay its log after a restart, even on a full disk.
-const FULL_DISK_MEMTABLES: u64 = 2;
-/// Writers wait when the unflushed data has this many times the size of a normal flush.
+/// Writers wait when the unflushed data has this many times the size of a normal flush. Below this limit, writes succeed
+/// even on a full disk. So after a crash, a node can always apply the lost writes again.
 const MAX_MEMTABLES: u64 = 5;
 /// If disk space is low, flushes are smaller by this factor. `persist` then needs little space when the disk is full.
 const LOW_SPACE_DIVISOR: u64 = 16;
@@ -84,20 +82,20 @@ impl LsmStore {
     /// while they sync.
     pub(super) fn is_quick_write(&self, batch: &Batch) -> bool {
         memory_of(batch) <= QUICK_WRITE_BYTES
-            && !self.holds_memtables(FULL_DISK_MEMTABLES)
+            && !self.is_memory_full()
             && !self.background.flusher.is_running()
             && !self.background.compactor.is_running()
             && !self.checkpoint.is_locked()
             && !self.erasing.is_locked()
     }
 
-    fn holds_memtables(&self, count: u64) -> bool {
-        self.memtable_bytes.load(Ordering::Relaxed) >= count * self.options.memtable_bytes
+    fn is_memory_full(&self) -> bool {
+        self.memtable_bytes.load(Ordering::Relaxed) >= MAX_MEMTABLES * self.options.memtable_bytes
     }
 
     /// Waits until the memtables have room for a batch. Fails if they cannot be flushed.
     pub(super) fn wait_for_memory(self: &Arc<Self>) -> Result<()> {
-        while self.holds_memtables(FULL_DISK_MEMTABLES) {
+        while self.is_memory_full() {
             self.check_fault()?;
             if self.disk_reserve.require(0).is_err() {
                 // Views that have closed by now may have kept old tables on the disk.
@@ -105,16 +103,20 @@ impl LsmStore {
                 self.disk_reserve.require(0)?;
             }
             if self.background.found_disk_full.load(Ordering::Relaxed) {
-                self.flush()?;
-                self.background.found_disk_full.store(false, Ordering::Relaxed);
-                self.start_compaction();
-            } else if self.holds_memtables(MAX_MEMTABLES) {
+                self.flush_and_compact()?;
+            } else {
                 self.flush_if_due();
                 std::thread::sleep(POLL_INTERVAL);
-            } else {
-                break;
             }
         }
+        Ok(())
+    }
+
+    /// Flushes on the current thread, and then compacts in the background.
+    pub(super) fn flush_and_compact(self: &Arc<Self>) -> Result<()> {
+        self.flush()?;
+        self.background.found_disk_full.store(false, Ordering::Relaxed);
+        self.start_compaction();
         Ok(())
     }
 
@@ -125,7 +127,7 @@ impl LsmStore {
         }
         // If the disk is full, the reserve is kept for `persist`.
         let Ok(Some(spare)) = self.disk_reserve.spare_bytes() else { return };
-        let is_space_low = spare < FULL_DISK_MEMTABLES * normal;
+        let is_space_low = spare < MAX_MEMTABLES * normal;
         let is_due = is_space_low || bytes >= self.background.flush_at.load(Ordering::Relaxed);
         // After a flush has found the disk full, `wait_for_memory` retries it.
         if !is_due || self.background.found_disk_full.load(Ordering::Relaxed) {
@@ -135,7 +137,7 @@ impl LsmStore {
             return self.start_compaction();
         }
         self.background.flush_at.store(normal, Ordering::Relaxed);
-        self.run_on("flush", |work| &work.flusher, |store| store.flush().map(|()| store.start_compaction()));
+        self.run_on("flush", |work| &work.flusher, Self::flush_and_compact);
     }
 
     pub(super) fn start_compaction(self: &Arc<Self>) {

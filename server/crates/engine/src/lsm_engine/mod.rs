@@ -93,9 +93,7 @@ impl Engine for LsmEngine {
     }
 
     fn persist(&self) -> Result<()> {
-        self.store.flush()?;
-        self.store.start_compaction();
-        Ok(())
+        self.store.flush_and_compact()
     }
 
     fn view(&self) -> Result<Arc<dyn View>> {

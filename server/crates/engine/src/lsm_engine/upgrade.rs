@@ -35,6 +35,8 @@ pub(super) fn is_obsolete(name: &str) -> bool {
 struct JournalBatch<'a> {
     number: u64,
     sequence: SeqNo,
+    /// A lower bound for `sequence`. Unlike `sequence`, it is covered by the checksum.
+    floor: SeqNo,
     changes: Vec<JournalChange<'a>>,
 }
 
@@ -52,21 +54,32 @@ impl LsmStore {
         let journals = names
             .iter()
             .filter_map(|name| Some((name.strip_suffix(JOURNAL_SUFFIX)?.parse::<u64>().ok()?, name)));
+        let in_tables: BTreeMap<u64, SeqNo> = trees
+            .iter()
+            .filter_map(|(id, tree)| Some((*id, tree.lsm.get_highest_persisted_seqno()?)))
+            .collect();
         let (mut last, mut next_sequence) = (None, 0);
         for name in journals.collect::<BTreeMap<_, _>>().into_values() {
             let journal = self.options.files.read(&self.dir.join(name), MAX_JOURNAL_BYTES);
             let journal = journal.map_err(|error| self.context.opening(name, error))?;
             let mut rest = &journal[..];
             while let Some(batch) = read_batch(&mut rest) {
-                if !last.map_or(batch.number <= flushed.number + 1, |last| batch.number == last + 1) {
-                    return Err(self
-                        .context
-                        .unopenable(format!("{name} lacks the batch before {}", batch.number)));
+                let is_next =
+                    last.map_or(batch.number <= flushed.number + 1, |last| batch.number == last + 1);
+                if !is_next || batch.floor < next_sequence {
+                    return Err(self.context.unopenable(format!(
+                        "the batch before batch {} in {name} is missing or damaged",
+                        batch.number
+                    )));
                 }
                 (last, next_sequence) = (Some(batch.number), batch.sequence + 1);
                 for JournalChange { keyspace, key, value } in batch.changes {
                     // The keyspace may have been dropped later.
                     let Some(tree) = trees.get(&keyspace) else { continue };
+                    // A rewrite may have replaced the value in the tables. The value in the journal must not return.
+                    if in_tables.get(&keyspace).is_some_and(|highest| batch.sequence <= *highest) {
+                        continue;
+                    }
                     match value {
                         Some(value) => tree.lsm.insert(key, value, batch.sequence),
                         None => tree.lsm.remove(key, batch.sequence),
@@ -75,7 +88,7 @@ impl LsmStore {
             }
         }
         let end = if last.is_some() { next_sequence } else { flushed.sequence + 1 };
-        if trees.values().any(|tree| tree.lsm.get_highest_persisted_seqno() >= Some(end)) {
+        if in_tables.values().any(|highest| *highest >= end) {
             return Err(self.context.unopenable("its tables are newer than its journals"));
         }
         self.sequence.fetch_max(end);
@@ -102,7 +115,7 @@ impl LsmStore {
         };
         let failed = |error| self.context.opening(KEYSPACES, error);
         let (mut trees, mut flushed) =
-            (BTreeMap::new(), JournalBatch { number: 0, sequence: 0, changes: Vec::new() });
+            (BTreeMap::new(), JournalBatch { number: 0, sequence: 0, floor: 0, changes: Vec::new() });
         for pair in open(0, b"names")?.lsm.prefix(b"n", SeqNo::MAX, None) {
             let (key, name) = pair.into_inner().map_err(failed)?;
             let id = key.last_chunk().map(|id| u64::from_be_bytes(*id)).ok_or_else(invalid)?;
@@ -129,8 +142,12 @@ fn read_batch<'a>(rest: &mut &'a [u8]) -> Option<JournalBatch<'a>> {
     *rest = rest.strip_prefix(&[&[3][..], &checksum.to_le_bytes(), b"FJL\x03"].concat()[..])?;
     let mut numbers = changes.last()?.value?;
     let (number, floor) = (numbers.try_get_u64().ok()?, numbers.try_get_u64().ok()?);
-    // The checksum does not cover the sequence number.
-    (sequence.checked_sub(floor)? <= MAX_SEQUENCE_GAP).then_some(JournalBatch { number, sequence, changes })
+    (sequence.checked_sub(floor)? <= MAX_SEQUENCE_GAP).then_some(JournalBatch {
+        number,
+        sequence,
+        floor,
+        changes,
+    })
 }
 
 fn read_change<'a>(rest: &mut &'a [u8]) -> Option<JournalChange<'a>> {

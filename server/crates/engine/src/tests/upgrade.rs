@@ -39,6 +39,19 @@ fn the_complete_batches_of_a_journal_are_kept() {
     }
 }
 
+/// A rewrite changes values in tables, but keeps their sequence numbers.
+#[test]
+fn a_journal_does_not_undo_a_rewrite() {
+    const SEQUENCE_OF_THE_BATCH: u64 = 0x10004;
+    let dir = old_store(&documented_bytes("The previous format"), 2);
+    let rows = open_plain_tree(dir.path(), 2);
+    rows.insert("key", "rewritten", SEQUENCE_OF_THE_BATCH);
+    rows.flush_active_memtable(0).unwrap();
+    drop(rows);
+    let view = open_store(dir.path(), small_options()).view().unwrap();
+    assert_eq!(get(&*view, "rows", "key").unwrap(), b"rewritten");
+}
+
 #[test]
 fn a_gap_between_the_tables_and_the_journal_is_refused() {
     let dir = old_store(&documented_bytes("The previous format"), 0);
