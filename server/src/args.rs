@@ -157,6 +157,10 @@ pub struct Flags {
     /// Election timeout; a failed leader is replaced within twice this time [default: 1s].
     #[arg(long, env = "ELASTICKV_ELECTION_TIMEOUT", value_name = "DURATION")]
     pub election_timeout: Option<String>,
+    /// How long the leader serves reads without contacting the other members; "off" makes it contact them for every
+    /// read. The limit is a fifth of the election timeout [default: 200ms].
+    #[arg(long, env = "ELASTICKV_READ_LEASE", value_name = "DURATION")]
+    pub read_lease: Option<String>,
     /// Take a snapshot and purge the Raft log after this many entries; 0 disables it [default: 500000].
     #[arg(long, env = "ELASTICKV_SNAPSHOT_ENTRIES", value_name = "N")]
     pub snapshot_entries: Option<String>,

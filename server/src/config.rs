@@ -82,6 +82,7 @@ pub struct Config {
     pub slow_request: Option<Duration>,
     pub heartbeat_interval: Duration,
     pub election_timeout: Duration,
+    pub read_lease: Option<Duration>,
     pub snapshot_entries: Option<u64>,
     pub snapshot_log_size: u64,
     pub keep_log_entries: u64,
@@ -126,6 +127,7 @@ impl Config {
             slow_request: settings.unless_off(SettingName::SlowRequest, humantime::parse_duration)?,
             heartbeat_interval: duration(SettingName::HeartbeatInterval)?,
             election_timeout: duration(SettingName::ElectionTimeout)?,
+            read_lease: settings.unless_off(SettingName::ReadLease, humantime::parse_duration)?,
             snapshot_entries: Some(settings.parse(SettingName::SnapshotEntries)?)
                 .filter(|entries| *entries > 0),
             snapshot_log_size: settings.parse_as(SettingName::SnapshotLogSize, size::parse)?,

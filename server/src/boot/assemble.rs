@@ -104,6 +104,7 @@ impl BootContext<'_> {
             stopwatch,
             heartbeat: self.config.heartbeat_interval,
             election_timeout: self.config.election_timeout,
+            read_lease: self.config.read_lease.unwrap_or_default(),
             snapshot_entries: self.config.snapshot_entries,
             snapshot_bytes: self.config.snapshot_log_size,
             keep_log_entries: self.config.keep_log_entries,

@@ -56,6 +56,7 @@ names! {
     SlowRequest "slow-request" Some("1s"),
     HeartbeatInterval "heartbeat-interval" Some("150ms"),
     ElectionTimeout "election-timeout" Some("1s"),
+    ReadLease "read-lease" Some("200ms"),
     SnapshotEntries "snapshot-entries" Some("500000"),
     SnapshotLogSize "snapshot-log-size" Some("1GiB"),
     KeepLogEntries "keep-log-entries" Some("50000"),

@@ -14,6 +14,9 @@ pub struct GroupConfig {
     pub heartbeat: Duration,
     /// The base timeout for elections. If the leader fails, the group elects a new leader within twice this time.
     pub election_timeout: Duration,
+    /// After a majority has answered the leader, the leader serves reads for this long without asking again. Zero makes
+    /// every read ask. A fifth of the election timeout is the upper limit.
+    pub read_lease: Duration,
     /// A snapshot is built after this many applied entries. With `None`, snapshots are built only on request.
     pub snapshot_entries: Option<u64>,
     /// A snapshot is also built when the new entries reach this size in bytes. If the last snapshot is larger than this
@@ -39,6 +42,7 @@ impl Default for GroupConfig {
         Self {
             heartbeat: Duration::from_millis(150),
             election_timeout: Duration::from_secs(1),
+            read_lease: Duration::from_millis(200),
             snapshot_entries: Some(500_000),
             snapshot_bytes: 1 << 30,
             keep_log_entries: 50_000,
@@ -67,6 +71,17 @@ impl GroupConfig {
         self.election_timeout * 4 / 5
     }
 
+    /// How long a node neither votes nor starts an election after its start. Before a restart, the node may have
+    /// answered a leader, and that leader may still serve reads because of this answer.
+    pub(crate) fn vote_delay(&self) -> Duration {
+        self.lease() / 2
+    }
+
+    /// The read lease ends before any member can vote, even if the clock of that member runs twice as fast.
+    pub(crate) fn safe_read_lease(&self) -> Duration {
+        self.read_lease.min(self.vote_delay() / 2)
+    }
+
     pub fn longest_election_timeout(&self) -> Duration {
         self.election_timeout * 2
     }
@@ -76,7 +91,7 @@ impl GroupConfig {
         // for a random time. Each wait takes at most 80% of our election timeout, so the total is at most 160%. A new
         // leader must be elected within 200%, which leaves 40% for voting.
         let max_timeout = millis(self.lease());
-        let min_timeout = max_timeout / 2;
+        let min_timeout = millis(self.vote_delay());
         let config = openraft::Config {
             heartbeat_interval: millis(self.heartbeat),
             election_timeout_min: min_timeout,

@@ -128,7 +128,12 @@ struct GroupInner {
     /// Held while a node joins, and while the keys or the encryption stage change. So the keys and the stage cannot
     /// change after a new node was checked and before it has joined.
     admission_lock: Arc<tokio::sync::Mutex<()>>,
+    /// Always asks a majority.
+    confirmations: ReadIndex,
+    /// Asks a majority only if the read lease has expired.
     reads: ReadIndex,
+    /// See [`GroupConfig::vote_delay`].
+    votes_from: tokio::time::Instant,
     /// Held while an entry is encoded and handed to the Raft library. A cutover entry (the entry that turns encryption
     /// on) takes the write lock. All other entries take the read lock.
     encoding_lock: tokio::sync::RwLock<()>,
@@ -348,7 +353,7 @@ impl GroupHandle {
     /// Waits until this node has applied all writes that were acknowledged before this call. A majority confirms that
     /// this node is the leader. Returns the term of that confirmation.
     pub async fn wait_for_acknowledged_writes(&self) -> Result<Term, GroupError> {
-        let confirmed = self.confirm_leadership().await?;
+        let confirmed = self.inner.reads.confirm().await?;
         tokio::select! {
             biased;
             applied = self.wait_applied(confirmed.index) => applied?,
@@ -360,7 +365,7 @@ impl GroupHandle {
     /// Asks a majority to confirm that this node is still the leader. Earlier confirmations are not reused. Returns the
     /// leader's term and a log index. All previously acknowledged writes are at or below that index.
     pub async fn confirm_leadership(&self) -> Result<LogId, GroupError> {
-        self.inner.reads.confirm().await
+        self.inner.confirmations.confirm().await
     }
 
     /// Returns when the apply loop is waiting for disk space, for a key or for other members.

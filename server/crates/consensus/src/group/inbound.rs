@@ -84,6 +84,7 @@ impl GroupHandle {
     }
 
     pub async fn handle_vote(&self, call: VoteCall) -> Result<VoteAnswer, InboundError> {
+        tokio::time::sleep_until(self.inner.votes_from).await;
         self.inner.raft.vote(vote_request(call)).await.map(vote_answer).map_err(stopped)
     }
 

@@ -4,6 +4,7 @@ use std::iter::successors;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use elastickv_engine::SharedEngine;
 use elastickv_fsm::PerformError;
@@ -238,7 +239,8 @@ impl PreparedGroup {
             .map_err(|error| OpenGroupError::Raft(error.to_string()))?;
         quorum.watch(raft.metrics());
         let (faults, _) = watch::channel(None);
-        let reads = ReadIndex::start(raft.clone(), config.longest_election_timeout());
+        let [confirmations, reads] = [Duration::ZERO, config.safe_read_lease()]
+            .map(|lease| ReadIndex::start(raft.clone(), lease, config.longest_election_timeout()));
         watchdog::start(&replica, config.apply_deadline, faults.clone());
         let handle = GroupHandle {
             inner: Arc::new(GroupInner {
@@ -253,7 +255,9 @@ impl PreparedGroup {
                 snapshot_lock: tokio::sync::Mutex::default(),
                 membership_lock: tokio::sync::Mutex::default(),
                 admission_lock: Arc::default(),
+                confirmations,
                 reads,
+                votes_from: tokio::time::Instant::now() + config.vote_delay(),
                 encoding_lock: tokio::sync::RwLock::default(),
                 pending_cutovers: Arc::default(),
                 config,

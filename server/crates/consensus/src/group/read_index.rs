@@ -3,12 +3,15 @@
 //! Before a leader answers a read, it confirms with a majority that it is still the leader. It then waits until it has
 //! applied all entries that were committed at that time. One confirmation serves all reads that arrived before the
 //! confirmation started. A read that arrives later waits for the next confirmation.
+//!
+//! With a *read lease*, a recent answer of a majority counts as the confirmation, so the leader sends no messages. See
+//! docs/adr/0040-read-leases.md.
 
 use std::time::Duration;
 
 use elastickv_types::LogId;
+use openraft::LinearizerOption;
 use openraft::errors::{LinearizableReadError, RaftError};
-use openraft::{LinearizerOption, ReadPolicy};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{GroupError, RaftHandle, not_leader};
@@ -25,12 +28,12 @@ pub struct ReadIndex {
 }
 
 impl ReadIndex {
-    pub fn start(raft: RaftHandle, timeout: Duration) -> Self {
+    pub fn start(raft: RaftHandle, lease: Duration, timeout: Duration) -> Self {
         let (queue, mut waiting) = mpsc::channel::<Waiter>(QUEUE_CAPACITY);
         elastickv_sys::task::spawn(async move {
             let mut round = Vec::new();
             while waiting.recv_many(&mut round, QUEUE_CAPACITY).await > 0 {
-                let answer = confirm(&raft, timeout).await;
+                let answer = confirm(&raft, lease, timeout).await;
                 for waiter in round.drain(..) {
                     drop(waiter.send(answer.clone()));
                 }
@@ -49,8 +52,8 @@ impl ReadIndex {
     }
 }
 
-async fn confirm(raft: &RaftHandle, timeout: Duration) -> Result<LogId, GroupError> {
-    let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(timeout);
+async fn confirm(raft: &RaftHandle, lease: Duration, timeout: Duration) -> Result<LogId, GroupError> {
+    let option = LinearizerOption::new(Some(lease), true).with_wait_timeout(timeout);
     let request = tokio::time::timeout(timeout, raft.get_read_linearizer(option));
     let linearizer = request.await.map_err(|_| GroupError::NoQuorum)?.map_err(|error| match error {
         RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => not_leader(&forward),

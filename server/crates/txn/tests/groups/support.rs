@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -33,7 +34,10 @@ pub fn ms(ms: u64) -> Timestamp {
 
 /// The simulated network. It contains all reachable members.
 #[derive(Debug, Default)]
-pub struct SimulatedNetwork(Mutex<BTreeMap<FullNodeId, GroupHandle>>);
+pub struct SimulatedNetwork {
+    members: Mutex<BTreeMap<FullNodeId, GroupHandle>>,
+    calls: AtomicUsize,
+}
 
 impl SimulatedNetwork {
     async fn to<T, F>(&self, member: &Member, call: impl FnOnce(GroupHandle) -> F) -> Result<T, PeerError>
@@ -45,7 +49,8 @@ impl SimulatedNetwork {
             address: member.address.to_string(),
             reason,
         };
-        let group = self.0.lock().get(&member.id()).cloned();
+        self.calls.fetch_add(1, Ordering::Relaxed);
+        let group = self.members.lock().get(&member.id()).cloned();
         let group = group.ok_or_else(|| unreachable("not connected".to_owned()))?;
         call(group).await.map_err(|error| unreachable(error.to_string()))
     }
@@ -118,6 +123,7 @@ pub struct CoordinatorSettings {
     pub limits: Limits,
     pub new_clock: fn(SharedClock) -> HybridClock,
     pub rules: ReadSafetyRules,
+    pub read_lease: Duration,
 }
 
 impl Default for CoordinatorSettings {
@@ -128,6 +134,7 @@ impl Default for CoordinatorSettings {
             limits: Limits::default(),
             new_clock: HybridClock::new,
             rules: ReadSafetyRules::default(),
+            read_lease: GroupConfig::default().read_lease,
         }
     }
 }
@@ -168,7 +175,12 @@ impl InProcessCluster {
 
     async fn start_node(&mut self, member: Member, dir: TempDir, engine: SharedEngine, unix_ms: u64) {
         let (heartbeat, election_timeout) = (Duration::from_millis(40), Duration::from_millis(400));
-        let config = GroupConfig { heartbeat, election_timeout, ..GroupConfig::default() };
+        let config = GroupConfig {
+            heartbeat,
+            election_timeout,
+            read_lease: self.settings.read_lease,
+            ..GroupConfig::default()
+        };
         let files = SystemFiles::shared();
         let prepared = PreparedGroup::open(GroupParts {
             group: GroupId::CONTROL,
@@ -184,8 +196,8 @@ impl InProcessCluster {
             config,
         });
         let group = prepared.unwrap().start().await.unwrap();
-        self.network.0.lock().insert(member.id(), group.clone());
-        let CoordinatorSettings { retention, gc_rate, limits, new_clock, rules } = self.settings;
+        self.network.members.lock().insert(member.id(), group.clone());
+        let CoordinatorSettings { retention, gc_rate, limits, new_clock, rules, .. } = self.settings;
         let clock = ManualClock::at_unix_ms(unix_ms);
         let coordinator = Coordinator::start(CoordinatorParts {
             group,
@@ -223,8 +235,13 @@ impl InProcessCluster {
         }
     }
 
+    /// The number of calls between members so far.
+    pub fn network_calls(&self) -> usize {
+        self.network.calls.load(Ordering::Relaxed)
+    }
+
     pub fn cut_all(&self) {
-        self.network.0.lock().clear();
+        self.network.members.lock().clear();
     }
 
     pub fn advance(&self, by: Duration) {
