@@ -54,9 +54,7 @@ pub struct LsmEngine {
 impl LsmEngine {
     /// Opens the store in a directory. Creates the directory and the store if necessary.
     pub fn open(dir: &Path, options: LsmOptions) -> Result<Self> {
-        let store = Arc::new(LsmStore::open(dir, options)?);
-        store.start_compaction();
-        Ok(Self { store })
+        Ok(Self { store: Arc::new(LsmStore::open(dir, options)?) })
     }
 }
 
