@@ -353,13 +353,22 @@ impl GroupHandle {
     /// Waits until this node has applied all writes that were acknowledged before this call. A majority confirms that
     /// this node is the leader. Returns the term of that confirmation.
     pub async fn wait_for_acknowledged_writes(&self) -> Result<Term, GroupError> {
-        let confirmed = self.inner.reads.confirm().await?;
+        let reads = if self.may_use_lease() { &self.inner.reads } else { &self.inner.confirmations };
+        let confirmed = reads.confirm().await?;
         tokio::select! {
             biased;
             applied = self.wait_applied(confirmed.index) => applied?,
             () = self.wait_until_blocked_but_readable() => {}
         }
         Ok(confirmed.term)
+    }
+
+    /// If the leader removes itself and only one voter remains, that voter elects itself without waiting for the lease.
+    /// So the leader does not use the lease during a change of the voters, or after its own removal.
+    fn may_use_lease(&self) -> bool {
+        let metrics = self.inner.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        matches!(&metrics.membership_config.membership().get_joint_config()[..], [voters] if voters.contains(&self.me().get()))
     }
 
     /// Asks a majority to confirm that this node is still the leader. Earlier confirmations are not reused. Returns the

@@ -312,9 +312,9 @@ impl GroupHandle {
         candidates.iter().map(|member| member.id).collect()
     }
 
-    /// Transfers the leadership to a voter, and waits until that voter is the leader. If the voter does not take over,
-    /// this node starts an election, because the Raft library cannot cancel a transfer. The transfer runs in a separate
-    /// task, so it finishes even if the caller is cancelled.
+    /// Transfers the leadership to a voter, and waits until that voter is the leader. A transfer cannot be cancelled:
+    /// if the voter does not take over, the group elects a leader. The transfer runs in a separate task, so it finishes
+    /// even if the caller is cancelled.
     pub async fn transfer_leadership_to(&self, to: FullNodeId) -> Result<(), LeaderTransferError> {
         let group = self.clone();
         let done = task::spawn(async move { group.run_transfer(to).await });
@@ -342,7 +342,8 @@ impl GroupHandle {
         if let Some(transferred) = transferred {
             return transferred.map(drop).map_err(|_| stopped("it was closed"));
         }
-        self.inner.raft.trigger().elect(false).await.map_err(stopped)?;
+        // Another node may have become the leader. An election with a pre-vote respects the read lease of that leader.
+        self.inner.raft.trigger().elect(true).await.map_err(stopped)?;
         Err(LeaderTransferError::TookTooLong { to })
     }
 
