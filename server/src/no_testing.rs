@@ -2,6 +2,7 @@
 
 use std::io;
 
+use elastickv_engine::LsmOptions;
 use elastickv_fsm::PlanningRules;
 use elastickv_kek::Kek;
 use elastickv_proto::v1;
@@ -27,6 +28,10 @@ impl TestingSettings {
 
     pub fn hybrid_clock(&self, clock: SharedClock) -> HybridClock {
         HybridClock::new(clock)
+    }
+
+    pub fn store_options(&self, options: LsmOptions) -> LsmOptions {
+        options
     }
 
     pub fn read_rules(&self) -> ReadSafetyRules {

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use elastickv_crypto::nonce_hooks;
+use elastickv_engine::LsmOptions;
 use elastickv_fsm::{PlanningRule, PlanningRules};
 use elastickv_kek::Kek;
 use elastickv_proto::v1;
@@ -73,6 +74,8 @@ enum DisabledRule {
     RequestLimits,
     ShortIds,
     ReconfigurationCheck,
+    /// The store keeps no writes in memory, so it refuses every write on a full disk.
+    Memtables,
 }
 
 impl DisabledRule {
@@ -96,6 +99,7 @@ impl DisabledRule {
             | DisabledRule::Ceiling
             | DisabledRule::StrictlyAbove
             | DisabledRule::Locks
+            | DisabledRule::Memtables
             | DisabledRule::KeyFloor => &[],
         }
     }
@@ -140,6 +144,13 @@ impl TestingSettings {
         match self.without {
             Some(DisabledRule::Ceiling) => HybridClock::following_wall_clock(clock),
             _ => HybridClock::new(clock),
+        }
+    }
+
+    pub fn store_options(&self, options: LsmOptions) -> LsmOptions {
+        match self.without {
+            Some(DisabledRule::Memtables) => LsmOptions { memtable_bytes: 0, ..options },
+            _ => options,
         }
     }
 

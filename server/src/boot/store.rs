@@ -17,14 +17,14 @@ pub fn open(context: &BootContext<'_>, group_dir: &Path) -> Result<SharedEngine,
     files.create_dir_all(group_dir).map_err(|error| refusal::data_dir(&config.data_dir, &error))?;
     let dir = elastickv_datadir::state_dir(group_dir);
     let first_flush_early = random.u64() % LsmOptions::default().memtable_bytes;
-    let options = || LsmOptions {
+    let options = config.testing.store_options(LsmOptions {
         first_flush_early,
         reserve_bytes: disk_space::store_reserve(config.storage_reserve),
         files: files.clone(),
         clock: clock.clone(),
         ..LsmOptions::default()
-    };
-    let opened = match LsmEngine::open(&dir, options()) {
+    });
+    let opened = match LsmEngine::open(&dir, options.clone()) {
         Err(EngineError::Unopenable { reason, .. }) => {
             let aside =
                 set_aside(files, group_dir, &dir).map_err(|error| refusal::cannot_set_aside(&dir, &error))?;
@@ -32,7 +32,7 @@ pub fn open(context: &BootContext<'_>, group_dir: &Path) -> Result<SharedEngine,
                 store = %dir.display(), aside = %aside.display(), reason,
                 "cannot open the store; it was set aside and is rebuilt from the last snapshot and the log"
             );
-            LsmEngine::open(&dir, options())
+            LsmEngine::open(&dir, options)
         }
         other => other,
     };

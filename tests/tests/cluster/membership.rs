@@ -13,7 +13,7 @@ use tonic::Status;
 
 use crate::common::{put, rejected};
 
-/// This storage reserve is larger than any disk. The disk therefore counts as full, and the node applies no entries.
+/// This storage reserve is larger than any disk. The disk therefore counts as full.
 const UNLIMITED_RESERVE: &str = "--storage-reserve=1048576GiB";
 /// The exit status of a server that refuses to start.
 const EXIT_START_REFUSED: i32 = 3;
@@ -98,7 +98,7 @@ async fn a_lagging_leader_does_not_admit_a_removed_node_again() -> Result<()> {
     let original = process.config();
     process.change(|config| {
         config.arguments.retain(|argument| !argument.to_string_lossy().starts_with("--storage-reserve="));
-        config.arguments.push(UNLIMITED_RESERVE.into());
+        config.arguments.extend([UNLIMITED_RESERVE.into(), "--testing-without=memtables".into()]);
     });
     cluster.start(lagging)?;
     cluster.remove(&founders, removed).await?;

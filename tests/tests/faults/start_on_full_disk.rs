@@ -1,5 +1,5 @@
-//! A node that starts on a full disk reports that it is waiting for space. The node can be terminated while it waits.
-//! It continues automatically when space is free.
+//! A node that starts on a full disk applies its log in memory. If that is not possible, the node reports that it is
+//! waiting for space. The node can be terminated while it waits. It continues automatically when space is free.
 
 use std::os::unix::fs::symlink;
 
@@ -33,6 +33,8 @@ async fn a_node_that_starts_on_a_full_disk_waits_for_space() -> Result<()> {
     cluster.start_all()?;
     cluster.settle(TIMEOUT).await?;
     deletes::free_a_full_disk(node, &disk).await?;
+    read_after_a_kill(&cluster, &disk, index).await?;
+    node.process.change(|config| config.arguments.push("--testing-without=memtables".into()));
     leave_an_entry_unapplied(&cluster, &disk, index).await?;
 
     cluster.start(index)?;
@@ -49,9 +51,22 @@ async fn a_node_that_starts_on_a_full_disk_waits_for_space() -> Result<()> {
     cluster.finish().await
 }
 
+/// The kill loses the last write in the store, so the node must apply that write again on the full disk.
+async fn read_after_a_kill(cluster: &Cluster, disk: &Tmpfs, index: NodeIndex) -> Result<()> {
+    cluster.node(index).client().put("last".into(), "write".into(), "".into()).await?;
+    cluster.kill(&[index])?;
+    disk.fill_except(FREE_BYTES_FOR_LOG)?;
+    cluster.start(index)?;
+    let read = || async { Ok(cluster.node(index).client().get("last".into(), Linearizable).await?) };
+    let found = wait::until("a read on the full disk", TIMEOUT, read).await?;
+    ensure!(found.as_deref() == Some(b"write".as_slice()), "an acknowledged write is missing");
+    Ok(())
+}
+
 /// Kill a node that has committed the first entry of its term, but had no space to apply it.
 async fn leave_an_entry_unapplied(cluster: &Cluster, disk: &Tmpfs, index: NodeIndex) -> Result<()> {
     ensure!(cluster.terminate(index).await?.success());
+    disk.remove_filler()?;
     disk.fill_except(FREE_BYTES_FOR_LOG)?;
     cluster.start(index)?;
     wait::until("an entry to be committed and not applied", TIMEOUT, || async {

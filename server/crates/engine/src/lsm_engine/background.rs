@@ -82,27 +82,31 @@ impl LsmStore {
     /// while they sync.
     pub(super) fn is_quick_write(&self, batch: &Batch) -> bool {
         memory_of(batch) <= QUICK_WRITE_BYTES
-            && !self.is_memory_full()
+            && self.has_memory_for(batch)
             && !self.background.flusher.is_running()
             && !self.background.compactor.is_running()
             && !self.checkpoint.is_locked()
             && !self.erasing.is_locked()
     }
 
-    fn is_memory_full(&self) -> bool {
-        self.memtable_bytes.load(Ordering::Relaxed) >= MAX_MEMTABLES * self.options.memtable_bytes
+    fn has_memory_for(&self, batch: &Batch) -> bool {
+        self.memtable_bytes.load(Ordering::Relaxed) + memory_of(batch)
+            <= MAX_MEMTABLES * self.options.memtable_bytes
     }
 
     /// Waits until the memtables have room for a batch. Fails if they cannot be flushed.
-    pub(super) fn wait_for_memory(self: &Arc<Self>) -> Result<()> {
-        while self.is_memory_full() {
+    pub(super) fn wait_for_memory(self: &Arc<Self>, batch: &Batch) -> Result<()> {
+        while !self.has_memory_for(batch) {
             self.check_fault()?;
             if self.disk_reserve.require(0).is_err() {
                 // Views that have closed by now may have kept old tables on the disk.
                 self.record_compactions()?;
                 self.disk_reserve.require(0)?;
             }
-            if self.background.found_disk_full.load(Ordering::Relaxed) {
+            // Memtables of less than the normal size are not flushed, so a very large batch must exceed the limit.
+            if self.memtable_bytes.load(Ordering::Relaxed) <= self.options.memtable_bytes {
+                break;
+            } else if self.background.found_disk_full.load(Ordering::Relaxed) {
                 self.flush_and_compact()?;
             } else {
                 self.flush_if_due();

@@ -81,7 +81,7 @@ impl Engine for LsmEngine {
         }
         let is_quick = self.store.is_quick_write(&batch);
         let write = || {
-            self.store.wait_for_memory()?;
+            self.store.wait_for_memory(&batch)?;
             self.store.insert(batch)?;
             self.store.flush_if_due();
             Ok(())
