@@ -10,8 +10,7 @@ use parking_lot::Mutex;
 
 use crate::exit::StopReason;
 
-pub const IDENTITY_DAMAGED: &str =
-    "restore the file from a copy, or remove the member, empty the directory and join under a new name";
+pub const IDENTITY_DAMAGED: &str = "restore the file from a copy; if there is no copy, remove the member, empty the directory and join under a new name";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterIdentity {
@@ -91,8 +90,8 @@ impl LocalIdentity {
         self.record.lock().begins_with.iter().filter_map(entry).collect()
     }
 
-    /// Joins a cluster permanently. If the node has already joined, the call can only increase the indexes in
-    /// `required`. This happens if the cluster enabled encryption between two invitations.
+    /// Joins a cluster permanently. If the node has already joined, the call only raises the stored indexes to the values
+    /// in `required`. This happens if the cluster enabled encryption between two invitations.
     pub fn join(&self, cluster: &ClusterIdentity, required: &RequiredSnapshots) -> Result<(), JoinError> {
         let mut record = self.record.lock();
         if let Some((id, name)) = record.cluster.clone()
@@ -133,7 +132,7 @@ fn check_not_orphaned(files: &SharedFiles, dir: &Path) -> Result<(), StopReason>
     Err(StopReason::refused(
         "IdentityMissing",
         format!("{} is missing, but the directory contains data of a node", path.display()),
-        "restore the file, or remove the member, empty the directory and join under a new name",
+        "restore the file; if there is no copy, remove the member, empty the directory and join under a new name",
     ))
 }
 

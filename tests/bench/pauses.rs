@@ -1,8 +1,8 @@
 //! The longest pause for clients during cutovers and key rotations.
 //!
 //! Encryption can be enabled only once, so each sample needs a new cluster. Under constant load, the cluster creates
-//! its first keys, runs both cutovers, and rotates both keys. Before these steps, the benchmark measures a period
-//! without any encryption operation. That period shows the pauses that the machine itself causes.
+//! its first DEKs, encrypts the store and the log, and rotates the DEKs. Before these steps, the benchmark measures a
+//! period without any encryption operation. That period shows the pauses that the machine itself causes.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -22,8 +22,8 @@ acknowledged.
 The new cluster gets its own id and data encryption keys (DEKs). Nodes of the
 old cluster cannot connect to the new cluster. If the lost cluster has DEKs,
 --kek is required. You need free disk space of about three times the size of the
-data. The command does not change the data in the old directories. If a
-directory contains DEKs, the command increases its restart counter (epoch).
+data. The command does not change the data in the old directories. It only
+increases the restart counter (epoch) in a directory that contains DEKs.
 
 To confirm, type the name of the cluster when the command asks for it. In
 scripts, use both --yes and --expect-cluster.

@@ -61,7 +61,7 @@ fn the_dashboard_is_valid_and_every_alert_has_an_action() -> Result<()> {
     let alerts = count_lines("- alert:");
     ensure!(alerts > 10, "{alerts} alerts");
     for key in ["expr:", "labels:", "summary:", "action:"] {
-        ensure!(count_lines(key) == alerts, "{alerts} alerts have {} {key}", count_lines(key));
+        ensure!(count_lines(key) == alerts, "only {} of {alerts} alerts have {key}", count_lines(key));
     }
     Ok(())
 }

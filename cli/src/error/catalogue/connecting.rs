@@ -56,7 +56,7 @@ super::entries! {
         hint: "run the same command again with the same --op-id",
         story: "The connection was lost, or the time limit passed, before an answer arrived. The change may or may not \
                 take effect. Run the same command again with the same --op-id. This is safe: the servers never apply \
-                the change twice. If the command writes key-value pairs, it has already retried until its --deadline.",
+                the change twice.",
     }
     Busy 1008 NotConnected {
         title: "the node is overloaded",

@@ -115,7 +115,7 @@ super::entries! {
     }
     ExportCutShort 1921 Partial {
         title: "the file to import is an incomplete export",
-        state: "the import has written what the file contains, but some pairs may be missing",
+        state: "the pairs in the file were imported, but the file may lack some pairs",
         hint: "finish the export with --resume, then continue the import with --resume",
         story: "The last line of an export contains the number of pairs. In this file, that line is missing or the \
                 number is wrong. Either the export was interrupted, or the file was not copied completely.",

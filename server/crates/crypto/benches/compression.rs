@@ -16,7 +16,7 @@ use support::{json, race, random, text};
 const SIZES: [usize; 8] = [16, 64, 128, 256, 1 << 10, 4 << 10, 64 << 10, 1 << 20];
 
 fn main() {
-    println!("ns a call · compressed share of the value · sealing raw for comparison");
+    println!("Times are nanoseconds per call. The baseline encrypts the value without compression.");
     println!(
         "{:>8} {:>8} | {:>10} {:>10} {:>6} | {:>10} {:>10} {:>6} | {:>10}",
         "kind", "bytes", "lz4 pack", "unpack", "share", "snappy", "unpack", "share", "seal"
