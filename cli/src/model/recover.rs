@@ -32,7 +32,7 @@ pub struct SurvivorRow {
     pub last_term: Option<Decimal>,
     pub last_index: Option<Decimal>,
     pub applied_index: Option<Decimal>,
-    /// The time of the newest write that the member has applied.
+    /// The time of the newest write in the member's store. After a crash, its log can contain newer writes.
     pub last_write_at: Option<String>,
 }
 
@@ -82,7 +82,7 @@ impl RecoverReport {
         let missing = self.missing.join(", ");
         lines.push(format!("acknowledged writes that only {missing} had are lost"));
         if let Some(at) = &best.last_write_at {
-            lines.push(format!("the newest write applied by {} was made at {at}", best.node));
+            lines.push(format!("{} has all writes up to {at}, and maybe later ones", best.node));
         }
         lines.push(format!(
             "do not start {missing} with their old data again: they would serve the old cluster"

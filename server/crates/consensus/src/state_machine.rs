@@ -273,6 +273,13 @@ impl StateMachine {
         if updates.sidecar {
             self.wait_for_space(persist).await?;
             failpoint!(BatchDurable);
+        } else if membership.is_some() {
+            // The startup checks and the offline commands read the members from the store. However, a full disk must
+            // not block a change of the members.
+            match persist(&self.replica) {
+                Ok(()) | Err(EngineError::Full { .. }) => {}
+                Err(error) => return Err(io::Error::other(error)),
+            }
         }
         if updates.keyring {
             self.replica.keys.publish(&state).map_err(io::Error::other)?;
