@@ -20,8 +20,8 @@ use crate::config::{Config, LogFormat};
 use crate::convert::millis;
 
 /// Libraries log very little, because this program logs the important errors itself. For example,
-/// `lsm_tree::compaction` would warn about every normal wait between two compactions.
-const LIBRARY_LEVELS: &str = "openraft=error,h2=error,lsm_tree=warn,lsm_tree::compaction=error,rustls=warn";
+/// `lsm_tree::compaction` would log an error for each compaction that a shutdown cancels.
+const LIBRARY_LEVELS: &str = "openraft=error,h2=error,lsm_tree=warn,lsm_tree::compaction=off,rustls=warn";
 /// The libraries that call a KMS can log tokens and keys. So their logging is always off, at any configured level.
 const SILENT_LIBRARIES: &str = "ureq=off,ureq_proto=off,reqsign=off";
 /// The names of all crates of this program begin with this.
