@@ -133,11 +133,12 @@ impl LsmStore {
         let Ok(Some(spare)) = self.disk_reserve.spare_bytes() else { return };
         let is_space_low = spare < MAX_MEMTABLES * normal;
         let is_due = is_space_low || bytes >= self.background.flush_at.load(Ordering::Relaxed);
-        // After a flush has found the disk full, `wait_for_memory` retries it.
-        if !is_due || self.background.found_disk_full.load(Ordering::Relaxed) {
+        let found_disk_full = self.background.found_disk_full.load(Ordering::Relaxed);
+        if !is_due || (found_disk_full && spare < 2 * bytes) {
             return;
         }
-        if self.trees().values().any(|tree| tree.lsm.l0_run_count() >= MAX_LEVEL0_RUNS) {
+        // A flush must not wait for a compaction that lacks disk space.
+        if !found_disk_full && self.trees().values().any(|tree| tree.lsm.l0_run_count() >= MAX_LEVEL0_RUNS) {
             return self.start_compaction();
         }
         self.background.flush_at.store(normal, Ordering::Relaxed);

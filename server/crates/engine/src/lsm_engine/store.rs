@@ -221,8 +221,9 @@ impl LsmStore {
             for tree in trees.values() {
                 tree.flush(watermark).map_err(|error| self.context.runtime_error(&error))?;
             }
+            self.write_manifest(&trees, checkpoint)?;
             self.memtable_bytes.fetch_sub(bytes, Ordering::Relaxed);
-            self.write_manifest(&trees, checkpoint)
+            Ok(())
         });
         flushed.and(self.change(|| self.remove_unused_tables(checkpoint)))
     }

@@ -152,7 +152,7 @@ fn writes_resume_when_there_is_free_space() {
 #[test]
 fn a_full_disk_during_a_flush_loses_nothing() {
     const BYTES: usize = 9_000;
-    let Some(small) = SmallFileSystem::new(48 * MIB) else { return };
+    let Some(small) = SmallFileSystem::new(96 * MIB) else { return };
     let engine = small.open_store(options(0));
     let mut next = 0;
     for leave in [0, 20_000, 600_000] {
@@ -168,6 +168,7 @@ fn a_full_disk_during_a_flush_loses_nothing() {
         next += 1;
         drop(view);
     }
+    engine.wait_for_background_work();
     engine.erase().unwrap();
     drop(engine);
     assert_holds(&small.open_store(options(0)), next, BYTES);

@@ -29,7 +29,12 @@ async fn reads_need_messages_only_without_a_lease() {
 async fn a_lease_ends_if_the_followers_are_unreachable() {
     let settings = CoordinatorSettings { read_lease: Duration::MAX, ..Default::default() };
     let cluster = InProcessCluster::start(3, settings).await;
-    let leader = &cluster.leader().await.coordinator;
+    let leader = loop {
+        let leader = &cluster.leader().await.coordinator;
+        if get(leader, "k", ReadAt::Newest).await.is_ok() {
+            break leader;
+        }
+    };
     cluster.cut_all();
     let refused = async { while get(leader, "k", ReadAt::Newest).await.is_ok() {} };
     tokio::time::timeout(TIMEOUT, refused).await.expect("the leader still serves reads");
