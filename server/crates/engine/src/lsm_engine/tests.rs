@@ -38,8 +38,11 @@ impl LsmEngine {
         tree.lsm.major_compact(u64::MAX, self.store.watermark()).unwrap();
     }
 
+    /// Waits until the background work has ended or is paused.
     pub(crate) fn wait_for_background_work(&self) {
-        while self.is_flushing() || self.store.background.compactor.is_running() {
+        while (self.is_flushing() || self.store.background.compactor.is_running())
+            && !self.has_paused_compaction()
+        {
             std::thread::yield_now();
         }
     }

@@ -352,12 +352,10 @@ fn closing_a_store_cancels_compactions() {
     engine.pause_compactions(false, true);
     let mut parts = (0..100).step_by(5).cycle();
     while !engine.has_paused_compaction() {
-        // Write little data, so that it fits into memory even if a flush waits for the compaction.
+        // Write little data at a time. Otherwise, level 0 could fill up and block this thread.
         let first = parts.next().unwrap();
         write(&engine, "rows", first, &canaries[first..first + 5]);
-        while engine.is_flushing() && !engine.has_paused_compaction() {
-            std::thread::yield_now();
-        }
+        engine.wait_for_background_work();
     }
     in_background(move || drop(engine)).recv_timeout(TIMEOUT).expect("a compaction blocks closing");
     assert_holds(&open_store(dir.path(), small_options()), &canaries);
