@@ -11,7 +11,8 @@ use elastickv_tests::tmpfs::Tmpfs;
 use elastickv_tests::wait::{self, TIMEOUT};
 
 const MIB: u64 = 1 << 20;
-const CONTENT_MIB: u64 = 48;
+/// With more data, a compaction could start and change the free space during the test.
+const CONTENT_MIB: u64 = 40;
 /// Amounts of free space, with a reserve of 64 MiB. With `WITHIN_RESERVE`, puts are rejected. With `BELOW_FLOOR`,
 /// deletes are rejected too.
 const WITHIN_RESERVE: u64 = 54 * MIB;

@@ -120,8 +120,15 @@ impl LsmStore {
     pub(super) fn flush_and_compact(self: &Arc<Self>) -> Result<()> {
         self.flush()?;
         self.background.found_disk_full.store(false, Ordering::Relaxed);
-        self.start_compaction();
+        // A compaction would use the space that is reserved for deletes. So it waits until level 0 delays flushes.
+        if self.disk_reserve.spare_bytes()?.is_some_and(|spare| !self.is_space_low(spare)) {
+            self.start_compaction();
+        }
         Ok(())
+    }
+
+    fn is_space_low(&self, spare_bytes: u64) -> bool {
+        spare_bytes < MAX_MEMTABLES * self.options.memtable_bytes
     }
 
     pub(super) fn flush_if_due(self: &Arc<Self>) {
@@ -131,8 +138,7 @@ impl LsmStore {
         }
         // If the disk is full, the reserve is kept for `persist`.
         let Ok(Some(spare)) = self.disk_reserve.spare_bytes() else { return };
-        let is_space_low = spare < MAX_MEMTABLES * normal;
-        let is_due = is_space_low || bytes >= self.background.flush_at.load(Ordering::Relaxed);
+        let is_due = self.is_space_low(spare) || bytes >= self.background.flush_at.load(Ordering::Relaxed);
         let found_disk_full = self.background.found_disk_full.load(Ordering::Relaxed);
         if !is_due || (found_disk_full && spare < 2 * bytes) {
             return;
