@@ -48,6 +48,9 @@ pub(super) struct LsmStore {
     pub(super) memtable_bytes: AtomicU64,
     /// Ensures that only one task erases at a time.
     pub(super) erasing: Mutex<()>,
+    /// The highest id of a keyspace since the store was opened. Ids are not reused, because a dropped tree deletes its
+    /// files by name, possibly much later.
+    highest_id: AtomicU64,
     /// Why the store accepts no more changes. A full disk is not such a fault.
     fault: OnceLock<String>,
     /// This field comes last, so that the lock is released after the trees have removed their old files.
@@ -70,11 +73,15 @@ impl LsmStore {
             checkpoint: Mutex::default(),
             memtable_bytes: AtomicU64::new(0),
             erasing: Mutex::default(),
+            highest_id: AtomicU64::new(0),
             fault: OnceLock::new(),
             context,
             options,
         };
         store.context.guard_opening(|| store.load())?;
+        store
+            .highest_id
+            .store(store.trees().values().map(|tree| tree.id).max().unwrap_or(0), Ordering::Relaxed);
         Ok(store)
     }
 
@@ -187,7 +194,7 @@ impl LsmStore {
 
     fn create_tree(&self, name: &KeyspaceName) -> lsm_tree::Result<Arc<KeyspaceTree>> {
         let files = &*self.options.files;
-        let id = self.keyspace_dirs()?.into_iter().max().map_or(1, |highest| highest + 1);
+        let id = self.highest_id.fetch_add(1, Ordering::Relaxed) + 1;
         let created = self.open_tree(id, name.clone()).and_then(|tree| {
             files.sync_dir(&self.dir.join(KEYSPACES))?;
             Ok(tree)
