@@ -26,36 +26,38 @@ pub async fn free_a_full_disk(node: &Node, disk: &Tmpfs) -> Result<()> {
     let start_ts = client.timestamps(1).await?.0;
     let locked = Kv { key: "locked".into(), value: "value".into(), ..Kv::default() };
     ensure!(client.lock(start_ts, 0, vec![locked]).await?.is_empty());
-    disk.fill_except(WITHIN_RESERVE)?;
-    wait_until_full(node, true).await?;
+    fill_until_full(node, disk).await?;
     expect_storage_full(client.put("more".into(), "value".into(), Bytes::new()).await)?;
     // A commit needs space, because it writes the locked values again. A rollback only removes these values.
     expect_storage_full(client.commit_locked(start_ts, vec!["locked".into()]).await)?;
-    ensure!(client.roll_back(start_ts).await?);
+    ensure!(until_admitted("a rollback", || client.roll_back(start_ts)).await?);
     let delete = || client.delete("bulk/".into(), Bytes::new());
-    delete().await?;
+    until_admitted("a delete", delete).await?;
 
     // The last part of the reserve is available only to the store itself.
-    disk.fill_except(BELOW_FLOOR)?;
-    wait::until("deletes to be rejected", TIMEOUT, async || expect_storage_full(delete().await)).await?;
+    wait::until("deletes to be rejected", TIMEOUT, || async {
+        disk.fill_except(BELOW_FLOOR)?;
+        expect_storage_full(delete().await)
+    })
+    .await?;
     disk.fill_except(WITHIN_RESERVE)?;
     wait::until("deletes to be accepted again", TIMEOUT, async || Ok(delete().await?)).await?;
 
     let purged = client.snapshot(true).await?;
     ensure!(purged.first_log_index > purged.index, "the log begins at {}", purged.first_log_index);
-    wait_until_full(node, false).await?;
+    wait_for_free_space(node).await?;
 
     // Fill the disk again. Now the only way to free space is to delete data from the store.
-    disk.fill_except(WITHIN_RESERVE)?;
-    wait_until_full(node, true).await?;
+    fill_until_full(node, disk).await?;
     let mut start = Some(Bytes::new());
     while let Some(from) = start {
         let range = Some(v1::KeyRange { start: from, end: Bytes::new() });
-        let page = client.delete_range(v1::DeleteRangeRequest { range, request_id: Bytes::new() }).await?;
+        let request = v1::DeleteRangeRequest { range, request_id: Bytes::new() };
+        let page = until_admitted("a range delete", || client.delete_range(request.clone())).await?;
         start = (!page.next_start.is_empty()).then_some(page.next_start);
     }
-    wait_until_full(node, false).await?;
-    client.put("colour".into(), "blue".into(), Bytes::new()).await?;
+    wait_for_free_space(node).await?;
+    until_admitted("a put", || client.put("colour".into(), "blue".into(), Bytes::new())).await?;
     disk.remove_filler()
 }
 
@@ -66,11 +68,36 @@ fn expect_storage_full<T>(result: CallResult<T>) -> Result<()> {
     }
 }
 
-async fn wait_until_full(node: &Node, is_full: bool) -> Result<()> {
-    wait::until(&format!("the node to report a full disk: {is_full}"), TIMEOUT, || async {
-        let disk = node.client().describe().await?.disk.unwrap_or_default();
-        ensure!(disk.full == is_full, "{} bytes are free", disk.free_bytes);
-        Ok(())
+/// Wait until the node has space for a request. On a full disk, the node starts a compaction, which temporarily uses
+/// the space for deletes too. Any error other than `StorageFull` ends the wait.
+async fn until_admitted<T, Fut>(what: &str, call: impl Fn() -> Fut) -> Result<T>
+where
+    Fut: Future<Output = CallResult<T>>,
+{
+    let probe = || async {
+        match call().await {
+            Err(error) if error.is("StorageFull") => Err(anyhow::Error::from(error)),
+            answer => Ok(answer),
+        }
+    };
+    Ok(wait::until(&format!("space for {what}"), TIMEOUT, probe).await??)
+}
+
+/// Fill the disk until the node reports it as full. A log purge or a compaction may free space in the meantime.
+async fn fill_until_full(node: &Node, disk: &Tmpfs) -> Result<()> {
+    wait::until("the node to report a full disk", TIMEOUT, || async {
+        disk.fill_except(WITHIN_RESERVE)?;
+        check_full(node, true).await
     })
     .await
+}
+
+async fn wait_for_free_space(node: &Node) -> Result<()> {
+    wait::until("the node to report free space", TIMEOUT, || check_full(node, false)).await
+}
+
+async fn check_full(node: &Node, is_full: bool) -> Result<()> {
+    let disk = node.client().describe().await?.disk.unwrap_or_default();
+    ensure!(disk.full == is_full, "{} bytes are free", disk.free_bytes);
+    Ok(())
 }

@@ -95,11 +95,17 @@ pub async fn check_waiting_start(cluster: &Cluster, index: NodeIndex) -> Result<
     .await?;
     let health = node.http("/healthz").await?;
     ensure!(health.status == 200, "a waiting node must be alive: {health:?}");
-    let log = node.process.log();
-    let (_, last_start) = log.rsplit_once("---- start ----").context("the log has no start")?;
     match node.new_client()?.describe().await {
         Err(error) => {
             ensure!(error.is("NotReady") && error.message.contains("free disk space"), "{error}");
+            // The node changes its status before it logs the message.
+            let last_start = wait::until("the node to log why it waits", TIMEOUT, || async {
+                let log = node.process.log();
+                let (_, last_start) = log.rsplit_once("---- start ----").context("the log has no start")?;
+                ensure!(last_start.contains(WAITING_MESSAGE), "no message:\n{last_start}");
+                Ok(last_start.to_owned())
+            })
+            .await?;
             ensure!(last_start.matches(WAITING_MESSAGE).count() == 1, "expected one message:\n{last_start}");
         }
         // The node may have finished its startup already. This happens if it was killed before it saved the commit

@@ -11,6 +11,8 @@ use crate::{BlockCache, Engine, EngineError, LsmEngine, LsmOptions};
 
 /// How long a closed store may keep its lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long an erasure may wait. A stalled background thread can delay the removal of old files.
+const ERASE_DEADLINE: Duration = Duration::from_secs(60);
 
 pub trait TestEngine {
     fn new() -> Self;
@@ -46,6 +48,11 @@ impl TempLsmEngine {
         let dir = temp_dir();
         let engine = open_store(dir.path(), options.clone());
         Self { engine: Some(engine), options, dir }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn wait_for_background_work(&self) {
+        self.engine.iter().for_each(LsmEngine::wait_for_background_work);
     }
 }
 
@@ -96,7 +103,7 @@ pub fn small_options() -> LsmOptions {
         cache: BlockCache::new(256 * 1024),
         open_files: 10,
         reserve_bytes: 0,
-        erase_deadline: Duration::from_millis(500),
+        erase_deadline: ERASE_DEADLINE,
         ..LsmOptions::default()
     }
 }

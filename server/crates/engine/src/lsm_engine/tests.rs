@@ -38,6 +38,11 @@ impl LsmEngine {
         tree.lsm.major_compact(u64::MAX, self.store.watermark()).unwrap();
     }
 
+    /// Removes the tables that only closed views or failed work have kept on the disk.
+    pub(crate) fn remove_unused_tables(&self) {
+        self.store.record_compactions().unwrap();
+    }
+
     /// Waits until the background work has ended or is paused.
     pub(crate) fn wait_for_background_work(&self) {
         while (self.is_flushing() || self.store.background.compactor.is_running())

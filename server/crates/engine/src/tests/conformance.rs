@@ -25,7 +25,6 @@ conformance!(
     many_views_do_not_change,
     a_recreated_keyspace_is_empty,
     disk_usage_grows_with_the_data,
-    erasing_waits_for_open_views,
 );
 
 fn prepared<S: TestEngine>() -> S {
@@ -193,8 +192,14 @@ fn disk_usage_grows_with_the_data<S: TestEngine>() {
     assert!(after >= before + 1024 * 1024 && after < before + 8 * 1024 * 1024, "{before} {after}");
 }
 
-fn erasing_waits_for_open_views<S: TestEngine>() {
-    let subject = prepared::<S>();
+#[test]
+fn erasing_waits_for_open_views() {
+    assert_erasing_waits_for_open_views(store_with_short_erase_deadline());
+    assert_erasing_waits_for_open_views(ModelEngine::new());
+}
+
+fn assert_erasing_waits_for_open_views(subject: impl TestEngine) {
+    create(subject.engine(), &["a"]);
     put(subject.engine(), "a", b"k", b"v");
     let view = subject.engine().view().unwrap();
     let error = subject.engine().erase().unwrap_err();

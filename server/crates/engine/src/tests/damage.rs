@@ -105,7 +105,7 @@ fn use_store(dir: &Path, expected: &Maps, random: &mut StdRng) -> Result<()> {
     }
     engine.persist()?;
     drop(engine);
-    let engine = LsmEngine::open(dir, small_options()).expect("the second open failed");
+    let engine = open_store(dir, small_options());
     assert!(read(&engine)? == state, "writes after the damage were lost");
     Ok(())
 }

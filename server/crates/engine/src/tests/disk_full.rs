@@ -4,14 +4,15 @@ use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use elastickv_sys::files::{Files, SystemFiles};
 
 use super::*;
 
 const MIB: u64 = 1024 * 1024;
-const TIMEOUT: Duration = Duration::from_secs(20);
+/// The unit of `st_blocks`.
+const BLOCK_BYTES: u64 = 512;
 
 struct SmallFileSystem {
     dir: tempfile::TempDir,
@@ -47,9 +48,18 @@ impl SmallFileSystem {
         self.dir.path().join("foreign")
     }
 
-    /// Fills the disk with an unrelated file, until only `leave` bytes are free.
-    fn fill(&self, leave: u64) {
+    /// Fills the disk with an unrelated file, until at most `leave` bytes are free. First waits until the store has
+    /// released all space that it does not need. Otherwise, the free space could grow again.
+    fn fill(&self, engine: &LsmEngine, leave: u64) {
+        engine.wait_for_background_work();
+        engine.remove_unused_tables();
         let mut file = std::fs::OpenOptions::new().create(true).append(true).open(self.foreign()).unwrap();
+        // A child process of another test keeps deleted files open until it calls `exec`.
+        wait_for("the space of deleted files", || {
+            let in_files = engine.disk_bytes().unwrap() + file.metadata().unwrap().blocks() * BLOCK_BYTES;
+            let space = SystemFiles.space(self.dir.path()).unwrap();
+            (space.total - space.free <= in_files).then_some(())
+        });
         while self.free_bytes() > leave {
             let len = (self.free_bytes() - leave).min(MIB) as usize;
             if file.write_all(&vec![1; len]).is_err() {
@@ -58,11 +68,9 @@ impl SmallFileSystem {
         }
     }
 
-    /// Removes the file that `fill` wrote, and waits until the space is free.
+    /// Truncates the file that `fill` wrote. This frees the space at once, even if a child process has the file open.
     fn free(&self) {
-        let foreign = std::fs::metadata(self.foreign()).map_or(0, |metadata| metadata.len());
-        let _ = std::fs::remove_file(self.foreign());
-        wait_for("free space", || (self.free_bytes() >= foreign / 2).then_some(()));
+        std::fs::write(self.foreign(), b"").unwrap();
     }
 }
 
@@ -125,9 +133,11 @@ fn below_the_reserve_only_writes_are_refused() {
     let engine = small.open_store(options(24 * MIB));
     let full = write_until_full(&engine, 0, 100_000);
     assert!(full > 50);
-    small.fill(20 * MIB);
+    small.fill(&engine, 20 * MIB);
     assert_holds(&engine, full, 100_000);
     engine.persist().unwrap();
+    // `persist` may have started a compaction, which could use the space that `drop_keyspace` needs.
+    engine.wait_for_background_work();
     let error = engine.create_keyspace(&name("more")).unwrap_err();
     assert!(matches!(error, EngineError::Full { .. }), "{error}");
     engine.drop_keyspace(&name("rows")).unwrap();
@@ -139,7 +149,7 @@ fn writes_resume_when_there_is_free_space() {
     let Some(small) = SmallFileSystem::new(64 * MIB) else { return };
     let engine = small.open_store(options(16 * MIB));
     write(&engine, 0, 1000).unwrap();
-    small.fill(17 * MIB);
+    small.fill(&engine, 17 * MIB);
     let full = write_until_full(&engine, 1, 100_000);
     small.free();
     write(&engine, full, 100_000).unwrap();
@@ -157,9 +167,8 @@ fn a_full_disk_during_a_flush_loses_nothing() {
     let mut next = 0;
     for leave in [0, 20_000, 600_000] {
         (next..next + 300).for_each(|number| write(&engine, number, BYTES).unwrap());
-        engine.wait_for_background_work();
+        small.fill(&engine, leave);
         let view = engine.view().unwrap();
-        small.fill(leave);
         next = write_until_full(&engine, next + 300, BYTES);
         assert!(matches!(engine.persist(), Err(EngineError::Full { .. })));
         assert_holds(&engine, next, BYTES);
@@ -181,8 +190,7 @@ fn a_store_that_closes_on_a_full_disk_returns_to_its_last_checkpoint() {
     let engine = small.open_store(options(4 * MIB));
     write(&engine, 0, 30_000).unwrap();
     engine.persist().unwrap();
-    engine.wait_for_background_work();
-    small.fill(0);
+    small.fill(&engine, 0);
     let refused = write_until_full(&engine, 1, 30_000);
     assert!(matches!(engine.erase(), Err(EngineError::Full { .. })));
     drop(engine);
@@ -210,10 +218,12 @@ fn writes_resume_after_a_full_disk_during_a_compaction() {
     let Some(small) = SmallFileSystem::new(48 * MIB) else { return };
     let engine = Arc::new(small.open_store(options(MIB)));
     (0..8).for_each(|number| write(&engine, number, 400_000).unwrap());
+    // `fill` cannot wait for background work while a compaction is paused.
+    engine.wait_for_background_work();
     let erasing = start_paused_erase(&engine, || Cancellation::NotRequested);
-    small.fill(0);
+    small.fill(&engine, 0);
     let next = write_until_full(&engine, 8, 400_000);
-    let error = erasing.recv().unwrap().unwrap_err();
+    let error = erasing.recv_timeout(TIMEOUT).unwrap().unwrap_err();
     assert!(matches!(error, EngineError::Full { .. }), "{error}");
     small.free();
     wait_for("writes to resume", || write(&engine, next, 400_000).ok());
@@ -229,7 +239,7 @@ fn a_refused_batch_does_not_appear_after_a_reopening() {
     for leave in [0, 4096, 20_000, 29_000] {
         let engine = small.open_store(options(0));
         write(&engine, 0, 30_000).unwrap();
-        small.fill(leave);
+        small.fill(&engine, leave);
         let refused = write_until_full(&engine, 1, 30_000);
         small.free();
         drop(engine);
@@ -244,22 +254,31 @@ fn reads_are_not_affected_by_a_full_disk() {
     let Some(small) = SmallFileSystem::new(48 * MIB) else { return };
     let engine = small.open_store(options(0));
     (0..10).for_each(|number| write(&engine, number, 50_000).unwrap());
-    let stop = AtomicBool::new(false);
+    let (stop, reads) = (AtomicBool::new(false), AtomicU64::new(0));
     let next = std::thread::scope(|scope| {
         let reader = scope.spawn(|| {
-            let mut reads = 0_u64;
             while !stop.load(Ordering::Relaxed) {
                 let view = engine.view().unwrap();
                 assert_eq!(get(&*view, "rows", 3_u64.to_be_bytes()).unwrap().len(), 50_000);
-                reads += 1;
+                reads.fetch_add(1, Ordering::SeqCst);
             }
-            reads
         });
+        // The first read that ends may have started before this call.
+        let wait_for_new_read = || {
+            let goal = reads.load(Ordering::SeqCst) + 2;
+            wait_for("a read", || {
+                (reads.load(Ordering::SeqCst) >= goal || reader.is_finished()).then_some(())
+            });
+        };
         let mut next = 10;
         let written = catch_unwind(AssertUnwindSafe(|| {
             for _ in 0..3 {
-                small.fill(500_000);
+                // An old view of the reader would keep replaced tables on the disk.
+                engine.wait_for_background_work();
+                wait_for_new_read();
+                small.fill(&engine, 500_000);
                 next = write_until_full(&engine, next, 50_000);
+                wait_for_new_read();
                 small.free();
                 wait_for("writes to resume", || write(&engine, next, 50_000).ok());
                 next += 1;
@@ -267,7 +286,7 @@ fn reads_are_not_affected_by_a_full_disk() {
         }));
         stop.store(true, Ordering::Relaxed);
         written.unwrap();
-        assert!(reader.join().unwrap() > 0);
+        reader.join().unwrap();
         next
     });
     assert_holds(&engine, next, 50_000);

@@ -83,6 +83,8 @@ fn write_canaries(subject: &mut TempLsmEngine) -> (Vec<Canary>, Vec<Canary>) {
     subject.reopen();
     write(subject.engine(), "rows", third, &erasable[third..2 * third]);
     subject.engine().persist().unwrap();
+    // The search can miss values that a compaction moves to a new file.
+    subject.wait_for_background_work();
     assert_eq!(found(subject.dir.path(), &erasable), ERASABLE);
     write(subject.engine(), "rows", 0, &kept);
     let mut batch = Batch::default();
@@ -145,7 +147,7 @@ fn compressible_values_are_found_in_tables_until_they_are_erased() {
 
 #[test]
 fn values_are_erased_after_their_view_is_closed() {
-    let subject = TempLsmEngine::new();
+    let subject = store_with_short_erase_deadline();
     let erasable = random_canaries(20);
     subject.engine().create_keyspace(&name("rows")).unwrap();
     write(subject.engine(), "rows", 0, &erasable);
@@ -155,6 +157,7 @@ fn values_are_erased_after_their_view_is_closed() {
     assert!(matches!(error, EngineError::TimedOut { .. }), "{error}");
     assert_eq!(get(&*view, "rows", "00000").unwrap(), erasable[0]);
     drop(view);
+    subject.wait_for_background_work();
     subject.engine().erase().unwrap();
     assert_eq!(found(subject.dir.path(), &erasable), 0);
 }

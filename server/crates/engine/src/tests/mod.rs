@@ -53,6 +53,11 @@ fn open_with(dir: &Path, options: LsmOptions, keyspaces: &[&str]) -> LsmEngine {
     engine
 }
 
+/// A store for tests in which an erasure times out. If an erasure must succeed, no background work may run before it.
+fn store_with_short_erase_deadline() -> TempLsmEngine {
+    TempLsmEngine::with(LsmOptions { erase_deadline: Duration::from_millis(500), ..small_options() })
+}
+
 /// Opens the tree of a keyspace without the engine.
 fn open_plain_tree(store: &Path, id: u64) -> lsm_tree::AnyTree {
     lsm_tree::Config::new(store.join(format!("keyspaces/{id}")), Default::default(), Default::default())
