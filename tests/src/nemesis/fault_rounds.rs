@@ -24,6 +24,10 @@ pub const CLOCK_JUMP: Duration = Duration::from_secs(3600);
 /// The server's log message after a clock jump.
 const CLOCK_JUMP_MESSAGE: &str = "the wall clock has moved";
 
+/// Operations that a leader with a wrong clock must acknowledge. The number is high enough to include writes that began
+/// under this leader. A single operation could be a read, or a late response from the previous leader.
+const ACKNOWLEDGED_WITH_WRONG_CLOCK: u64 = 64;
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum FaultKind {
     /// Kill the leader and restart it.
@@ -156,7 +160,7 @@ async fn move_clock(cluster: &Cluster, progress: &WorkloadProgress, random: &mut
     progress.wait_for_acknowledged(1, TIMEOUT).await?;
     kill(cluster, victim, random).await?;
     cluster.transfer_leadership(victim, TIMEOUT).await?;
-    progress.wait_for_acknowledged(1, TIMEOUT).await?;
+    progress.wait_for_acknowledged(ACKNOWLEDGED_WITH_WRONG_CLOCK, TIMEOUT).await?;
     move_clock_and_wait(cluster, victim, 0).await?;
     progress.wait_for_acknowledged(1, TIMEOUT).await?;
     // Restart the node with the correct clock. A server measures clock jumps relative to its start time.

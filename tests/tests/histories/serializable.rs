@@ -35,7 +35,7 @@ async fn control_without_read_validation_updates_are_lost() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn control_without_request_ids_repeated_writes_are_applied_twice() -> Result<()> {
     let any_of = [DuplicateAppend, AbortedRead, OwnEffectRead, DivergedLists, NotLinearizable];
-    control("sessions", 2, &FaultKind::ALL, &any_of).await
+    control("sessions", 4, &FaultKind::ALL, &any_of).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -99,14 +99,27 @@ async fn change_leaders(config: ClusterConfig) -> Result<(Cluster, Findings)> {
         nodes.rotate_left(id as usize % cluster.nodes().len());
         clients.spawn(request_until_stopped(nodes, id, Arc::clone(&stop), origin));
     }
+    let mut batches = Vec::new();
     for round in 0..ROUNDS {
         change_leader(&cluster, round).await.with_context(|| format!("in round {round}"))?;
+        batches.push(request_from_leader(&cluster, origin).await?);
     }
     stop.store(true, Ordering::Relaxed);
-    let batches = clients.join_all().await.concat();
+    batches.extend(clients.join_all().await.concat());
     let findings = check(&batches);
     println!("{} calls: {findings}", batches.len());
     Ok((cluster, findings))
+}
+
+/// Request one timestamp from the current leader. A term can be so short that the other clients miss it.
+async fn request_from_leader(cluster: &Cluster, origin: Instant) -> Result<TimestampBatch> {
+    wait::until("a timestamp from the leader", TIMEOUT, || async {
+        let client = cluster.node(cluster.leader(TIMEOUT).await?).client();
+        let sent_at = origin.elapsed();
+        let (first, count) = client.timestamps(1).await?;
+        Ok(batch(CLIENTS, sent_at, origin.elapsed(), first, count))
+    })
+    .await
 }
 
 /// Request timestamps, and switch to the next node after each call.

@@ -228,6 +228,8 @@ impl RewriteTest {
         self.cluster.start(new_node)?;
         self.cluster.add_learner(&founders, new_node).await?;
         self.cluster.settle(scale::pick(TIMEOUT, TIMEOUT * 10)).await?;
+        // A kill loses the progress since the last flush. The promotion flushes the store of every member.
+        self.wait_for_slow_member(self.size.keys / 10).await?;
         self.cluster.promote(&founders, new_node).await?;
         progress.wait_for_acknowledged(1, TIMEOUT).await
     }
@@ -246,6 +248,19 @@ impl RewriteTest {
             for member in members(&status)? {
                 ensure!(number(&member["rows"])? > 0, "{member}");
             }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Wait until the slow member has rewritten more than `rows` rows. The other members do not record their progress.
+    async fn wait_for_slow_member(&self, rows: u64) -> Result<()> {
+        let name = self.cluster.node(SLOW_MEMBER).name.as_str();
+        wait::until("the slow member to rewrite enough rows", TIMEOUT * 2, || async {
+            let status = self.run("rewrite status").await?;
+            let slow = members(&status)?.iter().find(|member| member["member"] == name);
+            let done = number(&slow.context("the slow member is missing")?["rows"])?;
+            ensure!(done > rows, "it has rewritten only {done} rows");
             Ok(())
         })
         .await
