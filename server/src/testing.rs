@@ -74,6 +74,9 @@ enum DisabledRule {
     RequestLimits,
     ShortIds,
     ReconfigurationCheck,
+    VoteDelay,
+    PreVoteAfterTransfer,
+    LeaseNeedsStableVoters,
     /// The store keeps no writes in memory, so it refuses every write on a full disk.
     Memtables,
 }
@@ -93,6 +96,9 @@ impl DisabledRule {
             DisabledRule::RequestLimits => &[SafetyRule::RequestLimits],
             DisabledRule::ShortIds => &[SafetyRule::UniqueShortIds],
             DisabledRule::ReconfigurationCheck => &[SafetyRule::ReconfigurationCheck],
+            DisabledRule::VoteDelay => &[SafetyRule::VoteDelay],
+            DisabledRule::PreVoteAfterTransfer => &[SafetyRule::PreVoteAfterTransfer],
+            DisabledRule::LeaseNeedsStableVoters => &[SafetyRule::LeaseNeedsStableVoters],
             DisabledRule::ReadValidation
             | DisabledRule::Sessions
             | DisabledRule::FreshReads

@@ -366,6 +366,9 @@ impl GroupHandle {
     /// If the leader removes itself and only one voter remains, that voter elects itself without waiting for the lease.
     /// So the leader does not use the lease during a change of the voters, or after its own removal.
     fn may_use_lease(&self) -> bool {
+        if SafetyRule::LeaseNeedsStableVoters.is_disabled() {
+            return true;
+        }
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         matches!(&metrics.membership_config.membership().get_joint_config()[..], [voters] if voters.contains(&self.me().get()))

@@ -1,7 +1,7 @@
 //! Safety rules that a test can disable in a process, to prove that the test fails without the rule.
 //!
-//! The rules in this module are disabled for the whole process. Rules for a single group or clock are passed as
-//! parameters instead, for example as `PlanningRules`.
+//! The rules in this module are disabled for the whole process, or for one thread. Rules for a single group or clock
+//! are passed as parameters instead, for example as `PlanningRules`.
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SafetyRule {
@@ -27,23 +27,40 @@ pub enum SafetyRule {
     Roles,
     /// The memory of incomplete requests is limited.
     RequestLimits,
+    /// After its start, a node does not vote while a leader may still hold a read lease.
+    VoteDelay,
+    /// After a failed leadership transfer, the election begins with a pre-vote.
+    PreVoteAfterTransfer,
+    /// A leader does not use its read lease during a change of the voters, or after its own removal.
+    LeaseNeedsStableVoters,
 }
 
 #[cfg(feature = "testing")]
 mod disabled {
+    use std::cell::Cell;
     use std::sync::atomic::{AtomicU32, Ordering};
 
     use super::SafetyRule;
 
     static DISABLED: AtomicU32 = AtomicU32::new(0);
 
+    thread_local! {
+        static DISABLED_IN_THREAD: Cell<Option<SafetyRule>> = const { Cell::new(None) };
+    }
+
     impl SafetyRule {
         pub fn disable(self) {
             DISABLED.fetch_or(1 << self as u32, Ordering::SeqCst);
         }
 
+        /// For tests with a single-threaded runtime. Other tests in the same process keep the rule.
+        pub fn set_disabled_in_thread(self, disabled: bool) {
+            DISABLED_IN_THREAD.set(disabled.then_some(self));
+        }
+
         pub fn is_disabled(self) -> bool {
             DISABLED.load(Ordering::SeqCst) & (1 << self as u32) != 0
+                || DISABLED_IN_THREAD.get() == Some(self)
         }
     }
 }

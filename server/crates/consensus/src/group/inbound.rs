@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use elastickv_keyring::KeyLookupError;
 use elastickv_log::Vote;
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task;
 use elastickv_types::LogIndex;
 use openraft::raft::{
@@ -84,7 +85,9 @@ impl GroupHandle {
     }
 
     pub async fn handle_vote(&self, call: VoteCall) -> Result<VoteAnswer, InboundError> {
-        tokio::time::sleep_until(self.inner.votes_from).await;
+        if !SafetyRule::VoteDelay.is_disabled() {
+            tokio::time::sleep_until(self.inner.votes_from).await;
+        }
         self.inner.raft.vote(vote_request(call)).await.map(vote_answer).map_err(stopped)
     }
 

@@ -343,7 +343,8 @@ impl GroupHandle {
             return transferred.map(drop).map_err(|_| stopped("it was closed"));
         }
         // Another node may have become the leader. An election with a pre-vote respects the read lease of that leader.
-        self.inner.raft.trigger().elect(true).await.map_err(stopped)?;
+        let pre_vote = !SafetyRule::PreVoteAfterTransfer.is_disabled();
+        self.inner.raft.trigger().elect(pre_vote).await.map_err(stopped)?;
         Err(LeaderTransferError::TookTooLong { to })
     }
 

@@ -1,10 +1,10 @@
 //! Runs Raft groups in one process. The logs and the consensus are real. The stores are in memory, the clocks
-//! are manual, and function calls replace the network.
+//! are manual, and function calls replace the network. A test with a single-threaded runtime must pause the time.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use elastickv_engine::model::ModelEngine;
 use elastickv_fsm::{
     ApplyBatch, GroupKeyspaces, GroupStore, GroupTables, Mutation, Mutations, UnixMillis, read_applied,
 };
-use elastickv_log::Vote;
+use elastickv_log::{Log, Vote};
 use elastickv_mvcc::{CleartextSealer, ReadValue};
 use elastickv_sys::clock::{Clock, SharedClock, SystemClock};
 use elastickv_sys::files::SystemFiles;
@@ -37,6 +37,7 @@ pub fn ms(ms: u64) -> Timestamp {
 pub struct SimulatedNetwork {
     members: Mutex<BTreeMap<FullNodeId, GroupHandle>>,
     calls: AtomicUsize,
+    drops_transfers: AtomicBool,
 }
 
 impl SimulatedNetwork {
@@ -93,6 +94,9 @@ impl PeerTransport for SimulatedNetwork {
         to: &'a Member,
         call: TakeLeadershipCall,
     ) -> TransportFuture<'a, Result<(), String>> {
+        if self.drops_transfers.load(Ordering::Relaxed) {
+            return Box::pin(std::future::pending());
+        }
         Box::pin(self.to(to, move |group| async move { group.handle_take_leadership(call).await }))
     }
 
@@ -106,6 +110,29 @@ impl PeerTransport for SimulatedNetwork {
         let unsupported = InboundError::Invalid("snapshots are not supported here".to_owned());
         Box::pin(self.to(to, |_| async { Err(unsupported) }))
     }
+}
+
+/// Returns a clock that follows the paused time of the runtime.
+///
+/// An idle runtime jumps to its next timer, even while the thread of the log is still writing. So a background
+/// task blocks the runtime once per millisecond until the log is durable. A write then takes at most one
+/// simulated millisecond, even if a thread stalls.
+fn simulate_time(log: Log) -> SharedClock {
+    const STEP: Duration = Duration::from_millis(1);
+    let clock = ManualClock::at_unix_ms(START_MS);
+    let ticking = clock.clone();
+    tokio::spawn(async move {
+        loop {
+            let (done, durable) = std::sync::mpsc::channel();
+            if log.append(Vec::new(), Box::new(move |result| drop(done.send(result)))).is_err() {
+                return;
+            }
+            drop(durable.recv_timeout(TIMEOUT).expect("the log does not answer"));
+            tokio::time::sleep(STEP).await;
+            ticking.advance(STEP);
+        }
+    });
+    clock
 }
 
 pub struct InProcessNode {
@@ -182,15 +209,18 @@ impl InProcessCluster {
             ..GroupConfig::default()
         };
         let files = SystemFiles::shared();
+        let log = open_log(&files, dir.path(), GroupId::CONTROL, &config).unwrap();
+        let real_time = elastickv_sys::task::has_threads();
+        let group_clock = if real_time { SystemClock::shared() } else { simulate_time(log.clone()) };
         let prepared = PreparedGroup::open(GroupParts {
             group: GroupId::CONTROL,
             me: member.id(),
             dir: dir.path().to_owned(),
             engine: engine.clone(),
-            log: open_log(&files, dir.path(), GroupId::CONTROL, &config).unwrap(),
+            log,
             keys: NodeKeys::none(),
             files,
-            clock: SystemClock::shared(),
+            clock: group_clock,
             random: SystemRandom::shared(),
             transport: self.network.clone(),
             config,
@@ -219,7 +249,7 @@ impl InProcessCluster {
                 if let Some(node) = self.nodes.iter().find(leads) {
                     return node;
                 }
-                tokio::task::yield_now().await;
+                tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
         tokio::time::timeout(TIMEOUT, found).await.expect("no leader")
@@ -244,18 +274,28 @@ impl InProcessCluster {
         self.network.members.lock().clear();
     }
 
+    /// From now on, calls that transfer the leadership are lost and get no answer.
+    pub fn drop_transfers(&self) {
+        self.network.drops_transfers.store(true, Ordering::Relaxed);
+    }
+
     pub fn advance(&self, by: Duration) {
         self.nodes.iter().for_each(|node| node.clock.advance(by));
     }
 
     /// Restarts the only node with a different wall time.
     pub async fn restart_at(&mut self, unix_ms: u64) {
+        self.restart_last_node(unix_ms).await;
+        self.leader().await;
+    }
+
+    /// Restarts the last node. Afterwards, all other nodes are unreachable.
+    pub async fn restart_last_node(&mut self, unix_ms: u64) {
         let InProcessNode { member, coordinator, engine, dir, .. } = self.nodes.pop().unwrap();
         coordinator.group().shutdown().await.unwrap();
         drop(coordinator);
         self.cut_all();
         self.start_node(member, dir, engine, unix_ms).await;
-        self.leader().await;
     }
 
     /// Restarts the only node. Afterwards, request ids up to `horizon_ms` are treated as expired.
