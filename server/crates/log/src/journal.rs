@@ -20,7 +20,7 @@ use crate::format::{
 use crate::index::EntryLocation;
 use crate::preallocate::Preallocator;
 use crate::recovery::WritePosition;
-use crate::segment::{Segment, UsedSegment};
+use crate::segment::{Preallocation, Segment, UsedSegment};
 use crate::segment_writer::{SegmentWriter, WriteCounters};
 use crate::{LogEntry, LogError, Vote};
 
@@ -100,9 +100,12 @@ impl Journal {
         free.sum::<u64>().saturating_sub(kept)
     }
 
-    /// Whether it is time to create the next segment. This is the case when a quarter of the current segment is used.
-    pub(crate) fn needs_next_segment(&self) -> bool {
-        u64::from(self.segment_writer.next()) * 4 > u64::from(self.current.segment.size)
+    /// Starts creating the next segment if a quarter of the current segment is used.
+    pub(crate) fn preallocate_if_due(&mut self) -> Result<(), LogError> {
+        if u64::from(self.segment_writer.next()) * 4 <= u64::from(self.current.segment.size) {
+            return Ok(());
+        }
+        self.preallocator.preallocate_next(Preallocation::cheapest(self.segment_writer.bytes_per_sync()))
     }
 
     /// Allocates space for all of these entries.

@@ -1,8 +1,7 @@
 //! Creates the next segment before it is needed.
 //!
-//! Creating a segment takes milliseconds because all of it is zeroed and synced. A background thread does this while
-//! the current segment is being filled. As a result, the log notices a full disk while the current segment still has
-//! space.
+//! Creating a segment takes at least milliseconds. A background thread does this while the current segment is being
+//! filled. As a result, the log notices a full disk while the current segment still has space.
 //!
 //! On a full disk the allocation is retried after a pause. The pause ends early if a purge has freed space, or if an
 //! entry needs the new segment.
@@ -16,7 +15,7 @@ use elastickv_sys::task;
 
 use crate::format::{Header, SegmentId, Seq};
 use crate::recovery::LogDir;
-use crate::segment::Segment;
+use crate::segment::{Preallocation, Segment};
 use crate::{LogError, LogOptions};
 
 /// A new segment uses at most one eighth of the free disk space.
@@ -31,6 +30,7 @@ pub(crate) struct Preallocator {
     segment_created: OnSegmentCreated,
     next: Option<Seq>,
     next_size: u64,
+    preallocation: Preallocation,
     ready: VecDeque<Arc<Segment>>,
     pending: Option<PendingSegment>,
     full: bool,
@@ -52,7 +52,17 @@ impl Preallocator {
         segment_created: OnSegmentCreated,
     ) -> Self {
         let (next, next_size) = successor(newest, &options);
-        Self { log_dir, options, segment_created, next, next_size, ready: spares, pending: None, full: false }
+        Self {
+            log_dir,
+            options,
+            segment_created,
+            next,
+            next_size,
+            preallocation: Preallocation::WriteZeroes,
+            ready: spares,
+            pending: None,
+            full: false,
+        }
     }
 
     pub(crate) fn ready(&self) -> &VecDeque<Arc<Segment>> {
@@ -69,7 +79,8 @@ impl Preallocator {
     }
 
     /// Starts creating the next segment, unless it exists or is being created.
-    pub(crate) fn preallocate_next(&mut self) -> Result<(), LogError> {
+    pub(crate) fn preallocate_next(&mut self, preallocation: Preallocation) -> Result<(), LogError> {
+        self.preallocation = preallocation;
         if self.ready.is_empty() && self.pending.is_none() {
             self.create_in_background(Duration::ZERO)
         } else {
@@ -109,14 +120,14 @@ impl Preallocator {
             Some(pending) => pending.created.recv().unwrap_or(Err(LogError::WriterStopped)),
             None => {
                 let header = self.header(self.size().max(min_size))?;
-                Segment::create(self.log_dir.files.as_ref(), &self.log_dir.dir, header)
+                Segment::create(self.log_dir.files.as_ref(), &self.log_dir.dir, header, self.preallocation)
             }
         };
         self.accept(created)
     }
 
     fn create_in_background(&mut self, pause: Duration) -> Result<(), LogError> {
-        let header = self.header(self.size())?;
+        let (header, preallocation) = (self.header(self.size())?, self.preallocation);
         let (log_dir, segment_created) = (self.log_dir.clone(), Arc::clone(&self.segment_created));
         let (end_pause, pause_ended) = channel();
         let (sender, created) = channel();
@@ -125,7 +136,7 @@ impl Preallocator {
                 return;
             }
             // If the receiver has been dropped, the next `Log::open` finds the segment.
-            let _ = sender.send(Segment::create(log_dir.files.as_ref(), &log_dir.dir, header));
+            let _ = sender.send(Segment::create(log_dir.files.as_ref(), &log_dir.dir, header, preallocation));
             drop(sender);
             segment_created();
         };

@@ -20,7 +20,7 @@ use crate::format::{HEADER_BYTES, Header, LogMetadata, LogRecord, SegmentId, Seq
 use crate::index::Index;
 use crate::replay::LogReplay;
 use crate::scan::{ScanResult, SegmentReader, SegmentScanner};
-use crate::segment::{LogFileKind, Segment, UsedSegment, file_name, remove_if_exists};
+use crate::segment::{LogFileKind, Preallocation, Segment, UsedSegment, file_name, remove_if_exists};
 use crate::tail::Tail;
 use crate::{LogDamage, LogError, LogOptions};
 
@@ -95,7 +95,7 @@ fn open_segments(log_dir: &LogDir, options: &LogOptions) -> Result<Vec<Arc<Segme
         let size = u32::try_from(options.first_segment_bytes).unwrap_or(u32::MAX);
         let id = SegmentId::from_random(options.random.u64());
         let header = Header { id, group: log_dir.group, seq: Seq::FIRST, size };
-        segments.push(Arc::new(Segment::create(files, dir, header)?));
+        segments.push(Arc::new(Segment::create(files, dir, header, Preallocation::WriteZeroes)?));
     }
     if !has_identity {
         let path = dir.join(IDENTITY);

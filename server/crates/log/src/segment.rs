@@ -1,8 +1,7 @@
 //! A segment file. It is created at its full size, filled once from front to back, and removed as a whole.
 //!
-//! A segment is created under a temporary name, filled with zeroes, given its header, synced and then renamed. A file
-//! with a segment's name therefore always has a complete header and its full size. All its blocks are allocated, so
-//! later syncs are fast: they need not write file-system metadata.
+//! A segment is created under a temporary name, allocated, given its header, synced and then renamed. A file with a
+//! segment's name therefore always has a complete header and its full size.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,6 +17,24 @@ const EXTENSION: &str = ".log";
 const UNFINISHED: &str = ".log.new";
 /// The number of bytes to zero between two syncs. A larger step would delay the syncs of the current segment.
 const ZEROING_STEP_BYTES: usize = 256 * 1024;
+
+/// The metadata that a file system with a journal writes for a sync of blocks that were never written before.
+const METADATA_BYTES_PER_SYNC: u64 = 12 * 1024;
+
+/// How the space of a new segment is prepared. In both cases, the segment reads as zeroes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Preallocation {
+    /// Later syncs need not write file-system metadata, but each byte of the segment is written twice.
+    WriteZeroes,
+    AllocateOnly,
+}
+
+impl Preallocation {
+    /// Chooses the way that writes fewer bytes to the disk.
+    pub(crate) fn cheapest(bytes_per_sync: u64) -> Self {
+        if bytes_per_sync > METADATA_BYTES_PER_SYNC { Self::AllocateOnly } else { Self::WriteZeroes }
+    }
+}
 
 #[derive(Debug)]
 pub(crate) struct Segment {
@@ -79,12 +96,17 @@ pub(crate) fn file_name(seq: Seq) -> String {
 }
 
 impl Segment {
-    /// Creates a segment filled with zeroes. Its name is durable when this returns.
-    pub(crate) fn create(files: &dyn Files, dir: &Path, header: Header) -> Result<Self, LogError> {
+    /// Creates a segment that reads as zeroes. Its name is durable when this returns.
+    pub(crate) fn create(
+        files: &dyn Files,
+        dir: &Path,
+        header: Header,
+        preallocation: Preallocation,
+    ) -> Result<Self, LogError> {
         let path = dir.join(file_name(header.seq));
         let unfinished = path.with_extension("log.new");
         remove_if_exists(files, &unfinished)?;
-        let file = fill(files, &unfinished, &header).map_err(|error| {
+        let file = fill(files, &unfinished, &header, preallocation).map_err(|error| {
             // Remove the unfinished file to free its disk space.
             let _ = files.remove(&unfinished);
             match error {
@@ -144,15 +166,22 @@ pub(crate) fn remove_if_exists(files: &dyn Files, path: &Path) -> Result<(), Log
     }
 }
 
-fn fill(files: &dyn Files, path: &Path, header: &Header) -> Result<Arc<dyn File>, LogError> {
+fn fill(
+    files: &dyn Files,
+    path: &Path,
+    header: &Header,
+    mut preallocation: Preallocation,
+) -> Result<Arc<dyn File>, LogError> {
     let failed = |doing| LogError::io(doing, path);
     let file = files.open(path, OpenMode::New).map_err(failed("creating"))?;
     match file.allocate(u64::from(header.size)) {
         // Some file systems do not support preallocation. Writing the zeroes then allocates the space.
-        Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+            preallocation = Preallocation::WriteZeroes
+        }
         other => other.map_err(failed("allocating space for"))?,
     }
-    let size = header.size as usize;
+    let size = if preallocation == Preallocation::WriteZeroes { header.size as usize } else { 0 };
     let zeroes = vec![0; size.min(ZEROING_STEP_BYTES)];
     for at in (0..size).step_by(ZEROING_STEP_BYTES) {
         let chunk = zeroes.get(..zeroes.len().min(size - at)).unwrap_or_default();

@@ -22,6 +22,8 @@ pub(crate) struct SegmentWriter {
     /// The offset up to which the file is durable.
     synced: u32,
     counters: WriteCounters,
+    /// The counters at the time when the writer began to use this segment.
+    counters_at_start: WriteCounters,
     stopwatch: Stopwatch,
 }
 
@@ -36,12 +38,20 @@ impl SegmentWriter {
     /// Continues in a segment that is durable up to `at`.
     pub(crate) fn at(segment: Arc<Segment>, at: u32, stopwatch: Stopwatch) -> Self {
         let counters = WriteCounters::default();
-        Self { segment, written: at, buffer: Vec::new(), synced: at, counters, stopwatch }
+        Self {
+            segment,
+            written: at,
+            buffer: Vec::new(),
+            synced: at,
+            counters,
+            counters_at_start: counters,
+            stopwatch,
+        }
     }
 
     /// Switches to a blank segment. The caller must have closed and synced the previous segment.
     pub(crate) fn switch_to(&mut self, blank: Arc<Segment>) {
-        self.segment = blank;
+        (self.segment, self.counters_at_start) = (blank, self.counters);
         self.buffer.clear();
         (self.written, self.synced) = (HEADER_BYTES, HEADER_BYTES);
     }
@@ -57,6 +67,12 @@ impl SegmentWriter {
 
     pub(crate) fn counters(&self) -> WriteCounters {
         self.counters
+    }
+
+    /// The average size of a sync in this segment.
+    pub(crate) fn bytes_per_sync(&self) -> u64 {
+        let (now, start) = (self.counters, self.counters_at_start);
+        (now.bytes_written - start.bytes_written) / (now.fsyncs - start.fsyncs).max(1)
     }
 
     /// Writes a record and returns its offset. The caller must ensure that the record fits.

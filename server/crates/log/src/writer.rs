@@ -148,9 +148,7 @@ impl LogWriter {
             self.journal.commit(committed);
             self.journal.mark()?;
         }
-        if self.journal.needs_next_segment() {
-            self.journal.preallocator.preallocate_next()?;
-        }
+        self.journal.preallocate_if_due()?;
         self.finish_batch()
     }
 

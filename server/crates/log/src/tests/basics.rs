@@ -1,3 +1,6 @@
+use elastickv_test_support::recording_files::RecordingFiles;
+use elastickv_test_support::simulated_disk::{DiskImage, FileOperation};
+
 use super::*;
 
 #[test]
@@ -146,4 +149,25 @@ fn another_groups_log_is_refused() {
 fn debug_output_shows_no_payload() {
     let text = format!("{:?}", entry(1, 2, b"secret"));
     assert_eq!(text, "LogEntry(1.2, 6 bytes)");
+}
+
+#[test]
+fn a_new_segment_is_filled_with_zeroes_only_if_syncs_are_small() {
+    const SEGMENT_BYTES: usize = 256 * 1024;
+    for (entry_bytes, is_filled) in [(1_000, true), (40_000, false)] {
+        let (files, calls) = RecordingFiles::over(MemoryFiles::shared(), DiskImage::empty("/data")).unwrap();
+        let (size, max_payload_bytes) = (SEGMENT_BYTES as u64, entry_bytes as u64);
+        let options =
+            LogOptions { first_segment_bytes: size, max_segment_bytes: size, max_payload_bytes, ..small() };
+        let log = open_on(files.clone(), Path::new("/data"), options.clone()).unwrap();
+        let before = calls.len();
+        let entries: Vec<_> = (0..2 * SEGMENT_BYTES / entry_bytes)
+            .map(|index| entry(1, index as u64, &vec![7; entry_bytes]))
+            .collect();
+        entries.iter().for_each(|entry| log.append_now(vec![entry.clone()]).unwrap());
+        drop(log);
+        let fills = |call: &FileOperation| matches!(call, FileOperation::Write { bytes, .. } if bytes.len() == SEGMENT_BYTES);
+        assert_eq!(calls.operations().iter().skip(before).any(fills), is_filled);
+        assert_eq!(open_on(files, Path::new("/data"), options).unwrap().everything(), entries);
+    }
 }
