@@ -13,6 +13,7 @@ mod authorize;
 mod bounded_body;
 mod budget;
 mod caller;
+mod coalesce;
 mod connection;
 mod connection_limit;
 mod reload;

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use elastickv_sys::random;
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::BodyExt;
@@ -37,7 +38,7 @@ impl<S> AccessMiddleware<S> {
         let unknown =
             || ErrorResponse::new(Code::Unimplemented, "UnknownCall", format!("unknown RPC {path}"));
         let class = class_of(path).ok_or_else(unknown)?;
-        let request_id = request_id(&self.node, request.headers());
+        let request_id = request_id(request.headers());
         let actor = audit::authorize(&self.node.authorizer, class, request, &request_id)?;
         let caller = Caller::new(actor, request, request_id);
         if let Err(refusal) = check_serving(&self.node, class, &caller.actor, request.headers()) {
@@ -124,10 +125,10 @@ fn keep_charged<T>(_charge: &MemoryCharge, frame: T) -> T {
     frame
 }
 
-fn request_id(node: &Node, headers: &HeaderMap) -> String {
+fn request_id(headers: &HeaderMap) -> String {
     let given = headers.get(REQUEST_ID_HEADER).and_then(|value| value.to_str().ok());
     let given = given.filter(|text| !text.is_empty() && text.len() <= MAX_REQUEST_ID_BYTES);
-    given.map_or_else(|| format!("{:016x}", node.random.u64()), str::to_owned)
+    given.map_or_else(|| format!("{:016x}", random::fast_u64()), str::to_owned)
 }
 
 /// Whether this node currently answers calls of this class.

@@ -4,6 +4,7 @@
 //! Privileged calls are not logged here, because their duration depends on the work they start. They appear
 //! in the audit log. For streams, only the time until the response starts is measured.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,10 +40,10 @@ impl RequestTimer {
         let code = headers.and_then(grpc_code).unwrap_or(Code::Ok);
         let took = self.node.clock.now().since(self.start);
         self.node.metrics.record_call(&self.caller.path, took);
-        self.log_if_slow(took, &format!("{code:?}"));
+        self.log_if_slow(took, format_args!("{code:?}"));
     }
 
-    fn log_if_slow(&self, took: Duration, result: &str) {
+    fn log_if_slow(&self, took: Duration, result: fmt::Arguments<'_>) {
         if !matches!(self.class, AccessClass::State | AccessClass::Read | AccessClass::Write)
             || self.node.config.slow_request.is_none_or(|limit| took < limit)
         {
@@ -51,7 +52,7 @@ impl RequestTimer {
         self.node.metrics.record_slow_call(&self.caller.path);
         let Some(suppressed) = self.node.slow_request_log.admit(self.node.clock.now()) else { return };
         let Caller { path: call, request_id, forwarded, .. } = &*self.caller;
-        let duration_ms = convert::millis(took);
+        let (duration_ms, result) = (convert::millis(took), result.to_string());
         let stages_ms = self.node.metrics.stages.latest();
         let pending_writes = self.node.coordinator.pending_writes();
         if is_client_stream(call) {
@@ -76,7 +77,10 @@ impl RequestTimer {
 impl Drop for RequestTimer {
     fn drop(&mut self) {
         if self.is_running {
-            self.log_if_slow(self.node.clock.now().since(self.start), "cancelled by the client");
+            self.log_if_slow(
+                self.node.clock.now().since(self.start),
+                format_args!("cancelled by the client"),
+            );
         }
     }
 }

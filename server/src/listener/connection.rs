@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use elastickv_tls::PresentedCertificate;
@@ -15,6 +15,7 @@ use tokio::time::Sleep;
 use tonic::transport::server::Connected;
 
 use super::budget::{MemoryBudget, MemoryBudgets};
+use super::coalesce::WriteCoalescer;
 use super::connection_limit::ConnectionPermit;
 use super::throttle::{CallCounter, ReadThrottle};
 use crate::access::AccessClass;
@@ -80,14 +81,22 @@ pub struct InboundConnection {
     /// The deadline for authentication. A connection that misses it is closed.
     authentication_timeout: Option<Pin<Box<Sleep>>>,
     throttle: ReadThrottle,
+    coalescer: WriteCoalescer,
     /// Counts the connection until it is closed.
     _permit: ConnectionPermit,
 }
 
 impl InboundConnection {
     pub fn new(stream: impl Transport + 'static, info: ConnectionInfo, permit: ConnectionPermit) -> Self {
-        let throttle = ReadThrottle::new();
-        Self { stream: Box::pin(stream), info, authentication_timeout: None, throttle, _permit: permit }
+        let (throttle, coalescer) = (ReadThrottle::new(), WriteCoalescer::default());
+        Self {
+            stream: Box::pin(stream),
+            info,
+            authentication_timeout: None,
+            throttle,
+            coalescer,
+            _permit: permit,
+        }
     }
 
     /// Closes the connection unless it is authenticated in time.
@@ -123,7 +132,9 @@ impl AsyncRead for InboundConnection {
         if self.is_timed_out(cx) {
             return Poll::Ready(Ok(()));
         }
-        let Self { stream, info, throttle, .. } = &mut *self;
+        let Self { stream, info, throttle, coalescer, .. } = &mut *self;
+        // Reading continues even if the flush has to wait for the client.
+        let _pending = coalescer.poll_due_flush(stream.as_mut(), cx)?;
         match info.budgets.is_none() || info.is_authenticated() {
             true => stream.as_mut().poll_read(cx, into),
             false => throttle.poll_read(&info.calls, stream.as_mut(), cx, into),
@@ -132,8 +143,8 @@ impl AsyncRead for InboundConnection {
 }
 
 impl AsyncWrite for InboundConnection {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.stream.as_mut().poll_write(cx, bytes)
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[io::IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
@@ -141,7 +152,12 @@ impl AsyncWrite for InboundConnection {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.stream.as_mut().poll_write_vectored(cx, slices)
+        let Self { stream, info, coalescer, .. } = &mut *self;
+        // Unknown clients get no buffer, so that they use less memory. A known client never becomes unknown.
+        match info.is_authenticated() || info.calls.is_lifted() {
+            true => coalescer.poll_write(stream.as_mut(), cx, slices),
+            false => stream.as_mut().poll_write_vectored(cx, slices),
+        }
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -149,10 +165,13 @@ impl AsyncWrite for InboundConnection {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.stream.as_mut().poll_flush(cx)
+        let Self { stream, coalescer, .. } = &mut *self;
+        coalescer.poll_flush(stream.as_mut(), cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.stream.as_mut().poll_shutdown(cx)
+        let Self { stream, coalescer, .. } = &mut *self;
+        ready!(coalescer.poll_flush_now(stream.as_mut(), cx))?;
+        stream.as_mut().poll_shutdown(cx)
     }
 }

@@ -43,6 +43,10 @@ impl CallCounter {
     pub fn lift_throttle(&self) {
         self.is_lifted.store(true, Ordering::Relaxed);
     }
+
+    pub(super) fn is_lifted(&self) -> bool {
+        self.is_lifted.load(Ordering::Relaxed)
+    }
 }
 
 /// A token bucket for the calls of a connection.
@@ -70,7 +74,7 @@ impl ReadThrottle {
         cx: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if calls.is_lifted.load(Ordering::Relaxed) {
+        if calls.is_lifted() {
             return stream.poll_read(cx, into);
         }
         if let Some(pause) = &mut self.pause {

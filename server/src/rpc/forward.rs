@@ -57,7 +57,8 @@ where
             return Err(refusal.into());
         }
         if let Some((leader, channel)) = forwarder.leader_channel() {
-            match forwarder.ask_leader(leader, forwarder.forward(channel, message.clone())).await {
+            // This future is large. Without the box, requests that are not forwarded would also have to copy it.
+            match Box::pin(forwarder.ask_leader(leader, forwarder.forward(channel, message.clone()))).await {
                 Some(answer) => return answer.map(Response::new),
                 None => tracing::debug!("cannot reach the leader; looking for it again"),
             }

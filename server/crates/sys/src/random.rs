@@ -1,6 +1,12 @@
 //! Random numbers from the operating system.
 
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
+
+/// A random number that needs no system call. Do not use it for secrets.
+pub fn fast_u64() -> u64 {
+    RandomState::new().hash_one(())
+}
 
 pub trait Random: Send + Sync + std::fmt::Debug + 'static {
     fn fill(&self, bytes: &mut [u8]);

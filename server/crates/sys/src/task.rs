@@ -1,6 +1,8 @@
 //! Starts tasks and threads.
 
 use std::io;
+use std::pin::pin;
+use std::task::{Context, Waker};
 
 pub use tokio::task::JoinHandle;
 
@@ -30,6 +32,12 @@ pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
         true => tokio::task::block_in_place(work),
         false => work(),
     }
+}
+
+/// Calls `waker` after the tasks that are ready on this thread have run, or after a few dozen tasks if the thread is
+/// busy. The caller can use this delay to collect a batch. Outside of a runtime, there is no delay.
+pub fn wake_after_ready_tasks(waker: &Waker) {
+    let _ = pin!(tokio::task::yield_now()).poll(&mut Context::from_waker(waker));
 }
 
 /// Whether the caller runs on a runtime with several threads. This is true in a server, but not in all tests.

@@ -214,6 +214,8 @@ impl ProposerTask {
     }
 
     async fn handle_writes(&self, write_queue: &mut WriteQueue, permit: OwnedSemaphorePermit) {
+        // Let the requests that have already arrived queue their writes, so that they share this entry.
+        tokio::task::yield_now().await;
         let batch = self.with_disk_space(write_queue.next_batch());
         if batch.is_empty() {
             return;

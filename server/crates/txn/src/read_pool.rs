@@ -1,14 +1,15 @@
 //! A thread pool for reading rows.
 //!
 //! A lookup may wait for the disk, so lookups must not run on the threads of the async runtime. Waking a
-//! thread for each lookup would cost more than most lookups themselves. So a running thread takes several
-//! queued lookups at once, and sleeps only if the queue is empty.
+//! thread for each lookup would cost more than most lookups themselves. So a thread is woken only after the
+//! other ready tasks have queued their lookups. A thread sleeps only if the queue is empty.
 
 use std::collections::VecDeque;
 use std::io;
 use std::num::NonZeroUsize;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::task::{Wake, Waker};
 
 use elastickv_sys::task;
 use parking_lot::{Condvar, Mutex};
@@ -16,8 +17,6 @@ use tokio::sync::oneshot;
 
 type Lookup = Box<dyn FnOnce() + Send>;
 
-/// The maximum number of lookups that a thread takes at once. The limit leaves work for the other threads.
-const MAX_BATCH: usize = 16;
 const MAX_THREADS: usize = 8;
 
 /// The pool runs until the last clone is dropped.
@@ -26,7 +25,11 @@ pub struct ReadPool(Arc<PoolGuard>);
 
 /// Ends the threads when it is dropped.
 #[derive(Debug)]
-struct PoolGuard(Arc<SharedQueue>);
+struct PoolGuard {
+    shared: Arc<SharedQueue>,
+    /// Wakes a thread if a lookup is waiting.
+    waker: Waker,
+}
 
 #[derive(Default, derive_more::Debug)]
 #[debug("{} waiting lookups", queue.lock().waiting.len())]
@@ -44,10 +47,11 @@ struct LookupQueue {
 
 impl ReadPool {
     pub fn start() -> io::Result<Self> {
-        let guard = PoolGuard(Arc::default());
+        let shared = Arc::<SharedQueue>::default();
+        let guard = PoolGuard { waker: shared.clone().into(), shared };
         let threads = std::thread::available_parallelism().map_or(1, NonZeroUsize::get).min(MAX_THREADS);
         for number in 0..threads {
-            let shared = guard.0.clone();
+            let shared = guard.shared.clone();
             task::thread(&format!("lookup-{number}"), move || shared.work())?;
         }
         Ok(Self(Arc::new(guard)))
@@ -60,47 +64,48 @@ impl ReadPool {
             return Some(lookup());
         }
         let (found, answer) = oneshot::channel();
-        self.0.0.push(Box::new(move || drop(found.send(lookup()))));
+        self.0.shared.queue.lock().waiting.push_back(Box::new(move || drop(found.send(lookup()))));
+        task::wake_after_ready_tasks(&self.0.waker);
         answer.await.ok()
     }
 }
 
+impl Wake for SharedQueue {
+    fn wake(self: Arc<Self>) {
+        self.wake_if_needed(&self.queue.lock());
+    }
+}
+
 impl SharedQueue {
-    fn push(&self, lookup: Lookup) {
-        self.queue.lock().waiting.push_back(lookup);
-        self.not_empty.notify_one();
+    fn wake_if_needed(&self, queue: &LookupQueue) {
+        if !queue.waiting.is_empty() {
+            self.not_empty.notify_one();
+        }
     }
 
     fn work(&self) {
-        let mut batch = Vec::with_capacity(MAX_BATCH);
-        while self.take(&mut batch) {
-            for lookup in batch.drain(..) {
-                if catch_unwind(AssertUnwindSafe(lookup)).is_err() {
-                    tracing::error!("a row lookup panicked");
-                }
+        while let Some(lookup) = self.take() {
+            if catch_unwind(AssertUnwindSafe(lookup)).is_err() {
+                tracing::error!("a row lookup panicked");
             }
         }
     }
 
-    /// Waits for lookups and moves them to `batch`. Returns `false` once the pool is closed.
-    fn take(&self, batch: &mut Vec<Lookup>) -> bool {
+    /// Waits for a lookup. Returns `None` once the pool is closed.
+    fn take(&self) -> Option<Lookup> {
         let mut queue = self.queue.lock();
-        while queue.waiting.is_empty() {
-            if queue.closed {
-                return false;
-            }
-            self.not_empty.wait(&mut queue);
-        }
-        let count = queue.waiting.len().min(MAX_BATCH);
-        batch.extend(queue.waiting.drain(..count));
-        true
+        self.not_empty.wait_while(&mut queue, |queue| queue.waiting.is_empty() && !queue.closed);
+        let lookup = queue.waiting.pop_front();
+        // The remaining lookups must not wait while this one reads from the disk.
+        self.wake_if_needed(&queue);
+        lookup
     }
 }
 
 impl Drop for PoolGuard {
     fn drop(&mut self) {
-        self.0.queue.lock().closed = true;
-        self.0.not_empty.notify_all();
+        self.shared.queue.lock().closed = true;
+        self.shared.not_empty.notify_all();
     }
 }
 
@@ -128,7 +133,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn the_threads_end_when_the_last_clone_of_the_pool_is_dropped() {
         let pool = ReadPool::start().unwrap();
-        let shared = Arc::downgrade(&pool.0.0);
+        let shared = Arc::downgrade(&pool.0.shared);
         assert_eq!(pool.clone().run(|| 1).await, Some(1));
         assert!(shared.upgrade().is_some());
         drop(pool);
