@@ -22,7 +22,7 @@ const SHOWN_STEPS: usize = 8;
 const MAX_DRIFT: f64 = 1.15;
 const MAX_REPEATS: usize = 2;
 
-#[derive(clap::Args, Clone, Debug, Serialize)]
+#[derive(clap::Parser, Clone, Debug, Serialize)]
 pub struct CompareOptions {
     /// Seconds per measurement
     #[arg(long, default_value_t = 20)]
@@ -38,10 +38,10 @@ pub struct CompareOptions {
     pub quick: bool,
     /// Numbers of clients
     #[arg(long, value_delimiter = ',', default_values_t = [1, 64, 256])]
-    clients: Vec<usize>,
+    pub clients: Vec<usize>,
     /// Media for the data directories
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Medium::Disk, Medium::Tmpfs])]
-    media: Vec<Medium>,
+    pub media: Vec<Medium>,
     /// Operations to measure
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [LoadOperation::Put])]
     operations: Vec<LoadOperation>,
@@ -60,12 +60,23 @@ pub struct CompareOptions {
     pub crowded: bool,
 }
 
+impl CompareOptions {
+    pub fn shape(&self, operation: LoadOperation, clients: usize) -> LoadShape {
+        let connections = clients.div_ceil(CLIENTS_PER_CONNECTION);
+        LoadShape { operation, clients, connections, keys: self.keys, value_bytes: self.value_bytes }
+    }
+
+    pub fn versions(&self) -> Result<Vec<String>> {
+        self.stores.iter().map(|store| store.version()).collect()
+    }
+}
+
 #[derive(Debug, Serialize)]
-struct ComparisonCell {
-    medium: Medium,
+pub struct ComparisonCell {
+    pub medium: Medium,
     #[serde(flatten)]
-    shape: LoadShape,
-    sides: BTreeMap<StoreKind, StoreSummary>,
+    pub shape: LoadShape,
+    pub sides: BTreeMap<StoreKind, StoreSummary>,
     measurements: Vec<Measurement>,
 }
 
@@ -77,15 +88,12 @@ pub async fn run(mut options: CompareOptions, file: &Path) -> Result<()> {
         bail!("use a release build: cargo run --release -p elastickv-tests --bin bench -- compare");
     }
     let _slot = if options.crowded { None } else { Some(test_slots::acquire_all().await?) };
-    let versions = options.stores.iter().map(|store| store.version()).collect::<Result<Vec<_>>>()?;
+    let versions = options.versions()?;
     let mut cells = Vec::new();
     for &medium in &options.media {
         for &operation in &options.operations {
             for &clients in &options.clients {
-                let connections = clients.div_ceil(CLIENTS_PER_CONNECTION);
-                let (keys, value_bytes) = (options.keys, options.value_bytes);
-                let shape = LoadShape { operation, clients, connections, keys, value_bytes };
-                cells.push(measure(medium, shape, &options).await?);
+                cells.push(measure(medium, options.shape(operation, clients), &options).await?);
                 // Save after each workload, so that the results survive if the run is interrupted.
                 report::save(file, json!({ "settings": options, "versions": versions, "cells": cells }))?;
             }
@@ -99,7 +107,7 @@ pub async fn run(mut options: CompareOptions, file: &Path) -> Result<()> {
     Ok(())
 }
 
-async fn measure(medium: Medium, shape: LoadShape, options: &CompareOptions) -> Result<ComparisonCell> {
+pub async fn measure(medium: Medium, shape: LoadShape, options: &CompareOptions) -> Result<ComparisonCell> {
     let mut measurements = Vec::new();
     for _ in 0..options.rounds {
         measurements.extend(steady_round(medium, shape, options).await?);
@@ -134,7 +142,7 @@ async fn steady_round(
 
 impl ComparisonCell {
     /// Returns one row per store. The ratios compare each store with the last store.
-    fn rows(&self) -> impl Iterator<Item = report::Row> {
+    pub fn rows(&self) -> impl Iterator<Item = report::Row> {
         self.sides.iter().map(|(store, side)| {
             let last = self.sides.values().last().unwrap_or(side);
             vec![

@@ -1,29 +1,23 @@
-//! Compare encrypted operations with plaintext operations, in short alternating measurements (*turns*).
+//! Compare encrypted operations with plaintext operations, in short alternating measurements ([`turns`]).
 //!
 //! Encryption costs a few percent, but the speed of a shared machine varies by more than that within a minute. So an
-//! encrypted cluster and a plaintext cluster both run all the time, and the load alternates between them. Each pair of
-//! consecutive turns gives one ratio. The two turns are at most a second or two apart. The spread of many ratios shows
-//! how reliable their median is.
+//! encrypted cluster and a plaintext cluster both run all the time, and the load alternates between them.
 
 use std::path::Path;
-use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use elastickv_tests::test_slots;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::load::{LoadGenerator, LoadOperation, LoadShape};
+use crate::load::{LoadOperation, LoadShape};
 use crate::medium::Medium;
 use crate::report;
-use crate::resource_usage::cpu_seconds;
 use crate::store::{StoreCluster, StoreKind};
+use crate::turns::{self, Ratio, StoreUnderLoad, Turn};
 
-/// Warm-up time before each turn. All clients start together, so their first calls are not representative.
-const WARM_UP: Duration = Duration::from_millis(100);
-const TURN: Duration = Duration::from_millis(500);
 /// Limit for the p99 latency with encryption, divided by the p99 latency without encryption.
-const MAX_P99_RATIO: f64 = 1.05;
+pub const MAX_P99_RATIO: f64 = 1.05;
 
 #[derive(clap::Args, Clone, Debug)]
 pub struct EncryptionCostOptions {
@@ -36,41 +30,20 @@ pub struct EncryptionCostOptions {
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
-struct Turn {
-    per_second: f64,
-    p99_us: f64,
-    /// CPU time of all servers per operation.
-    servers_cpu_us: f64,
-}
-
-#[derive(Clone, Copy, Debug, Serialize)]
 struct Pair {
     sealed: Turn,
     clear: Turn,
 }
 
-/// The median over all pairs, with its 95% confidence interval.
-#[derive(Clone, Copy, Debug, Serialize)]
-struct Ratio {
-    median: f64,
-    low: f64,
-    high: f64,
-}
-
 #[derive(Clone, Debug, Serialize)]
-struct CostCell {
+pub struct CostCell {
     medium: Medium,
     operation: LoadOperation,
     /// Encrypted throughput divided by plaintext throughput.
-    throughput: Ratio,
-    p99: Ratio,
+    pub throughput: Ratio,
+    pub p99: Ratio,
     servers_cpu: Ratio,
     pairs: Vec<Pair>,
-}
-
-struct StoreUnderLoad {
-    store: StoreCluster,
-    load: LoadGenerator,
 }
 
 pub async fn run(options: EncryptionCostOptions, file: &Path) -> Result<()> {
@@ -86,20 +59,14 @@ pub async fn run(options: EncryptionCostOptions, file: &Path) -> Result<()> {
     report::save(file, json!({ "cells": cells }))
 }
 
-async fn measure(medium: Medium, operation: LoadOperation, pair_count: usize) -> Result<CostCell> {
+pub async fn measure(medium: Medium, operation: LoadOperation, pair_count: usize) -> Result<CostCell> {
     let shape = LoadShape { operation, ..LoadShape::default() };
-    let sealed = StoreUnderLoad::start(StoreKind::Sealed, medium, shape).await?;
-    let clear = StoreUnderLoad::start(StoreKind::Elastickv, medium, shape).await?;
-    let mut pairs = Vec::new();
-    for number in 0..pair_count {
-        if number.is_multiple_of(2) {
-            pairs.push(Pair { sealed: sealed.turn().await?, clear: clear.turn().await? });
-        } else {
-            pairs.push(Pair { clear: clear.turn().await?, sealed: sealed.turn().await? });
-        }
-    }
-    sealed.store.end().await?;
-    clear.store.end().await?;
+    let (sealed_store, sealed) = start(StoreKind::Sealed, medium, shape).await?;
+    let (clear_store, clear) = start(StoreKind::Elastickv, medium, shape).await?;
+    let pairs = turns::alternate(&sealed, &clear, pair_count).await?;
+    let pairs: Vec<_> = pairs.into_iter().map(|(sealed, clear)| Pair { sealed, clear }).collect();
+    sealed_store.end().await?;
+    clear_store.end().await?;
     let ratio = |of: fn(&Turn) -> f64| Ratio::of(pairs.iter().map(|pair| of(&pair.sealed) / of(&pair.clear)));
     Ok(CostCell {
         medium,
@@ -111,40 +78,12 @@ async fn measure(medium: Medium, operation: LoadOperation, pair_count: usize) ->
     })
 }
 
-impl StoreUnderLoad {
-    /// Write all keys before the first turn, so that the store does not grow during the measurement.
-    async fn start(kind: StoreKind, medium: Medium, shape: LoadShape) -> Result<Self> {
-        let store = StoreCluster::start(kind, medium, |_| {}).await?;
-        let load = LoadGenerator::connect(kind, &store.leader().await?, shape).await?;
-        load.fill().await?;
-        Ok(Self { store, load })
-    }
-
-    async fn turn(&self) -> Result<Turn> {
-        let servers = self.store.processes();
-        let (outcome, before, after) = self.load.run(WARM_UP, TURN, async || cpu_seconds(&servers)).await?;
-        ensure!(outcome.errors == 0, "call failed: {}", outcome.first_error.unwrap_or_default());
-        ensure!(outcome.operations > 0, "no call completed within a turn");
-        let servers_cpu_us = (after - before) * 1e6 / outcome.operations as f64;
-        Ok(Turn { per_second: outcome.per_second, p99_us: outcome.p99_us, servers_cpu_us })
-    }
-}
-
-impl Ratio {
-    /// The confidence interval of a median, from the ranks of the sorted values.
-    fn of(ratios: impl Iterator<Item = f64>) -> Result<Self> {
-        let mut ratios: Vec<_> = ratios.collect();
-        ratios.sort_by(f64::total_cmp);
-        let (middle, margin) = (ratios.len() as f64 / 2.0, 0.98 * (ratios.len() as f64).sqrt());
-        let at = |rank: f64| ratios.get((rank.max(0.0) as usize).min(ratios.len().saturating_sub(1)));
-        let (low, high) = (at(middle - margin).copied(), at(middle + margin).copied());
-        let (low, high) = low.zip(high).context("`--pairs` must be at least 1")?;
-        Ok(Self { median: report::median(ratios), low, high })
-    }
-
-    fn text(self) -> String {
-        format!("{:.2} ({:.2}..{:.2})", self.median, self.low, self.high)
-    }
+/// Write all keys before the first turn, so that the store does not grow during the measurement.
+async fn start(kind: StoreKind, medium: Medium, shape: LoadShape) -> Result<(StoreCluster, StoreUnderLoad)> {
+    let store = StoreCluster::start(kind, medium, |_| {}).await?;
+    let under_load = StoreUnderLoad::connect(kind, &store, shape).await?;
+    under_load.load.fill().await?;
+    Ok((store, under_load))
 }
 
 /// Returns whether a limit is met. The result is `unclear` if the limit lies inside the confidence interval.

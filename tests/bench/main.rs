@@ -19,7 +19,9 @@ mod compare;
 mod elastickv;
 mod encryption_cost;
 mod etcd;
+mod failover;
 mod fsyncs;
+mod key_count;
 mod load;
 mod machine;
 mod measurement;
@@ -33,6 +35,8 @@ mod report;
 mod resource_usage;
 mod rewrite;
 mod store;
+mod targets;
+mod turns;
 
 use std::path::PathBuf;
 
@@ -52,6 +56,8 @@ struct Arguments {
 
 #[derive(Subcommand, Debug)]
 enum Benchmark {
+    /// Check all performance targets, which takes about 15 minutes
+    Targets(targets::TargetsOptions),
     /// Compare throughput and latency with etcd
     Compare(compare::CompareOptions),
     /// Compare encrypted operations with plaintext ones, in short turns
@@ -80,6 +86,7 @@ impl Arguments {
     async fn run(self) -> Result<()> {
         let file = |name| self.output.clone().unwrap_or_else(|| report::new_file(name));
         match self.benchmark {
+            Benchmark::Targets(options) => targets::run(options, &file("targets")).await,
             Benchmark::Compare(options) => compare::run(options, &file("compare")).await,
             Benchmark::EncryptionCost(options) => {
                 encryption_cost::run(options, &file("encryption-cost")).await

@@ -33,7 +33,7 @@ pub async fn run(
     options: &CompareOptions,
 ) -> Result<Measurement> {
     let dir = medium.dir()?;
-    let (probe_seconds, idle_seconds) = if options.quick { (1.0, 5) } else { (2.0, 60) };
+    let (probe_seconds, idle_seconds) = if options.quick { (0.25, 5) } else { (2.0, 60) };
     let idle_timeout = Duration::from_secs(if options.crowded { 0 } else { idle_seconds });
     let probe = probe::measure(&dir, probe_seconds, idle_timeout).await?;
     let store = StoreCluster::start(kind, medium, |_| {}).await?;

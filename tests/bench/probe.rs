@@ -20,11 +20,7 @@ pub struct MachineProbe {
 
 /// Wait up to `idle_timeout` for the machine to become idle. Then write and sync single blocks for `seconds`.
 pub async fn measure(dir: &Path, seconds: f64, idle_timeout: Duration) -> Result<MachineProbe> {
-    let begun = Instant::now();
-    let mut idle = idle_share().await?;
-    while idle < MIN_IDLE_PERCENT && begun.elapsed() < idle_timeout {
-        idle = idle_share().await?;
-    }
+    let idle = wait_for_idle(idle_timeout).await?;
     let file = tempfile::NamedTempFile::new_in(dir).context("cannot create the probe's file")?;
     let (begun, mut syncs) = (Instant::now(), 0);
     while begun.elapsed().as_secs_f64() < seconds {
@@ -34,6 +30,16 @@ pub async fn measure(dir: &Path, seconds: f64, idle_timeout: Duration) -> Result
         syncs += 1;
     }
     Ok(MachineProbe { idle, syncs_per_second: syncs as f64 / seconds })
+}
+
+/// Wait up to `timeout` for the machine to become idle. Returns the idle time of the last second, in percent.
+pub async fn wait_for_idle(timeout: Duration) -> Result<f64> {
+    let begun = Instant::now();
+    let mut idle = idle_share().await?;
+    while idle < MIN_IDLE_PERCENT && begun.elapsed() < timeout {
+        idle = idle_share().await?;
+    }
+    Ok(idle)
 }
 
 async fn idle_share() -> Result<f64> {

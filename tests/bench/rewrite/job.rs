@@ -4,48 +4,21 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use elastickv_proto::v1;
-use elastickv_tests::client::{Client, request_id};
+use elastickv_tests::client::Client;
 use elastickv_tests::wait::{self, TIMEOUT};
-use rand::SeedableRng;
-use rand::rngs::StdRng;
-use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use v1::jobs_client::JobsClient;
-use v1::txn_client::TxnClient;
 
 use crate::elastickv;
 use crate::load::VALUE_BYTES;
 
-/// Rows per transaction.
-const BATCH: u64 = 256;
-const WRITERS: u64 = 8;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const REWRITE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Write `mib` MiB as fast as possible, with 1 KiB per row.
 pub async fn fill(client: &Client, mib: u64) -> Result<()> {
-    let (rows, mut running) = ((mib << 20) / VALUE_BYTES as u64, JoinSet::new());
-    for writer in 0..WRITERS {
-        let channel = client.channel();
-        running.spawn(async move {
-            let mut random = StdRng::seed_from_u64(writer);
-            let service = TxnClient::new(channel);
-            for first in (writer * BATCH..rows).step_by((WRITERS * BATCH) as usize) {
-                let put =
-                    |row| elastickv::random_put(format!("old/{row:012}").into(), VALUE_BYTES, &mut random);
-                let mutations = (first..first + BATCH).map(put).collect();
-                let request = v1::CommitRequest { mutations, request_id: request_id(), ..Default::default() };
-                // On few cores, this load can cause a leader change, so retry.
-                wait::until("rows to be written", TIMEOUT, || {
-                    let (mut service, request) = (service.clone(), request.clone());
-                    async move { Ok(service.commit(request).await.map(drop)?) }
-                })
-                .await?;
-            }
-            Ok(())
-        });
-    }
-    running.join_all().await.into_iter().collect()
+    let rows = (mib << 20) / VALUE_BYTES as u64;
+    elastickv::fill(client, rows, VALUE_BYTES, |row| format!("old/{row:012}").into()).await
 }
 
 #[derive(Clone, Debug)]

@@ -5,10 +5,11 @@
 //! restores. [`under_load`] measures how a rate-limited rewrite affects the clients of three nodes.
 
 mod job;
-mod single_node;
-mod under_load;
+pub mod single_node;
+pub mod under_load;
 
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::Result;
 use elastickv_tests::test_slots;
@@ -18,14 +19,17 @@ use crate::medium::Medium;
 use crate::report;
 use single_node::SingleNodeRewrite;
 
-#[derive(clap::Args, Clone, Debug)]
+/// How long to wait for background work to end before a rewrite starts.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(clap::Parser, Clone, Debug)]
 pub struct RewriteOptions {
     /// Run with little data, as a trial
     #[arg(long)]
     quick: bool,
     /// Amount of data for the rewrite in memory
     #[arg(long, value_name = "MIB", default_value_t = 1024)]
-    rows: u64,
+    pub rows: u64,
     /// Amounts of data for rewrites on disk
     #[arg(long, value_name = "MIB", value_delimiter = ',', default_values_t = [1024, 2048, 4096])]
     erase: Vec<u64>,
@@ -52,6 +56,7 @@ pub async fn run(mut options: RewriteOptions, file: &Path) -> Result<()> {
     }
     report::print_table(single_node.iter().flat_map(SingleNodeRewrite::rows));
     let under_load = under_load::measure(&options).await?;
+    println!("{under_load}");
     report::save(
         file,
         json!({ "quick": options.quick, "single_node": single_node, "under_load": under_load }),

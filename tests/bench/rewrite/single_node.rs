@@ -15,10 +15,11 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde::Serialize;
 
+use super::IDLE_TIMEOUT;
 use super::job::{self, RewriteJobClient, RewritePhase};
 use crate::medium::Medium;
 use crate::resource_usage::{cpu_seconds, disk_usage, mib};
-use crate::{elastickv, report};
+use crate::{elastickv, probe, report};
 
 #[derive(Clone, Debug, Serialize)]
 pub struct SingleNodeRewrite {
@@ -32,11 +33,11 @@ pub struct SingleNodeRewrite {
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
-struct RewriteSpeed {
-    rows_were: &'static str,
+pub struct RewriteSpeed {
+    pub rows_were: &'static str,
     mib_per_second: f64,
     /// MiB per CPU second of the server.
-    mib_per_core_second: f64,
+    pub mib_per_core_second: f64,
     /// Duration of the whole rewrite, including the time to erase the previous data.
     total_seconds: f64,
     peak_extra_mib: f64,
@@ -45,14 +46,9 @@ struct RewriteSpeed {
 
 pub async fn measure(medium: Medium, size: u64) -> Result<SingleNodeRewrite> {
     let sequential_mib_per_second = sequential_write_speed(medium, size)?;
-    let cluster = elastickv::cluster_config(medium)?.nodes(1).encrypted().start().await?;
+    let (cluster, jobs) = rewrite_twice(medium, size).await?;
     let node = elastickv::leader(&cluster).await?;
     let client = node.client();
-    job::fill(&client, size).await?;
-    elastickv::enable_encryption(&cluster).await?;
-    let first_job = rewrite(node, "clear").await?;
-    client.rotate(DekPurpose::Storage).await?;
-    let jobs = [first_job, rewrite(node, "sealed").await?];
     let begun = Instant::now();
     let counted_per_second = RewriteJobClient::of(&client).verify().await? as f64 / seconds(begun.elapsed());
     client.put("answers".into(), "yes".into(), Bytes::new()).await?;
@@ -67,6 +63,25 @@ pub async fn measure(medium: Medium, size: u64) -> Result<SingleNodeRewrite> {
         backup_mib_per_second,
         restore_mib_per_second,
     })
+}
+
+/// Like [`measure`], but without row counts, backups and restores.
+pub async fn measure_rewrites(medium: Medium, size: u64) -> Result<[RewriteSpeed; 2]> {
+    let (cluster, jobs) = rewrite_twice(medium, size).await?;
+    cluster.finish().await?;
+    Ok(jobs)
+}
+
+async fn rewrite_twice(medium: Medium, size: u64) -> Result<(Cluster, [RewriteSpeed; 2])> {
+    let cluster = elastickv::cluster_config(medium)?.nodes(1).encrypted().start().await?;
+    let node = elastickv::leader(&cluster).await?;
+    let client = node.client();
+    job::fill(&client, size).await?;
+    elastickv::enable_encryption(&cluster).await?;
+    let first_job = rewrite(node, "clear").await?;
+    client.rotate(DekPurpose::Storage).await?;
+    let jobs = [first_job, rewrite(node, "sealed").await?];
+    Ok((cluster, jobs))
 }
 
 /// Write and sync a file. Returns MiB per second.
@@ -93,6 +108,8 @@ async fn rewrite(node: &Node, rows_were: &'static str) -> Result<RewriteSpeed> {
     let job = RewriteJobClient::of(&node.client());
     let mut phases: BTreeMap<RewritePhase, PhaseCounters> = BTreeMap::new();
     let (mut peak, mut disk) = (0, 0);
+    // Compactions of earlier writes must not count as CPU time of the rewrite.
+    probe::wait_for_idle(IDLE_TIMEOUT).await?;
     job.start(0).await?;
     job.follow(|phase, part| {
         disk = disk_usage(&node.data_dir);

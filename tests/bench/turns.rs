@@ -1,0 +1,97 @@
+//! Compare two running clusters in short alternating measurements (*turns*).
+//!
+//! Each pair of consecutive turns gives one ratio. The two turns are at most a second or two apart, so a change in
+//! machine speed affects both. The spread of many ratios shows how reliable their median is.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde::Serialize;
+
+use crate::load::{LoadGenerator, LoadShape};
+use crate::report;
+use crate::resource_usage::cpu_seconds;
+use crate::store::{StoreCluster, StoreKind};
+
+/// Warm-up time before each turn. All clients start together, so their first calls are not representative.
+const WARM_UP: Duration = Duration::from_millis(100);
+const TURN: Duration = Duration::from_millis(500);
+
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Turn {
+    pub per_second: f64,
+    pub p50_us: f64,
+    pub p99_us: f64,
+    /// CPU time of all servers per operation.
+    pub servers_cpu_us: f64,
+}
+
+/// The median over all pairs, with its 95% confidence interval.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Ratio {
+    pub median: f64,
+    pub low: f64,
+    pub high: f64,
+}
+
+#[derive(Debug)]
+pub struct StoreUnderLoad {
+    servers: Vec<u32>,
+    pub load: LoadGenerator,
+}
+
+/// Measure in the order A B B A. Each pair has the turn of `a` first.
+pub async fn alternate(
+    a: &StoreUnderLoad,
+    b: &StoreUnderLoad,
+    pair_count: usize,
+) -> Result<Vec<(Turn, Turn)>> {
+    let mut pairs = Vec::new();
+    for number in 0..pair_count {
+        if number.is_multiple_of(2) {
+            pairs.push((a.turn().await?, b.turn().await?));
+        } else {
+            let turn_of_b = b.turn().await?;
+            pairs.push((a.turn().await?, turn_of_b));
+        }
+    }
+    Ok(pairs)
+}
+
+impl StoreUnderLoad {
+    pub async fn connect(kind: StoreKind, store: &StoreCluster, shape: LoadShape) -> Result<Self> {
+        let load = LoadGenerator::connect(kind, &store.leader().await?, shape).await?;
+        Ok(Self { servers: store.processes(), load })
+    }
+
+    async fn turn(&self) -> Result<Turn> {
+        let (outcome, before, after) =
+            self.load.run(WARM_UP, TURN, async || cpu_seconds(&self.servers)).await?;
+        ensure!(outcome.errors == 0, "call failed: {}", outcome.first_error.unwrap_or_default());
+        ensure!(outcome.operations > 0, "no call completed within a turn");
+        let servers_cpu_us = (after - before) * 1e6 / outcome.operations as f64;
+        Ok(Turn {
+            per_second: outcome.per_second,
+            p50_us: outcome.p50_us,
+            p99_us: outcome.p99_us,
+            servers_cpu_us,
+        })
+    }
+}
+
+impl Ratio {
+    /// The confidence interval of a median, from the ranks of the sorted values.
+    pub fn of(ratios: impl Iterator<Item = f64>) -> Result<Self> {
+        let mut ratios: Vec<_> = ratios.collect();
+        ratios.sort_by(f64::total_cmp);
+        let (middle, margin) = (ratios.len() as f64 / 2.0, 0.98 * (ratios.len() as f64).sqrt());
+        let at = |rank: f64| ratios.get((rank.max(0.0) as usize).min(ratios.len().saturating_sub(1)));
+        let (low, high) = (at(middle - margin).copied(), at(middle + margin).copied());
+        let (low, high) = low.zip(high).context("`--pairs` must be at least 1")?;
+        Ok(Self { median: report::median(ratios), low, high })
+    }
+
+    pub fn text(self) -> String {
+        format!("{:.3} ({:.2}..{:.2})", self.median, self.low, self.high)
+    }
+}
