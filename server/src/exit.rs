@@ -1,7 +1,6 @@
 //! Exit codes and terminal output. Only this module and the logger write to the terminal.
 
 use std::io::Write;
-use std::process::ExitCode;
 
 /// The exit status of the server. After `Fault`, a supervisor such as systemd should restart the process with a delay.
 /// After any other failure, a restart does not help.
@@ -17,9 +16,10 @@ pub enum ServerExitCode {
     Unregistered = 5,
 }
 
-impl From<ServerExitCode> for ExitCode {
-    fn from(exit: ServerExitCode) -> Self {
-        ExitCode::from(exit as u8)
+impl ServerExitCode {
+    pub fn exit(self) -> ! {
+        drop(std::io::stdout().flush());
+        crate::ffi::exit_without_handlers(self as u8)
     }
 }
 

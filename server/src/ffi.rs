@@ -1,4 +1,4 @@
-//! Two uses of the C library that have no safe interface. This is the only unsafe code of the project.
+//! Three uses of the C library that have no safe interface. This is the only unsafe code of the project.
 
 #![expect(unsafe_code, reason = "see the reason at each block")]
 
@@ -34,6 +34,13 @@ pub fn erase_variable(name: &str) {
             value.write_bytes(0, libc::strlen(value));
         }
     }
+}
+
+/// Ends the process without running the exit handlers of C libraries. A thread may still be inside a PKCS#11 module.
+/// The handlers would free the data that this thread uses, and the process would crash.
+pub fn exit_without_handlers(status: u8) -> ! {
+    // SAFETY: `_exit` has no preconditions.
+    unsafe { libc::_exit(status.into()) }
 }
 
 #[cfg(test)]

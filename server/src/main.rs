@@ -37,8 +37,6 @@ mod testing;
 #[path = "no_testing.rs"]
 mod testing;
 
-use std::process::ExitCode;
-
 use elastickv_sys::process;
 use mimalloc::MiMalloc;
 
@@ -50,11 +48,8 @@ use crate::exit::ServerExitCode;
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-fn main() -> ExitCode {
-    match run() {
-        Ok(()) => ServerExitCode::Done.into(),
-        Err(error) => exit::report(error).into(),
-    }
+fn main() {
+    run().map_or_else(exit::report, |()| ServerExitCode::Done).exit()
 }
 
 fn run() -> anyhow::Result<()> {

@@ -2,8 +2,10 @@
 // Before each such call, it asks the proxy of tests/python/kms_server.py for the fault. The proxy also causes delays.
 // The compiler's command line defines SOFTHSM, the path of the real module.
 
+#define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <dlfcn.h>
+#include <errno.h>
 #include <p11-kit/pkcs11.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -11,6 +13,11 @@
 #include <unistd.h>
 
 static CK_FUNCTION_LIST *real, wrapped;
+
+// A server must not run the exit handlers of a module, because another thread may still use the module.
+__attribute__((destructor)) static void refuse_exit_handlers(void) {
+    if (strcmp(program_invocation_short_name, "elastickv") == 0) abort();
+}
 
 // Returns the error code of the next fault, or CKR_OK. Sets `damage` if the output of the call must be wrong.
 static CK_RV next_fault(int *damage) {
