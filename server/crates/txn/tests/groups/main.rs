@@ -66,18 +66,21 @@ async fn reads_at_a_timestamp_are_repeatable_during_writes() {
     let cluster = InProcessCluster::one().await;
     let coordinator = cluster.coordinator().clone();
     let write = |coordinator: Coordinator, key: String| async move {
-        for round in 0..60 {
+        for round in 0_u64.. {
             coordinator.write(put(&key, &round.to_string())).await.unwrap();
         }
     };
     let writers: Vec<_> =
         (0..8).map(|writer| tokio::spawn(write(coordinator.clone(), format!("k{writer}")))).collect();
     let mut seen = Vec::new();
-    while !writers.iter().all(|writer| writer.is_finished()) {
+    while seen.len() < 30 || cluster.last_index() < 100 {
+        assert!(!writers.iter().any(|writer| writer.is_finished()), "a write has failed");
         let at = ReadAt::Timestamp(coordinator.clock().now().next().unwrap());
         seen.push((at, scan(&coordinator, full_scan(at)).await.unwrap().pairs));
     }
-    assert!(seen.len() > 10);
+    writers.iter().for_each(|writer| writer.abort());
+    // This write is applied after all writes that were in flight.
+    coordinator.write(put("last", "")).await.unwrap();
     for (at, first) in seen {
         assert!(scan(&coordinator, full_scan(at)).await.unwrap().pairs == first, "{at:?}");
     }
@@ -101,9 +104,11 @@ async fn an_idle_group_proposes_nothing_and_reads_only_renew_the_ceiling() {
     assert_eq!(cluster.last_index(), before + 1);
     cluster.advance(Duration::from_secs(2));
     newest(coordinator, "k").await;
+    // Less than five seconds are left, so the read has raised the ceiling in the background.
+    until(|| coordinator.group().timestamps().ceiling >= coordinator.clock().now().saturating_add_ms(9_000))
+        .await;
     coordinator.allocate_timestamps(count(1)).await.unwrap();
-    coordinator.write(put("k", "v")).await.unwrap();
-    assert!(cluster.last_index() <= before + 3, "the ceiling was raised in advance");
+    assert_eq!(cluster.last_index(), before + 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
