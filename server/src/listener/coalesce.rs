@@ -54,7 +54,7 @@ impl WriteCoalescer {
         Poll::Ready(Ok(bytes))
     }
 
-    /// Schedules a flush. The caller must keep calling this method or `poll_due_flush` whenever its task is woken.
+    /// Schedules a flush. After each wake-up, the task must call this method or `poll_due_flush`.
     pub fn poll_flush(
         &mut self,
         stream: Pin<&mut (impl AsyncWrite + ?Sized)>,

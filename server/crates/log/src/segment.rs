@@ -18,7 +18,7 @@ const UNFINISHED: &str = ".log.new";
 /// The number of bytes to zero between two syncs. A larger step would delay the syncs of the current segment.
 const ZEROING_STEP_BYTES: usize = 256 * 1024;
 
-/// The metadata that a file system with a journal writes for a sync of blocks that were never written before.
+/// The additional bytes that a file system writes to its journal when a sync includes new blocks.
 const METADATA_BYTES_PER_SYNC: u64 = 12 * 1024;
 
 /// How the space of a new segment is prepared. In both cases, the segment reads as zeroes.

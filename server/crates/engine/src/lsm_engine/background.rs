@@ -167,7 +167,7 @@ impl LsmStore {
         if state.is_running || self.control.is_closing() {
             return;
         }
-        // The previous thread is about to end, but may still hold the store. Closing waits only for the newest thread.
+        // Join the previous thread, because it may still hold the store. Closing joins only the newest thread.
         state.handle.take().map(JoinHandle::join);
         let store = self.clone();
         let run = move || {

@@ -38,7 +38,7 @@ impl LsmEngine {
         tree.lsm.major_compact(u64::MAX, self.store.watermark()).unwrap();
     }
 
-    /// Removes the tables that only closed views or failed work have kept on the disk.
+    /// Removes the tables that were left by closed views or by failed work.
     pub(crate) fn remove_unused_tables(&self) {
         self.store.record_compactions().unwrap();
     }
