@@ -5,9 +5,9 @@
 //! excess is at most one step plus [`MAX_CATCH_UP`] × rate.
 //!
 //! Every second, the throttle checks the 99th percentile of client latency. The latency is too high if it is above
-//! [`ACCEPTABLE_LATENCY`] and more than twice the usual value. While the latency is too high, each check halves the
-//! speed, down to 1/16 of the full speed. If even that does not help, the rewrite is not the cause. The rewrite then
-//! returns to full speed.
+//! [`ACCEPTABLE_LATENCY`] and more than twice the usual value. One slow second is ignored, because a flush of the store
+//! can cause it. If the latency stays too high, each further check halves the speed, down to 1/16 of the full speed. If
+//! even that does not help, the rewrite is not the cause. The rewrite then returns to full speed.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -38,13 +38,16 @@ pub struct Throttle {
     rate: Option<ByteRate>,
     busy_until: MonotonicTime,
     slowdown: u32,
+    /// Whether the latency was too high at the last check.
+    was_too_slow: bool,
     adjusted: MonotonicTime,
     baseline: VecDeque<Duration>,
 }
 
 impl Throttle {
     pub fn new(now: MonotonicTime) -> Self {
-        Self { rate: None, busy_until: now, slowdown: 1, adjusted: now, baseline: VecDeque::new() }
+        let baseline = VecDeque::new();
+        Self { rate: None, busy_until: now, slowdown: 1, was_too_slow: false, adjusted: now, baseline }
     }
 
     pub fn set_rate(&mut self, rate: Option<ByteRate>) {
@@ -84,12 +87,15 @@ impl Throttle {
             return None;
         }
         self.adjusted = now;
+        let was_too_slow = std::mem::take(&mut self.was_too_slow);
         let Some(p99) = client_latency.p99() else {
             self.slowdown = (self.slowdown / 2).max(1);
             return None;
         };
         let too_slow = p99 > ACCEPTABLE_LATENCY && p99 > self.median_latency().unwrap_or(p99) * 2;
+        self.was_too_slow = too_slow;
         match (too_slow, self.slowdown) {
+            (true, 1) if !was_too_slow => return Some(p99),
             (false, _) => self.slowdown = (self.slowdown / 2).max(1),
             (true, MAX_SLOWDOWN..) => {
                 self.baseline.clear();
@@ -181,16 +187,21 @@ mod tests {
         };
         assert_eq!(adjust_to(Some(10), &mut throttle), 1);
         assert_eq!(adjust_to(Some(24), &mut throttle), 1, "longer than usual, but acceptable");
-        assert_eq!([(); 4].map(|()| adjust_to(Some(60), &mut throttle)), [2, 4, 8, 16]);
+        assert_eq!(
+            [60, 15, 60, 15].map(|p99| adjust_to(Some(p99), &mut throttle)),
+            [1; 4],
+            "single slow seconds"
+        );
+        assert_eq!([(); 5].map(|()| adjust_to(Some(60), &mut throttle)), [1, 2, 4, 8, 16]);
         assert_eq!([(); 5].map(|()| adjust_to(Some(15), &mut throttle)), [8, 4, 2, 1, 1]);
-        let without_effect = [(); 7].map(|()| adjust_to(Some(60), &mut throttle));
-        assert_eq!(without_effect, [2, 4, 8, 16, 1, 1, 1]);
+        let without_effect = [(); 8].map(|()| adjust_to(Some(60), &mut throttle));
+        assert_eq!(without_effect, [1, 2, 4, 8, 16, 1, 1, 1]);
         assert_eq!([(); 3].map(|()| adjust_to(Some(15), &mut throttle)), [1, 1, 1]);
-        let busy = adjust_to(Some(130), &mut throttle);
-        assert_eq!((busy, adjust_to(None, &mut throttle)), (2, 1), "no client waits");
+        let until_idle = [Some(130), Some(130), None].map(|p99| adjust_to(p99, &mut throttle));
+        assert_eq!(until_idle, [1, 2, 1]);
         let began = MonotonicTime::default();
         assert_eq!(throttle.pause_after(1 << 20, began, began.after(ms(5))), Duration::ZERO);
-        assert_eq!(adjust_to(Some(130), &mut throttle), 2);
+        assert_eq!([(); 2].map(|()| adjust_to(Some(130), &mut throttle)), [1, 2]);
         assert_eq!(throttle.pause_after(1 << 20, began, began.after(ms(5))), ms(5));
     }
 
