@@ -17,7 +17,9 @@ use tokio::sync::oneshot;
 
 type Lookup = Box<dyn FnOnce() + Send>;
 
-const MAX_THREADS: usize = 8;
+/// While some threads wait for the disk, the others keep the cores busy.
+const THREADS_PER_CORE: usize = 4;
+const MAX_THREADS: usize = 16;
 
 /// The pool runs until the last clone is dropped.
 #[derive(Clone, Debug)]
@@ -49,8 +51,8 @@ impl ReadPool {
     pub fn start() -> io::Result<Self> {
         let shared = Arc::<SharedQueue>::default();
         let guard = PoolGuard { waker: shared.clone().into(), shared };
-        let threads = std::thread::available_parallelism().map_or(1, NonZeroUsize::get).min(MAX_THREADS);
-        for number in 0..threads {
+        let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        for number in 0..MAX_THREADS.min(cores * THREADS_PER_CORE) {
             let shared = guard.shared.clone();
             task::thread(&format!("lookup-{number}"), move || shared.work())?;
         }

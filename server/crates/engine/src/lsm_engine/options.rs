@@ -46,7 +46,7 @@ impl Default for LsmOptions {
             memtable_bytes: 16 * MIB,
             first_flush_early: 0,
             cache: BlockCache::new(32 * MIB),
-            open_files: 64,
+            open_files: 256,
             reserve_bytes: 128 * MIB,
             erase_deadline: Duration::from_secs(600),
             files: SystemFiles::shared(),
