@@ -18,6 +18,10 @@ impl BatchPlanner<'_> {
         if read_ts < self.oldest {
             return Ok(Err(WriteRejection::ReadTimestampCompacted { asked: read_ts, oldest: self.oldest }));
         }
+        if self.last <= read_ts {
+            // Nothing was committed after the read.
+            return Ok(Ok(()));
+        }
         let mut changed: Option<ChangedKey> = None;
         for key in reads.keys() {
             if changed.as_ref().is_none_or(|(smallest, _)| key < &smallest[..])
