@@ -86,7 +86,10 @@ fn default_deadline(command: &AdminCommand) -> Duration {
         ) => LONG_DEADLINE,
         AdminCommand::Encryption(command) if command.is_unbounded() => NO_DEADLINE,
         AdminCommand::Encryption(command) if command.takes_long() => LONG_DEADLINE,
-        AdminCommand::Backup(_) | AdminCommand::Doctor(_) | AdminCommand::SupportBundle(_) => LONG_DEADLINE,
+        AdminCommand::Backup(_)
+        | AdminCommand::Doctor(_)
+        | AdminCommand::Redis(_)
+        | AdminCommand::SupportBundle(_) => LONG_DEADLINE,
         _ => DEFAULT_DEADLINE,
     }
 }

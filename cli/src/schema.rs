@@ -86,6 +86,7 @@ kinds! {
     model::UndrainReport,
     model::PagesReport,
     model::RecoverReport,
+    model::RedisImportReport,
     model::RestoreReport,
     encryption::SimulationReport,
     encryption::JobReport,

@@ -1,5 +1,7 @@
 //! The access class of each RPC. An RPC that is not in the table is rejected.
 
+use elastickv_store::Role;
+
 /// A node sets this header when it forwards a request. A forwarded request is not forwarded again.
 pub const FORWARDED_HEADER: &str = "x-elastickv-forwarded";
 /// The cluster id that the caller expects.
@@ -8,6 +10,8 @@ pub const CLUSTER_HEADER: &str = "x-elastickv-cluster-id";
 pub const REQUEST_ID_HEADER: &str = "x-request-id";
 /// This RPC is meant for operators, but members may also call it.
 pub const SNAPSHOT_RPC: &str = "/elastickv.v1.Cluster/Snapshot";
+/// Members call this RPC on behalf of their clients.
+pub const CALL_RPC: &str = "/elastickv.v1.Peer/Call";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AccessClass {
@@ -26,21 +30,19 @@ pub enum AccessClass {
 }
 
 impl AccessClass {
-    /// What a caller needs for this class, as text for error messages.
-    pub fn needs(self) -> &'static str {
+    /// The role that a client needs for this class.
+    pub fn role(self) -> Option<Role> {
         match self {
-            AccessClass::Open => "nothing",
-            AccessClass::Known | AccessClass::State => "an identity in the access file",
-            AccessClass::Peer => "a node certificate",
-            AccessClass::Read => "the role read",
-            AccessClass::Write => "the role write",
-            AccessClass::Operate => "the role operate",
-            AccessClass::Admin => "the role admin",
+            AccessClass::Open | AccessClass::Known | AccessClass::Peer | AccessClass::State => None,
+            AccessClass::Read => Some(Role::Read),
+            AccessClass::Write => Some(Role::Write),
+            AccessClass::Operate => Some(Role::Operate),
+            AccessClass::Admin => Some(Role::Admin),
         }
     }
 
     pub fn is_privileged(self) -> bool {
-        matches!(self, AccessClass::Operate | AccessClass::Admin)
+        self.role().is_some_and(Role::is_privileged)
     }
 }
 
@@ -64,7 +66,7 @@ const CLASSES: &[(&str, AccessClass, &str)] = &[
         "elastickv.v1.Peer",
         AccessClass::Peer,
         "Identify Invite Append StreamAppends Vote PreVote TakeLeadership OfferSnapshot SendSnapshot \
-         InstallSnapshot Capability KeyWraps RegisterWriters",
+         InstallSnapshot Capability KeyWraps RegisterWriters Call",
     ),
     ("EncryptionAdmin", AccessClass::State, "GetCapability"),
     // Some of these RPCs return wrapped keys.

@@ -1,13 +1,16 @@
 //! The command line. Only this module and [`crate::config`] know the names of flags.
 
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::config::{Config, ServerSettings, SettingName};
-use crate::dev::{self, DevDirectory};
+use crate::config::{Config, RedisConfig, ServerSettings, SettingName};
+use crate::dev::DevDirectory;
 use crate::exit::{ServerExitCode, StopReason};
 use crate::testing::TestingSettings;
+
+const DEFAULT_REDIS_PORT: u16 = 6379;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -70,6 +73,9 @@ struct DevFlags {
     /// Port for /metrics, /healthz and /readyz.
     #[arg(long, value_name = "PORT", default_value_t = 50080)]
     http_port: u16,
+    /// Port for Redis clients [default: 6379, or any free port if 6379 is in use].
+    #[arg(long, value_name = "PORT")]
+    redis_port: Option<u16>,
 }
 
 impl DevFlags {
@@ -87,10 +93,17 @@ impl DevFlags {
             (SettingName::EncryptionEnabled, "true"),
             (SettingName::Kek, &files.kek.to_string()),
             (SettingName::LogLevel, "warn"),
+            // The default would cause a warning if the limit for open files is low.
+            (SettingName::MaxConnections, "1000"),
         ]);
         let config = Config::new(&settings, TestingSettings::default());
         let config = config.map_err(|error| StopReason::usage(error.to_string()))?;
-        Ok(Config { banner: Some(dev::banner(&self.dir, &listen, &http_listen)), ..config })
+        let redis = RedisConfig {
+            listen: (Ipv4Addr::LOCALHOST, self.redis_port.unwrap_or(DEFAULT_REDIS_PORT)).into(),
+            advertise: None,
+            may_change_port: self.redis_port.is_none(),
+        };
+        Ok(Config { redis: Some(redis), dev_dir: Some(self.dir.clone()), ..config })
     }
 }
 
@@ -115,6 +128,13 @@ pub struct Flags {
     /// Address for /metrics, /healthz and /readyz, or "off" [default: off].
     #[arg(long, env = "ELASTICKV_HTTP_LISTEN", value_name = "HOST:PORT")]
     pub http_listen: Option<String>,
+    /// Address for Redis clients, or "off" [default: off].
+    #[arg(long, env = "ELASTICKV_REDIS_LISTEN", value_name = "HOST:PORT")]
+    pub redis_listen: Option<String>,
+    /// Address that Redis Cluster and Sentinel clients get for this node [default: the host of --advertise and the port
+    /// of --redis-listen].
+    #[arg(long, env = "ELASTICKV_REDIS_ADVERTISE", value_name = "HOST:PORT")]
+    pub redis_advertise: Option<String>,
     /// Certificate of this node (PEM); TLS also requires --tls-key, --tls-ca and --access-file.
     #[arg(long, env = "ELASTICKV_TLS_CERT", value_name = "FILE")]
     pub tls_cert: Option<String>,
@@ -183,7 +203,8 @@ pub struct Flags {
     /// Time limit for a request [default: 5s].
     #[arg(long, env = "ELASTICKV_REQUEST_TIMEOUT", value_name = "DURATION")]
     pub request_timeout: Option<String>,
-    /// Maximum number of connections; clients without a certificate can use at most half [default: 10000].
+    /// Maximum number of connections; clients without a certificate can use at most half. The Redis port has a separate
+    /// limit of the same size [default: 10000].
     #[arg(long, env = "ELASTICKV_MAX_CONNECTIONS", value_name = "N")]
     pub max_connections: Option<String>,
     /// Allow this node to encrypt data; requires --kek. `elastickv-admin encryption` starts the encryption.

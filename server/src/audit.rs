@@ -5,9 +5,9 @@
 //! have a reason. A call is logged even if its client disconnects, because the call may have had an effect. Streams are
 //! logged when they end.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
+use elastickv_store::{AuditLine, Authenticator, Identity};
 use futures_util::StreamExt;
 use http::{Request, Response};
 use http_body_util::{BodyStream, StreamBody};
@@ -15,10 +15,7 @@ use tonic::body::Body;
 
 use crate::access::AccessClass;
 use crate::error_response::{ErrorResponse, grpc_code};
-use crate::listener::{AuthorizationRequest, Authorizer, Caller, CallerIdentity, ConnectionInfo};
-
-/// The log target of audit lines. They are written at any log level.
-pub const TARGET: &str = "audit";
+use crate::listener::{AuthorizationRequest, Authorizer, Caller, ConnectionInfo};
 
 /// Authorizes a call, and logs it if it is rejected.
 pub fn authorize(
@@ -26,7 +23,7 @@ pub fn authorize(
     class: AccessClass,
     request: &Request<Body>,
     request_id: &str,
-) -> Result<CallerIdentity, ErrorResponse> {
+) -> Result<Identity, ErrorResponse> {
     let authorized = authorizer.authorize(&AuthorizationRequest::of(class, request));
     if let Err(refusal) = &authorized
         && class.is_privileged()
@@ -34,7 +31,8 @@ pub fn authorize(
     {
         let actor = refusal.facts.get("actor").map_or("unknown", String::as_str);
         let address = request.extensions().get::<ConnectionInfo>().map(|info| info.address);
-        write(actor, address, request.uri().path(), request_id, &refusal.reason, "");
+        let (call, result) = (request.uri().path(), &*refusal.reason);
+        AuditLine { actor, address, call, request_id, result, reason: "" }.write();
     }
     authorized
 }
@@ -42,20 +40,12 @@ pub fn authorize(
 /// Rate-limits the log lines about unknown callers, so that these lines cannot fill the disk. Known callers are always
 /// logged, even if the access file blocks them.
 fn may_log(authorizer: &Authorizer, refusal: &ErrorResponse) -> bool {
-    if refusal.reason != "Unauthenticated" || refusal.facts.contains_key("actor") {
-        return true;
-    }
-    let admitted = authorizer.unknown_callers.admit(authorizer.clock.now());
-    if let Some(suppressed @ 1..) = admitted {
-        tracing::info!(target: TARGET, suppressed, "omitted audit lines of unauthenticated callers");
-    }
-    admitted.is_some()
+    refusal.reason != "Unauthenticated" || refusal.facts.contains_key("actor") || authorizer.may_log_refusal()
 }
 
 /// Logs an authorized call that was rejected before it reached its service.
 pub fn log_rejected(caller: &Caller, refusal: &ErrorResponse) {
-    let Caller { actor, address, path, request_id, .. } = caller;
-    write(&actor.to_string(), *address, path, request_id, &refusal.reason, "");
+    write(caller, &refusal.reason, "");
 }
 
 /// An accepted call whose audit line is written as soon as the result is known.
@@ -91,8 +81,7 @@ impl PendingAudit {
 
     fn write(&mut self, result: &str) {
         if let Some(caller) = self.caller.take() {
-            let Caller { actor, address, path, request_id, reason, .. } = &*caller;
-            write(&actor.to_string(), *address, path, request_id, result, reason);
+            write(&caller, result, &caller.reason);
         }
     }
 }
@@ -103,10 +92,10 @@ impl Drop for PendingAudit {
     }
 }
 
-fn write(actor: &str, address: Option<SocketAddr>, call: &str, request_id: &str, result: &str, reason: &str) {
-    let address = address.map(|address| address.to_string()).unwrap_or_default();
-    let reason = Some(reason).filter(|reason| !reason.is_empty());
-    tracing::info!(target: TARGET, actor, address, call, request_id, result, reason, "audit");
+fn write(caller: &Caller, result: &str, reason: &str) {
+    let Caller { actor, address, path, request_id, .. } = caller;
+    AuditLine { actor: &actor.to_string(), address: *address, call: path, request_id, result, reason }
+        .write();
 }
 
 #[cfg(test)]
@@ -121,7 +110,7 @@ mod tests {
     use super::*;
 
     fn pending() -> PendingAudit {
-        let actor = CallerIdentity::Node("n1".parse().unwrap());
+        let actor = Identity::Node("n1".parse().unwrap());
         let (path, request_id) = ("/some.Service/Call".to_owned(), "7".to_owned());
         PendingAudit::new(Arc::new(Caller { actor, path, request_id, ..Caller::default() }))
     }

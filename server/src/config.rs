@@ -46,6 +46,15 @@ pub struct TlsSettings {
     pub access: PathBuf,
 }
 
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RedisConfig {
+    pub listen: SocketAddr,
+    /// `None` means the host at which members reach this node, with the port of the Redis listener.
+    pub advertise: Option<PeerAddress>,
+    /// If the port is in use, the node listens on any free port instead.
+    pub may_change_port: bool,
+}
+
 /// How a new node gets its cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ClusterSetup {
@@ -73,6 +82,7 @@ pub struct Config {
     pub listen: SocketAddr,
     pub advertise: PeerAddress,
     pub http_listen: Option<SocketAddr>,
+    pub redis: Option<RedisConfig>,
     /// `None` if TLS and authentication are disabled.
     pub tls: Option<TlsSettings>,
     pub cluster_setup: ClusterSetup,
@@ -93,8 +103,8 @@ pub struct Config {
     pub request_timeout: Duration,
     pub max_connections: usize,
     pub encryption: EncryptionConfig,
-    /// A text to print to standard output when the node is ready.
-    pub banner: Option<String>,
+    /// The directory of a node that `elastickv dev` has started. Such a node prints a banner when it is ready.
+    pub dev_dir: Option<PathBuf>,
     pub settings: ServerSettings,
     pub testing: TestingSettings,
 }
@@ -118,6 +128,7 @@ impl Config {
             listen,
             advertise,
             http_listen,
+            redis: redis(settings)?,
             tls: tls(settings)?,
             cluster_setup: cluster_setup(settings)?,
             log_format: settings.parse_as(SettingName::LogFormat, |text| {
@@ -138,7 +149,7 @@ impl Config {
             request_timeout: duration(SettingName::RequestTimeout)?,
             max_connections: settings.parse::<NonZeroUsize>(SettingName::MaxConnections)?.get(),
             encryption: EncryptionConfig::new(settings)?,
-            banner: None,
+            dev_dir: None,
             settings: settings.clone(),
             testing,
         };
@@ -179,7 +190,8 @@ impl Config {
         }
         let (cert, allow) = (SettingName::TlsCert, SettingName::AllowInsecure);
         let http = self.http_listen.map(|address| (SettingName::HttpListen, address));
-        let mut listeners = [(SettingName::Listen, self.listen)].into_iter().chain(http);
+        let redis = self.redis.as_ref().map(|redis| (SettingName::RedisListen, redis.listen));
+        let mut listeners = [(SettingName::Listen, self.listen)].into_iter().chain(http).chain(redis);
         let exposed = listeners.find(|(_, address)| !address.ip().is_loopback());
         exposed.map_or(Ok(()), |(name, address)| Err(ConfigError::Exposed { name, address, cert, allow }))
     }
@@ -190,6 +202,12 @@ fn listen_address(text: &str) -> Result<SocketAddr, &'static str> {
     let local = text.strip_prefix("localhost:").map(|port| format!("127.0.0.1:{port}"));
     let address = local.as_deref().unwrap_or(text).parse();
     address.map_err(|_| "expected an IP address or localhost, and a port, such as 127.0.0.1:50051")
+}
+
+fn redis(settings: &ServerSettings) -> Result<Option<RedisConfig>, ConfigError> {
+    let advertise = settings.optional(SettingName::RedisAdvertise)?;
+    let listen = settings.unless_off(SettingName::RedisListen, listen_address)?;
+    Ok(listen.map(|listen| RedisConfig { listen, advertise, may_change_port: false }))
 }
 
 fn tls(settings: &ServerSettings) -> Result<Option<TlsSettings>, ConfigError> {
@@ -287,6 +305,8 @@ mod tests {
         assert!(matches!(config(&open), Err(ConfigError::Exposed { name: Listen, .. })));
         let http = [(HttpListen, "[::]:1")];
         assert!(matches!(config(&http), Err(ConfigError::Exposed { name: HttpListen, .. })));
+        let redis = [(RedisListen, "0.0.0.0:1")];
+        assert!(matches!(config(&redis), Err(ConfigError::Exposed { name: RedisListen, .. })));
         assert!(config(&[&open[..], &[(AllowInsecure, "true")]].concat()).is_ok());
         assert!(config(&[&open[..], &http, &TLS].concat()).unwrap().tls.is_some());
     }

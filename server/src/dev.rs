@@ -8,6 +8,7 @@ use elastickv_sys::files::{Files, SystemFiles};
 use elastickv_sys::private_files;
 use elastickv_sys::random::SystemRandom;
 
+use crate::config::Config;
 use crate::exit::StopReason;
 
 /// The files of the node.
@@ -51,14 +52,16 @@ impl DevDirectory {
 
 /// The text to print when the node is ready. The example commands include `--endpoint`, because the user's default
 /// endpoint may be a real cluster.
-pub fn banner(dir: &Path, listen: &str, http_listen: &str) -> String {
-    let (dir, admin) = (dir.display(), format!("elastickv-admin --endpoint {listen}"));
-    format!(
+pub fn banner(config: &Config) -> Option<String> {
+    let (listen, http_listen, redis) = (config.listen, config.http_listen?, config.redis.as_ref()?.listen);
+    let (dir, admin) = (config.dev_dir.as_ref()?.display(), format!("elastickv-admin --endpoint {listen}"));
+    Some(format!(
         "\
 elastickv is ready. This node is for development: it has no replicas and no
 authentication, and its KEK is stored beside its data.
 
   gRPC     {listen}
+  Redis    {redis}
   metrics  http://{http_listen}/metrics
   files    {dir} (kept after a restart; delete it to start again)
 
@@ -67,8 +70,9 @@ In another terminal:
   {admin} kv put greeting hello
   {admin} kv get greeting
   {admin} encryption status
+  redis-cli -u redis://{redis} get greeting
 
 Press Ctrl-C to stop.
 "
-    )
+    ))
 }

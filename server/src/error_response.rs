@@ -12,6 +12,7 @@ use elastickv_consensus::{
 use elastickv_fsm::Rejection;
 use elastickv_lifecycle::{DekError, Judgement, SuppliedError};
 use elastickv_mvcc::RowError;
+use elastickv_store::{AuthenticationError, ErrorKind, Identity, RemoteError, StepRejection, StoreError};
 use elastickv_txn::{LimitError, ReadFailure, WriteError};
 use elastickv_types::{FullNodeId, Timestamp};
 use http::HeaderMap;
@@ -60,6 +61,14 @@ impl ErrorResponse {
         Self::new(Code::FailedPrecondition, reason, message)
     }
 
+    pub fn not_permitted(actor: &Identity, message: impl ToString) -> Self {
+        Self::new(Code::PermissionDenied, "NotPermitted", message).with("actor", actor)
+    }
+
+    fn not_ready(why: &str, message: impl ToString) -> Self {
+        Self::new(Code::Unavailable, "NotReady", message).with("why", why)
+    }
+
     /// Adds the name and address of the leader, if this node knows the leader.
     fn not_leader(group: &GroupHandle, leader: Option<FullNodeId>, message: impl ToString) -> Self {
         let Some(leader) = leader else {
@@ -104,7 +113,7 @@ impl ErrorResponse {
         }
     }
 
-    pub fn write(group: &GroupHandle, error: WriteError) -> Self {
+    fn write(group: &GroupHandle, error: WriteError) -> Self {
         let message = error.to_string();
         match error {
             WriteError::Group(error) => Self::group(group, error),
@@ -186,11 +195,42 @@ impl ErrorResponse {
         }
     }
 
-    pub fn read(group: &GroupHandle, error: ReadFailure) -> Self {
+    pub fn store(group: &GroupHandle, error: StoreError) -> Self {
+        let message = error.to_string();
         match error {
-            ReadFailure::Limit(error) => error.into(),
-            ReadFailure::Group(error) => Self::group(group, error),
-            ReadFailure::InFuture { asked, now } => Self::in_future(asked, now, error),
+            StoreError::Read(error) => Self::read(group, &error),
+            StoreError::Write(error) => Self::write(group, error),
+            StoreError::Limit(error) => error.into(),
+            StoreError::Rejected(rejections) => match rejections.into_iter().next() {
+                None => Self::new(Code::Aborted, "OutcomeUnknown", message),
+                Some(StepRejection { reason, commit_ts: 0, .. }) => Self::precondition(reason, message),
+                Some(StepRejection { reason, commit_ts, .. }) => {
+                    Self::precondition(reason, message).with("commit_ts", Timestamp::from_u64(commit_ts))
+                }
+            },
+            StoreError::Denied { identity, needs } => {
+                Self::not_permitted(&identity, message).with("needs", needs.requirement())
+            }
+            StoreError::NoLeader => Self::new(Code::Unavailable, "NoLeader", message),
+            StoreError::ReadInterrupted(_) => Self::new(Code::Unavailable, "NoQuorum", message),
+            StoreError::WriteInterrupted(_) => Self::new(Code::DeadlineExceeded, "OutcomeUnknown", message),
+            StoreError::Stopping => Self::not_ready("Stopping", message),
+            StoreError::Lagging => Self::not_ready("Lagging", message),
+            StoreError::TooManyCalls => Self::new(Code::ResourceExhausted, "Busy", message).retryable(),
+            StoreError::UnknownProcedure(_) => Self::new(Code::Unavailable, "UnknownProcedure", message),
+            StoreError::MalformedMessage => Self::malformed(message),
+            StoreError::Remote(error) => Self {
+                facts: error.facts.clone(),
+                ..Self::new(Code::from_i32(error.code), error.reason.clone(), message)
+            },
+        }
+    }
+
+    pub fn read(group: &GroupHandle, error: &ReadFailure) -> Self {
+        match error {
+            ReadFailure::Limit(error) => error.clone().into(),
+            ReadFailure::Group(error) => Self::group(group, error.clone()),
+            ReadFailure::InFuture { asked, now } => Self::in_future(*asked, *now, error),
             ReadFailure::ScanTooLarge { pairs } => {
                 Self::new(Code::OutOfRange, "ScanTooLarge", error).with("pairs", pairs)
             }
@@ -280,10 +320,18 @@ impl From<LimitError> for ErrorResponse {
     }
 }
 
-impl From<RowError> for ErrorResponse {
-    fn from(error: RowError) -> Self {
-        match &error {
-            RowError::ReadTimestampCompacted { asked, oldest } => Self::compacted(*asked, *oldest, &error),
+impl From<AuthenticationError> for ErrorResponse {
+    fn from(AuthenticationError { why, message, actor }: AuthenticationError) -> Self {
+        let mut refusal = Self::new(Code::Unauthenticated, "Unauthenticated", message).with("why", why);
+        refusal.facts.extend(actor.map(|actor| ("actor".to_owned(), actor)));
+        refusal
+    }
+}
+
+impl From<&RowError> for ErrorResponse {
+    fn from(error: &RowError) -> Self {
+        match error {
+            RowError::ReadTimestampCompacted { asked, oldest } => Self::compacted(*asked, *oldest, error),
             RowError::MalformedToken { .. } | RowError::ForeignToken { .. } => {
                 Self::bad_request("MalformedToken", error)
             }
@@ -346,4 +394,28 @@ pub fn grpc_code(headers: &HeaderMap) -> Option<Code> {
 /// The reason in a status that was received from another node.
 pub fn reason(status: &Status) -> Option<String> {
     status.get_details_error_info().map(|info| info.reason)
+}
+
+/// The error in a status from another node. Returns `None` if the status comes from the transport.
+pub fn remote_error(status: &Status) -> Option<RemoteError> {
+    let info = status.get_details_error_info()?;
+    let kind = match (status.code(), info.reason.as_str()) {
+        (Code::Internal, _) | (_, "OutcomeUnknown" | "RequestExpired") => ErrorKind::OutcomeUnknown,
+        (_, "Conflict" | "ConditionFailed" | "ReadTimestampCompacted") => ErrorKind::Conflict,
+        (_, "KeyLocked") => ErrorKind::Locked,
+        (_, "Busy") => ErrorKind::Busy,
+        (_, "StorageFull") => ErrorKind::StorageFull,
+        (Code::InvalidArgument | Code::OutOfRange, _) => ErrorKind::Invalid,
+        (Code::DataLoss, _) => ErrorKind::Damaged,
+        // A refusal for lack of permission concerns this node, not its client. Another node may serve the client.
+        _ => ErrorKind::Unavailable,
+    };
+    Some(RemoteError {
+        kind,
+        needs_leader: matches!(info.reason.as_str(), "NotLeader" | "NoLeader" | "NotReady"),
+        message: status.message().to_owned(),
+        code: status.code().into(),
+        reason: info.reason,
+        facts: info.metadata,
+    })
 }

@@ -50,7 +50,7 @@ pub async fn serve(listener: Listener, startup: Arc<Startup>) {
 
 /// Fails if the group has stopped because of a fault.
 async fn healthz(State(startup): State<Arc<Startup>>) -> impl IntoResponse {
-    match startup.node().and_then(|node| node.group().status().fault) {
+    match startup.node().and_then(|node| node.control_group().status().fault) {
         None => (StatusCode::OK, "ok\n".to_owned()),
         Some(fault) => (StatusCode::INTERNAL_SERVER_ERROR, format!("Fault: {fault}\n")),
     }

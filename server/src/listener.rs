@@ -20,7 +20,7 @@ mod reload;
 mod throttle;
 
 pub use accept::Listener;
-pub use authorize::{AuthorizationRequest, Authorizer, CallerIdentity, not_a_member};
+pub use authorize::{AuthorizationRequest, Authorizer, check_is_node, not_a_member};
 pub use bounded_body::{bounded, charge_watcher};
 pub use budget::{MemoryBudgets, MemoryCharge};
 pub use caller::Caller;

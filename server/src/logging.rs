@@ -132,7 +132,8 @@ impl Logs {
 
 /// Audit lines are written at any level.
 fn filter(directives: &str) -> EnvFilter {
-    let text = format!("{LIBRARY_LEVELS},{directives},{SILENT_LIBRARIES},{}=info", crate::audit::TARGET);
+    let text =
+        format!("{LIBRARY_LEVELS},{directives},{SILENT_LIBRARIES},{}=info", elastickv_store::AUDIT_TARGET);
     EnvFilter::try_new(text).unwrap_or_else(|_| EnvFilter::new(format!("info,{SILENT_LIBRARIES}")))
 }
 

@@ -25,6 +25,7 @@ mod net;
 mod node;
 mod peers;
 mod recorder;
+mod redis;
 mod revalidate;
 mod rpc;
 mod serve;

@@ -2,6 +2,7 @@
 //! are in [`crate::recorder`].
 
 mod encryption;
+mod redis;
 
 use elastickv_consensus::GroupRole;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
@@ -13,10 +14,12 @@ use crate::convert::index;
 use crate::node::Node;
 
 pub fn render(node: &Node) -> Result<String, std::fmt::Error> {
-    let mut page = Page { registry: Registry::with_prefix("elastickv"), group: node.group().group().get() };
+    let mut page =
+        Page { registry: Registry::with_prefix("elastickv"), group: node.control_group().group().get() };
     page.read_node(node);
     page.read_group(node);
     page.read_encryption(node);
+    page.read_redis(&node.metrics.redis);
     let mut text = String::new();
     encode_registry(&mut text, &node.metrics.registry)?;
     encode_registry(&mut text, &page.registry)?;
@@ -66,13 +69,13 @@ impl Page {
         let help = "1 if the certificate files are invalid and the previous ones remain in use";
         self.gauge("certificates_refused", help, certificates);
         let help = "How far the wall clock has moved since the start";
-        self.gauge("clock_skew_ms", help, node.coordinator.clock().skew_ms());
+        self.gauge("clock_skew_ms", help, node.store.groups().control().clock().skew_ms());
         let help = "1 while writes are rejected because the disk is nearly full";
         self.gauge("disk_full", help, node.space.is_full());
     }
 
     fn read_group(&mut self, node: &Node) {
-        let (group, coordinator) = (node.group(), &node.coordinator);
+        let (group, coordinator) = (node.control_group(), node.store.groups().control());
         let (status, timestamps) = (group.status(), group.timestamps());
         let (holds, gc) = (coordinator.hold_stats(), coordinator.gc_stats());
         let help = "1 if this node leads the group";

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use elastickv_store::Identity;
 use elastickv_sys::random;
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Request, Response};
@@ -14,9 +15,7 @@ use tonic::{Code, Status};
 use crate::access::{AccessClass, CLUSTER_HEADER, REQUEST_ID_HEADER, class_of};
 use crate::audit;
 use crate::error_response::ErrorResponse;
-use crate::listener::{
-    Caller, CallerIdentity, ConnectionInfo, MemoryCharge, bounded, charge_watcher, not_a_member,
-};
+use crate::listener::{Caller, ConnectionInfo, MemoryCharge, bounded, charge_watcher, not_a_member};
 use crate::node::Node;
 use crate::revalidate::revalidation;
 use crate::slow_requests::RequestTimer;
@@ -85,7 +84,7 @@ where
             }
         };
         let revalidation = revalidation(&self.node.authorizer, class, &request);
-        let is_audited = class.is_privileged() || (class == AccessClass::Write && !caller.reason.is_empty());
+        let is_audited = class.role().is_some_and(|role| role.is_audited(&caller.reason));
         let audit = is_audited.then(|| audit::PendingAudit::new(caller.clone()));
         request.extensions_mut().insert(caller.clone());
         let timer = RequestTimer::start(self.node.clone(), class, caller.clone());
@@ -135,15 +134,15 @@ fn request_id(headers: &HeaderMap) -> String {
 fn check_serving(
     node: &Node,
     class: AccessClass,
-    actor: &CallerIdentity,
+    actor: &Identity,
     headers: &HeaderMap,
 ) -> Result<(), ErrorResponse> {
     if matches!(class, AccessClass::Open | AccessClass::Known | AccessClass::Peer) {
         return Ok(());
     }
-    if let CallerIdentity::Node(name) = actor
+    if let Identity::Node(name) = actor
         && class != AccessClass::State
-        && node.group().member(name.full_id()).is_none()
+        && node.control_group().member(name.full_id()).is_none()
     {
         return Err(not_a_member(actor));
     }

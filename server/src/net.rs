@@ -20,7 +20,7 @@ pub const LARGEST_MESSAGE: usize = 72 << 20;
 const STREAM_WINDOW: u32 = 2 << 20;
 const CONNECTION_WINDOW: u32 = 8 << 20;
 /// Concurrent calls per connection. Clients queue further calls.
-const MAX_STREAMS: u32 = 1024;
+pub const MAX_STREAMS: u32 = 1024;
 
 /// Binds the port. Connections wait until they are accepted.
 pub async fn listen(address: SocketAddr) -> Result<Arc<TcpListener>, StopReason> {

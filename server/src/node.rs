@@ -4,20 +4,21 @@ mod readiness;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use elastickv_consensus::GroupHandle;
 use elastickv_lifecycle::{LocalRewriter, RowCounter};
 use elastickv_proto::v1;
+use elastickv_store::{NodeState, Store, StoreError};
 use elastickv_sys::clock::{MonotonicTime, SharedClock};
 use elastickv_sys::random::SharedRandom;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::{AdmissionCheck, AdmissionError, Coordinator};
 use elastickv_types::{FullNodeId, GroupId};
-use tokio::sync::watch;
+use tonic::Status;
 
 use crate::config::Config;
 use crate::disk_space::DiskSpaceMonitor;
+use crate::error_response::ErrorResponse;
 use crate::identity::LocalIdentity;
 use crate::keys::KeyManager;
 use crate::listener::Authorizer;
@@ -42,7 +43,7 @@ pub struct Node {
     pub peers: Arc<Peers>,
     /// `None` on a node without encryption.
     pub keys: Option<KeyManager>,
-    pub coordinator: Coordinator,
+    pub store: Store,
     /// Re-encrypts this node's rows during a rewrite job.
     pub rewriter: Arc<LocalRewriter>,
     pub row_counter: Arc<RowCounter>,
@@ -55,7 +56,23 @@ pub struct Node {
     pub random: SharedRandom,
     pub started: MonotonicTime,
     pub serving_state: Arc<ServingState>,
-    pub quorum: watch::Receiver<bool>,
+}
+
+/// What the store needs to know about its node.
+#[derive(Debug)]
+pub struct StoreHost {
+    pub identity: Arc<LocalIdentity>,
+    pub serving_state: Arc<ServingState>,
+}
+
+impl NodeState for StoreHost {
+    fn cluster_name(&self) -> Option<String> {
+        self.identity.cluster().map(|cluster| cluster.name.to_string())
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.serving_state.is_stopping()
+    }
 }
 
 impl ServingState {
@@ -96,25 +113,29 @@ impl Node {
         self.config.node_name.full_id()
     }
 
-    /// The control group, which is the only group so far.
-    pub fn group(&self) -> &GroupHandle {
-        self.coordinator.group()
+    /// The group that stores the membership and the encryption state of the cluster.
+    pub fn control_group(&self) -> &GroupHandle {
+        self.store.groups().control().group()
+    }
+
+    pub fn refusal(&self, error: StoreError) -> Status {
+        ErrorResponse::store(self.control_group(), error).into()
     }
 
     /// The invitation to the cluster can require that this node starts from a snapshot. If so, this function makes the
     /// group reject log entries until the snapshot has arrived.
     pub fn require_first_snapshot(&self) {
-        if let Some(&min_index) = self.identity.required_snapshots().get(&self.group().group())
+        if let Some(&min_index) = self.identity.required_snapshots().get(&GroupId::CONTROL)
             && !SafetyRule::FirstSnapshot.is_disabled()
         {
-            self.group().require_snapshot(min_index);
+            self.control_group().require_snapshot(min_index);
         }
     }
 
     /// Finds a group by its id. Zero means the control group.
     pub fn group_named(&self, raw: u64) -> Option<&GroupHandle> {
         let group = GroupId::from_u64(raw).unwrap_or(GroupId::CONTROL);
-        (group == self.group().group()).then(|| self.group())
+        self.store.groups().by_id(group).map(Coordinator::group)
     }
 
     /// When the node's certificate expires, or zero without TLS.
@@ -128,25 +149,7 @@ impl Node {
             total_bytes: self.space.space().total,
             reserve_bytes: self.space.reserve,
             full: self.space.is_full(),
-            used_bytes: self.group().store_bytes().unwrap_or(0),
+            used_bytes: self.control_group().store_bytes().unwrap_or(0),
         }
     }
-}
-
-/// Watches whether the group has a quorum, so that waiting requests can fail when the quorum is lost.
-pub fn watch_quorum(group: GroupHandle, poll_interval: Duration) -> watch::Receiver<bool> {
-    let (tx, rx) = watch::channel(true);
-    elastickv_sys::task::spawn(async move {
-        let mut interval = tokio::time::interval(poll_interval);
-        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                _ = interval.tick() => {}
-                () = tx.closed() => return,
-            }
-            let has_quorum = group.has_quorum();
-            tx.send_if_modified(|current| std::mem::replace(current, has_quorum) != has_quorum);
-        }
-    });
-    rx
 }

@@ -2,6 +2,7 @@
 
 mod append_stream;
 mod connections;
+mod forwarding;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -27,6 +27,8 @@ pub struct MetricsRecorder {
     refused: Family<Label, Counter>,
     slow: Family<Label, Counter>,
     pub stages: Arc<StageTimings>,
+    pub redis: Arc<elastickv_redis::Statistics>,
+    redis_requests: Histogram,
     clock: SharedClock,
     kek_unwraps: Histogram,
     kek_calls: Family<[(&'static str, String); 3], Histogram>,
@@ -74,6 +76,8 @@ impl MetricsRecorder {
             refused: Family::default(),
             slow: Family::default(),
             stages: Arc::new(StageTimings::new(&stages, cutover_pause.clone())),
+            redis: Arc::default(),
+            redis_requests: call_histogram(),
             clock,
             kek_unwraps: kek_histogram(),
             kek_calls: Family::new_with_constructor(kek_histogram),
@@ -89,6 +93,8 @@ impl MetricsRecorder {
         let help = "How long writes were paused to enable log encryption";
         registry.register("encryption_cutover_pause_seconds", help, cutover_pause);
         registry.register("rpc_seconds", "Duration of RPCs", recorder.calls.clone());
+        let help = "Duration of requests of Redis clients; a pipeline or a transaction is one request";
+        registry.register("redis_request_seconds", help, recorder.redis_requests.clone());
         let help = "RPCs rejected before they reached their service";
         registry.register("rpc_refused", help, recorder.refused.clone());
         let help = "Client requests that took longer than slow-request";
@@ -113,6 +119,11 @@ impl MetricsRecorder {
     pub fn record_call(&self, path: &str, took: Duration) {
         self.clients.record(path, took);
         self.calls.get_or_create(&[("path", path.to_owned())]).observe(took.as_secs_f64());
+    }
+
+    pub fn record_redis_request(&self, took: Duration) {
+        self.clients.add(took);
+        self.redis_requests.observe(took.as_secs_f64());
     }
 
     pub fn record_rejected_call(&self, reason: &str) {

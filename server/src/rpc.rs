@@ -7,7 +7,6 @@ pub mod cluster;
 mod distribution;
 mod encryption;
 mod encryption_admin;
-pub mod forward;
 pub mod health;
 mod jobs;
 pub mod operations;

@@ -29,11 +29,12 @@ use crate::listener::{self, Authorizer, ConnectionLimit, Listener, MemoryBudgets
 use crate::logging::Logs;
 use crate::middleware::AccessMiddleware;
 use crate::node::Node;
+use crate::redis::{self, RedisServer};
 use crate::rpc::operations::OperationRunner;
 use crate::rpc::peer::PeerService;
 use crate::rpc::raft_admin::RaftAdminService;
 use crate::startup::Startup;
-use crate::{boot, http, lifecycle, net, rpc, systemd};
+use crate::{boot, dev, http, lifecycle, net, rpc, systemd};
 
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long a shutdown waits for running calls.
@@ -68,7 +69,7 @@ fn protect_memory(has_data_keys: bool) {
     }
 }
 
-async fn serve(config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
+async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     let mut stop_requested = pin!(stop_signal()?);
     let started_ms = SystemClock::shared().unix_ms();
     // Bind the ports before anything in the data directory changes.
@@ -77,11 +78,14 @@ async fn serve(config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
         Some(address) => Some(net::listen(address).await?),
         None => None,
     };
+    let redis_socket = redis::bind(&mut config).await?;
     let authorizer = Arc::new(Authorizer::new(&config, SystemClock::shared())?);
     let locked = boot::lock_data_dir(&config)?;
     elastickv_sys::task::spawn(listener::reload_changed_files(authorizer.clone()));
     let open_files = open_files::raise_limit();
     let budgets = (!SafetyRule::RequestLimits.is_disabled()).then(MemoryBudgets::of_node);
+    let redis_clients = redis::max_clients(&config, open_files);
+    let open_files = open_files.map(|files| files.saturating_sub(redis_clients as u64));
     let limit =
         Arc::new(ConnectionLimit::new(config.max_connections, open_files, SystemClock::shared(), budgets));
     let tls_config = ReloadingCertificates::grpc_config;
@@ -101,6 +105,7 @@ async fn serve(config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
         }
     };
     startup.set_node(&node);
+    let redis = RedisServer::start(&node, redis_socket, redis_clients)?;
     systemd::started(&node);
     let (stop_serving, stopped) = watch::channel(false);
     let runner = OperationRunner { node: node.clone(), operations: lifecycle::start(&node, started_ms) };
@@ -113,10 +118,10 @@ async fn serve(config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     }
     systemd::stopping();
     tracing::info!("stopping");
-    if node.config.banner.is_some() {
+    if node.config.dev_dir.is_some() {
         crate::exit::print("\nStopping. The data is kept.\n");
     }
-    let result = tokio::time::timeout(SHUTDOWN_TIMEOUT, shut_down(&node, stop_serving, server)).await;
+    let result = tokio::time::timeout(SHUTDOWN_TIMEOUT, shut_down(&node, redis, stop_serving, server)).await;
     result.unwrap_or_else(|_| {
         tracing::warn!("the shutdown took too long and was aborted; no acknowledged write is lost");
         Ok(())
@@ -133,7 +138,7 @@ async fn become_ready(node: &Arc<Node>) -> Result<(), StopReason> {
     let cluster = node.identity.cluster().map(|cluster| cluster.name.to_string()).unwrap_or_default();
     let cipher = elastickv_crypto::cipher_name();
     tracing::info!(address = %node.config.advertise, node = %node.config.node_name, cluster, cipher, "serving");
-    crate::exit::print(node.config.banner.as_deref().unwrap_or_default());
+    crate::exit::print(&dev::banner(&node.config).unwrap_or_default());
     Ok(())
 }
 
@@ -149,7 +154,7 @@ async fn refused_as_writer(node: &Node) -> StopReason {
 }
 
 async fn group_fault(node: &Node) -> StopReason {
-    let mut faults = node.group().faults();
+    let mut faults = node.control_group().faults();
     let text = match faults.wait_for(Option::is_some).await {
         Ok(fault) => fault.clone().unwrap_or_default(),
         Err(_) => "the group has stopped".to_owned(),
@@ -212,13 +217,16 @@ async fn grpc(
 /// Rejects new calls, finishes running ones, transfers the leadership, and closes the group.
 async fn shut_down(
     node: &Node,
+    redis: RedisServer,
     stop_serving: watch::Sender<bool>,
     server: elastickv_sys::task::JoinHandle<anyhow::Result<()>>,
 ) -> anyhow::Result<()> {
+    // This comes first, so that Redis clients get the replies to their running requests instead of errors.
+    redis.stop().await;
     node.serving_state.set_stopping();
-    let group = node.group();
+    let group = node.control_group();
     // Without a quorum, writes in flight cannot finish.
-    while node.coordinator.pending_writes() > 0 && group.has_quorum() {
+    while node.store.groups().control().pending_writes() > 0 && group.has_quorum() {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     group.set_draining(true);

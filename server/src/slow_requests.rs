@@ -54,7 +54,7 @@ impl RequestTimer {
         let Caller { path: call, request_id, forwarded, .. } = &*self.caller;
         let (duration_ms, result) = (convert::millis(took), result.to_string());
         let stages_ms = self.node.metrics.stages.latest();
-        let pending_writes = self.node.coordinator.pending_writes();
+        let pending_writes = self.node.store.groups().control().pending_writes();
         if is_client_stream(call) {
             let message = "slow start of a response stream";
             tracing::warn!(call, duration_ms, result, request_id, suppressed, "{message}");

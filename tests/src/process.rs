@@ -133,9 +133,18 @@ impl Process {
     }
 
     pub fn resident_bytes(&self) -> Result<u64> {
+        self.memory_status("VmRSS:")
+    }
+
+    /// The highest value of [`Self::resident_bytes`] since the start.
+    pub fn peak_resident_bytes(&self) -> Result<u64> {
+        self.memory_status("VmHWM:")
+    }
+
+    fn memory_status(&self, field: &str) -> Result<u64> {
         let id = self.id().context("the process has ended")?;
         let status = fs::read_to_string(format!("/proc/{id}/status"))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
+        let line = status.lines().find_map(|line| line.strip_prefix(field)).context("no memory status")?;
         Ok(line.trim().trim_end_matches(" kB").parse::<u64>()? << 10)
     }
 

@@ -5,7 +5,7 @@
 //! `ELASTICKV_STRICT` is set, as in CI, these tests fail instead.
 
 use std::fs::{self, File};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -18,6 +18,15 @@ const STRICT_VARIABLE: &str = "ELASTICKV_STRICT";
 /// The Python interpreter with all requirements installed, or `None` if the test should be skipped.
 pub fn environment() -> Result<Option<PathBuf>> {
     or_skip("Python", find_or_create())
+}
+
+/// The Python interpreter with Redis clients and frameworks. Their requirements conflict with those of
+/// [`environment`].
+pub fn redis_environment() -> Result<PathBuf> {
+    let requirements = workspace::root().join("tests/python/redis-requirements.txt");
+    let required = fs::read_to_string(&requirements).context("cannot read the requirements")?;
+    let venv = workspace::install_once("redis-python", &required, |venv| create(venv, &requirements))?;
+    Ok(venv.join("bin/python"))
 }
 
 /// If a tool is missing, this function prints a message and returns `None`. If `ELASTICKV_STRICT` is set, this function
@@ -45,17 +54,21 @@ fn find_or_create() -> Result<PathBuf> {
     if interpreter.exists() && fs::read_to_string(&installed).is_ok_and(|text| text == required) {
         return Ok(interpreter);
     }
+    create(&venv, &requirements)?;
+    fs::write(&installed, required).context("cannot record the installed requirements")?;
+    Ok(interpreter)
+}
+
+fn create(venv: &Path, requirements: &Path) -> Result<()> {
     debian::ensure("python3", "python3")?;
-    let create_venv = || run(Command::new("python3").args(["-m", "venv"]).arg(&venv));
+    let create_venv = || run(Command::new("python3").args(["-m", "venv"]).arg(venv));
     if create_venv().is_err() {
         // In Debian, the `venv` module is in a separate package.
         debian::install("python3-venv")?;
         create_venv()?;
     }
-    let mut pip = Command::new(&interpreter);
+    let mut pip = Command::new(venv.join("bin/python"));
     // Tests import few of the installed modules, so compiling all of them would waste time.
     pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile", "-r"]);
-    run(pip.arg(&requirements))?;
-    fs::write(&installed, required).context("cannot record the installed requirements")?;
-    Ok(interpreter)
+    run(pip.arg(requirements)).map(drop)
 }

@@ -40,6 +40,25 @@ pub fn target_dir() -> PathBuf {
     root().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 
+/// Returns the directory of a tool that tests need. If this `version` is not installed there yet, `install` is called
+/// with the path of the directory and must create it. A lock prevents concurrent installations.
+pub fn install_once(name: &str, version: &str, install: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
+    let tools = target_dir().join("tools");
+    fs::create_dir_all(&tools).with_context(|| format!("cannot create {}", tools.display()))?;
+    let lock = File::create(tools.join(format!("{name}.lock")))?;
+    lock.lock().with_context(|| format!("cannot lock the installation of {name}"))?;
+    let dir = tools.join(name);
+    let installed = dir.join("installed");
+    if !fs::read_to_string(&installed).is_ok_and(|text| text == version) {
+        if dir.exists() {
+            fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
+        }
+        install(&dir)?;
+        fs::write(installed, version)?;
+    }
+    Ok(dir)
+}
+
 /// The profile of the running test or benchmark: `debug` or `release`.
 pub fn profile() -> &'static str {
     if cfg!(debug_assertions) { "debug" } else { "release" }

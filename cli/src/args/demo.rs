@@ -9,7 +9,8 @@ use clap::{Args, Subcommand, ValueHint};
 #[command(after_help = "\
 The nodes run on this machine, in a temporary directory and on free loopback
 ports. At the end, everything is deleted. The demo runs the same commands that
-you would type.
+you would type. Each node also has a Redis port. To try it with redis-cli,
+use --pause.
 
 Examples:
   elastickv-admin demo walk
@@ -51,6 +52,10 @@ pub struct DemoArgs {
     /// Path of the server program (default: `elastickv` in the directory of this program)
     #[arg(long, value_name = "FILE", value_hint = ValueHint::ExecutablePath)]
     pub server: Option<PathBuf>,
+
+    /// Redis port of the first node; if the port is in use or 0, the demo chooses a free port
+    #[arg(long, value_name = "PORT", default_value_t = 6379)]
+    pub redis_port: u16,
 
     /// Wait for the Enter key before each stage
     #[arg(long, conflicts_with = "assert")]

@@ -16,6 +16,7 @@ mod kek;
 pub mod kms;
 pub mod kv;
 pub mod recover;
+pub mod redis;
 pub mod rewrite;
 pub mod scan;
 pub mod support;
@@ -45,6 +46,7 @@ pub use kek::KekArgs;
 pub use kms::KmsCommand;
 pub use kv::KvCommand;
 pub use recover::RecoverArgs;
+pub use redis::RedisCommand;
 pub use scan::ScanCommand;
 pub use support::SupportArgs;
 pub use tools::{CompletionsArgs, ExplainArgs, ManArgs, SchemaArgs};
@@ -130,6 +132,9 @@ pub enum AdminCommand {
     /// Read and write keys
     #[command(subcommand)]
     Kv(KvCommand),
+    /// Migrate from Redis
+    #[command(subcommand)]
+    Redis(RedisCommand),
     /// Encrypt a cluster, and manage its data encryption keys
     #[command(subcommand)]
     Encryption(EncryptionCommand),
@@ -176,6 +181,7 @@ impl AdminCommand {
         match self {
             AdminCommand::Cluster(command) => command.safety(),
             AdminCommand::Kv(command) => command.safety(),
+            AdminCommand::Redis(RedisCommand::Import(args)) => Some(SafetyOptions::of_many(&args.expect)),
             AdminCommand::Encryption(command) => command.safety(),
             _ => None,
         }
@@ -204,7 +210,10 @@ impl AdminCommand {
 
     pub fn reaches_a_cluster(&self) -> bool {
         match self {
-            AdminCommand::Cluster(_) | AdminCommand::Kv(_) | AdminCommand::SupportBundle(_) => true,
+            AdminCommand::Cluster(_)
+            | AdminCommand::Kv(_)
+            | AdminCommand::Redis(_)
+            | AdminCommand::SupportBundle(_) => true,
             AdminCommand::Encryption(command) => !matches!(command, EncryptionCommand::Disable),
             AdminCommand::Backup(command) => matches!(command, BackupCommand::Create(_)),
             AdminCommand::Context(command) => command.reaches_a_cluster(),

@@ -61,9 +61,12 @@ impl Credentials {
             .hint("elastickv-admin certs client NAME --dir DIR   # creates a new one; first move the old files away")
     }
 
+    pub fn token(&self) -> Option<&str> {
+        self.bearer.as_ref()?.to_str().ok()?.strip_prefix("Bearer ")
+    }
+
     pub fn redact_token(&self, text: &str) -> String {
-        let header = self.bearer.as_ref().and_then(|bearer| bearer.to_str().ok());
-        match header.and_then(|header| header.strip_prefix("Bearer ")) {
+        match self.token() {
             Some(token) => text.replace(token, "[left out]"),
             None => text.to_owned(),
         }

@@ -267,6 +267,10 @@ impl Session {
         self.facts.borrow_mut().members = members.collect();
     }
 
+    pub fn credentials(&self) -> &Credentials {
+        &self.access.credentials
+    }
+
     pub fn without_secrets(&self, text: &str) -> String {
         self.access.credentials.redact_token(text)
     }

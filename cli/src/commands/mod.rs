@@ -15,6 +15,7 @@ mod offline;
 mod offline_errors;
 mod protection;
 mod recover;
+mod redis;
 mod scan_leak;
 pub mod support_bundle;
 mod tools;
@@ -27,7 +28,7 @@ use std::time::Duration;
 use tonic::Streaming;
 
 use crate::args::rewrite::RateLimit;
-use crate::args::{AdminCommand, Cli, ScanCommand};
+use crate::args::{AdminCommand, Cli, RedisCommand, ScanCommand};
 use crate::client::Session;
 use crate::contexts::ContextSettings;
 use crate::error::{CliError, Code, ExitStatus, Warning};
@@ -109,6 +110,7 @@ pub async fn run(cli: &Cli, settings: &ContextSettings, session: &Session, ui: &
     match &cli.command {
         AdminCommand::Cluster(command) => cluster::run(runner, command).await,
         AdminCommand::Kv(command) => kv::run(runner, command).await,
+        AdminCommand::Redis(RedisCommand::Import(args)) => redis::import(runner, args).await,
         AdminCommand::Encryption(command) => encryption::run(runner, command).await,
         AdminCommand::Kms(command) => kms::run(runner, command).await,
         AdminCommand::Certs(command) => certs::run(runner, command).await,

@@ -152,6 +152,7 @@ mod tests {
         "kv lock k -- true",
         "kv put k v",
         "kv txn f",
+        "redis import --from a:1 --to b:1",
     ];
 
     fn collect_commands(command: &clap::Command, path: &str, found: &mut Vec<String>) {

@@ -109,6 +109,7 @@ codes! {
         KeyTooLarge ValueTooLarge EmptyKey UnknownGroup KeyNotFound ScanLimited Conflict ConditionFailed
         ReadTimestampCompacted ReadInFuture RequestExpired WriteTooLarge BadExpiry BadScript BadExport
         ExportThere ExportCutShort ImportUnfinished RequestAhead KeyLocked WrittenInPart LockBusy LockLost
+        TargetNotEmpty
     }
     findings {
         DigestsDiffer LeakFound BadCanaries StageFailed PatientIll ClocksApart CertificateEnds JobStands

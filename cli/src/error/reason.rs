@@ -55,7 +55,7 @@ reasons! {
         CommitmentWrong CreatedTooLate FloorBeforeCutover CountBroken;
     UnknownGroup: UnknownGroup;
     BadLogLevel: BadLogLevel;
-    NotReady: NotReady KeyNotOpen;
+    NotReady: NotReady KeyNotOpen UnknownProcedure;
     MembershipConflict: MembershipConflict ChangeRefused MembershipChanged;
     ChangeInProgress: ChangeInProgress;
     UnknownMember: UnknownMember;

@@ -19,6 +19,7 @@ mod members;
 mod missing_answers;
 mod node_ids;
 mod recover;
+mod redis;
 mod snapshot;
 mod status;
 mod support;
@@ -51,6 +52,7 @@ pub use members::{
 };
 pub use node_ids::{NodeIdRow, NodeIdsReport};
 pub use recover::{RecoverReport, SurvivorRow};
+pub use redis::{RedisImportReport, RejectedKey};
 pub use snapshot::{SnapshotReport, SnapshotRow};
 pub use status::{GroupView, MemberView, StatusReport};
 pub use support::{BundledFile, LeftOut, SupportReport};

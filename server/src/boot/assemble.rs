@@ -8,6 +8,7 @@ use elastickv_consensus::{
 };
 use elastickv_lifecycle::{LocalRewriter, RowCounter};
 use elastickv_log::LogOptions;
+use elastickv_store::{Groups, Store, StoreParts};
 use elastickv_sys::files::{FileLock, SharedFiles};
 use elastickv_sys::latency::Stopwatch;
 use elastickv_sys::random::SystemRandom;
@@ -26,7 +27,7 @@ use crate::exit::StopReason;
 use crate::identity::LocalIdentity;
 use crate::keys::KeyManager;
 use crate::log_limit::LogLimit;
-use crate::node::{Node, ServingState, watch_quorum};
+use crate::node::{Node, ServingState, StoreHost};
 use crate::peers::{PeerConnections, Peers};
 use crate::recorder::MetricsRecorder;
 use crate::rpc::startup::StartInfo;
@@ -186,7 +187,6 @@ pub async fn assemble(
     }
     space.start(group.clone());
     let serving_state = Arc::new(ServingState::default());
-    let quorum = watch_quorum(group.clone(), config.heartbeat_interval);
     let admission = serving_state.admission(&space);
     let hybrid_clock = config.testing.hybrid_clock(clock.clone());
     watch_clock_skew(hybrid_clock.clone());
@@ -202,12 +202,20 @@ pub async fn assemble(
         read_pool: ReadPool::start().map_err(|error| refusal::threads(&error))?,
         rules: config.testing.read_rules(),
     });
+    let store = Store::new(StoreParts {
+        groups: Groups::start(coordinator),
+        node: Arc::new(StoreHost { identity: identity.clone(), serving_state: serving_state.clone() }),
+        transport: peers.clone(),
+        authenticator: startup.authorizer.clone(),
+        request_timeout: config.request_timeout,
+        retention: config.gc_retention,
+    });
     let node = Arc::new(Node {
         config,
         identity,
         peers,
         keys,
-        coordinator,
+        store,
         rewriter,
         row_counter,
         space,
@@ -218,7 +226,6 @@ pub async fn assemble(
         clock,
         random,
         serving_state,
-        quorum,
     });
     node.require_first_snapshot();
     Ok(node)

@@ -27,7 +27,7 @@ const LOG_EVERY_N_ATTEMPTS: u32 = 50;
 
 /// Returns when the node belongs to a cluster. Depending on its settings, the node creates the cluster or waits.
 pub async fn create_or_join_cluster(node: &Node) -> Result<(), StopReason> {
-    let initialized = node.group().is_initialized().await;
+    let initialized = node.control_group().is_initialized().await;
     let has_cluster = node.identity.cluster().is_some();
     match &node.config.cluster_setup {
         _ if has_cluster && initialized => Ok(()),
@@ -86,7 +86,7 @@ fn get_or_create_cluster(node: &Node) -> Result<ClusterIdentity, StopReason> {
 }
 
 async fn initialize(node: &Node, members: Vec<Member>) -> Result<(), StopReason> {
-    node.group().initialize(members).await.map_err(|error| {
+    node.control_group().initialize(members).await.map_err(|error| {
         StopReason::fault("GroupUnusable", format!("cannot create the Raft group: {error}"), "start again")
     })
 }
@@ -94,7 +94,7 @@ async fn initialize(node: &Node, members: Vec<Member>) -> Result<(), StopReason>
 /// Waits briefly to detect whether this node was a member of a cluster before. If so, the members of that cluster will
 /// send heartbeats or vote requests.
 async fn wait_for_former_cluster(node: &Node) -> Result<(), StopReason> {
-    let timeout = node.group().config().longest_election_timeout();
+    let timeout = node.control_group().config().longest_election_timeout();
     tracing::info!(?timeout, "waiting for requests from a former cluster before creating a new one");
     let contacted = async {
         while node.peers.predecessor.lock().is_none() {

@@ -43,6 +43,8 @@ names! {
     Listen "listen" Some("127.0.0.1:50051"),
     Advertise "advertise" None,
     HttpListen "http-listen" Some("off"),
+    RedisListen "redis-listen" Some("off"),
+    RedisAdvertise "redis-advertise" None,
     TlsCert "tls-cert" None,
     TlsKey "tls-key" None,
     TlsCa "tls-ca" None,

@@ -67,10 +67,10 @@ fn decode_probe(node: &Node, probe: &v1::KekProbe) -> Option<(WrapContext, Wrapp
 pub fn member_facts(node: &Node) -> v1::MemberFacts {
     // Read `building` before `status`. If a snapshot finishes in between, it still appears in one of the two values. In
     // the opposite order, it would appear in neither.
-    let building = node.group().building_snapshot();
-    let (status, applied) = (node.group().status(), node.group().applied());
+    let building = node.control_group().building_snapshot();
+    let (status, applied) = (node.control_group().status(), node.control_group().applied());
     // Read `sent` after `status`. Any later transfer sends the snapshot in `status` or a newer snapshot.
-    let sent = node.group().oldest_sent_snapshot();
+    let sent = node.control_group().oldest_sent_snapshot();
     let control = applied.state.control.clone().unwrap_or_default();
     let (cluster_id, cluster_name) = convert::cluster(node.identity.cluster());
     let manager = node.keys.as_ref();
@@ -100,16 +100,16 @@ pub fn member_facts(node: &Node) -> v1::MemberFacts {
         keyring_version: control.keyring_version.map(LogIndex::get),
         keys: manager.map(|own| keys(node, own, &control)).unwrap_or_default(),
         groups: vec![v1::MemberGroup {
-            group_id: node.group().group().get(),
+            group_id: node.control_group().group().get(),
             applied_index: index(applied.last),
             first_log_index: status.first_log_index.get(),
             snapshot_index: index(status.snapshot),
             cutover_index: applied.state.raft.cutover.map(LogIndex::get),
             waits_for_key,
             counted: node.row_counter.last().as_ref().map(encryption::count),
-            leftovers: node.group().leftovers(),
+            leftovers: node.control_group().leftovers(),
             last_sealed: applied.state.raft.last_sealed.iter().map(last_sealed).collect(),
-            older_reads: node.group().replica().reads_before_scan_end() as u64,
+            older_reads: node.control_group().replica().reads_before_scan_end() as u64,
             building_snapshot_index: building.into_iter().chain(sent).min().map(LogIndex::get),
         }],
         unix_ms: node.clock.unix_ms(),
@@ -144,7 +144,7 @@ fn keys(node: &Node, own: &KeyManager, control: &ControlState) -> Vec<v1::Member
 
 /// The requested keys in wrapped form, from this node's applied state. Returns all keys if `key_ids` is empty.
 pub fn key_wraps(node: &Node, key_ids: &[u32]) -> v1::KeyWrapsResponse {
-    let applied = node.group().applied();
+    let applied = node.control_group().applied();
     let control = applied.state.control.clone().unwrap_or_default();
     let is_requested = |key: &KeyId| key_ids.is_empty() || key_ids.contains(&key.get());
     let keys = control.keys.unretired().filter(|(key, _)| is_requested(key)).filter_map(|(key, row)| {

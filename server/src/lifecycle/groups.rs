@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use crate::node::Node;
 
 async fn leader_view(node: &Node) -> Result<ClusterView, ProposeError> {
-    let group = node.group();
+    let group = node.control_group();
     let term = group.wait_until_ready_to_lead().await?;
     // Confirm the leadership first. An isolated leader may have been replaced, and its keys may be outdated.
     if !group.has_quorum() || group.confirm_leadership().await?.term != term {
@@ -52,7 +52,7 @@ impl ClusterGroups for Node {
     }
 
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<ProposalAnswer, ProposeError>> {
-        Box::pin(async move { propose(self.group(), &command).await })
+        Box::pin(async move { propose(self.control_group(), &command).await })
     }
 
     fn propose_to(

@@ -15,6 +15,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use elastickv_store::Roles;
 use elastickv_sys::private_files::{self, OthersAccess};
 use elastickv_types::NodeName;
 use serde::Deserialize;
@@ -23,17 +24,6 @@ use subtle::ConstantTimeEq;
 
 pub(super) const MAX_FILE_BYTES: u64 = 1 << 20;
 const MAX_NAME_BYTES: usize = 64;
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum AccessRole {
-    Read,
-    Write,
-    Operate,
-    Admin,
-}
-
-pub type AccessRoles = BTreeSet<AccessRole>;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -51,7 +41,7 @@ struct AccessFileContent {
 #[serde(deny_unknown_fields)]
 struct CertificateEntry {
     name: String,
-    roles: AccessRoles,
+    roles: Roles,
 }
 
 #[derive(Debug, Deserialize)]
@@ -59,7 +49,7 @@ struct CertificateEntry {
 struct TokenEntry {
     name: String,
     sha256: TokenHash,
-    roles: AccessRoles,
+    roles: Roles,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
@@ -114,7 +104,7 @@ impl AccessFile {
         Ok(Self { file, bytes })
     }
 
-    pub fn certificate(&self, common_name: &str) -> Option<&AccessRoles> {
+    pub fn certificate(&self, common_name: &str) -> Option<&Roles> {
         self.file.certificates.iter().find(|entry| entry.name == common_name).map(|entry| &entry.roles)
     }
 
@@ -123,7 +113,7 @@ impl AccessFile {
     }
 
     /// Finds a token. Compares all hashes in constant time.
-    pub fn token(&self, presented: &str) -> Option<(&str, &AccessRoles)> {
+    pub fn token(&self, presented: &str) -> Option<(&str, &Roles)> {
         let hash = Sha256::digest(presented.as_bytes());
         let mut found = None;
         for token in &self.file.tokens {
@@ -159,6 +149,8 @@ fn check_name(name: &str) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
+    use elastickv_store::Role;
+
     use super::*;
 
     fn parse(text: &str) -> Result<AccessFile, String> {
@@ -178,10 +170,10 @@ mod tests {
             hash("other")
         );
         let access_file = parse(&text).unwrap();
-        assert_eq!(access_file.certificate("alice"), Some(&AccessRoles::from([AccessRole::Read])));
+        assert_eq!(access_file.certificate("alice"), Some(&Roles::from([Role::Read])));
         assert_eq!(access_file.certificate("backup"), None);
         let (name, roles) = access_file.token("secret").unwrap();
-        assert_eq!((name, roles), ("backup", &AccessRoles::from([AccessRole::Operate, AccessRole::Admin])));
+        assert_eq!((name, roles), ("backup", &Roles::from([Role::Operate, Role::Admin])));
         assert_eq!(access_file.token("other").map(|(name, _)| name), Some("ci"));
         for wrong in ["", "Secret", &hash("secret")] {
             assert!(access_file.token(wrong).is_none(), "{wrong:?}");

@@ -1,81 +1,33 @@
 //! Authentication and authorization of calls.
 
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
+use elastickv_store::{AUDIT_TARGET, AuthenticationError, Authenticator, Identity, Role};
 use elastickv_sys::clock::SharedClock;
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_tls::ReloadingCertificates;
+use elastickv_tls::{PresentedCertificate, ReloadingCertificates};
 use elastickv_types::NodeName;
 use http::{HeaderMap, header};
-use tonic::Code;
 
-use super::access_file::{AccessFile, AccessRole, AccessRoles};
+use super::access_file::AccessFile;
+use super::caller::origin;
 use super::connection::ConnectionInfo;
-use crate::access::{AccessClass, FORWARDED_HEADER, SNAPSHOT_RPC};
+use crate::access::{AccessClass, SNAPSHOT_RPC};
 use crate::config::{Config, TlsSettings};
 use crate::error_response::ErrorResponse;
 use crate::exit::StopReason;
 use crate::log_limit::LogLimit;
 
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub enum CallerIdentity {
-    /// The node does not require authentication.
-    #[default]
-    Anonymous,
-    /// A member, or a node that is about to join.
-    Node(NodeName),
-    Certificate(Arc<str>, AccessRoles),
-    Token(Arc<str>, AccessRoles),
-}
-
-impl fmt::Display for CallerIdentity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            CallerIdentity::Anonymous => write!(f, "anonymous"),
-            CallerIdentity::Node(name) => write!(f, "node:{name}"),
-            CallerIdentity::Certificate(name, _) => write!(f, "certificate:{name}"),
-            CallerIdentity::Token(name, _) => write!(f, "token:{name}"),
-        }
-    }
-}
-
-impl CallerIdentity {
-    /// Checks that the caller is the node with the name `node`. Without authentication, every caller may claim to be
-    /// any node.
-    pub fn check_is(&self, node: &str) -> Result<(), ErrorResponse> {
-        match self {
-            CallerIdentity::Anonymous => Ok(()),
-            CallerIdentity::Node(name) if name.as_str() == node => Ok(()),
-            other => Err(not_permitted(other, format!("{other} may not act as node {node:?}"))),
-        }
-    }
-
-    /// Whether the caller may make this call. Nodes may call each other. A node may also forward a client's request
-    /// after it has authorized the client. A node cannot read or write data on its own behalf.
-    fn is_allowed(&self, call: &AuthorizationRequest<'_>) -> bool {
-        match (self, call.class) {
-            (_, AccessClass::Open) => true,
-            (CallerIdentity::Anonymous, _) => false,
-            (_, AccessClass::Known | AccessClass::State) => true,
-            (CallerIdentity::Node(_), AccessClass::Peer) => true,
-            (CallerIdentity::Node(_), AccessClass::Read | AccessClass::Write) => {
-                call.headers.contains_key(FORWARDED_HEADER)
-            }
-            // Before the leader retires a key, it may have to ask a member to take a snapshot.
-            (CallerIdentity::Node(_), AccessClass::Operate) => call.path == SNAPSHOT_RPC,
-            (CallerIdentity::Node(_), AccessClass::Admin) => false,
-            (CallerIdentity::Certificate(_, roles) | CallerIdentity::Token(_, roles), class) => match class {
-                AccessClass::Read => roles.contains(&AccessRole::Read),
-                AccessClass::Write => roles.contains(&AccessRole::Write),
-                AccessClass::Operate => roles.contains(&AccessRole::Operate),
-                AccessClass::Admin => roles.contains(&AccessRole::Admin),
-                AccessClass::Open | AccessClass::Known | AccessClass::State | AccessClass::Peer => false,
-            },
-        }
+/// Checks that the caller is the node with the name `node`. Without authentication, every caller may claim to be any
+/// node.
+pub fn check_is_node(actor: &Identity, node: &str) -> Result<(), ErrorResponse> {
+    match actor {
+        Identity::Anonymous => Ok(()),
+        Identity::Node(name) if name.as_str() == node => Ok(()),
+        other => Err(ErrorResponse::not_permitted(other, format!("{other} may not act as node {node:?}"))),
     }
 }
 
@@ -92,6 +44,18 @@ impl<'a> AuthorizationRequest<'a> {
     pub fn of<B>(class: AccessClass, request: &'a http::Request<B>) -> Self {
         let connection = request.extensions().get();
         Self { class, path: request.uri().path(), connection, headers: request.headers() }
+    }
+
+    /// The store checks the same roles. But this check rejects a call before its body is read.
+    fn is_allowed_for(&self, actor: &Identity) -> bool {
+        match (actor, self.class) {
+            (_, AccessClass::Open) => true,
+            (Identity::Anonymous, _) => false,
+            (_, AccessClass::Known | AccessClass::State) | (Identity::Node(_), AccessClass::Peer) => true,
+            // Before the leader retires a key, it may have to ask a member to take a snapshot.
+            (Identity::Node(_), AccessClass::Operate) => self.path == SNAPSHOT_RPC,
+            (_, class) => class.role().is_some_and(|role| actor.may_use(role, origin(self.headers))),
+        }
     }
 }
 
@@ -131,20 +95,47 @@ impl Authorizer {
         (files.access_file_invalid.load(Ordering::Relaxed), files.certificates.has_rejected_files())
     }
 
-    pub fn authorize(&self, call: &AuthorizationRequest<'_>) -> Result<CallerIdentity, ErrorResponse> {
-        let Some(authentication) = &self.authentication else { return Ok(CallerIdentity::Anonymous) };
+    pub fn authorize(&self, call: &AuthorizationRequest<'_>) -> Result<Identity, ErrorResponse> {
+        let Some(authentication) = &self.authentication else { return Ok(Identity::Anonymous) };
         if call.class == AccessClass::Open {
-            return Ok(CallerIdentity::Anonymous);
+            return Ok(Identity::Anonymous);
         }
-        let actor = authentication.identify(call.connection, call.headers, self.clock.unix_ms())?;
+        let certificate = call.connection.and_then(|info| info.certificate.as_deref());
+        let token = call.headers.get(header::AUTHORIZATION).map(|value| value.to_str().ok().and_then(bearer));
+        let token = token.map(|token| token.ok_or_else(unknown_token)).transpose()?;
+        let actor = authentication.identify(certificate, token, self.clock.unix_ms())?;
         if let Some(info) = call.connection {
             info.set_authenticated();
         }
-        if actor.is_allowed(call) || SafetyRule::Roles.is_disabled() {
+        if call.is_allowed_for(&actor) || SafetyRule::Roles.is_disabled() {
             return Ok(actor);
         }
-        let needs = call.class.needs();
-        Err(not_permitted(&actor, format!("permission denied: {actor} needs {needs}")).with("needs", needs))
+        let needs = call.class.role().map_or("a node certificate", Role::requirement);
+        Err(ErrorResponse::not_permitted(&actor, format!("permission denied: {actor} needs {needs}"))
+            .with("needs", needs))
+    }
+}
+
+impl Authenticator for Authorizer {
+    fn is_required(&self) -> bool {
+        self.authentication.is_some()
+    }
+
+    fn identify(
+        &self,
+        certificate: Option<&PresentedCertificate>,
+        token: Option<&str>,
+    ) -> Result<Identity, AuthenticationError> {
+        let Some(authentication) = &self.authentication else { return Ok(Identity::Anonymous) };
+        authentication.identify(certificate, token, self.clock.unix_ms())
+    }
+
+    fn may_log_refusal(&self) -> bool {
+        let admitted = self.unknown_callers.admit(self.clock.now());
+        if let Some(suppressed @ 1..) = admitted {
+            tracing::info!(target: AUDIT_TARGET, suppressed, "omitted audit lines of unauthenticated callers");
+        }
+        admitted.is_some()
     }
 }
 
@@ -167,18 +158,16 @@ impl Authentication {
     /// Identifies the caller. A token takes precedence over the certificate of the connection.
     fn identify(
         &self,
-        info: Option<&ConnectionInfo>,
-        headers: &HeaderMap,
+        certificate: Option<&PresentedCertificate>,
+        token: Option<&str>,
         now_ms: u64,
-    ) -> Result<CallerIdentity, ErrorResponse> {
+    ) -> Result<Identity, AuthenticationError> {
         let access = self.access.load();
-        if let Some(credentials) = headers.get(header::AUTHORIZATION) {
-            let token = credentials.to_str().ok().and_then(bearer);
-            let entry = token.and_then(|token| access.token(token));
-            let (name, roles) = entry.ok_or_else(|| unauthenticated("UnknownToken", "unknown token"))?;
-            return Ok(CallerIdentity::Token(name.into(), roles.clone()));
+        if let Some(token) = token {
+            let (name, roles) = access.token(token).ok_or_else(unknown_token)?;
+            return Ok(Identity::Token(name.into(), roles.clone()));
         }
-        let Some(certificate) = info.and_then(|info| info.certificate.as_ref()) else {
+        let Some(certificate) = certificate else {
             return Err(unauthenticated("NoCredentials", "a client certificate or a token is required"));
         };
         if certificate.names.not_after_ms <= now_ms {
@@ -190,21 +179,21 @@ impl Authentication {
             return Err(unauthenticated("AuthorityGone", text));
         }
         if let Some(node) = &certificate.names.node {
-            let actor = CallerIdentity::Node(node.clone());
+            let actor = Identity::Node(node.clone());
             if access.refuses(node) {
                 let text = format!("the access file blocks node {node}");
-                return Err(unauthenticated("RefusedNode", text).with("actor", actor));
+                let actor = Some(actor.to_string());
+                return Err(AuthenticationError { actor, ..unauthenticated("RefusedNode", text) });
             }
             return Ok(actor);
         }
         let common = certificate.names.common.as_deref().unwrap_or_default();
         let Some(roles) = access.certificate(common) else {
             let text = format!("the access file does not list the certificate name {common:?}");
-            return Err(
-                unauthenticated("UnknownCertificate", text).with("actor", format!("certificate:{common}"))
-            );
+            let actor = Some(format!("certificate:{common}"));
+            return Err(AuthenticationError { actor, ..unauthenticated("UnknownCertificate", text) });
         };
-        Ok(CallerIdentity::Certificate(common.into(), roles.clone()))
+        Ok(Identity::Certificate(common.into(), roles.clone()))
     }
 }
 
@@ -213,23 +202,26 @@ fn bearer(text: &str) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
-fn unauthenticated(why: &str, text: impl ToString) -> ErrorResponse {
-    ErrorResponse::new(Code::Unauthenticated, "Unauthenticated", text).with("why", why)
+fn unauthenticated(why: &'static str, text: impl ToString) -> AuthenticationError {
+    AuthenticationError { why, message: text.to_string(), actor: None }
+}
+
+fn unknown_token() -> AuthenticationError {
+    unauthenticated("UnknownToken", "unknown token")
 }
 
 /// The error for a node that is not a member. Only members may forward requests and request snapshots.
-pub fn not_a_member(actor: &CallerIdentity) -> ErrorResponse {
-    not_permitted(actor, format!("{actor} is not a member of this cluster"))
+pub fn not_a_member(actor: &Identity) -> ErrorResponse {
+    ErrorResponse::not_permitted(actor, format!("{actor} is not a member of this cluster"))
         .with("needs", "cluster membership")
-}
-
-fn not_permitted(actor: &CallerIdentity, text: String) -> ErrorResponse {
-    ErrorResponse::new(Code::PermissionDenied, "NotPermitted", text).with("actor", actor)
 }
 
 #[cfg(test)]
 mod tests {
+    use elastickv_store::Roles;
+
     use super::*;
+    use crate::access::FORWARDED_HEADER;
 
     const ALL: [AccessClass; 8] = [
         AccessClass::Open,
@@ -242,39 +234,36 @@ mod tests {
         AccessClass::Admin,
     ];
 
-    fn allowed_for(actor: &CallerIdentity, path: &str, headers: &HeaderMap) -> Vec<AccessClass> {
+    fn allowed_for(actor: &Identity, path: &str, headers: &HeaderMap) -> Vec<AccessClass> {
         let call = |class| AuthorizationRequest { class, path, connection: None, headers };
-        ALL.into_iter().filter(|class| actor.is_allowed(&call(*class))).collect()
+        ALL.into_iter().filter(|class| call(*class).is_allowed_for(actor)).collect()
     }
 
-    fn allowed(actor: &CallerIdentity) -> Vec<AccessClass> {
+    fn allowed(actor: &Identity) -> Vec<AccessClass> {
         allowed_for(actor, "/RawKV/RawGet", &HeaderMap::new())
     }
 
     #[test]
     fn each_role_allows_only_its_own_calls() {
         use AccessClass::*;
-        let of = |role| CallerIdentity::Token("t".into(), AccessRoles::from([role]));
-        for (role, class) in [
-            (AccessRole::Read, Read),
-            (AccessRole::Write, Write),
-            (AccessRole::Operate, Operate),
-            (AccessRole::Admin, Admin),
-        ] {
+        let of = |role| Identity::Token("t".into(), Roles::from([role]));
+        for (role, class) in
+            [(Role::Read, Read), (Role::Write, Write), (Role::Operate, Operate), (Role::Admin, Admin)]
+        {
             assert_eq!(allowed(&of(role)), [Open, Known, State, class]);
         }
-        assert_eq!(allowed(&CallerIdentity::Anonymous), [Open]);
+        assert_eq!(allowed(&Identity::Anonymous), [Open]);
     }
 
     #[test]
     fn nodes_may_only_forward_reads_and_writes() {
         use AccessClass::*;
-        let node = CallerIdentity::Node("n1".parse().unwrap());
+        let node = Identity::Node("n1".parse().unwrap());
         assert_eq!(allowed(&node), [Open, Known, Peer, State]);
         let forwarded = HeaderMap::from_iter([(FORWARDED_HEADER.parse().unwrap(), "1".parse().unwrap())]);
         assert_eq!(allowed_for(&node, "/RawKV/RawGet", &forwarded), [Open, Known, Peer, State, Read, Write]);
         assert_eq!(allowed_for(&node, SNAPSHOT_RPC, &HeaderMap::new()), [Open, Known, Peer, State, Operate]);
-        let client = CallerIdentity::Certificate("c".into(), AccessRoles::new());
+        let client = Identity::Certificate("c".into(), Roles::new());
         assert_eq!(allowed_for(&client, SNAPSHOT_RPC, &forwarded), [Open, Known, State]);
     }
 

@@ -25,7 +25,7 @@ use tonic::{Code, Status};
 
 use super::budget::{MemoryBudget, MemoryCharge};
 use super::connection::ConnectionInfo;
-use crate::access::AccessClass;
+use crate::access::{AccessClass, CALL_RPC};
 use crate::error_response::ErrorResponse;
 use crate::net::LARGEST_MESSAGE;
 
@@ -44,6 +44,8 @@ type NextFrame = Option<Result<Frame<Bytes>, Status>>;
 
 /// Limits the memory of a request until its messages are complete.
 pub fn bounded(request: Request<Body>, class: AccessClass) -> Request<Body> {
+    // The requests of clients must not use up the budget for replication.
+    let class = if request.uri().path() == CALL_RPC { AccessClass::Write } else { class };
     let info = request.extensions().get::<ConnectionInfo>();
     let Some(budget) = info.and_then(|info| info.budget(class)) else { return request };
     let max_bytes = if class == AccessClass::Open { MAX_OPEN_MESSAGE_BYTES } else { LARGEST_MESSAGE };

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use elastickv_fsm::ActorName;
+use elastickv_store::{CallOrigin, Identity, Requester};
 use http::{HeaderMap, HeaderName};
 use tonic::metadata::MetadataMap;
 
-use super::authorize::CallerIdentity;
 use super::connection::ConnectionInfo;
 use crate::access::FORWARDED_HEADER;
 
@@ -18,7 +18,7 @@ const MAX_REASON_BYTES: usize = 512;
 /// The caller and the metadata of an authorized call.
 #[derive(Default, Debug)]
 pub struct Caller {
-    pub actor: CallerIdentity,
+    pub actor: Identity,
     pub address: Option<SocketAddr>,
     pub path: String,
     pub request_id: String,
@@ -29,7 +29,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    pub fn new<B>(actor: CallerIdentity, request: &http::Request<B>, request_id: String) -> Self {
+    pub fn new<B>(actor: Identity, request: &http::Request<B>, request_id: String) -> Self {
         Self {
             actor,
             address: request.extensions().get::<ConnectionInfo>().map(|info| info.address),
@@ -45,13 +45,22 @@ impl Caller {
         (caller, request.into_inner())
     }
 
+    pub fn requester(&self) -> Requester<'_> {
+        let origin = if self.forwarded { CallOrigin::Forwarded } else { CallOrigin::Local };
+        Requester { identity: &self.actor, origin, request_id: &self.request_id }
+    }
+
     /// The caller's name for the history of operations. Anonymous callers are recorded with their IP address.
     pub fn for_history(&self) -> ActorName {
         ActorName::truncated(&match (&self.actor, self.address) {
-            (CallerIdentity::Anonymous, Some(address)) => format!("anonymous@{}", address.ip()),
+            (Identity::Anonymous, Some(address)) => format!("anonymous@{}", address.ip()),
             (actor, _) => actor.to_string(),
         })
     }
+}
+
+pub(super) fn origin(headers: &HeaderMap) -> CallOrigin {
+    if headers.contains_key(FORWARDED_HEADER) { CallOrigin::Forwarded } else { CallOrigin::Local }
 }
 
 fn reason(headers: &HeaderMap) -> Option<String> {

@@ -107,6 +107,11 @@ impl InboundConnection {
         self
     }
 
+    /// Returns the stream without throttle, timeout and write buffer, for a protocol that has its own limits.
+    pub fn into_parts(self) -> (Pin<Box<dyn Transport>>, ConnectionInfo, ConnectionPermit) {
+        (self.stream, self.info, self._permit)
+    }
+
     fn is_timed_out(&mut self, cx: &mut Context<'_>) -> bool {
         if self.authentication_timeout.is_some() && self.info.is_authenticated() {
             self.authentication_timeout = None;

@@ -29,7 +29,7 @@ impl Page {
     }
 
     fn read_state(&mut self, node: &Node) {
-        let Ok(view) = node.group().stale_view() else { return };
+        let Ok(view) = node.control_group().stale_view() else { return };
         let state = &view.applied.state;
         let stage = state.control.as_ref().map(|control| (control.stage_name(), 1));
         let help = "1 for the current encryption stage, as applied on this node";

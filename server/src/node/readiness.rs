@@ -35,7 +35,7 @@ impl NotReadyReason {
 impl Node {
     /// Why this node is not ready. Empty if it is ready.
     pub fn reasons(&self) -> Vec<NotReadyReason> {
-        let (group, state) = (self.group().status(), &self.serving_state);
+        let (group, state) = (self.control_group().status(), &self.serving_state);
         let mut reasons = Vec::new();
         if self.identity.cluster().is_none() || group.membership.members.is_empty() {
             reasons.push(NotReadyReason::new("NoCluster", "the node does not belong to a cluster yet"));
@@ -71,7 +71,7 @@ impl Node {
 
     /// The source that reported the removal of this node: another member, or this node's own log.
     fn removed_by(&self) -> Option<String> {
-        let by_log = || self.group().was_removed(self.me()).then(|| "its own log".to_owned());
+        let by_log = || self.control_group().was_removed(self.me()).then(|| "its own log".to_owned());
         self.peers.removed_by.lock().clone().or_else(by_log)
     }
 
@@ -79,7 +79,7 @@ impl Node {
     fn missing_key(&self) -> Option<String> {
         let keys = self.keys.as_ref()?;
         let keyring = keys.store.keyring();
-        let seals_entries = self.group().applied().state.raft.cutover.is_some();
+        let seals_entries = self.control_group().applied().state.raft.cutover.is_some();
         let sealed = [(Purpose::Storage, keys.store.seals_rows()), (Purpose::Raft, seals_entries)];
         let missing = |&(purpose, sealed): &(Purpose, bool)| sealed && keyring.seal_key(purpose).is_none();
         let (purpose, _) = sealed.into_iter().find(missing)?;

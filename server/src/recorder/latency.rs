@@ -19,9 +19,12 @@ pub struct ClientLatency(Mutex<Vec<Duration>>);
 impl ClientLatency {
     /// Records only calls that read or write user data. The duration of other calls does not reflect the load.
     pub fn record(&self, path: &str, took: Duration) {
-        if !(path.starts_with("/RawKV/") || path.starts_with("/elastickv.v1.Txn/")) {
-            return;
+        if path.starts_with("/RawKV/") || path.starts_with("/elastickv.v1.Txn/") {
+            self.add(took);
         }
+    }
+
+    pub fn add(&self, took: Duration) {
         let mut calls = self.0.lock();
         if calls.len() < MAX_CALLS {
             calls.push(took);

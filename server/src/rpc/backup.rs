@@ -21,9 +21,9 @@ impl Backup for OperationRunner {
     ) -> RpcResult<v1::PrepareBackupResponse> {
         self.check_cluster(&request.into_inner().expected_cluster_id)?;
         let node = &self.node;
-        let group = node.group();
+        let group = node.control_group();
         let applied = group.wait_for_acknowledged_writes().await;
-        applied.map_err(|error| ErrorResponse::group(node.group(), error))?;
+        applied.map_err(|error| ErrorResponse::group(node.control_group(), error))?;
         let view = self.cluster_view().await?;
         let snapshot = group.prepare_backup().await.map_err(ErrorResponse::snapshot)?;
         let (_, cluster_name) = convert::cluster(node.identity.cluster());
@@ -47,7 +47,7 @@ impl Backup for OperationRunner {
 
     async fn fetch(&self, request: Request<v1::FetchBackupRequest>) -> RpcResult<Self::FetchStream> {
         let request = request.into_inner();
-        let group = self.node.group();
+        let group = self.node.control_group();
         if request.group_id != group.group().get() {
             let text = format!("unknown group {}", request.group_id);
             return Err(ErrorResponse::new(Code::NotFound, "UnknownGroup", text).into());

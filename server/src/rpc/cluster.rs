@@ -40,10 +40,10 @@ pub fn member(status: &GroupStatus, member: &Member) -> v1::Member {
 }
 
 fn group(node: &Node) -> v1::Group {
-    let status = node.group().status();
+    let status = node.control_group().status();
     let leader = status.leader.and_then(|id| status.membership.members.get(&id));
     v1::Group {
-        group_id: node.group().group().get(),
+        group_id: node.control_group().group().get(),
         role: role(status.role).into(),
         leader: leader.map(|member| member.name.to_string()).unwrap_or_default(),
         term: status.term.get(),
@@ -65,7 +65,7 @@ fn group(node: &Node) -> v1::Group {
 
 async fn drain(node: Arc<Node>) -> Result<v1::DrainResponse, ErrorResponse> {
     let unchanged = node.serving_state.set_draining(true);
-    let group = node.group();
+    let group = node.control_group();
     group.set_draining(true);
     let is_leader = group.is_leader();
     if is_leader && let Err(error) = group.transfer_leadership().await {
@@ -109,7 +109,7 @@ impl Cluster for ClusterService {
 
     async fn digest(&self, request: Request<v1::DigestRequest>) -> RpcResult<v1::DigestResponse> {
         let request = request.into_inner();
-        wire::check_group(&self.node, request.group_id)?;
+        wire::group(&self.node, request.group_id)?;
         let at = match (request.at_index, request.at_ts) {
             (0, 0) => None,
             (index, ts) => Some(DigestPosition {
@@ -118,8 +118,8 @@ impl Cluster for ClusterService {
                 oldest: Some(Timestamp::from_u64(request.at_oldest)).filter(|at| *at > Timestamp::ZERO),
             }),
         };
-        let digested = self.node.coordinator.digest(at).await;
-        let result = digested.map_err(|error| ErrorResponse::read(self.node.group(), error))?;
+        let digested = self.node.store.groups().control().digest(at).await;
+        let result = digested.map_err(|error| ErrorResponse::read(self.node.control_group(), &error))?;
         Ok(Response::new(v1::DigestResponse {
             index: result.index.get(),
             ts: result.ts.get(),
@@ -132,8 +132,8 @@ impl Cluster for ClusterService {
 
     async fn snapshot(&self, request: Request<v1::SnapshotRequest>) -> RpcResult<v1::SnapshotResponse> {
         let request = request.into_inner();
-        wire::check_group(&self.node, request.group_id)?;
-        let group = self.node.group();
+        wire::group(&self.node, request.group_id)?;
+        let group = self.node.control_group();
         let snapshot = match request.purge {
             // A purge frees disk space, so its snapshot may use part of the reserved disk space.
             true => group.take_snapshot_to_purge(delete_floor(self.node.space.reserve)).await,
@@ -160,7 +160,7 @@ impl Cluster for ClusterService {
 
     async fn undrain(&self, _request: Request<v1::UndrainRequest>) -> RpcResult<v1::UndrainResponse> {
         let was_draining = self.node.serving_state.set_draining(false);
-        self.node.group().set_draining(false);
+        self.node.control_group().set_draining(false);
         Ok(Response::new(v1::UndrainResponse { unchanged: !was_draining }))
     }
 

@@ -11,10 +11,8 @@ use elastickv_proto::{
 use tonic::{Request, Response};
 
 use super::RpcResult;
-use crate::error_response::ErrorResponse;
 use crate::listener::Caller;
 use crate::node::Node;
-use crate::rpc::forward::{RequestKind, on_leader};
 
 /// The routing table never changes. It has one route for all keys.
 const FIRST_VERSION: u64 = 1;
@@ -22,15 +20,15 @@ const FIRST_ROUTE: u64 = 1;
 
 #[tonic::async_trait]
 impl Distribution for Node {
-    async fn get_route(&self, _request: Request<GetRouteRequest>) -> RpcResult<GetRouteResponse> {
-        let raft_group_id = self.group().group().get();
+    async fn get_route(&self, request: Request<GetRouteRequest>) -> RpcResult<GetRouteResponse> {
+        let raft_group_id = self.store.groups().id_of_key(&request.get_ref().key).get();
         Ok(Response::new(GetRouteResponse { start: Bytes::new(), end: Bytes::new(), raft_group_id }))
     }
 
     async fn list_routes(&self, _request: Request<ListRoutesRequest>) -> RpcResult<ListRoutesResponse> {
         let route = RouteDescriptor {
             route_id: FIRST_ROUTE,
-            raft_group_id: self.group().group().get(),
+            raft_group_id: self.store.groups().id_of_key(&[]).get(),
             state: RouteState::Active.into(),
             ..RouteDescriptor::default()
         };
@@ -40,11 +38,8 @@ impl Distribution for Node {
     async fn get_timestamp(&self, request: Request<GetTimestampRequest>) -> RpcResult<GetTimestampResponse> {
         let (caller, message) = Caller::with_message(request);
         let count = NonZeroU32::new(message.count).unwrap_or(NonZeroU32::MIN);
-        on_leader(self, &caller, RequestKind::Read, &message, || async {
-            let timestamps = self.coordinator.allocate_timestamps(count).await;
-            let timestamps = timestamps.map_err(|error| ErrorResponse::read(self.group(), error))?;
-            Ok(GetTimestampResponse { timestamp: timestamps.first.get(), count: count.get() })
-        })
-        .await
+        let first = self.store.allocate_timestamps(caller.requester(), count).await;
+        let first = first.map_err(|error| self.refusal(error))?;
+        Ok(Response::new(GetTimestampResponse { timestamp: first.get(), count: count.get() }))
     }
 }

@@ -33,7 +33,7 @@ const PROOF_TIMEOUT: Duration = Duration::from_secs(1);
 impl OperationRunner {
     fn keys(&self, state: &GroupState, retired: bool) -> Vec<v1::EncryptionKey> {
         let Some(control) = state.control.as_deref() else { return Vec::new() };
-        let group = self.node.group();
+        let group = self.node.control_group();
         let name =
             |id: FullNodeId| group.member(id).map(|member| member.name.to_string()).unwrap_or_default();
         let rows = control.keys.iter().filter(|(_, row)| retired || !row.state.is_retired());
@@ -67,9 +67,9 @@ impl Encryption for OperationRunner {
         _request: Request<v1::EncryptionStatusRequest>,
     ) -> RpcResult<v1::EncryptionStatusResponse> {
         let node = &self.node;
-        let state = node.group().applied().state;
+        let state = node.control_group().applied().state;
         let running = state.control.as_deref().and_then(|control| control.running.as_ref());
-        let group = node.group().status();
+        let group = node.control_group().status();
         let leader = group.leader.and_then(|id| group.membership.members.get(&id));
         Ok(Response::new(v1::EncryptionStatusResponse {
             facts: Some(member_facts(node)),
@@ -93,7 +93,7 @@ impl Encryption for OperationRunner {
     }
 
     async fn list_keys(&self, request: Request<v1::ListKeysRequest>) -> RpcResult<v1::ListKeysResponse> {
-        let applied = self.node.group().applied();
+        let applied = self.node.control_group().applied();
         let keys = self.keys(&applied.state, request.into_inner().include_retired);
         Ok(Response::new(v1::ListKeysResponse { keys, applied_index: index(applied.last) }))
     }
@@ -103,7 +103,7 @@ impl Encryption for OperationRunner {
         request: Request<v1::EncryptionHistoryRequest>,
     ) -> RpcResult<v1::EncryptionHistoryResponse> {
         let request = request.into_inner();
-        let applied = self.node.group().applied();
+        let applied = self.node.control_group().applied();
         let limit = match request.limit {
             0 => MAX_RECORDS,
             limit => usize::try_from(limit).unwrap_or(MAX_RECORDS).min(MAX_RECORDS),
@@ -147,7 +147,7 @@ impl Encryption for OperationRunner {
         request: Request<v1::GetOperationRequest>,
     ) -> RpcResult<v1::GetOperationResponse> {
         let operation = operation_id(&request.into_inner().operation_id)?;
-        let applied_index = index(self.node.group().applied().last);
+        let applied_index = index(self.node.control_group().applied().last);
         let operation = self.find_with_waiting(operation).await?;
         Ok(Response::new(v1::GetOperationResponse { operation: Some(operation), applied_index }))
     }
@@ -160,7 +160,7 @@ impl Encryption for OperationRunner {
         self.check_cluster(&request.expected_cluster_id)?;
         let view = self.cluster_view().await?;
         let node = member_id(&view.membership, &request)?;
-        let state = self.node.group().applied().state;
+        let state = self.node.control_group().applied().state;
         let response = sidecar_state(&view, &state, node)
             .ok_or_else(|| ErrorResponse::precondition("NotBootstrapped", "the cluster has no keys"))?;
         Ok(Response::new(response))

@@ -102,7 +102,7 @@ impl EncryptionAdmin for OperationRunner {
 
     async fn get_sidecar_state(&self, _request: Request<Empty>) -> RpcResult<SidecarStateReport> {
         let node = &self.node;
-        let applied = node.group().applied();
+        let applied = node.control_group().applied();
         let control = applied.state.control.clone().unwrap_or_default();
         Ok(Response::new(SidecarStateReport {
             wrapped_deks_by_id: wrapped(&control),
@@ -249,7 +249,7 @@ impl EncryptionAdmin for OperationRunner {
 fn not_registered(node: &Node, error: RegisterError) -> ErrorResponse {
     let text = error.to_string();
     match error {
-        RegisterError::Propose(error) => ErrorResponse::proposal(node.group(), error),
+        RegisterError::Propose(error) => ErrorResponse::proposal(node.control_group(), error),
         RegisterError::Rejected(rejection) => ErrorResponse::rejected(&rejection),
         RegisterError::NotAMember(_) => ErrorResponse::new(Code::NotFound, "UnknownMember", text),
         RegisterError::NoAnswer { .. } => ErrorResponse::new(Code::Unavailable, "Unreachable", text),

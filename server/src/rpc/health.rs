@@ -22,7 +22,7 @@ pub fn service(node: Arc<Node>) -> HealthServer<impl Health> {
             let ready = status(node.reasons().is_empty());
             reporter.set_service_status("", ready).await;
             reporter.set_service_status("ready", ready).await;
-            reporter.set_service_status("leader", status(node.group().is_leader())).await;
+            reporter.set_service_status("leader", status(node.control_group().is_leader())).await;
         }
     });
     service

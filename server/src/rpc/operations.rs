@@ -109,7 +109,7 @@ impl OperationRunner {
     }
 
     pub fn not_proposed(&self, error: ProposeError) -> ErrorResponse {
-        ErrorResponse::proposal(self.node.group(), error)
+        ErrorResponse::proposal(self.node.control_group(), error)
     }
 
     pub fn request_failed(&self, error: OperationRequestError) -> ErrorResponse {
@@ -241,7 +241,7 @@ impl OperationRunner {
         found: Option<&Judgement>,
         waiting: &[WaitReason],
     ) -> v1::Operation {
-        let state = self.node.group().applied().state;
+        let state = self.node.control_group().applied().state;
         let found = found.filter(|_| record.outcome.is_err());
         v1::Operation {
             settled: waiting.is_empty(),
@@ -252,7 +252,7 @@ impl OperationRunner {
 
     /// Finds an operation in the state that this node has applied.
     pub fn find(&self, operation: OperationId) -> Result<v1::Operation, ErrorResponse> {
-        let state = self.node.group().applied().state;
+        let state = self.node.control_group().applied().state;
         let control = state.control.as_deref();
         let running = control.and_then(|control| control.running.as_ref());
         if let Some(running) = running.filter(|running| running.origin.operation == operation) {

@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
-use elastickv_consensus::{SnapshotOfferAnswer, VoteCall};
+use elastickv_consensus::{GroupHandle, SnapshotOfferAnswer, VoteCall};
 use elastickv_lifecycle::Operations;
 use elastickv_proto::v1;
 use elastickv_proto::v1::peer_server::Peer;
+use elastickv_store::EncodedCall;
 use elastickv_types::{ClusterId, GroupId, LoadToken, LogIndex, NodeName, StoreId};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -17,7 +18,7 @@ use crate::convert;
 use crate::error_response::ErrorResponse;
 use crate::identity::{ClusterIdentity, JoinError, LocalIdentity, RequiredSnapshots};
 use crate::lifecycle;
-use crate::listener::Caller;
+use crate::listener::{Caller, check_is_node, not_a_member};
 use crate::node::Node;
 use crate::peers::APPEND_STREAM_LIFETIME;
 
@@ -54,10 +55,15 @@ fn malformed() -> ErrorResponse {
 }
 
 impl PeerService {
-    /// Fails if the request is meant for another node, store or cluster. Returns the sender.
-    fn check(&self, caller: &Caller, envelope: Option<v1::Envelope>) -> Result<NodeName, ErrorResponse> {
+    /// Fails if the request is meant for another node, store or cluster. Returns the sender, and the group that the
+    /// request is for.
+    fn check(
+        &self,
+        caller: &Caller,
+        envelope: Option<v1::Envelope>,
+    ) -> Result<(NodeName, &GroupHandle), ErrorResponse> {
         let envelope = envelope.ok_or_else(malformed)?;
-        caller.actor.check_is(&envelope.from_node)?;
+        check_is_node(&caller.actor, &envelope.from_node)?;
         let own = self.node.identity.cluster();
         if own.is_none() {
             self.record_predecessor(&envelope);
@@ -70,10 +76,10 @@ impl PeerService {
             return Err(ErrorResponse::precondition("ForeignCluster", text));
         }
         self.check_receiver(&envelope.to_node, &envelope.to_store)?;
-        wire::check_group(&self.node, envelope.group_id)?;
+        let group = wire::group(&self.node, envelope.group_id)?;
         let from: NodeName = envelope.from_node.parse().map_err(|_| malformed())?;
         self.check_store(&from, &envelope.from_store)?;
-        Ok(from)
+        Ok((from, group))
     }
 
     /// Detects that another node has used this node's name before. In that case, members call this node with the right
@@ -88,15 +94,15 @@ impl PeerService {
         }
     }
 
-    /// Returns the message of a request after [`Self::check`].
+    /// Returns the message of a request and its group, after [`Self::check`].
     fn checked_message<T>(
         &self,
         request: Request<T>,
         envelope: impl FnOnce(&mut T) -> Option<v1::Envelope>,
-    ) -> Result<T, ErrorResponse> {
+    ) -> Result<(T, &GroupHandle), ErrorResponse> {
         let (caller, mut message) = Caller::with_message(request);
-        self.check(&caller, envelope(&mut message))?;
-        Ok(message)
+        let (_, group) = self.check(&caller, envelope(&mut message))?;
+        Ok((message, group))
     }
 
     async fn answer_append(
@@ -104,22 +110,25 @@ impl PeerService {
         caller: &Caller,
         mut request: v1::AppendRequest,
     ) -> Result<v1::AppendResponse, Status> {
-        self.check(caller, request.envelope.take())?;
+        let (_, group) = self.check(caller, request.envelope.take())?;
         let call = convert::append_from_wire(request).ok_or_else(malformed)?;
-        let answer = self.node.group().handle_append(call).await.map_err(ErrorResponse::from)?;
+        let answer = group.handle_append(call).await.map_err(ErrorResponse::from)?;
         Ok(convert::append_answer_to_wire(answer))
     }
 
     /// Rejects vote requests from nodes that were removed from the cluster. Append requests need no such check: the
     /// Raft term decides whether they are accepted. Also, a leader must still send entries during its own removal.
-    fn checked_vote(&self, request: Request<v1::VoteRequest>) -> Result<VoteCall, ErrorResponse> {
+    fn checked_vote(
+        &self,
+        request: Request<v1::VoteRequest>,
+    ) -> Result<(VoteCall, &GroupHandle), ErrorResponse> {
         let (caller, mut request) = Caller::with_message(request);
-        let from = self.check(&caller, request.envelope.take())?;
-        if self.node.group().was_removed(from.full_id()) {
+        let (from, group) = self.check(&caller, request.envelope.take())?;
+        if group.was_removed(from.full_id()) {
             let text = format!("{from} was removed from the cluster");
             return Err(ErrorResponse::precondition("Removed", text));
         }
-        convert::vote_call_from_wire(&request).ok_or_else(malformed)
+        Ok((convert::vote_call_from_wire(&request).ok_or_else(malformed)?, group))
     }
 
     fn check_receiver(&self, to_node: &str, to_store: &[u8]) -> Result<(), ErrorResponse> {
@@ -135,7 +144,7 @@ impl PeerService {
 
     /// Fails if the sender has the name of a member, but a different store id.
     fn check_store(&self, from: &NodeName, store: &[u8]) -> Result<(), ErrorResponse> {
-        let listed = self.node.group().member(from.full_id());
+        let listed = self.node.control_group().member(from.full_id());
         if listed.is_some_and(|member| member.store_id.as_bytes() != store) {
             let text = format!("{from} is a member, but the sender has another store id");
             return Err(ErrorResponse::precondition("ForeignStore", text));
@@ -163,7 +172,7 @@ impl Peer for PeerService {
 
     async fn invite(&self, request: Request<v1::InviteRequest>) -> RpcResult<v1::InviteResponse> {
         let (caller, request) = Caller::with_message(request);
-        caller.actor.check_is(&request.from_node)?;
+        check_is_node(&caller.actor, &request.from_node)?;
         self.check_receiver(&request.to_node, &request.to_store)?;
         let id = ClusterId::from_slice(&request.cluster_id).ok_or_else(malformed)?;
         let name = request.cluster_name.parse().map_err(|_| malformed())?;
@@ -211,14 +220,14 @@ impl Peer for PeerService {
     }
 
     async fn vote(&self, request: Request<v1::VoteRequest>) -> RpcResult<v1::VoteResponse> {
-        let call = self.checked_vote(request)?;
-        let response = self.node.group().handle_vote(call).await.map_err(ErrorResponse::from)?;
+        let (call, group) = self.checked_vote(request)?;
+        let response = group.handle_vote(call).await.map_err(ErrorResponse::from)?;
         Ok(Response::new(convert::vote_answer_to_wire(response)))
     }
 
     async fn pre_vote(&self, request: Request<v1::VoteRequest>) -> RpcResult<v1::VoteResponse> {
-        let call = self.checked_vote(request)?;
-        let response = self.node.group().handle_pre_vote(call).await.map_err(ErrorResponse::from)?;
+        let (call, group) = self.checked_vote(request)?;
+        let response = group.handle_pre_vote(call).await.map_err(ErrorResponse::from)?;
         Ok(Response::new(convert::vote_answer_to_wire(response)))
     }
 
@@ -226,9 +235,9 @@ impl Peer for PeerService {
         &self,
         request: Request<v1::TakeLeadershipRequest>,
     ) -> RpcResult<v1::TakeLeadershipResponse> {
-        let request = self.checked_message(request, |request| request.envelope.take())?;
+        let (request, group) = self.checked_message(request, |request| request.envelope.take())?;
         let call = convert::take_from_wire(&request).ok_or_else(malformed)?;
-        let result = self.node.group().handle_take_leadership(call).await.map_err(ErrorResponse::from)?;
+        let result = group.handle_take_leadership(call).await.map_err(ErrorResponse::from)?;
         let accepted = result.is_ok();
         Ok(Response::new(v1::TakeLeadershipResponse { accepted, reason: result.err().unwrap_or_default() }))
     }
@@ -237,9 +246,9 @@ impl Peer for PeerService {
         &self,
         request: Request<v1::OfferSnapshotRequest>,
     ) -> RpcResult<v1::OfferSnapshotResponse> {
-        let request = self.checked_message(request, |request| request.envelope.take())?;
+        let (request, group) = self.checked_message(request, |request| request.envelope.take())?;
         let offer = convert::offer_from_wire(request.vote, request.meta).ok_or_else(malformed)?;
-        let response = self.node.group().handle_snapshot_offer(&offer).await.map_err(ErrorResponse::from)?;
+        let response = group.handle_snapshot_offer(&offer).await.map_err(ErrorResponse::from)?;
         let (durable_bytes, higher_vote) = match response {
             SnapshotOfferAnswer::ContinueAt(offset) => (offset, None),
             SnapshotOfferAnswer::HigherVote(vote) => (0, Some(convert::vote_to_wire(vote))),
@@ -252,20 +261,20 @@ impl Peer for PeerService {
         request: Request<Streaming<v1::SnapshotChunk>>,
     ) -> RpcResult<v1::SendSnapshotResponse> {
         let (caller, mut chunks) = Caller::with_message(request);
-        let mut checked = false;
+        let mut checked_group = None;
         let mut durable_bytes = 0;
         while let Some(chunk) = chunks.next().await {
             let chunk = chunk?;
-            if !checked {
-                self.check(&caller, chunk.envelope)?;
-                checked = true;
-            }
+            let group = match checked_group {
+                Some(group) => group,
+                None => *checked_group.insert(self.check(&caller, chunk.envelope)?.1),
+            };
             if crc32c::crc32c(&chunk.data) != chunk.crc32c {
                 let text = format!("the chunk at byte {} was damaged in transit", chunk.offset);
                 return Err(ErrorResponse::new(Code::Aborted, "DamagedChunk", text).into());
             }
             let id = elastickv_consensus::SnapshotId::from_slice(&chunk.snapshot_id).ok_or_else(malformed)?;
-            let received = self.node.group().handle_snapshot_chunk(id, chunk.offset, chunk.data).await;
+            let received = group.handle_snapshot_chunk(id, chunk.offset, chunk.data).await;
             durable_bytes = received.map_err(ErrorResponse::from)?;
         }
         Ok(Response::new(v1::SendSnapshotResponse { durable_bytes }))
@@ -275,19 +284,19 @@ impl Peer for PeerService {
         &self,
         request: Request<v1::InstallSnapshotRequest>,
     ) -> RpcResult<v1::InstallSnapshotResponse> {
-        let request = self.checked_message(request, |request| request.envelope.take())?;
+        let (request, group) = self.checked_message(request, |request| request.envelope.take())?;
         let offer = convert::offer_from_wire(request.vote, request.meta).ok_or_else(malformed)?;
-        let vote = self.node.group().handle_snapshot_install(&offer).await.map_err(ErrorResponse::from)?;
+        let vote = group.handle_snapshot_install(&offer).await.map_err(ErrorResponse::from)?;
         Ok(Response::new(v1::InstallSnapshotResponse { vote: Some(convert::vote_to_wire(vote)) }))
     }
 
     async fn capability(&self, request: Request<v1::CapabilityRequest>) -> RpcResult<v1::CapabilityResponse> {
-        let request = self.checked_message(request, |request| request.envelope.take())?;
+        let (request, _) = self.checked_message(request, |request| request.envelope.take())?;
         Ok(Response::new(lifecycle::capability(&self.node, request.probe).await))
     }
 
     async fn key_wraps(&self, request: Request<v1::KeyWrapsRequest>) -> RpcResult<v1::KeyWrapsResponse> {
-        let request = self.checked_message(request, |request| request.envelope.take())?;
+        let (request, _) = self.checked_message(request, |request| request.envelope.take())?;
         Ok(Response::new(lifecycle::key_wraps(&self.node, &request.key_ids)))
     }
 
@@ -296,8 +305,20 @@ impl Peer for PeerService {
         request: Request<v1::RegisterWritersRequest>,
     ) -> RpcResult<v1::RegisterWritersResponse> {
         let (caller, mut request) = Caller::with_message(request);
-        let from = self.check(&caller, request.envelope.take())?;
+        let (from, _) = self.check(&caller, request.envelope.take())?;
         let result = registration::register(&self.node, &self.operations, &from, &request).await?;
         Ok(Response::new(v1::RegisterWritersResponse { result: Some(result) }))
+    }
+
+    async fn call(&self, request: Request<v1::CallRequest>) -> RpcResult<v1::CallResponse> {
+        let (caller, message) = Caller::with_message(request);
+        let v1::CallRequest { envelope, procedure, request, needs_leader } = message;
+        let (from, group) = self.check(&caller, envelope)?;
+        if group.member(from.full_id()).is_none() {
+            return Err(not_a_member(&caller.actor).into());
+        }
+        let response = self.node.store.serve_call(EncodedCall { procedure, request, needs_leader }).await;
+        let response = response.map_err(|error| self.node.refusal(error))?;
+        Ok(Response::new(v1::CallResponse { response }))
     }
 }

@@ -83,24 +83,24 @@ fn unchanged(status: &GroupStatus) -> Changed {
 impl RaftAdminService {
     /// Checks that this node is the leader and has a quorum.
     fn require_leader(&self) -> Result<GroupStatus, ErrorResponse> {
-        let status = self.node.group().status();
+        let status = self.node.control_group().status();
         let error = match (status.role, status.has_quorum) {
             (GroupRole::Leader, true) => return Ok(status),
             (GroupRole::Leader, false) => GroupError::NoQuorum,
             _ => GroupError::NotLeader { leader: status.leader },
         };
-        Err(ErrorResponse::group(self.node.group(), error))
+        Err(ErrorResponse::group(self.node.control_group(), error))
     }
 
     fn to_response(&self, result: Result<LogIndex, MembershipChangeError>) -> Result<Changed, ErrorResponse> {
-        let index = result.map_err(|error| ErrorResponse::change(self.node.group(), error))?.get();
+        let index = result.map_err(|error| ErrorResponse::change(self.node.control_group(), error))?.get();
         Ok(Response::new(RaftAdminConfigurationChangeResponse { index, unchanged: false }))
     }
 
     /// Fails while the operation that enables log encryption is running. That operation has checked only the current
     /// members, so no member may be added.
     fn check_no_cutover(&self) -> Result<(), ErrorResponse> {
-        let state = self.node.group().applied().state;
+        let state = self.node.control_group().applied().state;
         let running = state.control.as_deref().and_then(|control| control.running.as_ref());
         match running.filter(|running| running.kind == OperationKind::EnableRaft) {
             None => Ok(()),
@@ -119,14 +119,14 @@ impl RaftAdminService {
             _ if status.membership_pending => MembershipChangeError::InProgress,
             _ => return Ok(()),
         };
-        Err(ErrorResponse::change(self.node.group(), error))
+        Err(ErrorResponse::change(self.node.control_group(), error))
     }
 
     /// Waits until this leader has applied the current membership. Until then, the leader may not know the names of all
     /// current and former members.
     async fn wait_until_applied(&self, status: &GroupStatus) -> Result<(), ErrorResponse> {
-        let group = self.node.group();
-        let refuse = |error| ErrorResponse::group(self.node.group(), error);
+        let group = self.node.control_group();
+        let refuse = |error| ErrorResponse::group(self.node.control_group(), error);
         if let Some(current) = status.membership_id {
             match tokio::time::timeout(SETTLE_TIMEOUT, group.wait_applied(current.index)).await {
                 Ok(applied) => applied.map_err(|error| refuse(GroupError::Stopped(error.to_string())))?,
@@ -148,12 +148,12 @@ impl RaftAdminService {
         status: &GroupStatus,
     ) -> Result<Member, ErrorResponse> {
         let short = name.full_id().short();
-        if self.node.group().was_removed(name.full_id()) {
+        if self.node.control_group().was_removed(name.full_id()) {
             let text = format!("{name} was removed from the cluster, and its name cannot be used again");
             return Err(ErrorResponse::precondition("NodeNameUsed", text).with("member", name));
         }
         // Also check removed members, because their ids remain in encrypted data and in the writer registry.
-        let admitted = self.node.group().admitted();
+        let admitted = self.node.control_group().admitted();
         let colliding = admitted.into_iter().find(|id| *id != name.full_id() && id.short() == short);
         if let Some(colliding) = colliding.filter(|_| !SafetyRule::UniqueShortIds.is_disabled()) {
             let present = status.membership.members.get(&colliding).map(|member| member.name.to_string());
@@ -169,7 +169,7 @@ impl RaftAdminService {
         }
         let store_id = StoreId::from_slice(&found.store_id)
             .ok_or_else(|| ErrorResponse::precondition("WrongNode", "the node has no store id"))?;
-        let control = self.node.group().applied().state.control;
+        let control = self.node.control_group().applied().state.control;
         let has_keys = control.is_some_and(|control| control.stage.bootstrap().is_some());
         if has_keys && !found.encryption_enabled {
             let text = format!("{name} was started without encryption, but this cluster has keys");
@@ -183,7 +183,7 @@ impl RaftAdminService {
     async fn admit(&self, member: &Member) -> Result<MemberAdmission, ErrorResponse> {
         let name = &member.name;
         self.operations.admit(member).await.map_err(|error| match error {
-            AdmitError::Propose(error) => ErrorResponse::proposal(self.node.group(), error),
+            AdmitError::Propose(error) => ErrorResponse::proposal(self.node.control_group(), error),
             AdmitError::Key(error) => ErrorResponse::new(Code::Unavailable, error.name(), error),
             AdmitError::NotCapable(_) => {
                 not_capable(name, format!("{name} cannot join a cluster with keys: {error}"))
@@ -202,7 +202,7 @@ impl RaftAdminService {
         let cluster = self.node.identity.cluster().ok_or_else(|| {
             ErrorResponse::new(Code::Unavailable, "NotReady", "this node does not belong to a cluster yet")
         })?;
-        let (group, applied) = (self.node.group(), self.node.group().applied());
+        let (group, applied) = (self.node.control_group(), self.node.control_group().applied());
         let min_index = applied.last.filter(|_| applied.state.is_sealed()).map(|id| id.index);
         let required: RequiredSnapshots =
             min_index.map(|min_index| (group.group(), min_index)).into_iter().collect();
@@ -233,7 +233,7 @@ impl RaftAdminService {
         loop {
             let admission = self.admit(&member).await?;
             pause_point!(MemberAdmitted);
-            let group = self.node.group();
+            let group = self.node.control_group();
             if group.member(member.id()).is_some_and(|known| known.address == member.address) {
                 // A concurrent request has added the node. It may be running already, so it must not be invited
                 // again.
@@ -258,7 +258,7 @@ impl RaftAdminService {
         min_index: u64,
     ) -> Result<(), ErrorResponse> {
         let needed = min_index.max(index(status.committed).saturating_sub(MAX_PROMOTION_LAG));
-        let progress = self.node.group().status().progress;
+        let progress = self.node.control_group().status().progress;
         let progress = progress.iter().find(|progress| progress.id == name.full_id());
         let matched = progress.and_then(|progress| progress.matched).map(LogIndex::get);
         if matched.is_some_and(|matched| matched >= needed) {
@@ -292,9 +292,10 @@ impl RaftAdminService {
     async fn promote(&self, name: &NodeName, previous_index: u64) -> Result<Changed, ErrorResponse> {
         loop {
             self.check_no_cutover()?;
-            let member = self.node.group().member(name.full_id()).ok_or_else(|| unknown_member(name))?;
+            let member =
+                self.node.control_group().member(name.full_id()).ok_or_else(|| unknown_member(name))?;
             let admission = self.admit(&member).await?;
-            match self.node.group().promote(member.id(), expected(previous_index), admission).await {
+            match self.node.control_group().promote(member.id(), expected(previous_index), admission).await {
                 Err(MembershipChangeError::AdmissionExpired) => {}
                 result => return self.to_response(result),
             }
@@ -305,8 +306,8 @@ impl RaftAdminService {
 #[tonic::async_trait]
 impl RaftAdmin for RaftAdminService {
     async fn status(&self, request: Request<RaftAdminStatusRequest>) -> RpcResult<RaftAdminStatusResponse> {
-        wire::check_group(&self.node, request.into_inner().group_id)?;
-        let status = self.node.group().status();
+        wire::group(&self.node, request.into_inner().group_id)?;
+        let status = self.node.control_group().status();
         let leader = status.leader.and_then(|id| status.membership.members.get(&id));
         let contacts = status.progress.iter().filter_map(|progress| progress.last_contact);
         let last_contact = contacts.min().map_or(0, |age| i64::try_from(age.as_nanos()).unwrap_or(i64::MAX));
@@ -332,8 +333,8 @@ impl RaftAdmin for RaftAdminService {
         &self,
         request: Request<RaftAdminConfigurationRequest>,
     ) -> RpcResult<RaftAdminConfigurationResponse> {
-        wire::check_group(&self.node, request.into_inner().group_id)?;
-        let status = self.node.group().status();
+        wire::group(&self.node, request.into_inner().group_id)?;
+        let status = self.node.control_group().status();
         let member = |member: &Member| RaftAdminMember {
             id: member.name.to_string(),
             address: member.address.to_string(),
@@ -386,13 +387,14 @@ impl RaftAdmin for RaftAdminService {
         let status = self.require_leader()?;
         let name = wire::node_name(&request.id)?;
         if status.membership.by_name(&name).is_none() {
-            if self.node.group().was_removed(name.full_id()) {
+            if self.node.control_group().was_removed(name.full_id()) {
                 return Ok(unchanged(&status));
             }
             return Err(unknown_member(&name).into());
         }
         self.check_no_cutover()?;
-        let removed = self.node.group().remove(name.full_id(), expected(request.previous_index)).await;
+        let removed =
+            self.node.control_group().remove(name.full_id(), expected(request.previous_index)).await;
         Ok(self.to_response(removed)?)
     }
 
@@ -405,9 +407,9 @@ impl RaftAdmin for RaftAdminService {
         let named = std::iter::once(request.target_id.as_str())
             .chain(request.target_candidates.iter().map(|target| target.target_id.as_str()))
             .find(|id| !id.is_empty());
-        let refuse = |error| ErrorResponse::transfer(self.node.group(), error);
+        let refuse = |error| ErrorResponse::transfer(self.node.control_group(), error);
         let leader = match named {
-            None => self.node.group().transfer_leadership().await.map_err(refuse)?,
+            None => self.node.control_group().transfer_leadership().await.map_err(refuse)?,
             Some(id) => {
                 let name = wire::node_name(id)?;
                 status.membership.by_name(&name).ok_or_else(|| unknown_member(&name))?;
@@ -416,7 +418,7 @@ impl RaftAdmin for RaftAdminService {
                     self.check_caught_up(&name, &status, min_index)?;
                 }
                 if name != self.node.config.node_name {
-                    self.node.group().transfer_leadership_to(name.full_id()).await.map_err(refuse)?;
+                    self.node.control_group().transfer_leadership_to(name.full_id()).await.map_err(refuse)?;
                 }
                 name.full_id()
             }

@@ -26,7 +26,7 @@ pub async fn register(
 ) -> Result<RegistrationAnswer, ErrorResponse> {
     let id = from.full_id();
     let rows = request.rows.iter().map(registration_from_wire).collect::<Result<Vec<_>, _>>()?;
-    if let Some(control) = &node.group().applied().state.control
+    if let Some(control) = &node.control_group().applied().state.control
         && let Some(rejection) = later_load(control, id, &rows)
     {
         return Ok(rejected_by(&rejection));
@@ -102,10 +102,10 @@ fn rejected(reason: &str, code: u32, message: String) -> RegistrationAnswer {
 fn not_leader(node: &Node, error: ProposeError) -> Result<RegistrationAnswer, ErrorResponse> {
     let leader = match error {
         ProposeError::Group(GroupError::NotLeader { leader }) => {
-            leader.and_then(|leader| node.group().member(leader))
+            leader.and_then(|leader| node.control_group().member(leader))
         }
         ProposeError::Group(GroupError::NoQuorum) => None,
-        other => return Err(ErrorResponse::proposal(node.group(), other)),
+        other => return Err(ErrorResponse::proposal(node.control_group(), other)),
     };
     let (leader, leader_address) =
         leader.map(|leader| (leader.name.to_string(), leader.address.to_string())).unwrap_or_default();

@@ -10,6 +10,7 @@ use elastickv_consensus::Membership;
 use elastickv_fsm::ControlState;
 use elastickv_proto::v1;
 use elastickv_proto::v1::register_writers_response::Result as RegistrationAnswer;
+use elastickv_store::Identity;
 use elastickv_types::{LoadToken, NodeName};
 use http::{Request, Response};
 use tonic::Status;
@@ -20,7 +21,7 @@ use tonic_prost::ProstCodec;
 use super::peer::identify_response;
 use super::registration::{later_load, registration_from_wire, rejected_by};
 use crate::identity::LocalIdentity;
-use crate::listener::CallerIdentity;
+use crate::listener::check_is_node;
 
 /// The token that identifies this process, and the stored information about other members.
 #[derive(Debug)]
@@ -38,11 +39,7 @@ pub struct StartingNode {
 }
 
 /// Returns `None` if the call has to wait until the node runs.
-pub async fn answer(
-    node: StartingNode,
-    actor: CallerIdentity,
-    request: Request<Body>,
-) -> Option<Response<Body>> {
+pub async fn answer(node: StartingNode, actor: Identity, request: Request<Body>) -> Option<Response<Body>> {
     match request.uri().path() {
         "/elastickv.v1.Peer/Identify" => {
             let load = node.start_info.as_ref().map(|start_info| start_info.token);
@@ -66,11 +63,11 @@ pub async fn answer(
 impl StartingNode {
     fn objection(
         &self,
-        actor: &CallerIdentity,
+        actor: &Identity,
         request: &v1::RegisterWritersRequest,
     ) -> Option<RegistrationAnswer> {
         let (start_info, envelope) = (self.start_info.as_ref()?, request.envelope.as_ref()?);
-        actor.check_is(&envelope.from_node).ok()?;
+        check_is_node(actor, &envelope.from_node).ok()?;
         let own = self.identity.cluster_id()?;
         if envelope.cluster_id != own.as_bytes()[..]
             || envelope.to_store != self.identity.store_id().as_bytes()[..]

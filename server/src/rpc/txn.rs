@@ -1,29 +1,25 @@
-//! `Txn`: consistent reads, optimistic transactions and watches. All requests except watches are forwarded to the
-//! leader.
+//! `Txn`: consistent reads, optimistic transactions and watches.
 
 mod commit;
-mod watch;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use elastickv_engine::Direction;
-use elastickv_mvcc::{KeyVersion, ReadValue, ScannedPair};
 use elastickv_proto::v1::txn_server::Txn;
 use elastickv_proto::v1::{
     BeginRequest, BeginResponse, CommitRequest, CommitResponse, DeleteRangeRequest, DeleteRangeResponse,
-    HistoryRequest, HistoryResponse, Pair, ReadRequest, ReadResponse, ReadResult, ScanRequest, ScanResponse,
-    Version, WatchRequest, WatchResponse,
+    HistoryRequest, HistoryResponse, KeyChange, Pair, ReadRequest, ReadResponse, ReadResult, ScanRequest,
+    ScanResponse, Version, WatchRequest, WatchResponse,
 };
-use elastickv_txn::{Consistency, RangeScan};
-use futures_util::stream::BoxStream;
+use elastickv_store::{
+    ChangeBatch, ChangedVersion, Consistency, Direction, KeyVersion, RangeScan, ReadValue, ScannedPair, Write,
+};
+use futures_util::stream::{BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
 
 use super::{RpcResult, wire};
-use crate::error_response::ErrorResponse;
 use crate::listener::Caller;
 use crate::node::Node;
-use crate::rpc::forward::{RequestKind, on_leader};
 
 #[derive(Debug)]
 pub struct TxnService {
@@ -34,22 +30,25 @@ pub struct TxnService {
 impl Txn for TxnService {
     async fn begin(&self, request: Request<BeginRequest>) -> RpcResult<BeginResponse> {
         let (caller, message) = Caller::with_message(request);
-        on_leader(&self.node, &caller, RequestKind::Read, &message, || async {
-            let begun = self.node.coordinator.begin(wire::read_at(message.at)).await;
-            let ts = begun.map_err(|error| ErrorResponse::read(self.node.group(), error))?;
-            Ok(BeginResponse { ts: ts.get() })
-        })
-        .await
+        let begun = self.node.store.begin(caller.requester(), wire::read_at(message.at)).await;
+        let ts = begun.map_err(|error| self.node.refusal(error))?;
+        Ok(Response::new(BeginResponse { ts: ts.get() }))
     }
 
     async fn read(&self, request: Request<ReadRequest>) -> RpcResult<ReadResponse> {
-        let (caller, message) = Caller::with_message(request);
-        read(&self.node, &caller, message).await
+        let (caller, ReadRequest { ts, keys }) = Caller::with_message(request);
+        let read = self.node.store.get_many(caller.requester(), &keys, wire::read_at(ts)).await;
+        let read = read.map_err(|error| self.node.refusal(error))?;
+        Ok(Response::new(ReadResponse {
+            results: read.found.into_iter().map(result).collect(),
+            ts: read.at.get(),
+            read_at_index: read.index.get(),
+        }))
     }
 
     async fn scan(&self, request: Request<ScanRequest>) -> RpcResult<ScanResponse> {
         let (caller, message) = Caller::with_message(request);
-        let range = message.range.clone().unwrap_or_default();
+        let range = message.range.unwrap_or_default();
         let scan = RangeScan {
             start: range.start,
             end: range.end,
@@ -61,98 +60,82 @@ impl Txn for TxnService {
             resumes: true,
             hold: wire::hold(&message.hold)?,
         };
-        on_leader(&self.node, &caller, RequestKind::Read, &message, || async {
-            let read = self.node.coordinator.scan(scan.clone(), Consistency::Linearizable).await;
-            let read = read.map_err(|error| ErrorResponse::read(self.node.group(), error))?;
-            Ok(ScanResponse {
-                pairs: read.found.pairs.into_iter().map(pair).collect(),
-                next_token: read.found.next.map_or_else(Bytes::new, |token| token.encode()),
-                ts: read.found.at.get(),
-                read_at_index: read.index.get(),
-                held_until_ms: read.found.held_until.map_or(0, |until| until.unix_ms()),
-            })
-        })
-        .await
+        let read = self.node.store.scan(caller.requester(), &scan, Consistency::Linearizable).await;
+        let read = read.map_err(|error| self.node.refusal(error))?;
+        Ok(Response::new(ScanResponse {
+            pairs: read.found.pairs.into_iter().map(pair).collect(),
+            next_token: read.found.next.map_or_else(Bytes::new, |token| token.encode()),
+            ts: read.found.at.get(),
+            read_at_index: read.index.get(),
+            held_until_ms: read.found.held_until.map_or(0, |until| until.unix_ms()),
+        }))
     }
 
     async fn commit(&self, request: Request<CommitRequest>) -> RpcResult<CommitResponse> {
         let (caller, message) = Caller::with_message(request);
-        let write = commit::request(&self.node, &message)?;
-        self.node.coordinator.check_limits(&write).map_err(ErrorResponse::from)?;
-        on_leader(&self.node, &caller, RequestKind::Write, &message, || async {
-            let write = match message.mutations.iter().any(|mutation| mutation.ttl_ms > 0) {
-                true => {
-                    wire::time_of_leader(&self.node).await?;
-                    commit::request(&self.node, &message)?
-                }
-                false => write.clone(),
-            };
-            let done = self.node.coordinator.write(write).await;
-            let done = done.map_err(|error| ErrorResponse::write(self.node.group(), error))?;
-            Ok(CommitResponse {
-                commit_ts: done.commit_ts.get(),
-                index: done.index.get(),
-                already_applied: done.repeated,
-            })
-        })
-        .await
+        let (request_id, reads) = (wire::request_id(&message.request_id)?, commit::reads(&message)?);
+        let conditions =
+            message.conditions.into_iter().map(commit::condition).collect::<Result<Vec<_>, _>>()?;
+        let changes = message.mutations.into_iter().map(commit::change).collect::<Result<Vec<_>, _>>()?;
+        let write = Write { request_id, reads, conditions: &conditions, changes: &changes };
+        let done = self.node.store.write(caller.requester(), &write).await;
+        let done = done.map_err(|error| self.node.refusal(error))?;
+        Ok(Response::new(CommitResponse {
+            commit_ts: done.commit_ts.get(),
+            index: done.index.get(),
+            already_applied: done.repeated,
+        }))
     }
 
     async fn history(&self, request: Request<HistoryRequest>) -> RpcResult<HistoryResponse> {
         let (caller, message) = Caller::with_message(request);
         let (from, limit) = (wire::read_at(message.from), wire::limit(message.limit));
-        on_leader(&self.node, &caller, RequestKind::Read, &message, || async {
-            let coordinator = &self.node.coordinator;
-            let read = coordinator.history(&message.key, from, limit, Consistency::Linearizable).await;
-            let read = read.map_err(|error| ErrorResponse::read(self.node.group(), error))?;
-            Ok(HistoryResponse {
-                versions: read.found.versions.into_iter().map(version).collect(),
-                next_from: read.found.next.map_or(0, |next| next.get()),
-                read_at_index: read.index.get(),
-            })
-        })
-        .await
+        let read = self.node.store.history(caller.requester(), &message.key, from, limit).await;
+        let (history, index) = read.map_err(|error| self.node.refusal(error))?;
+        Ok(Response::new(HistoryResponse {
+            versions: history.versions.into_iter().map(version).collect(),
+            next_from: history.next.map_or(0, |next| next.get()),
+            read_at_index: index.get(),
+        }))
     }
 
     async fn delete_range(&self, request: Request<DeleteRangeRequest>) -> RpcResult<DeleteRangeResponse> {
         let (caller, message) = Caller::with_message(request);
-        let range = message.range.clone().unwrap_or_default();
-        let request_id = wire::request_id(&message.request_id)?;
-        on_leader(&self.node, &caller, RequestKind::Write, &message, || async {
-            let page = self.node.coordinator.delete_range(request_id, &range.start, &range.end).await;
-            let page = page.map_err(|error| ErrorResponse::write(self.node.group(), error))?;
-            Ok(DeleteRangeResponse {
-                deleted: page.keys as u64,
-                more: page.next.is_some(),
-                next_start: page.next.unwrap_or_default(),
-                commit_ts: page.done.map_or(0, |done| done.commit_ts.get()),
-                index: page.done.map_or(0, |done| done.index.get()),
-                already_applied: page.done.is_some_and(|done| done.repeated),
-            })
-        })
-        .await
+        let (range, request_id) = (message.range.unwrap_or_default(), wire::request_id(&message.request_id)?);
+        let page =
+            self.node.store.delete_range(caller.requester(), request_id, &range.start, &range.end).await;
+        let page = page.map_err(|error| self.node.refusal(error))?;
+        Ok(Response::new(DeleteRangeResponse {
+            deleted: page.keys as u64,
+            more: page.next.is_some(),
+            next_start: page.next.unwrap_or_default(),
+            commit_ts: page.done.map_or(0, |done| done.commit_ts.get()),
+            index: page.done.map_or(0, |done| done.index.get()),
+            already_applied: page.done.is_some_and(|done| done.repeated),
+        }))
     }
 
     type WatchStream = BoxStream<'static, Result<WatchResponse, Status>>;
 
     async fn watch(&self, request: Request<WatchRequest>) -> RpcResult<Self::WatchStream> {
         let (caller, message) = Caller::with_message(request);
-        watch::start(self.node.clone(), &caller, message).await.map(Response::new)
+        let (range, after) = (message.range.unwrap_or_default(), wire::read_at(message.after_ts));
+        let node = self.node.clone();
+        let batches = node.store.watch(caller.requester(), &range.start, &range.end, after).await;
+        let batches = batches.map_err(|error| node.refusal(error))?;
+        Ok(Response::new(
+            batches.map(move |batch| batch.map(changes).map_err(|error| node.refusal(error))).boxed(),
+        ))
     }
 }
 
-async fn read(node: &Node, caller: &Caller, message: ReadRequest) -> RpcResult<ReadResponse> {
-    let at = wire::read_at(message.ts);
-    on_leader(node, caller, RequestKind::Read, &message, || async {
-        let read = node.coordinator.get_many(&message.keys, at, Consistency::Linearizable).await;
-        let read = read.map_err(|error| ErrorResponse::read(node.group(), error))?;
-        Ok(ReadResponse {
-            results: read.found.into_iter().map(result).collect(),
-            ts: read.at.get(),
-            read_at_index: read.index.get(),
-        })
-    })
-    .await
+fn changes(batch: ChangeBatch) -> WatchResponse {
+    let change =
+        |change: ChangedVersion| KeyChange { key: change.key, version: Some(version(change.version)) };
+    WatchResponse {
+        changes: batch.changes.into_iter().map(change).collect(),
+        resolved_ts: batch.resolved.get(),
+    }
 }
 
 fn result(found: Option<ReadValue>) -> ReadResult {

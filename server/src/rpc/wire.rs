@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use elastickv_consensus::GroupHandle;
 use elastickv_fsm::{ReasonText, request_created_at};
-use elastickv_mvcc::ScanToken;
-use elastickv_txn::{HoldId, ReadAt};
+use elastickv_store::{Expiry, HoldId, ReadAt, ScanToken};
 use elastickv_types::{LocalEpoch, NodeName, RequestId, Timestamp};
 
 use crate::error_response::ErrorResponse;
@@ -18,10 +18,10 @@ pub fn local_epoch(raw: u32) -> Result<LocalEpoch, ErrorResponse> {
     LocalEpoch::from_wire(raw).map_err(|error| ErrorResponse::bad_request("LocalEpochOutOfRange", error))
 }
 
-pub fn check_group(node: &Node, raw: u64) -> Result<(), ErrorResponse> {
+pub fn group(node: &Node, raw: u64) -> Result<&GroupHandle, ErrorResponse> {
     let unknown =
         || ErrorResponse::bad_request("UnknownGroup", format!("unknown group {raw}")).with("value", raw);
-    node.group_named(raw).map(drop).ok_or_else(unknown)
+    node.group_named(raw).ok_or_else(unknown)
 }
 
 /// Zero means the current time.
@@ -47,17 +47,12 @@ pub fn request_id(given: &[u8]) -> Result<Option<RequestId>, ErrorResponse> {
     }
 }
 
-/// Waits until this node is the leader and its clock has passed all timestamps of earlier leaders. The clock of a new
-/// leader can be seconds behind. Values would then expire too early.
-pub async fn time_of_leader(node: &Node) -> Result<(), ErrorResponse> {
-    node.coordinator.wait_for_leadership().await.map_err(|error| ErrorResponse::read(node.group(), error))
-}
-
-/// The expiry time of a value in Unix milliseconds. Zero means that it does not expire.
-pub fn expire_at(node: &Node, ttl_ms: u64, expire_at: u64) -> Result<u64, ErrorResponse> {
+/// Zero means that a field is absent.
+pub fn expiry(ttl_ms: u64, expire_at: u64) -> Result<Expiry, ErrorResponse> {
     match (ttl_ms, expire_at) {
-        (0, expire_at) => Ok(expire_at),
-        (ttl_ms, 0) => Ok(node.coordinator.expire_at(Duration::from_millis(ttl_ms))),
+        (0, 0) => Ok(Expiry::Never),
+        (0, expire_at) => Ok(Expiry::At(expire_at)),
+        (ttl_ms, 0) => Ok(Expiry::After(Duration::from_millis(ttl_ms))),
         _ => Err(ErrorResponse::bad_request(
             "BadExpiry",
             "a value can have a TTL or an expiry time, but not both",
@@ -67,7 +62,10 @@ pub fn expire_at(node: &Node, ttl_ms: u64, expire_at: u64) -> Result<u64, ErrorR
 
 /// The position where a scan continues. `None` at the beginning.
 pub fn token(given: &[u8]) -> Result<Option<ScanToken>, ErrorResponse> {
-    if given.is_empty() { Ok(None) } else { Ok(Some(ScanToken::decode(given)?)) }
+    if given.is_empty() {
+        return Ok(None);
+    }
+    ScanToken::decode(given).map(Some).map_err(|error| (&error).into())
 }
 
 /// Parses the id of a hold, which keeps the timestamp of a scan readable. `None` if the request has no hold.

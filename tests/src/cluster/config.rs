@@ -33,6 +33,7 @@ pub struct ClusterConfig {
     pub(super) encrypted: bool,
     pub(super) fault_points: bool,
     pub(super) tls: bool,
+    pub(super) redis: bool,
     settings: Vec<(String, String)>,
     storage_reserve: String,
 }
@@ -51,6 +52,7 @@ impl ClusterConfig {
             encrypted: false,
             fault_points: false,
             tls: false,
+            redis: false,
             settings: Vec::new(),
             storage_reserve: "16MiB".to_owned(),
         }
@@ -103,6 +105,11 @@ impl ClusterConfig {
     /// Use TLS and access control.
     pub fn with_tls(self) -> Self {
         Self { tls: true, ..self }
+    }
+
+    /// Serve the Redis protocol at [`Node::redis_address`](super::Node::redis_address).
+    pub fn with_redis(self) -> Self {
+        Self { redis: true, ..self }
     }
 
     /// Let tests kill or pause nodes at fault injection points.

@@ -97,7 +97,7 @@ impl Cluster {
             advertised = ports::free()?;
             links.start_relay(index, advertised, address).await?;
         }
-        let http_address = ports::free()?;
+        let (http_address, redis_address) = (ports::free()?, ports::free()?);
         let data_dir = self.scratch.path().join(&name);
         let mut arguments = vec![
             argument("node-name", &name),
@@ -108,6 +108,9 @@ impl Cluster {
         ];
         let file_argument =
             |flag, extension| argument(flag, self.node_file(&name, extension).to_string_lossy());
+        if self.config.redis {
+            arguments.push(argument("redis-listen", redis_address.to_string()));
+        }
         if self.config.adjustable_clocks {
             arguments.push(file_argument("testing-wall-offset-file", "clock"));
         }
@@ -142,6 +145,7 @@ impl Cluster {
             address,
             advertised,
             http_address,
+            redis_address,
             data_dir,
             process,
             fault_points,

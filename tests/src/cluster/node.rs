@@ -9,6 +9,7 @@ use crate::fault_points::FaultPoints;
 use crate::http;
 use crate::links::NodeIndex;
 use crate::process::Process;
+use crate::redis::Connection;
 
 /// A node of a test cluster. Its process may be running or not.
 #[derive(Debug)]
@@ -21,6 +22,9 @@ pub struct Node {
     /// `address`.
     pub advertised: SocketAddr,
     pub http_address: SocketAddr,
+    /// The node listens here if the cluster has the option
+    /// [`ClusterConfig::with_redis`](super::ClusterConfig::with_redis).
+    pub redis_address: SocketAddr,
     pub data_dir: PathBuf,
     pub process: Process,
     /// Fault injection points. They require
@@ -38,6 +42,11 @@ impl Node {
     /// A client with a new connection.
     pub fn new_client(&self) -> Result<Client> {
         Client::new(&self.address.to_string())
+    }
+
+    /// A new Redis connection without TLS.
+    pub async fn redis(&self) -> Result<Connection> {
+        Connection::open(self.redis_address).await
     }
 
     pub async fn http(&self, path: &str) -> Result<http::HttpResponse> {

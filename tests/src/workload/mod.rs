@@ -71,7 +71,7 @@ impl WorkloadProgress {
         .await
     }
 
-    pub(crate) fn count(&self, outcome: &RequestOutcome) {
+    pub fn count(&self, outcome: &RequestOutcome) {
         self.finished.fetch_add(1, Ordering::Relaxed);
         if matches!(outcome, RequestOutcome::Acknowledged) {
             self.acknowledged.fetch_add(1, Ordering::Relaxed);
@@ -79,11 +79,11 @@ impl WorkloadProgress {
     }
 
     /// Ask the writers to stop after their current write.
-    pub(crate) fn stop(&self) {
+    pub fn stop(&self) {
         self.stop.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_stopped(&self) -> bool {
+    pub fn is_stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
 }

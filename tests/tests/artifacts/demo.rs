@@ -28,7 +28,8 @@ fn directories_in(path: &Path) -> Result<usize> {
 
 fn demo(temporary: &Path, arguments: &[&str]) -> Result<Command> {
     let mut command = Command::new(workspace::admin()?);
-    command.args(["demo"]).args(arguments).env("TMPDIR", temporary).stdin(Stdio::null());
+    command.args(["demo"]).args(arguments).args(["--redis-port", "0"]);
+    command.env("TMPDIR", temporary).stdin(Stdio::null());
     Ok(command)
 }
 
@@ -75,7 +76,7 @@ async fn the_quick_demo_matches_its_transcript() -> Result<()> {
     let server = workspace::plain_server()?.display().to_string();
     operator.add_placeholder(&server, "/usr/bin/elastickv");
     operator.set_environment_variable("TMPDIR", &scratch.path().display().to_string());
-    operator.record(&format!("demo quick --server {server}"), 0)?;
+    operator.record(&format!("demo quick --redis-port 0 --server {server}"), 0)?;
     operator.compare_with_golden()?;
     compare_commands(operator.recorded())
 }
@@ -86,7 +87,7 @@ async fn a_demo_with_pauses_waits_for_the_enter_key() -> Result<()> {
     let (scratch, home) = (Scratch::new("demo-paused")?, Scratch::new("demo-presenter")?);
     let mut operator = Operator::at(home.path())?;
     operator.set_environment_variable("TMPDIR", &scratch.path().display().to_string());
-    let line = format!("demo quick --pause --server {}", workspace::plain_server()?.display());
+    let line = format!("demo quick --pause --redis-port 0 --server {}", workspace::plain_server()?.display());
     let terminal = operator.terminal(&line)?;
     terminal.wait_for_screen("the first stage", |screen| screen.matches("[Enter]").count() == 1).await?;
     ensure!(processes_in(scratch.path())? == 0, "the demo did not wait");

@@ -30,6 +30,8 @@ async fn the_demo_command_in_the_readme_works_and_cleans_up() -> Result<()> {
     operator.record_text_output("demo walk --assert", &text_output, 0);
     operator.record_json_output("demo walk --assert", &run_demo(scratch.path(), " -o json")?, 0);
     for expected in [
+        "Redis port: 127.0.0.1:",
+        "read by kv get; try redis-cli -p ",
         "canaries FOUND",
         " killed, ",
         "closed and removed",
@@ -56,7 +58,7 @@ async fn the_demo_command_in_the_readme_works_and_cleans_up() -> Result<()> {
 /// Run the command from the README with additional arguments. If it succeeds, remove Cargo's own messages from the
 /// output.
 fn run_demo(temporary: &Path, extra_args: &str) -> Result<Output> {
-    let command = format!("{} -- walk --assert{extra_args}", command_under("Run it")?);
+    let command = format!("{} -- walk --assert --redis-port 0{extra_args}", command_under("Run it")?);
     let output = Command::new("bash")
         .args(["-c", &command])
         .current_dir(workspace::root())

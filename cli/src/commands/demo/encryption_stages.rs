@@ -32,7 +32,7 @@ impl DemoRun<'_> {
         self.wait("ready").await?;
         self.traffic.start_writing(self.endpoints());
         self.traffic.wait_for_writes(WRITES_BEFORE_LEAK_SCAN).await?;
-        Ok(format!("{} are ready; {WRITES_BEFORE_LEAK_SCAN} writes acknowledged", NAMES.join(", ")))
+        Ok(format!("{} are ready; Redis port: {}", NAMES.join(", "), self.node(0)?.redis_address))
     }
 
     pub async fn join(&mut self) -> Result<String, CliError> {

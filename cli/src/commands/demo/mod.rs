@@ -10,6 +10,7 @@ mod demonstration;
 mod encryption_stages;
 mod key_stages;
 mod node;
+mod redis_stage;
 mod sandbox;
 mod stages;
 mod traffic;

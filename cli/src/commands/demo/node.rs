@@ -24,6 +24,7 @@ const MAX_LOG_BYTES: u64 = 1 << 20;
 pub struct DemoNode {
     pub name: String,
     pub address: SocketAddr,
+    pub redis_address: SocketAddr,
     pub data_dir: PathBuf,
     log: PathBuf,
     child: Option<Child>,
@@ -34,6 +35,7 @@ impl DemoNode {
         Ok(Self {
             name: name.to_owned(),
             address: sandbox.free_address()?,
+            redis_address: sandbox.free_redis_address()?,
             data_dir: sandbox.path(name),
             log: sandbox.path("logs").join(name),
             child: None,
@@ -48,6 +50,7 @@ impl DemoNode {
         command.stdout(log.try_clone().map_err(&failed)?).stderr(log);
         command.args(["--node-name", &self.name, "--cluster-name", cluster]);
         command.arg("--data-dir").arg(&self.data_dir).args(["--listen", &self.address.to_string()]);
+        command.args(["--redis-listen", &self.redis_address.to_string()]);
         command.args(["--encryption-enabled", "--kek", &sandbox.kek_uri(), "--storage-reserve", "64MiB"]);
         self.child = Some(command.args(flags).spawn().map_err(&failed)?);
         Ok(())

@@ -1,7 +1,7 @@
 //! The environment of a demonstration: its directory, its ports, and the programs that it runs.
 
-use std::cell::Cell;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::cell::{Cell, RefCell};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -26,6 +26,9 @@ pub struct Sandbox {
     pub dir: PathBuf,
     pub server: PathBuf,
     next_port: Cell<u16>,
+    /// The preferred Redis port. The first node takes it.
+    redis_port: Cell<Option<u16>>,
+    reservations: RefCell<Vec<UdpSocket>>,
     keep: bool,
 }
 
@@ -45,7 +48,14 @@ impl Sandbox {
         local_files::create_private_directory(&dir).map_err(file_error(dir.display()))?;
         let [low, high, ..] = random;
         let begin = u16::from_le_bytes([low, high]) % PORTS;
-        Ok(Self { dir, server, next_port: Cell::new(begin), keep: args.keep })
+        Ok(Self {
+            dir,
+            server,
+            next_port: Cell::new(begin),
+            redis_port: Cell::new(Some(args.redis_port).filter(|port| *port != 0)),
+            reservations: RefCell::default(),
+            keep: args.keep,
+        })
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -60,12 +70,26 @@ impl Sandbox {
         for _ in 0..PORTS {
             let port = FIRST_PORT + self.next_port.get() % PORTS;
             self.next_port.set(self.next_port.get() + 1);
-            let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-            if TcpListener::bind(address).is_ok() {
+            if let Some(address) = self.reserve(port) {
                 return Ok(address);
             }
         }
         Err(CliError::new(Code::Unexpected, "no loopback port is free"))
+    }
+
+    pub fn free_redis_address(&self) -> Result<SocketAddr, CliError> {
+        let preferred = self.redis_port.take().and_then(|port| self.reserve(port));
+        preferred.map_or_else(|| self.free_address(), Ok)
+    }
+
+    /// Reserves a TCP port if it is free. The UDP port with the same number serves as a lock until the demo ends. So
+    /// another demo cannot take the port while the node starts or restarts.
+    fn reserve(&self, port: u16) -> Option<SocketAddr> {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let lock = UdpSocket::bind(address).ok()?;
+        TcpListener::bind(address).ok()?;
+        self.reservations.borrow_mut().push(lock);
+        Some(address)
     }
 
     pub async fn admin(&self, endpoints: &[SocketAddr], line: &[&str]) -> Result<AdminOutput, CliError> {

@@ -1,7 +1,8 @@
 //! The stages and their order.
 
 use DemoStage::{
-    Bootstrap, Count, CreateCluster, FirstLeakScan, LastLeakScan, ReadBack, Rewrite, SealLog, SealValues,
+    Bootstrap, Count, CreateCluster, FirstLeakScan, LastLeakScan, ReadBack, Redis, Rewrite, SealLog,
+    SealValues,
 };
 
 use super::demonstration::DemoRun;
@@ -41,6 +42,7 @@ macro_rules! stages {
 
 stages! {
     CreateCluster create_cluster "create cluster": "three nodes create a cluster without encryption, and a client starts to write";
+    Redis redis "redis": "a value is written through the Redis port, and read with `kv get`";
     Join join "join": "a fourth node joins as a learner";
     FirstLeakScan first_leak_scan "first leak scan":
         "a node is stopped, and the written values are found in its files";
@@ -70,5 +72,15 @@ pub fn walk() -> Vec<DemoStage> {
     ALL.iter().copied().filter(|stage| *stage != DemoStage::SealLog).collect()
 }
 
-pub const QUICK: [DemoStage; 9] =
-    [CreateCluster, FirstLeakScan, Bootstrap, SealValues, SealLog, Rewrite, Count, ReadBack, LastLeakScan];
+pub const QUICK: [DemoStage; 10] = [
+    CreateCluster,
+    Redis,
+    FirstLeakScan,
+    Bootstrap,
+    SealValues,
+    SealLog,
+    Rewrite,
+    Count,
+    ReadBack,
+    LastLeakScan,
+];

@@ -1,4 +1,4 @@
-//! Errors of the `kv` commands.
+//! Errors of the `kv` and `redis` commands.
 
 super::entries! {
     KeyTooLarge 1901 Usage {
@@ -147,9 +147,9 @@ super::entries! {
         title: "the command has stopped after some of its writes",
         state: "completed writes are not undone",
         hint: "run the command again when the cause is resolved",
-        story: "`kv import` and `kv delete-range` send many writes, and each write is committed separately. One write \
-                has failed after earlier writes had succeeded. The message shows how much was done, and why the \
-                command stopped.",
+        story: "`kv import`, `kv delete-range` and `redis import` send many writes, and each write is committed \
+                separately. Some writes have succeeded, but at least one has failed. The message shows how much was \
+                done, and what went wrong.",
     }
     LockBusy 1926 Conflict {
         title: "another client holds the lock",
@@ -167,5 +167,13 @@ super::entries! {
                 `kv lock` has therefore stopped your command. Your command may have run for a while without the lock. \
                 Its writes may then have conflicted with the next holder of the lock. Transactions that check the \
                 fencing token are safe, because they fail once another client has the lock.",
+    }
+    TargetNotEmpty 1928 Refused {
+        title: "the import could overwrite existing keys",
+        state: "nothing was changed",
+        hint: "select other keys with --db or --match, or allow overwriting with --replace",
+        story: "By default, `redis import` requires that the cluster has no keys in the selected databases. With \
+                --match, only matching keys count. Database 0 also contains the keys that were written through gRPC. \
+                To repeat an interrupted import, use --replace.",
     }
 }

@@ -51,6 +51,11 @@ fn foreign(differs: &'static str) -> RowError {
 }
 
 impl ScanToken {
+    /// For a forward scan, this is the first key of the next page.
+    pub fn position(&self) -> &Bytes {
+        &self.position
+    }
+
     pub(crate) fn new(request: &ScanRequest, position: Bytes) -> Self {
         Self { direction: request.direction, at: request.at, range: fingerprint(request), position }
     }

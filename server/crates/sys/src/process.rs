@@ -30,6 +30,13 @@ pub fn terminate(id: u32) -> io::Result<()> {
     Ok(rustix::process::kill_process(id, Signal::TERM)?)
 }
 
+/// The memory of this process that is in RAM. `None` if the system does not report it.
+pub fn resident_bytes() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    line.strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
+}
+
 pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }

@@ -33,6 +33,10 @@ pub enum SafetyRule {
     PreVoteAfterTransfer,
     /// A leader does not use its read lease during a change of the voters, or after its own removal.
     LeaseNeedsStableVoters,
+    /// The commit of a local transaction checks that the rows which the transaction has read are unchanged.
+    LocalReadSets,
+    /// The leader returns the stored response if it gets a forwarded Redis request again.
+    StoredResponses,
 }
 
 #[cfg(feature = "testing")]

@@ -40,6 +40,7 @@ struct LoadedFiles {
     contents: PemContents,
     grpc: Arc<ServerConfig>,
     http: Arc<ServerConfig>,
+    redis: Arc<ServerConfig>,
     clients: Arc<dyn ClientCertVerifier>,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
@@ -141,6 +142,11 @@ impl ReloadingCertificates {
         self.loaded.load().http.clone()
     }
 
+    /// The settings of a Redis listener. The Redis protocol has no ALPN name.
+    pub fn redis_config(&self) -> Arc<ServerConfig> {
+        self.loaded.load().redis.clone()
+    }
+
     /// The settings for a connection to the node with this name, at any address.
     pub fn client_config(&self, expected: &NodeName) -> Result<Arc<ClientConfig>, TlsError> {
         let loaded = self.loaded.load();
@@ -191,21 +197,22 @@ impl LoadedFiles {
         let names = CertificateNames::read(own)
             .map_err(|reason| TlsError::certificate(&paths.certificate, reason))?;
 
-        let server_config = |protocol: &[u8]| {
+        let server_config = |protocols: &[&[u8]]| {
             let mut config = ServerConfig::builder_with_provider(provider.clone())
                 .with_safe_default_protocol_versions()
                 .map_err(TlsError::setup)?
                 .with_client_cert_verifier(clients.clone())
                 .with_single_cert(chain.clone(), key.clone_key())
                 .map_err(|error| TlsError::key_mismatch(&paths.certificate, &paths.key, error))?;
-            config.alpn_protocols = vec![protocol.to_vec()];
+            config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
             // Without session resumption, every new connection is checked against the current authorities.
             config.session_storage = Arc::new(NoServerSessionStorage {});
             config.send_tls13_tickets = 0;
             Ok::<_, TlsError>(Arc::new(config))
         };
-        let (grpc, http) = (server_config(b"h2")?, server_config(b"http/1.1")?);
+        let (grpc, http) = (server_config(&[b"h2"])?, server_config(&[b"http/1.1"])?);
+        let redis = server_config(&[])?;
         let not_after_ms = names.not_after_ms;
-        Ok(Self { contents, grpc, http, clients, chain, key, roots, not_after_ms, generation })
+        Ok(Self { contents, grpc, http, redis, clients, chain, key, roots, not_after_ms, generation })
     }
 }

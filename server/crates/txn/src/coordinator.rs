@@ -1,5 +1,6 @@
 //! Serves the read and write requests of clients for one group.
 
+mod local_transactions;
 mod two_phase;
 
 use std::num::{NonZeroU32, NonZeroUsize};
@@ -498,7 +499,7 @@ impl DeleteRangeResult {
 impl RangeScan {
     /// Later pages use the timestamp of the first page. For stale reads, that timestamp may be lower than the
     /// requested timestamp.
-    fn page_at(&self, consistency: Consistency) -> ReadAt {
+    pub fn page_at(&self, consistency: Consistency) -> ReadAt {
         let Some(first) = self.token.as_ref().map(ScanToken::at) else { return self.at };
         match self.at {
             ReadAt::Timestamp(at) if consistency == Consistency::Linearizable || at < first => self.at,

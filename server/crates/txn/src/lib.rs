@@ -33,7 +33,7 @@ pub use holds::{HoldId, HoldStats};
 pub use limits::{LimitError, Limits};
 pub use proposer::AdmissionCheck;
 pub use read_pool::ReadPool;
-pub use reads::{Consistency, ReadAt, ReadFailure};
+pub use reads::{Consistency, ReadAt, ReadFailure, ReadPoint, TimestampedView};
 pub use safety_rules::ReadSafetyRules;
 pub use skew::watch_clock_skew;
 pub use steps::TransactionStepError;

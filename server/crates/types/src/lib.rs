@@ -8,6 +8,7 @@ mod keys;
 mod names;
 mod raft;
 mod rate;
+pub mod redis_layout;
 mod time;
 
 pub use ids::{ClusterId, FullNodeId, GroupId, OperationId, RequestId, ShortNodeId, StoreId};

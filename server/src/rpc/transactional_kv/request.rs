@@ -2,14 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
-use elastickv_fsm::{KeyList, Mutation, Mutations, MutationsBuilder};
 use elastickv_proto::Kv;
-use elastickv_txn::LimitError;
+use elastickv_store::{LimitError, Mutation, Mutations, MutationsBuilder};
 use elastickv_types::Timestamp;
 
 use crate::error_response::ErrorResponse;
-use crate::node::Node;
 
 fn incomplete(text: &str) -> ErrorResponse {
     ErrorResponse::bad_request("BadTransaction", text)
@@ -39,11 +36,6 @@ pub fn mutations(given: &[Kv]) -> Result<Mutations, ErrorResponse> {
         list.push(mutation).map_err(LimitError::from)?;
     }
     Ok(list.build())
-}
-
-pub fn keys(node: &Node, given: &[Bytes]) -> Result<KeyList, ErrorResponse> {
-    node.coordinator.check_commit(given)?;
-    Ok(KeyList::of(given.iter().map(|key| &key[..])).map_err(LimitError::from)?)
 }
 
 #[cfg(test)]

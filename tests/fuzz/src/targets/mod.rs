@@ -3,6 +3,7 @@
 mod keys;
 mod log;
 mod payloads;
+mod redis;
 mod rows;
 mod snapshots;
 
@@ -26,6 +27,7 @@ pub const TARGETS: &[FuzzTarget] = &[
     keys::KEK_TEXT,
     keys::SIDECAR,
     keys::LOAD_MARK,
+    redis::REQUESTS,
 ];
 
 /// The size of the inputs that test memory use. It is large enough to force many reallocations of a growing list.

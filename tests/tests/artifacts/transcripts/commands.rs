@@ -7,7 +7,7 @@ use std::process::Command;
 
 use aho_corasick::AhoCorasick;
 use anyhow::{Context, Result, ensure};
-use elastickv_tests::cluster::{Cluster, kek};
+use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::transcripts::Operator;
 use elastickv_tests::wait::TIMEOUT;
@@ -21,6 +21,7 @@ pub async fn run_all(operator: &mut Operator, cluster: &mut Cluster) -> Result<(
     local_commands(operator)?;
     contexts(operator)?;
     kv_commands(operator)?;
+    redis_commands(operator).await?;
     cluster_commands(operator, cluster).await?;
     encryption_commands(operator).await?;
     rewrite_commands(operator).await?;
@@ -85,6 +86,20 @@ fn kv_commands(operator: &mut Operator) -> Result<()> {
     operator.record_text("kv delete shape", 0)?;
     operator.record("kv delete-range --prefix s --yes --expect-cluster test", 0)?;
     Ok(())
+}
+
+/// One extra node is both the source and the target, so that the main cluster gets no Redis keys.
+async fn redis_commands(operator: &mut Operator) -> Result<()> {
+    let cluster = ClusterConfig::new("transcripts-redis").nodes(1).with_redis().start().await?;
+    let node = cluster.node(cluster.settle(TIMEOUT).await?);
+    node.redis().await?.run("MSET colour blue shape round").await?;
+    let (from, to) = (format!("localhost:{}", node.redis_address.port()), node.redis_address);
+    operator.add_placeholder(&from, "10.0.0.5:6379");
+    operator.add_placeholder(to, "10.0.0.11:6379");
+    let line = format!("redis import --from redis://{from} --to {to} --context none");
+    operator.expect_error("EK-1928", &line, 3)?;
+    operator.record(&format!("{line} --replace"), 0)?;
+    cluster.finish().await
 }
 
 async fn cluster_commands(operator: &mut Operator, cluster: &mut Cluster) -> Result<()> {

@@ -1,0 +1,138 @@
+//! The identity of a client. Its credentials are checked again for each request, so a revocation takes effect at once.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use elastickv_store::{AccessError, Credentials, Identity, Role, Store};
+use tokio::time::Instant;
+
+use super::clients::{Client, user_name};
+use crate::commands::{Command, DataAccess};
+use crate::error::{CommandError, Result};
+
+/// How long a connection may stay open without authentication.
+const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// The connection is closed after this many consecutive failures.
+const MAX_FAILED_LOGINS: u32 = 10;
+
+pub const NO_AUTH: CommandError = CommandError::fixed("NOAUTH Authentication required.");
+
+#[derive(Debug)]
+pub struct Access {
+    store: Store,
+    client: Arc<Client>,
+    credentials: Credentials,
+    /// The result of the last check. It is reused for the commands of one request.
+    identity: Option<Identity>,
+    /// Set while the client is not authenticated.
+    pub deadline: Option<Instant>,
+    failed_logins: u32,
+}
+
+/// Returns `None` if the command needs no authentication.
+pub fn required_roles(command: &Command) -> Option<&'static [Role]> {
+    match (command.session, command.access) {
+        (_, DataAccess::Write) => Some(&[Role::Read, Role::Write]),
+        (Some(handler), _) => handler.roles,
+        (None, _) => Some(&[Role::Read]),
+    }
+}
+
+impl Access {
+    pub fn new(store: Store, client: Arc<Client>) -> Self {
+        let mut access = Self {
+            store,
+            client,
+            credentials: Credentials::default(),
+            identity: None,
+            deadline: None,
+            failed_logins: 0,
+        };
+        access.reset();
+        access
+    }
+
+    /// Returns to the identity of the client certificate, if there is one.
+    pub fn reset(&mut self) {
+        self.credentials = Credentials { certificate: self.client.origin.certificate.clone(), token: None };
+        self.identity = None;
+        user_name(None).clone_into(&mut self.client.labels.lock().user);
+        // If this check fails, the authentication timeout starts.
+        drop(self.check(&[], "connect"));
+    }
+
+    pub fn is_authenticated(&self) -> bool {
+        self.deadline.is_none()
+    }
+
+    /// Makes the next command check the credentials again.
+    pub fn expire_identity(&mut self) {
+        self.identity = None;
+    }
+
+    pub fn has_role(&self, role: Role) -> bool {
+        self.identity.as_ref().is_some_and(|identity| identity.has(role))
+    }
+
+    pub fn authorize(&mut self, command: &Command) -> Result<()> {
+        required_roles(command).map_or(Ok(()), |roles| self.check(roles, command.name))
+    }
+
+    pub fn check(&mut self, roles: &[Role], call: &str) -> Result<()> {
+        // The store always checks privileged calls, because it writes them to the audit log.
+        if self.identity.is_some() && roles.iter().all(|role| !role.is_privileged() && self.has_role(*role)) {
+            return Ok(());
+        }
+        let Credentials { certificate, token } = &self.credentials;
+        let is_anonymous = certificate.is_none() && token.is_none() && self.store.requires_authentication();
+        match (!is_anonymous).then(|| self.ask_store(&self.credentials, roles, call)) {
+            Some(Ok(identity)) => {
+                self.accept(identity);
+                Ok(())
+            }
+            Some(Err(AccessError::Denied(reason))) if !roles.is_empty() => Err(CommandError::new(format!(
+                "NOPERM User {} has no permissions to run the '{call}' command: {reason}",
+                self.client.labels.lock().user
+            ))),
+            _ => {
+                self.identity = None;
+                self.deadline.get_or_insert_with(|| Instant::now() + AUTHENTICATION_TIMEOUT);
+                Err(NO_AUTH)
+            }
+        }
+    }
+
+    /// Returns whether the token is valid for the user. The user `default` matches any token. After a failure, the
+    /// client keeps its identity.
+    pub fn log_in(&mut self, user: &[u8], token: &[u8]) -> bool {
+        let credentials =
+            Credentials { certificate: None, token: Some(String::from_utf8_lossy(token).into_owned()) };
+        let is_user =
+            |identity: &Identity| user == b"default" || user == user_name(Some(identity)).as_bytes();
+        let Some(identity) = self.ask_store(&credentials, &[], "auth").ok().filter(is_user) else {
+            self.failed_logins += 1;
+            if self.failed_logins >= MAX_FAILED_LOGINS {
+                self.client.kill();
+            }
+            return false;
+        };
+        self.failed_logins = 0;
+        self.credentials = credentials;
+        self.accept(identity);
+        true
+    }
+
+    fn ask_store(
+        &self,
+        credentials: &Credentials,
+        roles: &[Role],
+        call: &str,
+    ) -> Result<Identity, AccessError> {
+        self.store.authorize(credentials, roles, call, self.client.origin.address)
+    }
+
+    fn accept(&mut self, identity: Identity) {
+        user_name(Some(&identity)).clone_into(&mut self.client.labels.lock().user);
+        (self.identity, self.deadline) = (Some(identity), None);
+    }
+}

@@ -1,0 +1,208 @@
+//! The connected clients of a node, and the budget for their memory.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+
+use bytes::Bytes;
+use elastickv_store::Identity;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::pubsub::Mailbox;
+use crate::reply::Protocol;
+use crate::service::ClientOrigin;
+use crate::statistics::Statistics;
+
+/// The limit for incomplete requests, queued commands, subscriptions and unsent replies of all clients together. Above
+/// it, the clients that use the most memory are disconnected.
+const MEMORY_BUDGET_BYTES: usize = 512 << 20;
+/// Memory is counted in multiples of this size. So small requests never touch the shared counter.
+const MEMORY_UNIT_BYTES: usize = 16 << 10;
+
+/// The part of a connection that other connections can see.
+#[derive(derive_more::Debug)]
+#[debug("Client({id})")]
+pub struct Client {
+    pub id: u64,
+    /// Identifies the connection in the whole cluster.
+    pub session_id: Bytes,
+    pub origin: ClientOrigin,
+    pub connected_at: Instant,
+    pub mailbox: Arc<Mailbox>,
+    pub labels: Mutex<ClientLabels>,
+    pub activity: Mutex<ClientActivity>,
+    memory: AtomicUsize,
+    is_killed: AtomicBool,
+    is_evicted: AtomicBool,
+}
+
+#[derive(Clone, Default)]
+pub struct ClientLabels {
+    pub name: String,
+    pub user: String,
+    pub library_name: String,
+    pub library_version: String,
+}
+
+/// A copy of the state of a session, for `CLIENT LIST`.
+#[derive(Clone, Copy, Default)]
+pub struct ClientActivity {
+    pub last_activity: Option<Instant>,
+    pub last_command: Option<&'static str>,
+    pub database: u8,
+    pub protocol: Protocol,
+    pub is_blocked: bool,
+    pub queued_commands: Option<usize>,
+    /// The numbers of channels, patterns and shard channels.
+    pub subscriptions: [usize; 3],
+    pub input_bytes: usize,
+    pub output_bytes: usize,
+}
+
+impl ClientActivity {
+    pub fn is_subscriber(&self) -> bool {
+        self.subscriptions != [0; 3]
+    }
+}
+
+/// The name of an identity for Redis clients.
+pub fn user_name(identity: Option<&Identity>) -> &str {
+    identity.and_then(Identity::name).unwrap_or("default")
+}
+
+impl Client {
+    /// Makes the connection close after its current request.
+    pub fn kill(&self) {
+        self.is_killed.store(true, Relaxed);
+        self.mailbox.signal.notify_one();
+    }
+
+    pub fn is_killed(&self) -> bool {
+        self.is_killed.load(Relaxed)
+    }
+
+    pub fn is_evicted(&self) -> bool {
+        self.is_evicted.load(Relaxed)
+    }
+
+    pub async fn evicted(&self) {
+        while !self.is_evicted() {
+            self.mailbox.signal.notified().await;
+        }
+    }
+
+    pub fn memory(&self) -> usize {
+        self.memory.load(Relaxed)
+    }
+}
+
+pub struct Clients {
+    registry: Mutex<Registry>,
+    memory: AtomicUsize,
+    statistics: Arc<Statistics>,
+    client_removed: Notify,
+}
+
+struct Registry {
+    by_id: BTreeMap<u64, Arc<Client>>,
+    last_id: u64,
+    limit: usize,
+}
+
+impl Clients {
+    pub fn new(limit: usize, statistics: Arc<Statistics>) -> Self {
+        let registry = Mutex::new(Registry { by_id: BTreeMap::new(), last_id: 0, limit });
+        Self { registry, memory: AtomicUsize::new(0), statistics, client_removed: Notify::new() }
+    }
+
+    /// Returns `None` if there are too many clients.
+    pub fn add(&self, origin: ClientOrigin, session_id: Bytes) -> Option<Arc<Client>> {
+        let mut registry = self.registry.lock();
+        if registry.by_id.len() >= registry.limit {
+            self.statistics.rejected_connections.fetch_add(1, Relaxed);
+            return None;
+        }
+        registry.last_id += 1;
+        let client = Arc::new(Client {
+            id: registry.last_id,
+            session_id,
+            origin,
+            connected_at: Instant::now(),
+            mailbox: Arc::default(),
+            labels: Mutex::default(),
+            activity: Mutex::default(),
+            memory: AtomicUsize::new(0),
+            is_killed: AtomicBool::new(false),
+            is_evicted: AtomicBool::new(false),
+        });
+        registry.by_id.insert(client.id, client.clone());
+        self.statistics.accepted_connections.fetch_add(1, Relaxed);
+        self.statistics.connected_clients.fetch_add(1, Relaxed);
+        Some(client)
+    }
+
+    pub fn remove(&self, client: &Client) {
+        self.set_memory(client, 0);
+        self.registry.lock().by_id.remove(&client.id);
+        self.statistics.connected_clients.fetch_sub(1, Relaxed);
+        self.client_removed.notify_one();
+    }
+
+    pub fn get(&self, id: u64) -> Option<Arc<Client>> {
+        self.registry.lock().by_id.get(&id).cloned()
+    }
+
+    /// The clients that are not closing, oldest first.
+    pub fn list(&self) -> Vec<Arc<Client>> {
+        self.registry.lock().by_id.values().filter(|client| !client.is_killed()).cloned().collect()
+    }
+
+    pub fn memory(&self) -> usize {
+        self.memory.load(Relaxed)
+    }
+
+    /// Only the task of the client may call this method. It may evict any client, including this one.
+    pub fn set_memory(&self, client: &Client, bytes: usize) {
+        let bytes = bytes - bytes % MEMORY_UNIT_BYTES;
+        let before = client.memory.swap(bytes, Relaxed);
+        if bytes < before {
+            self.memory.fetch_sub(before - bytes, Relaxed);
+        } else if bytes > before {
+            self.memory.fetch_add(bytes - before, Relaxed);
+            if self.memory() > MEMORY_BUDGET_BYTES {
+                self.evict_largest();
+            }
+        }
+    }
+
+    pub fn evict(&self, client: &Client) {
+        if !client.is_evicted.swap(true, Relaxed) {
+            self.statistics.evicted_clients.fetch_add(1, Relaxed);
+            let (address, bytes) = (client.origin.address, client.memory());
+            tracing::debug!(%address, bytes, "a Redis client is disconnected, because it uses too much memory");
+        }
+        client.kill();
+    }
+
+    fn evict_largest(&self) {
+        let registry = self.registry.lock();
+        // Clients that are already evicted will soon release their memory.
+        let remaining = || registry.by_id.values().filter(|client| !client.is_evicted());
+        while remaining().map(|client| client.memory()).sum::<usize>() > MEMORY_BUDGET_BYTES
+            && let Some(largest) = remaining().max_by_key(|client| client.memory())
+        {
+            self.evict(largest);
+        }
+    }
+
+    pub async fn close_all(&self) {
+        self.registry.lock().limit = 0;
+        self.list().iter().for_each(|client| client.kill());
+        while self.statistics.connected_clients.load(Relaxed) > 0 {
+            self.client_removed.notified().await;
+        }
+    }
+}

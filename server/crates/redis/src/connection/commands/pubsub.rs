@@ -1,0 +1,223 @@
+//! Commands that publish messages and manage subscriptions.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use elastickv_store::Role;
+
+use super::help_command;
+use crate::args::Args;
+use crate::commands::{Command, DataAccess};
+use crate::connection::{Session, SessionHandler};
+use crate::context::Context;
+use crate::error::{CommandError, Result};
+use crate::glob;
+use crate::pubsub::SubscriptionKind::{self, Channel, Pattern, ShardChannel};
+use crate::pubsub::{PublishedMessage, Subscribers};
+use crate::reply::Reply;
+
+const READ: &[Role] = &[Role::Read];
+/// The channel of each message is matched against all patterns. These limits keep that fast.
+const MAX_CHANNEL_BYTES: usize = 1024;
+const MAX_PATTERNS_PER_CLIENT: usize = 1000;
+const MAX_PATTERN_BYTES_PER_CLIENT: usize = 32 << 10;
+
+pub const COMMANDS: &[Command] = &[
+    publisher("publish", "Send a message to the subscribers of a channel, on all nodes"),
+    publisher("spublish", "Send a message to the subscribers of a shard channel, on all nodes").keys(1, 1, 1),
+    Command::session(
+        "subscribe",
+        -2,
+        SessionHandler::pushing(|session, args| subscribe(session, args, Channel)).needs(READ),
+        "Receive the messages of channels",
+    ),
+    Command::session(
+        "psubscribe",
+        -2,
+        SessionHandler::pushing(|session, args| subscribe(session, args, Pattern)).needs(READ),
+        "Receive the messages of the channels that match patterns",
+    ),
+    Command::session(
+        "ssubscribe",
+        -2,
+        SessionHandler::pushing(|session, args| subscribe(session, args, ShardChannel)).needs(READ),
+        "Receive the messages of shard channels",
+    )
+    .keys(1, -1, 1),
+    Command::session(
+        "unsubscribe",
+        -1,
+        SessionHandler::pushing(|session, args| unsubscribe(session, args, Channel)),
+        "End subscriptions to channels",
+    ),
+    Command::session(
+        "punsubscribe",
+        -1,
+        SessionHandler::pushing(|session, args| unsubscribe(session, args, Pattern)),
+        "End subscriptions to patterns",
+    ),
+    Command::session(
+        "sunsubscribe",
+        -1,
+        SessionHandler::pushing(|session, args| unsubscribe(session, args, ShardChannel)),
+        "End subscriptions to shard channels",
+    )
+    .keys(1, -1, 1),
+    Command::session(
+        "pubsub|channels",
+        -2,
+        SessionHandler::new(|session, args| channels(session, args, Channel)).needs(READ),
+        "List the channels that have subscribers on this node",
+    ),
+    Command::session(
+        "pubsub|shardchannels",
+        -2,
+        SessionHandler::new(|session, args| channels(session, args, ShardChannel)).needs(READ),
+        "List the shard channels that have subscribers on this node",
+    ),
+    Command::session(
+        "pubsub|numsub",
+        -2,
+        SessionHandler::new(|session, args| count_subscribers(session, args, Channel)).needs(READ),
+        "Count the subscribers of channels on this node",
+    ),
+    Command::session(
+        "pubsub|shardnumsub",
+        -2,
+        SessionHandler::new(|session, args| count_subscribers(session, args, ShardChannel)).needs(READ),
+        "Count the subscribers of shard channels on this node",
+    ),
+    Command::session(
+        "pubsub|numpat",
+        2,
+        SessionHandler::new(|session, _| Ok(subscribers(session).count_names(Pattern).into())).needs(READ),
+        "Count the patterns that have subscribers on this node",
+    ),
+    help_command("pubsub|help"),
+];
+
+/// Publishing counts as a write. So it needs the role for writing, and a read-only script cannot publish.
+const fn publisher(name: &'static str, summary: &'static str) -> Command {
+    let handler = SessionHandler::asynchronous(|session, args| Box::pin(publish(session, args)));
+    Command {
+        access: DataAccess::Write,
+        ..Command::session(name, 3, handler, summary).with_data_handler(publish_nested)
+    }
+}
+
+fn subscribers(session: &Session) -> &Subscribers {
+    &session.service.executor.shared.pubsub.subscribers
+}
+
+fn parse_message(args: &mut Args<'_>) -> Result<PublishedMessage> {
+    let (channel, payload) = (args.bytes()?.clone(), args.bytes()?.clone());
+    if channel.len() > MAX_CHANNEL_BYTES {
+        return Err(CommandError::fixed("ERR the channel name is longer than 1 KiB"));
+    }
+    Ok(PublishedMessage { channel, payload, is_sharded: args.name == "spublish" })
+}
+
+async fn publish(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
+    let receivers = session.service.executor.shared.pubsub.publish(parse_message(&mut args)?).await;
+    Ok(session.encode(receivers))
+}
+
+/// The message is sent after the commit. So the reply can count only the subscribers on the leader.
+fn publish_nested(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
+    let message = parse_message(args)?;
+    context.storage.charge(message.channel.len() + message.payload.len())?;
+    let receivers = context.shared.pubsub.subscribers.count_receivers(&message);
+    context.messages.borrow_mut().push(message);
+    Ok(receivers.into())
+}
+
+fn subscribe(session: &mut Session, args: &mut Args<'_>, kind: SubscriptionKind) -> Result<()> {
+    let names = args.rest();
+    if kind == Pattern {
+        check_patterns(session.subscriptions.names(kind), names)?;
+    }
+    for name in names {
+        // The confirmation must be in the mailbox before the first message.
+        let added = usize::from(!session.subscriptions.names(kind).contains(name));
+        confirm(session, args.name, Some(name), count_subscriptions(session, kind) + added);
+        session.subscriptions.add(kind, name);
+    }
+    Ok(())
+}
+
+fn check_patterns(subscribed: &BTreeSet<Bytes>, requested: &[Bytes]) -> Result<()> {
+    let (mut added, mut bytes) = (BTreeSet::new(), subscribed.iter().map(Bytes::len).sum::<usize>());
+    for pattern in requested {
+        glob::check_length(pattern.len())?;
+        if !subscribed.contains(pattern) && added.insert(pattern) {
+            bytes += pattern.len();
+        }
+        if subscribed.len() + added.len() > MAX_PATTERNS_PER_CLIENT || bytes > MAX_PATTERN_BYTES_PER_CLIENT {
+            return Err(CommandError::fixed(
+                "ERR a client can subscribe to at most 1000 patterns, with a total size of 32 KiB",
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn unsubscribe(session: &mut Session, args: &mut Args<'_>, kind: SubscriptionKind) -> Result<()> {
+    let names = match args.rest() {
+        [] => session.subscriptions.names(kind).iter().cloned().collect(),
+        names => names.to_vec(),
+    };
+    if names.is_empty() {
+        confirm(session, args.name, None, count_subscriptions(session, kind));
+    }
+    for name in &names {
+        session.subscriptions.remove(kind, name);
+        confirm(session, args.name, Some(name), count_subscriptions(session, kind));
+    }
+    Ok(())
+}
+
+fn count_subscriptions(session: &Session, kind: SubscriptionKind) -> usize {
+    let count = |kind| session.subscriptions.names(kind).len();
+    if kind == ShardChannel { count(ShardChannel) } else { count(Channel) + count(Pattern) }
+}
+
+fn confirm(session: &Session, command: &'static str, name: Option<&Bytes>, count: usize) {
+    session.client.mailbox.push(Arc::new(Reply::Push(vec![
+        command.into(),
+        name.cloned().into(),
+        count.into(),
+    ])));
+}
+
+fn channels(session: &Session, args: &mut Args<'_>, kind: SubscriptionKind) -> Result<Reply> {
+    let pattern = args.optional();
+    args.end()?;
+    let mut names = subscribers(session).names(kind);
+    if let Some(pattern) = pattern {
+        names = glob::Matcher::new(pattern.clone())?.filter(names, Bytes::clone)?;
+    }
+    Ok(Reply::array(names))
+}
+
+fn count_subscribers(session: &Session, args: &mut Args<'_>, kind: SubscriptionKind) -> Result<Reply> {
+    let entry =
+        |name: &Bytes| [Reply::from(name.clone()), subscribers(session).count_subscribers(kind, name).into()];
+    Ok(Reply::array(args.rest().iter().flat_map(entry)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_patterns_of_a_client_are_limited_in_number_and_size() {
+        let patterns =
+            |count, width: usize| (0..count).map(move |index| Bytes::from(format!("{index:width$}")));
+        let subscribed = patterns(MAX_PATTERNS_PER_CLIENT, 4).collect();
+        assert!(check_patterns(&subscribed, &Vec::from_iter(patterns(10, 4))).is_ok());
+        assert!(check_patterns(&subscribed, &["new".into()]).is_err());
+        assert!(check_patterns(&BTreeSet::new(), &Vec::from_iter(patterns(32, 1024))).is_ok());
+        assert!(check_patterns(&BTreeSet::new(), &Vec::from_iter(patterns(33, 1024))).is_err());
+    }
+}

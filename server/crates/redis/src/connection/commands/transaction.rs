@@ -1,0 +1,230 @@
+//! `MULTI`, `EXEC` and `WATCH`. The connection queues the commands, and sends them to the leader as one request.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use elastickv_store::{CallKind, Role, StoreError};
+use tokio::time::Instant;
+
+use crate::args::Args;
+use crate::commands::Command;
+use crate::commands::utility::parse_database;
+use crate::connection::codec::{MAX_REQUEST_BYTES, memory_of};
+use crate::connection::dispatch::call_kind;
+use crate::connection::{Session, SessionHandler};
+use crate::error::{CommandError, Result};
+use crate::executor::{Invocation, Outcome, Request, RequestKind, Response, WatchedKey};
+use crate::reply::{Reply, put_line};
+
+const MAX_WATCHED_BYTES: usize = 4 << 20;
+
+pub const COMMANDS: &[Command] = &[
+    Command::session("multi", 1, SessionHandler::new(multi).never_queued(), "Begin to queue a transaction"),
+    Command::session(
+        "exec",
+        1,
+        SessionHandler::asynchronous(|session, _| Box::pin(exec(session))).never_queued(),
+        "Execute the queued commands atomically",
+    ),
+    Command::session("discard", 1, SessionHandler::new(discard).never_queued(), "Drop the queued commands"),
+    Command::session(
+        "watch",
+        -2,
+        SessionHandler::asynchronous(|session, args| Box::pin(watch(session, args)))
+            .never_queued()
+            .needs(&[Role::Read]),
+        "Make the next transaction fail if one of these keys changes",
+    )
+    .keys(1, -1, 1),
+    Command::session("unwatch", 1, SessionHandler::new(unwatch), "Forget all watched keys"),
+];
+
+#[derive(Default)]
+pub struct QueuedCommands {
+    commands: Vec<(&'static Command, Vec<Bytes>)>,
+    bytes: usize,
+    has_failed: bool,
+}
+
+impl QueuedCommands {
+    pub fn len(&self) -> usize {
+        self.commands.len()
+    }
+
+    pub fn memory(&self) -> usize {
+        self.bytes
+    }
+
+    pub fn push(&mut self, command: &'static Command, words: Vec<Bytes>) -> Result<()> {
+        if self.has_failed {
+            return Ok(());
+        }
+        self.bytes += memory_of(&words);
+        if self.bytes > MAX_REQUEST_BYTES {
+            return Err(CommandError::fixed("ERR the transaction is larger than 32 MiB"));
+        }
+        self.commands.push((command, words));
+        Ok(())
+    }
+
+    /// Makes `EXEC` fail.
+    pub fn fail(&mut self) {
+        *self = Self { has_failed: true, ..Self::default() };
+    }
+
+    /// The commands that run on the leader.
+    fn data_commands(&self) -> impl Iterator<Item = &(&'static Command, Vec<Bytes>)> {
+        self.commands.iter().filter(|(command, _)| command.data.is_some())
+    }
+}
+
+#[derive(Default)]
+pub struct Watches {
+    /// By database and key.
+    keys: BTreeMap<(u32, Bytes), WatchedKey>,
+    bytes: usize,
+    /// A `WATCH` has failed. The client may have sent its transaction already, so `EXEC` must not run that transaction.
+    is_incomplete: bool,
+}
+
+impl Watches {
+    pub fn memory(&self) -> usize {
+        self.bytes
+    }
+
+    fn add(&mut self, watched: WatchedKey) {
+        self.keys.entry((watched.database, watched.key.clone())).or_insert_with(|| {
+            self.bytes += watched.key.len() + size_of::<WatchedKey>();
+            watched
+        });
+    }
+}
+
+fn multi(session: &mut Session, _: &mut Args<'_>) -> Result<Reply> {
+    if session.transaction.is_some() {
+        return Err(CommandError::fixed("ERR MULTI calls can not be nested"));
+    }
+    session.transaction = Some(QueuedCommands::default());
+    Ok(Reply::OK)
+}
+
+fn discard(session: &mut Session, args: &mut Args<'_>) -> Result<Reply> {
+    session.transaction.take().ok_or(CommandError::fixed("ERR DISCARD without MULTI"))?;
+    unwatch(session, args)
+}
+
+fn unwatch(session: &mut Session, _: &mut Args<'_>) -> Result<Reply> {
+    session.watches = Watches::default();
+    Ok(Reply::OK)
+}
+
+async fn watch(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
+    if session.transaction.is_some() {
+        return Err(CommandError::fixed("ERR WATCH inside MULTI is not allowed"));
+    }
+    let result = add_watches(session, args.rest()).await;
+    session.watches.is_incomplete |= result.is_err();
+    result.map(|()| session.encode(Reply::OK))
+}
+
+async fn add_watches(session: &mut Session, keys: &[Bytes]) -> Result<()> {
+    if session.watches.bytes + memory_of(keys) > MAX_WATCHED_BYTES {
+        return Err(CommandError::fixed("ERR the watched keys are larger than 4 MiB"));
+    }
+    let database = session.database.into();
+    let watched = keys.iter().map(|key| WatchedKey { database, key: key.clone(), ..WatchedKey::default() });
+    let request = Request { watched: watched.collect(), ..session.new_request(RequestKind::Watch) };
+    let response = session.service.call_leader(Arc::new(request), CallKind::Read).await?;
+    // The key is copied, so that it does not keep the buffer of the response alive.
+    let copy = |watched: WatchedKey| WatchedKey { key: Bytes::copy_from_slice(&watched.key), ..watched };
+    response.watched.into_iter().for_each(|watched| session.watches.add(copy(watched)));
+    Ok(())
+}
+
+async fn exec(session: &mut Session) -> Result<Bytes> {
+    let queued = session.transaction.take().ok_or(CommandError::fixed("ERR EXEC without MULTI"))?;
+    let watches = std::mem::take(&mut session.watches);
+    if queued.has_failed {
+        return Err(CommandError::fixed("EXECABORT Transaction discarded because of previous errors."));
+    }
+    if watches.is_incomplete {
+        return Ok(session.encode(Reply::NullArray));
+    }
+    if let Err(error) = queued.commands.iter().try_for_each(|(command, _)| session.access.authorize(command))
+    {
+        return Err(aborted(&session.encode(error.into_reply())));
+    }
+    let began = Instant::now();
+    let response = execute_on_leader(session, &queued, watches).await?;
+    match (response.outcome(), response.replies.first()) {
+        (Outcome::WatchedKeyChanged, _) => Ok(session.encode(Reply::NullArray)),
+        (Outcome::Aborted, Some(error)) => Err(aborted(error)),
+        _ => collect_replies(session, queued, response.replies, began.elapsed()).await,
+    }
+}
+
+fn aborted(encoded_error: &[u8]) -> CommandError {
+    let reason = String::from_utf8_lossy(encoded_error);
+    let reason = reason.trim_start_matches('-').trim_end();
+    CommandError::new(format!("EXECABORT Transaction discarded because of: {reason}"))
+}
+
+async fn execute_on_leader(
+    session: &mut Session,
+    queued: &QueuedCommands,
+    watches: Watches,
+) -> Result<Response> {
+    let mut request = session.new_request(RequestKind::Transaction);
+    request.watched = watches.keys.into_values().collect();
+    let mut database = session.database;
+    for (command, words) in queued.data_commands() {
+        request.commands.push(Invocation { database: database.into(), words: words.clone() });
+        database = selected_database(command, words).unwrap_or(database);
+    }
+    if request.commands.is_empty() && request.watched.is_empty() {
+        return Ok(Response::default());
+    }
+    let (kind, began) = (call_kind(queued.data_commands().map(|(command, _)| *command)), Instant::now());
+    let response = session.service.call_leader(Arc::new(request), kind).await?;
+    (session.service.settings.record_latency)(began.elapsed());
+    Ok(response)
+}
+
+fn selected_database(command: &Command, words: &[Bytes]) -> Option<u8> {
+    let arguments = words.get(1..).filter(|_| command.name == "select")?;
+    parse_database(&mut Args::new(command.name, arguments)).ok()
+}
+
+/// Runs the commands that concern only this node, and puts their replies between the replies of the leader.
+async fn collect_replies(
+    session: &mut Session,
+    queued: QueuedCommands,
+    replies: Vec<Bytes>,
+    took: Duration,
+) -> Result<Bytes> {
+    let share = took / u32::try_from(replies.len().max(1)).unwrap_or(u32::MAX);
+    let (mut replies, mut out) = (replies.into_iter(), BytesMut::new());
+    put_line(&mut out, '*', queued.len());
+    for (command, words) in queued.commands {
+        let reply = match command.session.filter(|_| command.data.is_none()) {
+            // A short command can have a long reply. The writes are committed, so only this command can fail.
+            Some(_) if out.len() > MAX_REQUEST_BYTES => {
+                session.encode(Reply::error("ERR the reply is too large"))
+            }
+            Some(handler) => {
+                let reply = session.run_locally((command, handler), &words, Command::find(&words)?.1).await;
+                reply.map_err(|_| StoreError::outcome_unknown())?
+            }
+            None => {
+                let reply = replies.next().ok_or_else(StoreError::outcome_unknown)?;
+                session.database = selected_database(command, &words).unwrap_or(session.database);
+                session.record_call(command, &words, share, &reply);
+                reply
+            }
+        };
+        out.extend_from_slice(&reply);
+    }
+    Ok(out.freeze())
+}

@@ -1,0 +1,252 @@
+//! Decides where each command runs, and sends consecutive data commands to the leader together.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use elastickv_store::{CallKind, StoreError};
+use tokio::time::Instant;
+
+use super::codec::memory_of;
+use super::handler::InTransaction;
+use super::session::UnknownOutcome;
+use super::socket::Transport;
+use super::{Connection, Disconnect};
+use crate::commands::{Command, DataAccess, KeyPositions, Scheduling};
+use crate::error::{CommandError, Result};
+use crate::executor::{Invocation, Outcome, Request, RequestKind, Response};
+
+/// A pipeline is sent to the leader when it reaches one of these sizes.
+const PIPELINE_BYTES: usize = 1 << 20;
+const PIPELINE_COMMANDS: usize = 1000;
+
+/// Data commands that were parsed, but not yet executed.
+#[derive(Default)]
+pub struct Pipeline {
+    commands: VecDeque<(&'static Command, Vec<Bytes>)>,
+    bytes: usize,
+    /// Where the first command continues, if it is unfinished.
+    resume_at: Option<Bytes>,
+}
+
+impl Pipeline {
+    pub fn memory(&self) -> usize {
+        self.bytes
+    }
+
+    fn push(&mut self, command: &'static Command, words: Vec<Bytes>) {
+        self.bytes += memory_of(&words);
+        self.commands.push_back((command, words));
+    }
+
+    fn is_full(&self) -> bool {
+        self.bytes >= PIPELINE_BYTES || self.commands.len() >= PIPELINE_COMMANDS
+    }
+
+    /// The kind of a call with the first `count` commands.
+    fn call_kind(&self, count: usize) -> CallKind {
+        match self.commands.front() {
+            Some((command, words)) if may_wait(command, words) => CallKind::BlockingWrite,
+            _ => call_kind(self.commands.iter().take(count).map(|(command, _)| *command)),
+        }
+    }
+}
+
+pub fn call_kind<'a>(mut commands: impl Iterator<Item = &'a Command>) -> CallKind {
+    if commands.all(|command| command.access == DataAccess::Read) { CallKind::Read } else { CallKind::Write }
+}
+
+fn may_wait(command: &Command, words: &[Bytes]) -> bool {
+    command.scheduling == Scheduling::Blocking
+        && (command.keys != KeyPositions::Streams
+            || words.iter().any(|word| word.eq_ignore_ascii_case(b"block")))
+}
+
+fn runs_alone(command: &Command) -> bool {
+    matches!(command.scheduling, Scheduling::Blocking | Scheduling::Slow)
+}
+
+/// A web page can make a browser send an HTTP request to this port, with commands in the body.
+fn is_http(words: &[Bytes]) -> bool {
+    words
+        .first()
+        .is_some_and(|name| name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:"))
+}
+
+impl<S: Transport> Connection<S> {
+    /// Executes all complete commands in the input.
+    pub(super) async fn execute_input(&mut self) -> Result<(), Disconnect> {
+        loop {
+            match self.decoder.decode(&mut self.socket.input, self.session.access.is_authenticated()) {
+                Ok(Some(words)) => self.dispatch(words).await?,
+                Ok(None) if self.pipeline.commands.is_empty() => return Ok(()),
+                // More input can arrive during the execution.
+                Ok(None) => self.execute_pipeline().await?,
+                Err(error) => {
+                    self.execute_pipeline().await?;
+                    return Err(Disconnect::WithError(CommandError::new(error.to_string())));
+                }
+            }
+        }
+    }
+
+    async fn dispatch(&mut self, words: Vec<Bytes>) -> Result<(), Disconnect> {
+        // While commands are buffered, the connection does not call `wait`. So the deadline is also checked here.
+        if self.session.access.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+            return Err(Disconnect::Graceful);
+        }
+        let (command, args) = match Command::find(&words) {
+            Ok(found) => found,
+            Err(_) if is_http(&words) => return Err(Disconnect::Immediate),
+            Err(error) => return self.reject(None, error).await,
+        };
+        self.session.last_command = Some(command.name);
+        if let Err(error) = self.admit(command) {
+            return self.reject(Some(command), error).await;
+        }
+        let is_queued = command.session.is_none_or(|handler| handler.in_transaction == InTransaction::Queue);
+        if is_queued && let Some(transaction) = &mut self.session.transaction {
+            return match transaction.push(command, words) {
+                Ok(()) => self.finish_command(b"+QUEUED\r\n").await,
+                Err(error) => self.reject(Some(command), error).await,
+            };
+        }
+        let Some(handler) = command.session else { return self.add_to_pipeline(command, words).await };
+        self.execute_pipeline().await?;
+        let reply = self.session.run_locally((command, handler), &words, args).await?;
+        self.finish_command(&reply).await
+    }
+
+    /// Checks that the command is allowed for this client, and in the current state.
+    fn admit(&mut self, command: &Command) -> Result<()> {
+        let session = &mut self.session;
+        session.access.authorize(command)?;
+        if session.is_in_subscribed_mode()
+            && !command.session.is_some_and(|handler| handler.runs_while_subscribed)
+        {
+            return Err(CommandError::new(format!(
+                "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in \
+                 this context",
+                command.name
+            )));
+        }
+        match command.session.map(|handler| handler.in_transaction) {
+            Some(InTransaction::Reject) if session.transaction.is_some() => {
+                Err(CommandError::fixed("ERR Command not allowed inside a transaction"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn reject(&mut self, command: Option<&Command>, error: CommandError) -> Result<(), Disconnect> {
+        self.execute_pipeline().await?;
+        if let Some(transaction) = &mut self.session.transaction {
+            transaction.fail();
+        }
+        let reply = self.session.encode(error.into_reply());
+        self.session.service.settings.statistics.record_rejection(command, &reply);
+        self.finish_command(&reply).await
+    }
+
+    async fn finish_command(&mut self, encoded_reply: &[u8]) -> Result<(), Disconnect> {
+        self.write_reply(encoded_reply);
+        self.take_messages()?;
+        self.check_memory()?;
+        self.apply_backpressure().await
+    }
+
+    fn write_reply(&mut self, encoded_reply: &[u8]) {
+        if self.session.wants_reply() {
+            self.socket.output.extend_from_slice(encoded_reply);
+        }
+    }
+
+    async fn add_to_pipeline(
+        &mut self,
+        command: &'static Command,
+        words: Vec<Bytes>,
+    ) -> Result<(), Disconnect> {
+        if runs_alone(command) {
+            self.execute_pipeline().await?;
+        }
+        self.pipeline.push(command, words);
+        if runs_alone(command) || self.pipeline.is_full() {
+            self.execute_pipeline().await?;
+        }
+        Ok(())
+    }
+
+    async fn execute_pipeline(&mut self) -> Result<(), Disconnect> {
+        let mut count = PIPELINE_COMMANDS;
+        while !self.pipeline.commands.is_empty() {
+            self.check_memory()?;
+            // The leader may execute only a few commands of a request. Resending all remaining commands each time would
+            // take quadratic time.
+            count = (2 * self.execute_request(count).await?).max(1);
+            self.session.access.expire_identity();
+            self.apply_backpressure().await?;
+        }
+        self.pipeline = Pipeline::default();
+        Ok(())
+    }
+
+    /// Sends up to `count` commands of the pipeline to the leader. Returns the number of answered commands.
+    async fn execute_request(&mut self, count: usize) -> Result<usize, Disconnect> {
+        let (kind, database) = (self.pipeline.call_kind(count), self.session.database.into());
+        let is_typical = !self.pipeline.commands.front().is_some_and(|(command, _)| runs_alone(command));
+        let commands = self.pipeline.commands.iter().take(count);
+        let commands = commands.map(|(_, words)| Invocation { database, words: words.clone() }).collect();
+        let resume_at = self.pipeline.resume_at.take();
+        let request = Request { commands, resume_at, ..self.session.new_request(RequestKind::Pipeline) };
+        let began = Instant::now();
+        let replies = match self.call_leader(request, kind).await? {
+            Ok(response) if response.replies.is_empty() && response.outcome() != Outcome::Unfinished => {
+                return Err(UnknownOutcome.into());
+            }
+            Ok(response) => {
+                self.pipeline.resume_at = response.resume_at;
+                response.replies
+            }
+            Err(error) => vec![self.session.encode_store_error(&error)?; self.pipeline.commands.len()],
+        };
+        self.last_activity = Instant::now();
+        let took = self.last_activity - began;
+        if is_typical {
+            (self.session.service.settings.record_latency)(took);
+        }
+        // The leader does not measure single commands, so each command gets an equal share of the time.
+        let share = took / u32::try_from(replies.len().max(1)).unwrap_or(u32::MAX);
+        for reply in &replies {
+            let Some((command, words)) = self.pipeline.commands.pop_front() else { break };
+            self.pipeline.bytes -= memory_of(&words);
+            self.session.record_call(command, &words, share, reply);
+            self.write_reply(reply);
+        }
+        Ok(replies.len())
+    }
+
+    /// If the client disconnects while its command is blocked, the call is dropped. This ends the wait on the leader.
+    async fn call_leader(
+        &mut self,
+        request: Request,
+        kind: CallKind,
+    ) -> Result<Result<Response, StoreError>, Disconnect> {
+        let service = self.session.service.clone();
+        let mut call = std::pin::pin!(service.call_leader(Arc::new(request), kind));
+        if !matches!(kind, CallKind::BlockingWrite) {
+            return Ok(call.await);
+        }
+        self.is_blocked = true;
+        let result = loop {
+            let has_left = self.socket.is_input_closed;
+            tokio::select! {
+                biased;
+                result = &mut call => break result,
+                () = std::future::ready(()), if has_left => return Err(Disconnect::Graceful),
+                result = self.wait() => result?,
+            }
+        };
+        self.is_blocked = false;
+        Ok(result)
+    }
+}

@@ -1,0 +1,231 @@
+//! The connection of one client.
+//!
+//! One task per connection reads commands, sends them to the leader, and writes the replies. The task parses all
+//! buffered commands before it writes. So a pipeline needs only one request to the leader and one write to the socket.
+
+mod access;
+mod clients;
+mod codec;
+pub mod commands;
+mod directory;
+mod dispatch;
+mod handler;
+mod session;
+mod socket;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use elastickv_store::Role;
+use futures_util::FutureExt;
+use tokio::time::{Instant, sleep_until, timeout};
+
+pub use clients::Clients;
+#[cfg(feature = "testing")]
+pub use codec::fuzz_requests;
+pub use directory::Directory;
+pub use handler::SessionHandler;
+pub use session::Session;
+
+use crate::error::CommandError;
+use crate::reply::{Protocol, Reply};
+use crate::service::{ClientOrigin, RedisService};
+use codec::Decoder;
+use dispatch::Pipeline;
+use session::UnknownOutcome;
+use socket::{STALL_TIMEOUT, Socket, Transport};
+
+/// Above this much unsent output, commands wait until the client reads.
+const BACKPRESSURE_BYTES: usize = 1 << 20;
+/// The limit for the unsent output of a client that sends commands without reading.
+const MAX_OUTPUT_BYTES: usize = 128 << 20;
+/// A subscriber is disconnected if a message arrives while it has this much unsent output.
+const MAX_SUBSCRIBER_OUTPUT_BYTES: usize = 32 << 20;
+const MAX_UNAUTHENTICATED_MEMORY_BYTES: usize = 192 << 10;
+/// How often the credentials of subscribers and of blocked clients are checked.
+const REAUTHORIZATION_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How a connection ends.
+#[derive(Debug)]
+enum Disconnect {
+    /// The client still gets the pending replies.
+    Graceful,
+    /// The client gets the pending replies, and then this error.
+    WithError(CommandError),
+    Immediate,
+}
+
+impl From<UnknownOutcome> for Disconnect {
+    fn from(_: UnknownOutcome) -> Self {
+        Self::Graceful
+    }
+}
+
+struct Connection<S> {
+    socket: Socket<S>,
+    decoder: Decoder,
+    session: Session,
+    pipeline: Pipeline,
+    /// Whether a command waits for a key.
+    is_blocked: bool,
+    last_activity: Instant,
+    next_authorization: Instant,
+}
+
+pub async fn serve(service: Arc<RedisService>, stream: impl Transport, origin: ClientOrigin) {
+    let mut socket = Socket::new(stream);
+    let session_id = Bytes::copy_from_slice(&service.settings.random.bytes16());
+    let Some(client) = service.clients.add(origin, session_id) else {
+        Reply::error("ERR max number of clients reached").encode(Protocol::Resp2, &mut socket.output);
+        return drop(socket.close().await);
+    };
+    let mut connection = Connection {
+        socket,
+        decoder: Decoder::default(),
+        pipeline: Pipeline::default(),
+        is_blocked: false,
+        last_activity: client.connected_at,
+        next_authorization: client.connected_at,
+        session: Session::new(service, client),
+    };
+    let Err(disconnect) = connection.run().await;
+    connection.close(disconnect).await;
+}
+
+impl<S: Transport> Connection<S> {
+    async fn run(&mut self) -> Result<Infallible, Disconnect> {
+        loop {
+            self.execute_input().await?;
+            if self.socket.is_input_closed {
+                return Err(Disconnect::Graceful);
+            }
+            self.wait().await?;
+        }
+    }
+
+    async fn close(self, disconnect: Disconnect) {
+        let Self { mut socket, mut session, decoder, pipeline, .. } = self;
+        drop((decoder, pipeline, session.transaction.take()));
+        session.subscriptions.clear();
+        let client = &session.client;
+        client.kill();
+        match disconnect {
+            Disconnect::Graceful => {}
+            Disconnect::WithError(error) => error.into_reply().encode(session.protocol, &mut socket.output),
+            Disconnect::Immediate => return,
+        }
+        session.service.clients.set_memory(client, socket.memory());
+        let holds_memory = client.memory() > 0;
+        // The client may already be gone, so errors are expected.
+        tokio::select! {
+            _ = socket.close() => {}
+            () = client.evicted(), if holds_memory => {}
+        }
+    }
+
+    /// Waits until the socket has made progress, or until something else needs attention. This method is cancel safe.
+    async fn wait(&mut self) -> Result<(), Disconnect> {
+        self.session.access.expire_identity();
+        let deadline = self.check_deadlines()?;
+        self.take_messages()?;
+        self.check_memory()?;
+        self.update_activity();
+        let timer = async {
+            match deadline {
+                Some(deadline) => sleep_until(deadline).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            result = self.socket.transfer() => {
+                result.map_err(|_| Disconnect::Immediate)?;
+                self.last_activity = Instant::now();
+            }
+            () = self.session.client.mailbox.signal.notified() => {}
+            () = timer => {}
+        }
+        Ok(())
+    }
+
+    /// Pauses the execution of commands while the client is behind with reading.
+    async fn apply_backpressure(&mut self) -> Result<(), Disconnect> {
+        while self.socket.output.len() > BACKPRESSURE_BYTES {
+            if !self.socket.is_input_full() {
+                self.wait().await?;
+            } else if self.socket.output.len() < MAX_OUTPUT_BYTES {
+                // Many clients send a whole pipeline before they read. Waiting for such a client would be a deadlock.
+                return self.wait().now_or_never().unwrap_or(Ok(()));
+            } else {
+                timeout(STALL_TIMEOUT, self.wait()).await.unwrap_or_else(|_| Err(self.evict()))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn take_messages(&mut self) -> Result<(), Disconnect> {
+        let Some(messages) = self.session.client.mailbox.take() else { return Err(self.evict()) };
+        for message in messages {
+            if self.socket.output.len() > MAX_SUBSCRIBER_OUTPUT_BYTES {
+                return Err(self.evict());
+            }
+            message.encode(self.session.protocol, &mut self.socket.output);
+        }
+        Ok(())
+    }
+
+    /// Reports the memory of this connection. Fails if the connection was evicted or killed.
+    fn check_memory(&self) -> Result<(), Disconnect> {
+        let Session { service, client, access, .. } = &self.session;
+        let memory =
+            self.socket.memory() + self.decoder.memory() + self.pipeline.memory() + self.session.memory();
+        if memory > MAX_UNAUTHENTICATED_MEMORY_BYTES && !access.is_authenticated() {
+            return Err(Disconnect::Immediate);
+        }
+        service.clients.set_memory(client, memory);
+        match (client.is_evicted(), client.is_killed()) {
+            // An error would be wrong for a blocked command, because the command may already have had its effect.
+            (true, _) if self.is_blocked => Err(Disconnect::Immediate),
+            (true, _) => Err(Disconnect::WithError(CommandError::fixed(
+                "OOM the clients of this node use too much memory, and this connection uses the most",
+            ))),
+            (false, true) => Err(Disconnect::Graceful),
+            (false, false) => Ok(()),
+        }
+    }
+
+    fn evict(&self) -> Disconnect {
+        self.session.service.clients.evict(&self.session.client);
+        Disconnect::Immediate
+    }
+
+    /// Returns the time of the next check.
+    fn check_deadlines(&mut self) -> Result<Option<Instant>, Disconnect> {
+        let Session { service, access, subscriptions, .. } = &mut self.session;
+        if self.is_blocked || !subscriptions.is_empty() {
+            if !service.store.requires_authentication() {
+                return Ok(None);
+            }
+            if self.next_authorization <= Instant::now() {
+                access.check(&[Role::Read], "wait for data").map_err(|_| Disconnect::Immediate)?;
+                self.next_authorization = Instant::now() + REAUTHORIZATION_INTERVAL;
+            }
+            return Ok(Some(self.next_authorization));
+        }
+        match access.deadline.or_else(|| self.last_activity.checked_add(service.parameters.idle_timeout()?)) {
+            Some(deadline) if deadline <= Instant::now() => Err(Disconnect::Graceful),
+            deadline => Ok(deadline),
+        }
+    }
+
+    fn update_activity(&self) {
+        self.session.update_activity();
+        let mut activity = self.session.client.activity.lock();
+        activity.last_activity = Some(self.last_activity);
+        activity.is_blocked = self.is_blocked;
+        activity.input_bytes = self.socket.input.len() + self.decoder.memory();
+        activity.output_bytes = self.socket.output.len();
+    }
+}

@@ -1,0 +1,73 @@
+//! The environment of a running command.
+
+use std::cell::{Cell, RefCell};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use bytes::Bytes;
+
+use crate::commands::Command;
+use crate::error::{CommandError, Result};
+use crate::executor::SharedState;
+use crate::pubsub::PublishedMessage;
+use crate::reply::{Protocol, Reply};
+use crate::scripting::ScriptRunner;
+use crate::storage::{Database, Storage};
+
+/// One context serves one command, one transaction or one script.
+#[derive(derive_more::Debug)]
+#[debug("Context({storage:?})")]
+pub struct Context<'t> {
+    pub storage: &'t Storage<'t>,
+    pub shared: &'t SharedState,
+    /// `None` on threads that only read.
+    pub scripts: Option<ScriptRunner<'t>>,
+    pub database: Cell<u8>,
+    /// A few replies have a different structure in RESP3.
+    pub protocol: Cell<Protocol>,
+    /// Whether the command is part of a transaction or a script.
+    pub is_nested: Cell<bool>,
+    /// A top-level command sets this to its position if it has more work. Its writes are committed, and then it runs
+    /// again with that position in `resume_at`.
+    pub unfinished: Cell<Option<Bytes>>,
+    pub resume_at: Option<Bytes>,
+    /// These messages are published after the commit.
+    pub messages: RefCell<Vec<PublishedMessage>>,
+}
+
+impl<'t> Context<'t> {
+    pub fn db(&self) -> Database<'t> {
+        self.storage.database(self.database.get())
+    }
+
+    /// Unix time in milliseconds. It does not change during a transaction or a script.
+    pub fn now_ms(&self) -> u64 {
+        self.storage.rows.now_ms()
+    }
+
+    /// Runs a command. If it returns an error, its writes are undone.
+    pub fn run(&self, words: &[Bytes]) -> Result<Reply> {
+        let (command, mut args) = Command::find(words)?;
+        let handler =
+            command.data.ok_or(CommandError::fixed("ERR This Redis command is not allowed from script"))?;
+        self.storage.rows.savepoint(|| {
+            // A bug in one command must not stop the writer. The savepoint undoes the command's partial writes.
+            let reply = catch_unwind(AssertUnwindSafe(|| handler(self, &mut args))).unwrap_or(Err(
+                CommandError::Abort("ERR internal error; see the log of the leader".into()),
+            ))?;
+            self.storage.delete_empty_collections()?;
+            Ok(reply)
+        })
+    }
+
+    /// Runs a command of a transaction or a script. An ordinary error becomes an error reply. So an `Err` must end the
+    /// whole transaction or script.
+    pub fn run_nested(&self, words: &[Bytes]) -> Result<Reply> {
+        let was_nested = self.is_nested.replace(true);
+        let result = self.run(words);
+        self.is_nested.set(was_nested);
+        match result {
+            Err(error @ (CommandError::Reply(_) | CommandError::Blocked(_))) => Ok(error.into_reply()),
+            other => other,
+        }
+    }
+}

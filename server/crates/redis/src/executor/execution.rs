@@ -1,0 +1,168 @@
+//! Executes one request in a transaction.
+
+use std::cell::Cell;
+
+use bytes::Bytes;
+use elastickv_store::{StoreError, Transaction};
+use elastickv_types::Timestamp;
+
+use super::SharedState;
+use super::request::{Invocation, Outcome, Request, RequestKind, Response, WatchedKey};
+use crate::context::Context;
+use crate::error::{BlockedCommand, CommandError, Result};
+use crate::pubsub::PublishedMessage;
+use crate::reply::Reply;
+use crate::scripting::ScriptRunner;
+use crate::storage::{DATABASES, Storage, root_key};
+
+/// The size limit for the replies of one command or transaction. They must fit into a message between nodes.
+const MAX_REPLY_BYTES: usize = 64 << 20;
+/// A pipeline is interrupted when its replies reach this size.
+const PIPELINE_REPLY_BYTES: usize = 512 << 10;
+
+/// Executes the commands of one request, step by step. A step is one command of a pipeline, or a whole transaction.
+#[derive(Debug)]
+pub struct Execution<'t> {
+    pub rows: &'t Transaction,
+    pub shared: &'t SharedState,
+    pub scripts: Option<ScriptRunner<'t>>,
+    pub request: &'t Request,
+    pub response: Response,
+}
+
+/// The effects of a step, other than its replies.
+#[derive(Default, derive_more::Debug)]
+#[debug("StepEffects")]
+pub struct StepEffects {
+    pub written_keys: Vec<Bytes>,
+    pub messages: Vec<PublishedMessage>,
+}
+
+/// Why a step has no effect and no reply.
+#[derive(Debug)]
+pub enum Interruption {
+    Blocked(Box<BlockedCommand>),
+    ScriptTimedOut,
+}
+
+impl<'t> Execution<'t> {
+    pub fn new(
+        rows: &'t Transaction,
+        shared: &'t SharedState,
+        scripts: Option<ScriptRunner<'t>>,
+        request: &'t Request,
+    ) -> Self {
+        Self { rows, shared, scripts, request, response: Response::default() }
+    }
+
+    /// Executes a request that neither writes nor waits.
+    pub fn read(mut self) -> Result<Response, StoreError> {
+        if self.request.kind() == RequestKind::Watch {
+            let watched = self.request.watched.iter().map(|key| self.watch(key));
+            return Ok(Response { watched: watched.collect::<Result<_, _>>()?, ..Response::default() });
+        }
+        while self.step().is_ok() && self.has_next_step() {}
+        Ok(self.response)
+    }
+
+    pub fn has_next_step(&self) -> bool {
+        let replies = &self.response.replies;
+        self.request.kind() == RequestKind::Pipeline
+            && self.response.outcome() == Outcome::Executed
+            && replies.len() < self.request.commands.len()
+            && replies.iter().map(Bytes::len).sum::<usize>() < PIPELINE_REPLY_BYTES
+    }
+
+    pub fn step(&mut self) -> Result<StepEffects, Interruption> {
+        let storage = Storage::new(self.rows);
+        let context = Context {
+            storage: &storage,
+            shared: self.shared,
+            scripts: self.scripts,
+            database: Cell::new(0),
+            protocol: Cell::new(self.request.protocol()),
+            is_nested: Cell::new(false),
+            unfinished: Cell::new(None),
+            resume_at: self.request.resume_at.clone().filter(|_| self.response.replies.is_empty()),
+            messages: Default::default(),
+        };
+        let mut written_keys = Vec::new();
+        let result = self.rows.savepoint(|| {
+            let response = self.run(&context)?;
+            self.rows.for_each_written_key(|key| written_keys.push(key.clone()));
+            Ok(response)
+        });
+        match result {
+            Ok(response) => {
+                self.response.outcome = response.outcome;
+                self.response.resume_at = response.resume_at;
+                self.response.replies.extend(response.replies);
+                Ok(StepEffects { written_keys, messages: context.messages.take() })
+            }
+            Err(CommandError::Blocked(blocked)) => Err(Interruption::Blocked(blocked)),
+            Err(CommandError::TimedOut) => Err(Interruption::ScriptTimedOut),
+            Err(error) => {
+                self.fail_step(&error.into_reply());
+                Ok(StepEffects::default())
+            }
+        }
+    }
+
+    /// Answers the current step without executing it.
+    pub fn fail_step(&mut self, reply: &Reply) {
+        if self.request.kind() == RequestKind::Transaction {
+            self.response.set_outcome(Outcome::Aborted);
+        }
+        self.response.replies.push(reply.to_bytes(self.request.protocol()));
+    }
+
+    fn run(&self, context: &Context<'_>) -> Result<Response> {
+        let (is_transaction, commands) =
+            (self.request.kind() == RequestKind::Transaction, &self.request.commands);
+        if is_transaction && self.has_changed_watched_key()? {
+            return Ok(Response::new(Outcome::WatchedKeyChanged, Vec::new()));
+        }
+        let count = if is_transaction { commands.len() } else { 1 };
+        let (mut replies, mut bytes) = (Vec::with_capacity(count), 0);
+        for Invocation { database, words } in commands.iter().skip(self.response.replies.len()).take(count) {
+            context.database.set(database_index(*database));
+            let reply = if is_transaction { context.run_nested(words) } else { context.run(words) }?;
+            bytes += reply.size();
+            if bytes > MAX_REPLY_BYTES {
+                let text = "ERR the reply is larger than 64 MiB; use a smaller range, or a SCAN command";
+                return Err(CommandError::Abort(text.into()));
+            }
+            replies.push(reply.to_bytes(self.request.protocol()));
+        }
+        Ok(match context.unfinished.take() {
+            resume_at @ Some(_) => Response { resume_at, ..Response::new(Outcome::Unfinished, Vec::new()) },
+            None => Response::new(Outcome::Executed, replies),
+        })
+    }
+
+    fn watch(&self, key: &WatchedKey) -> Result<WatchedKey, StoreError> {
+        let existed = self.rows.get(&row_of(key))?.is_some();
+        Ok(WatchedKey { timestamp: self.rows.timestamp().get(), existed, ..key.clone() })
+    }
+
+    /// An expiry writes no new version, so this also checks whether the key still exists.
+    fn has_changed_watched_key(&self) -> Result<bool, StoreError> {
+        for key in &self.request.watched {
+            if self.rows.changed_after(&row_of(key), Timestamp::from_u64(key.timestamp))?
+                || self.watch(key)?.existed != key.existed
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// The connection has already checked the number. It is clamped, so that a faulty member cannot access internal tables.
+pub fn database_index(number: u32) -> u8 {
+    number.min(u32::from(DATABASES - 1)) as u8
+}
+
+fn row_of(key: &WatchedKey) -> Bytes {
+    root_key(database_index(key.database), &key.key)
+}

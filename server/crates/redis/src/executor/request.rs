@@ -1,0 +1,136 @@
+//! What a connection sends to the leader. Between nodes, these types are encoded with protobuf.
+
+use bytes::Bytes;
+
+use crate::commands::{Command, DataAccess, Scheduling};
+use crate::reply::Protocol;
+
+#[derive(Clone, PartialEq, prost::Message)]
+#[prost(skip_debug)]
+pub struct Request {
+    #[prost(enumeration = "RequestKind", tag = "1")]
+    pub kind: i32,
+    #[prost(bool, tag = "2")]
+    pub resp3: bool,
+    #[prost(message, repeated, tag = "3")]
+    pub commands: Vec<Invocation>,
+    #[prost(message, repeated, tag = "4")]
+    pub watched: Vec<WatchedKey>,
+    /// A random id of the connection, with 16 bytes.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub session: Bytes,
+    /// Increases with each request of the connection. A connection has at most one request in flight.
+    #[prost(uint64, tag = "6")]
+    pub sequence: u64,
+    /// Where the first command continues, after [`Outcome::Unfinished`].
+    #[prost(bytes = "bytes", optional, tag = "7")]
+    pub resume_at: Option<Bytes>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
+#[repr(i32)]
+pub enum RequestKind {
+    /// Independent commands. The leader may execute only the first ones, and the connection then sends the others
+    /// again. A command that is `Blocking` or `Slow` must be the only command.
+    Pipeline = 0,
+    /// The commands between `MULTI` and `EXEC`. They are executed only if no key in `watched` has changed.
+    Transaction = 1,
+    /// Returns the current state of the keys in `watched`.
+    Watch = 2,
+    /// Ends the wait of the blocked command of `session`, as if its timeout had passed.
+    UnblockWithTimeout = 3,
+    /// Ends the wait of the blocked command of `session` with an error.
+    UnblockWithError = 4,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+#[prost(skip_debug)]
+pub struct Invocation {
+    #[prost(uint32, tag = "1")]
+    pub database: u32,
+    /// The name of the command and its arguments.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub words: Vec<Bytes>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+#[prost(skip_debug)]
+pub struct WatchedKey {
+    #[prost(uint32, tag = "1")]
+    pub database: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: Bytes,
+    #[prost(fixed64, tag = "3")]
+    pub timestamp: u64,
+    #[prost(bool, tag = "4")]
+    pub existed: bool,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+#[prost(skip_debug)]
+pub struct Response {
+    #[prost(enumeration = "Outcome", tag = "1")]
+    pub outcome: i32,
+    /// One encoded reply for each executed command.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub replies: Vec<Bytes>,
+    /// The answer to [`RequestKind::Watch`].
+    #[prost(message, repeated, tag = "3")]
+    pub watched: Vec<WatchedKey>,
+    /// With [`Outcome::Unfinished`]: the value for [`Request::resume_at`].
+    #[prost(bytes = "bytes", optional, tag = "4")]
+    pub resume_at: Option<Bytes>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
+#[repr(i32)]
+pub enum Outcome {
+    Executed = 0,
+    /// The transaction was not executed, because a watched key has changed.
+    WatchedKeyChanged = 1,
+    /// The transaction was undone. The only reply is the error.
+    Aborted = 2,
+    /// The command after the last reply has done a part of its work. The connection must send it again.
+    Unfinished = 3,
+    /// An earlier attempt of this request was executed, but its replies are no longer available.
+    RepliesLost = 4,
+}
+
+impl Request {
+    pub fn protocol(&self) -> Protocol {
+        if self.resp3 { Protocol::Resp3 } else { Protocol::Resp2 }
+    }
+
+    /// Whether any known command of this request matches.
+    pub fn has_command(&self, matches: impl Fn(&Command) -> bool) -> bool {
+        self.commands.iter().any(|call| Command::find(&call.words).is_ok_and(|(command, _)| matches(command)))
+    }
+
+    /// Whether any thread can execute this request, independently of the writer.
+    pub fn is_plain_read(&self) -> bool {
+        let needs_writer = |command: &Command| {
+            command.access != DataAccess::Read
+                || matches!(command.scheduling, Scheduling::Blocking | Scheduling::Scripting)
+        };
+        !matches!(self.kind(), RequestKind::UnblockWithTimeout | RequestKind::UnblockWithError)
+            && !self.has_command(needs_writer)
+    }
+}
+
+impl Response {
+    pub fn new(outcome: Outcome, replies: Vec<Bytes>) -> Self {
+        Self { outcome: outcome.into(), replies, ..Self::default() }
+    }
+}
+
+// The debug output omits keys and values, because they are user data.
+macro_rules! opaque_debug {
+    ($($message:ident),+) => {
+        $(impl std::fmt::Debug for $message {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str(stringify!($message))
+            }
+        })+
+    };
+}
+opaque_debug!(Request, Invocation, WatchedKey, Response);

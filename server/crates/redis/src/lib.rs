@@ -1,0 +1,30 @@
+//! The Redis protocol, on top of the [`Store`](elastickv_store::Store).
+//!
+//! ```text
+//! any node                           the leader
+//! connection ── request ──▶ Store ──▶ executor ──▶ commands ──▶ storage ──▶ transaction
+//! ```
+//!
+//! A `connection` parses commands and keeps the state of its client. It sends the commands that use data to the
+//! `executor` on the leader. The executor runs them one after another, and commits the effects of many commands as one
+//! transaction. `storage` maps Redis keys and collections to rows.
+
+mod args;
+mod commands;
+mod connection;
+mod context;
+mod error;
+mod executor;
+mod glob;
+mod number;
+mod pubsub;
+mod reply;
+mod scripting;
+mod service;
+mod statistics;
+mod storage;
+
+#[cfg(feature = "testing")]
+pub use connection::fuzz_requests;
+pub use service::{ClientOrigin, RedisService, RedisSettings};
+pub use statistics::{CommandTotals, Statistics};

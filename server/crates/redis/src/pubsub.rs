@@ -1,0 +1,120 @@
+//! Delivers published messages to the subscribers on all nodes.
+//!
+//! Messages are never stored. A subscriber misses them while it is disconnected, or while its node is unreachable.
+
+mod subscribers;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use elastickv_store::{CallOrigin, Procedure, Store, StoreError};
+use elastickv_sys::task;
+use prost::Message;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+
+pub use subscribers::{Mailbox, Subscribers, SubscriptionKind, Subscriptions};
+
+/// The limit for messages that wait to be sent to the other members.
+const QUEUE_BYTES: usize = 64 << 20;
+/// The approximate memory of a queued message, without its data.
+const MESSAGE_OVERHEAD_BYTES: usize = 128;
+const BATCH_BYTES: usize = 1 << 20;
+
+#[derive(Clone, PartialEq, prost::Message, derive_more::Debug)]
+#[prost(skip_debug)]
+#[debug("PublishedMessage")]
+pub struct PublishedMessage {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub channel: Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub payload: Bytes,
+    /// Whether the channel is a shard channel.
+    #[prost(bool, tag = "3")]
+    pub is_sharded: bool,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct MessageBatch {
+    #[prost(message, repeated, tag = "1")]
+    messages: Vec<PublishedMessage>,
+}
+
+type QueuedMessage = (PublishedMessage, OwnedSemaphorePermit);
+
+#[derive(derive_more::Debug)]
+#[debug("PubSub")]
+pub struct PubSub {
+    store: Store,
+    pub subscribers: Arc<Subscribers>,
+    queue: mpsc::UnboundedSender<QueuedMessage>,
+    free_queue_bytes: Arc<Semaphore>,
+    dropped_messages: Arc<AtomicU64>,
+}
+
+impl PubSub {
+    pub fn start(store: Store) -> Self {
+        let (subscribers, dropped_messages) = (Arc::<Subscribers>::default(), Arc::<AtomicU64>::default());
+        let (queue, queued) = mpsc::unbounded_channel();
+        store.register(subscribers.clone());
+        task::spawn(send_to_members(store.clone(), queued, dropped_messages.clone()));
+        Self {
+            store,
+            subscribers,
+            queue,
+            free_queue_bytes: Arc::new(Semaphore::new(QUEUE_BYTES)),
+            dropped_messages,
+        }
+    }
+
+    /// Returns the number of subscribers that received the message, on all nodes.
+    pub async fn publish(&self, message: PublishedMessage) -> u64 {
+        let local = self.subscribers.deliver(&message);
+        let remote = self.store.call_members::<Subscribers>(&MessageBatch { messages: vec![message] }).await;
+        remote.into_iter().fold(local, |sum, (_, count)| sum.saturating_add(count))
+    }
+
+    /// Delivers the messages on this node at once. The other members receive them later, in the same order.
+    pub fn publish_in_background(&self, messages: Vec<PublishedMessage>) {
+        for message in messages {
+            self.subscribers.deliver(&message);
+            let bytes = u32::try_from(message.encoded_len() + MESSAGE_OVERHEAD_BYTES).unwrap_or(u32::MAX);
+            let permit = self.free_queue_bytes.clone().try_acquire_many_owned(bytes);
+            if !permit.is_ok_and(|permit| self.queue.send((message, permit)).is_ok()) {
+                self.dropped_messages.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+    }
+}
+
+async fn send_to_members(
+    store: Store,
+    mut queued: mpsc::UnboundedReceiver<QueuedMessage>,
+    dropped_messages: Arc<AtomicU64>,
+) {
+    while let Some((first, mut permit)) = queued.recv().await {
+        let mut messages = vec![first];
+        while permit.num_permits() < BATCH_BYTES
+            && let Ok((message, its_permit)) = queued.try_recv()
+        {
+            messages.push(message);
+            permit.merge(its_permit);
+        }
+        store.call_members::<Subscribers>(&MessageBatch { messages }).await;
+        let dropped = dropped_messages.swap(0, Ordering::Relaxed);
+        if dropped > 0 {
+            tracing::warn!(dropped, "published messages were not sent to other members: the queue is full");
+        }
+    }
+}
+
+impl Procedure for Subscribers {
+    const NAME: &'static str = "redis.publish";
+    type Request = MessageBatch;
+    /// The number of deliveries.
+    type Response = u64;
+
+    async fn execute(&self, batch: Arc<MessageBatch>, _: CallOrigin) -> Result<u64, StoreError> {
+        Ok(batch.messages.iter().map(|message| self.deliver(message)).sum())
+    }
+}

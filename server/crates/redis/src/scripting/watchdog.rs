@@ -1,0 +1,125 @@
+//! Enforces the limits of a running script.
+//!
+//! The watchdog stores the reason for an abort outside of Lua. After an abort, every check fails. The sandbox runs a
+//! check whenever a script catches an error, so an aborted script cannot continue.
+
+use std::borrow::Cow;
+
+use mlua::Lua;
+use tokio::time::Instant;
+
+use super::cache::TrialState;
+use crate::error::{CommandError, Result};
+
+pub const OUT_OF_MEMORY: CommandError =
+    CommandError::Abort(Cow::Borrowed("ERR the script exceeded its memory limit; its writes were undone"));
+
+/// The size limit for data that is built outside of the interpreter, such as a reply or a JSON text.
+const MAX_OUTPUT_BYTES: usize = 64 << 20;
+/// The approximate memory of a value, without its data.
+const VALUE_OVERHEAD_BYTES: usize = 16;
+/// A step takes about as long as the processing of one byte.
+const STEPS_PER_CHECK: usize = 16 << 10;
+
+struct Watchdog {
+    deadline: Instant,
+    trial: Option<TrialState>,
+    abort_reason: Option<CommandError>,
+}
+
+pub fn start(lua: &Lua, deadline: Instant, trial: Option<TrialState>) {
+    lua.set_app_data(Watchdog { deadline, trial, abort_reason: None });
+}
+
+/// Stops the watchdog. If the script was aborted, returns the reason as an error.
+pub fn stop(lua: &Lua) -> Result<()> {
+    lua.remove_app_data::<Watchdog>().and_then(|watchdog| watchdog.abort_reason).map_or(Ok(()), Err)
+}
+
+/// Fails if the script must end.
+pub fn check(lua: &Lua) -> mlua::Result<()> {
+    let must_end = lua.app_data_ref::<Watchdog>().is_some_and(|watchdog| {
+        watchdog.abort_reason.is_some()
+            || Instant::now() >= watchdog.deadline
+            || watchdog.trial.as_ref().is_some_and(TrialState::is_killed)
+    });
+    if must_end { Err(abort(lua, CommandError::TimedOut)) } else { Ok(()) }
+}
+
+/// Returns the error that unwinds the script. Only the first reason is kept.
+pub fn abort(lua: &Lua, reason: CommandError) -> mlua::Error {
+    if let Some(mut watchdog) = lua.app_data_mut::<Watchdog>() {
+        watchdog.abort_reason.get_or_insert(reason);
+    }
+    mlua::Error::runtime("the script was aborted")
+}
+
+/// Applies the limits to Rust code, which neither the interpreter's hook nor its memory limit can interrupt.
+pub struct Meter<'l> {
+    pub lua: &'l Lua,
+    steps: usize,
+    bytes: usize,
+}
+
+impl<'l> Meter<'l> {
+    pub fn new(lua: &'l Lua) -> Self {
+        Self { lua, steps: 0, bytes: 0 }
+    }
+
+    pub fn work(&mut self, steps: usize) -> mlua::Result<()> {
+        self.steps = self.steps.saturating_add(steps);
+        if self.steps < STEPS_PER_CHECK {
+            return Ok(());
+        }
+        self.steps = 0;
+        check(self.lua)
+    }
+
+    /// Call this before the allocation.
+    pub fn allocate(&mut self, bytes: usize) -> mlua::Result<()> {
+        self.bytes = self.bytes.saturating_add(bytes);
+        if self.bytes > MAX_OUTPUT_BYTES { Err(abort(self.lua, OUT_OF_MEMORY)) } else { self.work(bytes + 1) }
+    }
+
+    /// Accounts for a value that has this many bytes of data.
+    pub fn allocate_value(&mut self, bytes: usize) -> mlua::Result<()> {
+        self.allocate(bytes + VALUE_OVERHEAD_BYTES)
+    }
+
+    pub fn copy(&mut self, bytes: &[u8]) -> mlua::Result<Vec<u8>> {
+        self.allocate_value(bytes.len())?;
+        Ok(bytes.to_vec())
+    }
+}
+
+/// Builds a Lua string within the limits.
+pub struct Output<'l> {
+    pub meter: Meter<'l>,
+    bytes: Vec<u8>,
+}
+
+impl<'l> Output<'l> {
+    pub fn new(lua: &'l Lua) -> Self {
+        Self { meter: Meter::new(lua), bytes: Vec::new() }
+    }
+
+    pub fn len(&self) -> usize {
+        self.bytes.len()
+    }
+
+    pub fn put(&mut self, bytes: &[u8]) -> mlua::Result<()> {
+        self.meter.allocate(bytes.len())?;
+        self.bytes.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    pub fn put_repeated(&mut self, bytes: &[u8], count: usize) -> mlua::Result<()> {
+        self.meter.allocate(bytes.len().saturating_mul(count))?;
+        self.bytes.append(&mut bytes.repeat(count));
+        Ok(())
+    }
+
+    pub fn finish(self) -> mlua::Result<mlua::LuaString> {
+        self.meter.lua.create_string(self.bytes)
+    }
+}

@@ -1,0 +1,90 @@
+//! The interface of this crate to the server.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use elastickv_store::Store;
+use elastickv_sys::clock::{MonotonicTime, SharedClock};
+use elastickv_sys::random::SharedRandom;
+use elastickv_tls::PresentedCertificate;
+use elastickv_types::PeerAddress;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::connection::commands::config::Parameters;
+use crate::connection::commands::slow_log::SlowLog;
+use crate::connection::{self, Clients, Directory};
+use crate::executor::Executor;
+use crate::pubsub::PubSub;
+use crate::statistics::Statistics;
+
+#[derive(derive_more::Debug)]
+pub struct RedisSettings {
+    /// The address at which clients reach this node. `None` if the node has no Redis listener.
+    pub advertise: Option<PeerAddress>,
+    pub max_clients: usize,
+    pub clock: SharedClock,
+    pub random: SharedRandom,
+    pub statistics: Arc<Statistics>,
+    /// Receives the duration of each request to the leader, except for commands that can wait or that are always slow.
+    #[debug(skip)]
+    pub record_latency: Box<dyn Fn(Duration) + Send + Sync>,
+}
+
+/// What the listener knows about a client.
+#[derive(Clone, Debug)]
+pub struct ClientOrigin {
+    pub address: SocketAddr,
+    pub local_address: SocketAddr,
+    pub certificate: Option<Arc<PresentedCertificate>>,
+}
+
+/// The state that the Redis connections of a node share.
+#[derive(derive_more::Debug)]
+#[debug("RedisService({settings:?})")]
+pub struct RedisService {
+    pub(crate) store: Store,
+    pub(crate) settings: RedisSettings,
+    pub(crate) executor: Arc<Executor>,
+    pub(crate) clients: Clients,
+    pub(crate) directory: Arc<Directory>,
+    pub(crate) parameters: Parameters,
+    pub(crate) slow_log: SlowLog,
+    pub(crate) started: MonotonicTime,
+}
+
+impl RedisService {
+    /// Every node must start this service, even without a Redis listener, because the leader executes the commands of
+    /// all nodes.
+    pub fn start(store: Store, settings: RedisSettings) -> io::Result<Arc<Self>> {
+        let executor = Arc::new(Executor::start(store.clone(), PubSub::start(store.clone()))?);
+        let directory = Arc::new(Directory::new(settings.advertise.clone()));
+        store.register(executor.clone());
+        store.register(directory.clone());
+        Ok(Arc::new(Self {
+            store,
+            executor,
+            clients: Clients::new(settings.max_clients, settings.statistics.clone()),
+            directory,
+            parameters: Parameters::default(),
+            slow_log: SlowLog::default(),
+            started: settings.clock.now(),
+            settings,
+        }))
+    }
+
+    /// Serves one client until its connection ends.
+    pub async fn serve(
+        self: Arc<Self>,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send,
+        origin: ClientOrigin,
+    ) {
+        connection::serve(self, stream, origin).await;
+    }
+
+    /// Closes each connection after its current request, and waits for that. New connections are refused.
+    pub async fn close_connections(&self) {
+        self.clients.close_all().await;
+    }
+}

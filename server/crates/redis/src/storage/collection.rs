@@ -1,0 +1,282 @@
+//! Lists, sets, sorted sets, hashes and streams. Each of them consists of a few trees and some metadata.
+//!
+//! Every change of a collection writes its root row. So only the root row has to be in the read set of a transaction.
+
+use std::cell::Cell;
+use std::ops::Range;
+
+use bytes::Bytes;
+use elastickv_store::Row;
+use elastickv_sys::random;
+
+use super::btree::{self, BTree, Entry, LeafPosition, PageStore, PutMode};
+use super::layout::{CollectionId, CollectionRoot, InternalTable, RootValue, page_key};
+use super::page::Page;
+use super::{KeyType, Storage};
+use crate::error::{DAMAGED, Result, WRONG_TYPE};
+
+/// If tree 0 is empty at the end of a command, the collection is deleted. However, a stream may be empty.
+#[derive(Clone, derive_more::Debug)]
+#[debug("Collection({key_type:?})")]
+pub struct Collection<'t> {
+    storage: &'t Storage<'t>,
+    root_key: Bytes,
+    key_type: KeyType,
+}
+
+/// A sequence of entries. The *rank* of an entry is its position, starting at zero. A tree is either sorted by unique
+/// keys, or all of its keys are empty.
+#[derive(Clone, Debug)]
+pub struct Tree<'t> {
+    collection: Collection<'t>,
+    index: usize,
+}
+
+/// Iterates over a tree. The tree must not change meanwhile.
+#[derive(Debug)]
+pub struct Entries<'t> {
+    pages: PageRows<'t>,
+    root: Page,
+    ranks: Range<u64>,
+    position: Option<LeafPosition>,
+}
+
+/// The pages of one collection.
+#[derive(Debug)]
+struct PageRows<'t> {
+    storage: &'t Storage<'t>,
+    id: Cell<Option<CollectionId>>,
+    next_page: Cell<u64>,
+}
+
+impl<'t> Collection<'t> {
+    pub(super) fn new(storage: &'t Storage<'t>, root_key: Bytes, key_type: KeyType) -> Self {
+        Self { storage, root_key, key_type }
+    }
+
+    pub fn exists(&self) -> Result<bool> {
+        Ok(self.storage.rows.get(&self.root_key)?.is_some())
+    }
+
+    /// `index` is below [`TREES`](super::layout::TREES).
+    pub fn tree(&self, index: usize) -> Tree<'t> {
+        Tree { collection: self.clone(), index }
+    }
+
+    /// Empty for a new collection.
+    pub fn metadata(&self) -> Result<Bytes> {
+        Ok(self.root()?.metadata)
+    }
+
+    pub fn set_metadata(&self, metadata: Bytes) -> Result<()> {
+        self.save(&CollectionRoot { metadata, ..self.root()? })
+    }
+
+    /// Makes the key disappear at this time, because all its elements have expired by then.
+    pub fn set_content_expiry(&self, content_expires_at: Option<u64>) -> Result<()> {
+        let root = self.root()?;
+        match root.content_expires_at == content_expires_at {
+            true => Ok(()),
+            false => self.save(&CollectionRoot { content_expires_at, ..root }),
+        }
+    }
+
+    fn root(&self) -> Result<CollectionRoot> {
+        match self.storage.rows.get(&self.root_key)?.map(|row| RootValue::parse(row.value)).transpose()? {
+            None => Ok(CollectionRoot::new(self.key_type)),
+            Some(RootValue::Collection(root)) if root.key_type == self.key_type => Ok(root),
+            Some(_) => Err(WRONG_TYPE),
+        }
+    }
+
+    fn save(&self, root: &CollectionRoot) -> Result<()> {
+        save_root(self.storage, &self.root_key, root)
+    }
+}
+
+pub(super) fn save_root(storage: &Storage<'_>, root_key: &Bytes, root: &CollectionRoot) -> Result<()> {
+    if root.id.is_some() {
+        // As soon as the root row has expired, its pages may be deleted.
+        storage.rows.require_unexpired(root_key);
+    }
+    if is_empty(root) {
+        storage.maybe_empty.borrow_mut().push(root_key.clone());
+    }
+    Ok(storage.rows.put(root_key.clone(), Row { value: root.encode(), expire_at: root.row_expiry() })?)
+}
+
+/// Records which root row uses the pages of a collection. See [`super::orphans`].
+pub(super) fn set_owner(storage: &Storage<'_>, id: CollectionId, root_key: &Bytes) -> Result<()> {
+    Ok(storage
+        .rows
+        .put(InternalTable::Owners.key(&id.0), Row { value: root_key.clone(), expire_at: None })?)
+}
+
+pub(super) fn delete_if_empty(storage: &Storage<'_>, root_key: &Bytes) -> Result<()> {
+    match storage.rows.get(root_key)?.map(|row| RootValue::parse(row.value)).transpose()? {
+        Some(RootValue::Collection(root)) if is_empty(&root) => Ok(storage.rows.delete(root_key.clone())?),
+        _ => Ok(()),
+    }
+}
+
+fn is_empty(root: &CollectionRoot) -> bool {
+    let [elements, ..] = &root.trees;
+    elements.len() == 0 && root.key_type != KeyType::Stream
+}
+
+impl<'t> Tree<'t> {
+    pub fn len(&self) -> Result<u64> {
+        Ok(btree::count(&self.open()?.1))
+    }
+
+    pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        Ok(self.search(key)?.1)
+    }
+
+    /// The number of entries with a smaller key.
+    pub fn rank(&self, key: &[u8]) -> Result<u64> {
+        Ok(self.search(key)?.0)
+    }
+
+    /// Returns both [`Tree::rank`] and [`Tree::get`].
+    pub fn search(&self, key: &[u8]) -> Result<(u64, Option<Bytes>)> {
+        let (pages, root) = self.open()?;
+        let (rank, value) = BTree(&pages).search(&root, key)?;
+        self.collection.storage.charge(value.as_ref().map_or(0, Bytes::len))?;
+        Ok((rank, value))
+    }
+
+    /// The ranks of the entries whose keys start with `prefix`.
+    pub fn ranks_with_prefix(&self, prefix: &[u8]) -> Result<Range<u64>> {
+        let mut after = prefix.to_vec();
+        while after.pop_if(|byte| *byte == 0xff).is_some() {}
+        let Some(last) = after.last_mut() else { return Ok(self.rank(prefix)?..self.len()?) };
+        *last += 1;
+        Ok(self.rank(prefix)?..self.rank(&after)?)
+    }
+
+    pub fn entry_at(&self, rank: u64) -> Result<Option<Entry>> {
+        self.entries(rank..rank.saturating_add(1))?.next().transpose()
+    }
+
+    /// Iterates in either direction. Ranks after the last entry are ignored.
+    pub fn entries(&self, ranks: Range<u64>) -> Result<Entries<'t>> {
+        let (pages, root) = self.open()?;
+        let ranks = ranks.start..ranks.end.min(btree::count(&root));
+        Ok(Entries { pages, root, ranks, position: None })
+    }
+
+    /// Sets the value of a key, and returns the previous value.
+    pub fn insert(&self, key: &[u8], value: &[u8]) -> Result<Option<Bytes>> {
+        let (rank, previous) = self.search(key)?;
+        let mode = if previous.is_some() { PutMode::Replace } else { PutMode::Insert };
+        self.change(|tree, root| tree.put(root, rank, mode, (key, value)))?;
+        Ok(previous)
+    }
+
+    /// Removes a key, and returns its value.
+    pub fn remove(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        let (rank, previous) = self.search(key)?;
+        self.remove_ranks(rank..rank + u64::from(previous.is_some()))?;
+        Ok(previous)
+    }
+
+    /// Inserts an entry before the entry with this rank, or at the end. The keys must stay sorted.
+    pub fn insert_at(&self, rank: u64, key: &[u8], value: &[u8]) -> Result<()> {
+        self.change(|tree, root| tree.put(root, rank.min(btree::count(root)), PutMode::Insert, (key, value)))
+    }
+
+    /// Replaces the value of an existing entry. `key` is the key of that entry.
+    pub fn replace_at(&self, rank: u64, key: &[u8], value: &[u8]) -> Result<()> {
+        self.change(|tree, root| tree.put(root, rank, PutMode::Replace, (key, value)))
+    }
+
+    /// Ranks after the last entry are ignored. Writes nothing if there is nothing to remove.
+    pub fn remove_ranks(&self, ranks: Range<u64>) -> Result<()> {
+        let ranks = ranks.start..ranks.end.min(self.len()?);
+        if ranks.is_empty() { Ok(()) } else { self.change(|tree, root| tree.remove(root, ranks)) }
+    }
+
+    fn open(&self) -> Result<(PageRows<'t>, Page)> {
+        let root = self.collection.root()?;
+        Ok((PageRows::of(self.collection.storage, &root), root.trees.get(self.index).ok_or(DAMAGED)?.clone()))
+    }
+
+    fn change(&self, change: impl FnOnce(BTree<'_>, &Page) -> Result<Page>) -> Result<()> {
+        let Collection { storage, root_key, .. } = &self.collection;
+        let mut root = self.collection.root()?;
+        let pages = PageRows::of(storage, &root);
+        let tree = root.trees.get_mut(self.index).ok_or(DAMAGED)?;
+        *tree = change(BTree(&pages), tree)?;
+        let has_pages = root.trees.iter().any(|tree| tree.level() > 0);
+        let id = pages.id.get().filter(|_| has_pages);
+        match (root.id, id) {
+            (None, Some(new)) => set_owner(storage, new, root_key)?,
+            (Some(old), None) => storage.rows.delete(InternalTable::Owners.key(&old.0))?,
+            _ => {}
+        }
+        (root.id, root.next_page) = (id, pages.next_page.get());
+        self.collection.save(&root)
+    }
+}
+
+impl Entries<'_> {
+    fn entry(&mut self, rank: u64) -> Result<Entry> {
+        let entry = match self.position.as_ref().and_then(|position| position.entry(rank)) {
+            Some(entry) => entry,
+            None => {
+                let position = BTree(&self.pages).leaf_with_rank(&self.root, rank)?;
+                self.position.insert(position).entry(rank).ok_or(DAMAGED)?
+            }
+        };
+        self.pages.storage.charge(entry.key.len() + entry.value.len())?;
+        Ok(entry)
+    }
+}
+
+impl Iterator for Entries<'_> {
+    type Item = Result<Entry>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.ranks.next().map(|rank| self.entry(rank))
+    }
+}
+
+impl DoubleEndedIterator for Entries<'_> {
+    fn next_back(&mut self) -> Option<Self::Item> {
+        self.ranks.next_back().map(|rank| self.entry(rank))
+    }
+}
+
+impl<'t> PageRows<'t> {
+    fn of(storage: &'t Storage<'t>, root: &CollectionRoot) -> Self {
+        Self { storage, id: Cell::new(root.id), next_page: Cell::new(root.next_page) }
+    }
+
+    fn key(&self, number: u64) -> Result<Bytes> {
+        Ok(page_key(self.id.get().ok_or(DAMAGED)?, number))
+    }
+}
+
+impl PageStore for PageRows<'_> {
+    fn load(&self, number: u64) -> Result<Page> {
+        let row = self.storage.rows.get_unvalidated(&self.key(number)?)?;
+        row.and_then(|row| Page::parse(row.value)).ok_or(DAMAGED)
+    }
+
+    fn save(&self, number: u64, page: Page) -> Result<()> {
+        Ok(self.storage.rows.put(self.key(number)?, Row { value: page.bytes().clone(), expire_at: None })?)
+    }
+
+    fn free(&self, number: u64) -> Result<()> {
+        Ok(self.storage.rows.delete(self.key(number)?)?)
+    }
+
+    fn allocate(&self) -> Result<u64> {
+        if self.id.get().is_none() {
+            let id = u128::from(random::fast_u64()) << 64 | u128::from(random::fast_u64() | 1);
+            self.id.set(Some(CollectionId(id.to_be_bytes())));
+        }
+        Ok(self.next_page.replace(self.next_page.get().checked_add(1).ok_or(DAMAGED)?))
+    }
+}

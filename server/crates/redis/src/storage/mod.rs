@@ -1,0 +1,87 @@
+//! Redis keys and collections, stored as rows of a transaction.
+//!
+//! The types in this module are handles without state. Each call reads from the transaction and writes to it. So a
+//! command can safely have two handles for the same key.
+
+mod btree;
+mod collection;
+mod database;
+mod layout;
+mod orphans;
+mod page;
+
+use std::cell::{Cell, RefCell};
+use std::num::NonZeroUsize;
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use elastickv_store::{StoreError, Transaction};
+
+pub use btree::Entry;
+pub use collection::{Collection, Tree};
+pub use database::{Database, KeyPage};
+pub use elastickv_types::redis_layout::KeyType;
+pub use layout::{DATABASES, InternalTable, TREES, root_key};
+pub use orphans::collect_orphans;
+
+use crate::error::{CommandError, Result};
+
+/// The largest string. Elements of collections must be slightly smaller.
+pub const MAX_VALUE_BYTES: usize = 16 << 20;
+/// How much data one command, transaction or script may read. This limits its memory.
+const READ_BUDGET_BYTES: usize = 1 << 30;
+/// The approximate memory of an element in a reply, without its data.
+const ELEMENT_OVERHEAD_BYTES: usize = 96;
+
+/// The type of the key with this root row.
+pub fn root_type(rows: &Transaction, root_key: &Bytes) -> Result<Option<KeyType>, StoreError> {
+    Ok(rows.get(root_key)?.map(|row| layout::key_type(&row.value)))
+}
+
+/// Gives one command, transaction or script access to the rows.
+#[derive(derive_more::Debug)]
+#[debug("Storage({rows:?})")]
+pub struct Storage<'t> {
+    pub rows: &'t Transaction,
+    read_bytes: Cell<usize>,
+    /// Root rows of collections that may have no elements.
+    maybe_empty: RefCell<Vec<Bytes>>,
+}
+
+impl<'t> Storage<'t> {
+    pub fn new(rows: &'t Transaction) -> Self {
+        Self { rows, read_bytes: Cell::new(0), maybe_empty: RefCell::default() }
+    }
+
+    pub fn database(&'t self, index: u8) -> Database<'t> {
+        Database::new(self, index)
+    }
+
+    /// Counts one element of this size against the read budget.
+    pub fn charge(&self, bytes: usize) -> Result<()> {
+        self.read_bytes.set(self.read_bytes.get() + bytes + ELEMENT_OVERHEAD_BYTES);
+        let text = "ERR the request reads more than 1 GiB; use a smaller range, or a SCAN command";
+        if self.read_bytes.get() > READ_BUDGET_BYTES { Err(CommandError::Abort(text.into())) } else { Ok(()) }
+    }
+
+    /// Deletes a batch of keys from these databases, starting at `from`. Returns where to continue. The keys are not in
+    /// the read set, so the commit succeeds even if keys change or expire all the time.
+    pub fn delete_some_keys(
+        &self,
+        databases: RangeInclusive<u8>,
+        from: Option<&Bytes>,
+    ) -> Result<Option<Bytes>> {
+        const LIMIT: NonZeroUsize = NonZeroUsize::new(10_000).unwrap();
+        let (start, _) = layout::root_range(*databases.start(), &Bytes::new());
+        let (_, end) = layout::root_range(*databases.end(), &Bytes::new());
+        let page = self.rows.scan_unvalidated(from.map_or(&start, |from| from.max(&start)), &end, LIMIT)?;
+        page.rows.into_iter().try_for_each(|(key, _)| self.rows.delete(key))?;
+        Ok(page.next)
+    }
+
+    /// Deletes the collections that a command has left empty. Until then, they keep their expiry time, because the
+    /// command may add elements again.
+    pub fn delete_empty_collections(&self) -> Result<()> {
+        self.maybe_empty.take().iter().try_for_each(|root_key| collection::delete_if_empty(self, root_key))
+    }
+}

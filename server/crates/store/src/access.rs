@@ -1,0 +1,213 @@
+//! Identities, roles and the audit log. All client protocols use these rules.
+
+use std::collections::BTreeSet;
+use std::fmt::Debug;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use elastickv_consensus::Member;
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_tls::PresentedCertificate;
+use elastickv_types::NodeName;
+use serde::Deserialize;
+
+use crate::{CallOrigin, Destination, Store, StoreError};
+
+/// The log target of audit lines. They are written at any log level.
+pub const AUDIT_TARGET: &str = "audit";
+
+/// No role includes another role. For example, `admin` can manage keys but cannot read data.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    Read,
+    Write,
+    Operate,
+    Admin,
+}
+
+pub type Roles = BTreeSet<Role>;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, derive_more::Display)]
+pub enum Identity {
+    /// The node does not require authentication.
+    #[default]
+    #[display("anonymous")]
+    Anonymous,
+    /// A member, or a node that is about to join.
+    #[display("node:{_0}")]
+    Node(NodeName),
+    #[display("certificate:{_0}")]
+    Certificate(Arc<str>, Roles),
+    #[display("token:{_0}")]
+    Token(Arc<str>, Roles),
+}
+
+/// The client on whose behalf the store reads or writes.
+#[derive(Clone, Copy, Debug)]
+pub struct Requester<'a> {
+    pub identity: &'a Identity,
+    pub origin: CallOrigin,
+    /// Identifies the request in the logs of all nodes that handle it.
+    pub request_id: &'a str,
+}
+
+/// What a client has presented. A token takes precedence over a certificate.
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("Credentials(certificate: {}, token: {})", certificate.is_some(), token.is_some())]
+pub struct Credentials {
+    pub certificate: Option<Arc<PresentedCertificate>>,
+    pub token: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum AccessError {
+    #[error("{0}")]
+    Unauthenticated(String),
+    #[error("{0}")]
+    Denied(String),
+}
+
+#[derive(Debug)]
+pub struct AuthenticationError {
+    /// The stable name of the cause, such as "UnknownToken".
+    pub why: &'static str,
+    pub message: String,
+    /// The caller, if its certificate is valid but the access file does not admit it.
+    pub actor: Option<String>,
+}
+
+/// Identifies callers with the current certificates and the current access file.
+pub trait Authenticator: Debug + Send + Sync {
+    fn is_required(&self) -> bool;
+
+    fn identify(
+        &self,
+        certificate: Option<&PresentedCertificate>,
+        token: Option<&str>,
+    ) -> Result<Identity, AuthenticationError>;
+
+    /// Applies a rate limit to the audit lines for refused calls. Without it, any client could fill the disk.
+    fn may_log_refusal(&self) -> bool;
+}
+
+/// One line of the audit log. It never contains the content of a call.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct AuditLine<'a> {
+    pub actor: &'a str,
+    pub address: Option<SocketAddr>,
+    pub call: &'a str,
+    pub request_id: &'a str,
+    pub result: &'a str,
+    /// The reason that the caller has given, or empty.
+    pub reason: &'a str,
+}
+
+impl AuditLine<'_> {
+    pub fn write(self) {
+        let Self { actor, address, call, request_id, result, reason } = self;
+        let address = address.map(|address| address.to_string()).unwrap_or_default();
+        let reason = Some(reason).filter(|reason| !reason.is_empty());
+        tracing::info!(target: AUDIT_TARGET, actor, address, call, request_id, result, reason, "audit");
+    }
+}
+
+impl<'a> Requester<'a> {
+    pub(crate) fn via(self, leader: Member) -> Destination<'a> {
+        Destination { member: leader, request_id: self.request_id }
+    }
+}
+
+impl Role {
+    /// The role as text for error messages.
+    pub fn requirement(self) -> &'static str {
+        match self {
+            Role::Read => "the role read",
+            Role::Write => "the role write",
+            Role::Operate => "the role operate",
+            Role::Admin => "the role admin",
+        }
+    }
+
+    pub fn is_privileged(self) -> bool {
+        matches!(self, Role::Operate | Role::Admin)
+    }
+
+    /// Whether an accepted call is logged. A write of user data is logged only if its caller has given a reason.
+    pub fn is_audited(self, reason: &str) -> bool {
+        self.is_privileged() || (self == Role::Write && !reason.is_empty())
+    }
+}
+
+impl Identity {
+    /// `None` for an anonymous caller.
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            Identity::Anonymous => None,
+            Identity::Node(name) => Some(name.as_str()),
+            Identity::Certificate(name, _) | Identity::Token(name, _) => Some(name),
+        }
+    }
+
+    /// Without authentication, every caller has all roles. A node has no role of its own.
+    pub fn has(&self, role: Role) -> bool {
+        match self {
+            Identity::Anonymous => true,
+            Identity::Node(_) => false,
+            Identity::Certificate(_, roles) | Identity::Token(_, roles) => roles.contains(&role),
+        }
+    }
+
+    /// Like [`Self::has`]. But a node may forward a read or a write, because it has authorized the client itself.
+    pub fn may_use(&self, role: Role, origin: CallOrigin) -> bool {
+        let is_forwarding = matches!(self, Identity::Node(_)) && origin == CallOrigin::Forwarded;
+        self.has(role) || (is_forwarding && !role.is_privileged())
+    }
+
+    pub(crate) fn require(&self, needs: Role, origin: CallOrigin) -> Result<(), StoreError> {
+        match self.may_use(needs, origin) || SafetyRule::Roles.is_disabled() {
+            true => Ok(()),
+            false => Err(StoreError::Denied { identity: self.clone(), needs }),
+        }
+    }
+}
+
+impl Store {
+    pub fn requires_authentication(&self) -> bool {
+        self.parts.authenticator.is_required()
+    }
+
+    /// Identifies a client, and checks that it has all roles in `needs`. Refusals and privileged calls are written to
+    /// the audit log, under the name `call`. An adapter must call this before it runs a [`crate::Procedure`].
+    pub fn authorize(
+        &self,
+        credentials: &Credentials,
+        needs: &[Role],
+        call: &str,
+        address: SocketAddr,
+    ) -> Result<Identity, AccessError> {
+        let authenticator = &self.parts.authenticator;
+        let is_privileged = needs.iter().any(|role| role.is_privileged());
+        let log = |actor: &str, result: &str| {
+            AuditLine { actor, address: Some(address), call, result, ..AuditLine::default() }.write();
+        };
+        let identified =
+            authenticator.identify(credentials.certificate.as_deref(), credentials.token.as_deref());
+        let identity = identified.map_err(|AuthenticationError { message, actor, .. }| {
+            if (is_privileged && actor.is_some()) || authenticator.may_log_refusal() {
+                log(actor.as_deref().unwrap_or("unknown"), "Unauthenticated");
+            }
+            AccessError::Unauthenticated(message)
+        })?;
+        if let Err(denied) = needs.iter().try_for_each(|role| identity.require(*role, CallOrigin::Local)) {
+            if is_privileged || authenticator.may_log_refusal() {
+                log(&identity.to_string(), "NotPermitted");
+            }
+            return Err(AccessError::Denied(denied.to_string()));
+        }
+        if is_privileged {
+            log(&identity.to_string(), "Accepted");
+        }
+        Ok(identity)
+    }
+}

@@ -1,0 +1,153 @@
+//! The errors of the store. Their texts contain no keys and no values.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use elastickv_consensus::GroupError;
+use elastickv_mvcc::RowError;
+use elastickv_txn::{LimitError, ReadFailure, WriteError};
+
+use crate::{Identity, Role, StepRejection};
+
+/// What a client can do about an error.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ErrorKind {
+    /// The request had no effect. It may succeed later, or on another node.
+    Unavailable,
+    /// Data that the request depends on has changed.
+    Conflict,
+    /// A two-phase transaction has locked a key.
+    Locked,
+    Busy,
+    StorageFull,
+    Denied,
+    /// The write may or may not take effect.
+    OutcomeUnknown,
+    /// A retry of the same request fails again.
+    Invalid,
+    /// Stored data cannot be read.
+    Damaged,
+}
+
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum StoreError {
+    #[error(transparent)]
+    Read(Arc<ReadFailure>),
+    #[error(transparent)]
+    Write(#[from] WriteError),
+    #[error(transparent)]
+    Limit(#[from] LimitError),
+    /// There is either one reason for the whole transaction, or one reason per key.
+    #[error("{}", .0.first().map_or("no reason was given", |first| &first.message))]
+    Rejected(Vec<StepRejection>),
+    #[error("permission denied: {identity} needs {}", .needs.requirement())]
+    Denied { identity: Identity, needs: Role },
+    #[error("no leader can be reached; try again")]
+    NoLeader,
+    #[error("{0} before the read was confirmed")]
+    ReadInterrupted(&'static str),
+    #[error("{0} after the write was accepted; its outcome is unknown")]
+    WriteInterrupted(&'static str),
+    #[error("this node is stopping")]
+    Stopping,
+    #[error("this node is too far behind the leader")]
+    Lagging,
+    #[error("too many requests are waiting for the leader; try again")]
+    TooManyCalls,
+    #[error("another member runs an older release without {0:?}; upgrade all members")]
+    UnknownProcedure(String),
+    #[error("cannot decode a message from another member")]
+    MalformedMessage,
+    #[error(transparent)]
+    Remote(Arc<RemoteError>),
+}
+
+/// An error that another member has returned.
+#[derive(thiserror::Error, derive_more::Debug)]
+#[error("{message}")]
+#[debug("RemoteError({reason}: {message})")]
+pub struct RemoteError {
+    pub kind: ErrorKind,
+    /// The member has done nothing, because it is not the leader or is not ready.
+    pub needs_leader: bool,
+    pub message: String,
+    /// The status code of the transport. With `reason` and `facts`, an adapter can pass the error on unchanged.
+    pub code: i32,
+    pub reason: String,
+    pub facts: HashMap<String, String>,
+}
+
+impl From<ReadFailure> for StoreError {
+    fn from(failure: ReadFailure) -> Self {
+        Self::Read(Arc::new(failure))
+    }
+}
+
+impl StoreError {
+    pub fn outcome_unknown() -> Self {
+        WriteError::OutcomeUnknown.into()
+    }
+
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            Self::Read(failure) => read_kind(failure),
+            Self::Write(error) => write_kind(error),
+            Self::Limit(_) => ErrorKind::Invalid,
+            Self::Rejected(rejections) if rejections.iter().all(|each| each.retryable) => ErrorKind::Conflict,
+            Self::Rejected(_) => ErrorKind::Invalid,
+            Self::Denied { .. } => ErrorKind::Denied,
+            Self::NoLeader
+            | Self::ReadInterrupted(_)
+            | Self::Stopping
+            | Self::Lagging
+            | Self::UnknownProcedure(_) => ErrorKind::Unavailable,
+            Self::WriteInterrupted(_) => ErrorKind::OutcomeUnknown,
+            Self::TooManyCalls => ErrorKind::Busy,
+            Self::MalformedMessage => ErrorKind::Damaged,
+            Self::Remote(error) => error.kind,
+        }
+    }
+
+    /// Whether nothing was proposed, and the request may succeed on the leader.
+    pub(crate) fn needs_leader(&self) -> bool {
+        match self {
+            Self::Read(failure) => matches!(**failure, ReadFailure::Group(GroupError::NotLeader { .. })),
+            Self::Write(WriteError::Group(GroupError::NotLeader { .. })) | Self::NoLeader => true,
+            Self::Remote(error) => error.needs_leader,
+            _ => false,
+        }
+    }
+}
+
+fn read_kind(failure: &ReadFailure) -> ErrorKind {
+    match failure {
+        ReadFailure::Group(_) => ErrorKind::Unavailable,
+        ReadFailure::Rows(error) if error.waits_for().is_some() => ErrorKind::Unavailable,
+        ReadFailure::Rows(RowError::ReadTimestampCompacted { .. }) => ErrorKind::Conflict,
+        ReadFailure::Rows(RowError::MalformedToken { .. } | RowError::ForeignToken { .. })
+        | ReadFailure::Limit(_)
+        | ReadFailure::InFuture { .. }
+        | ReadFailure::ScanTooLarge { .. } => ErrorKind::Invalid,
+        ReadFailure::Rows(_) => ErrorKind::Damaged,
+    }
+}
+
+fn write_kind(error: &WriteError) -> ErrorKind {
+    match error {
+        // A group can stop after it has proposed the write.
+        WriteError::Group(GroupError::Stopped(_))
+        | WriteError::OutcomeUnknown
+        | WriteError::RequestExpired { .. } => ErrorKind::OutcomeUnknown,
+        WriteError::Group(_) | WriteError::NoKey(_) => ErrorKind::Unavailable,
+        WriteError::Busy => ErrorKind::Busy,
+        WriteError::StorageFull => ErrorKind::StorageFull,
+        WriteError::Conflict { .. }
+        | WriteError::ConditionFailed { .. }
+        | WriteError::ReadTimestampCompacted { .. } => ErrorKind::Conflict,
+        WriteError::KeyLocked { .. } => ErrorKind::Locked,
+        WriteError::RequestAhead { .. }
+        | WriteError::TooMuchRead { .. }
+        | WriteError::ReadInFuture { .. } => ErrorKind::Invalid,
+        WriteError::Damaged(_) => ErrorKind::Damaged,
+    }
+}

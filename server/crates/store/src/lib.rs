@@ -1,0 +1,120 @@
+//! The interface between client protocols and the replicated data (ADR 42).
+//!
+//! A [`Store`] finds the group of a request, forwards the request to the leader of that group, and retries if that is
+//! safe. It also checks the roles of callers. This crate knows no client protocol and no RPC message.
+
+mod access;
+mod error;
+mod groups;
+mod procedure;
+mod reads;
+mod routing;
+mod transaction;
+mod transport;
+mod two_phase;
+mod watch;
+mod writes;
+
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use elastickv_consensus::Member;
+use elastickv_types::{NodeName, Term};
+
+pub use elastickv_engine::Direction;
+pub use elastickv_fsm::{CommittedWrite, KeySpan, Mutation, Mutations, MutationsBuilder, ReadSet};
+pub use elastickv_mvcc::{ChangedVersion, KeyHistory, KeyVersion, ReadValue, ScanToken, ScannedPair};
+pub use elastickv_tls::PresentedCertificate;
+pub use elastickv_txn::{
+    Consistency, DeleteRangeResult, ExpectedKeyState, HoldId, KeyCondition, LimitError, RangeScan, ReadAt,
+    ReadOutput, ScanPage,
+};
+
+pub use access::{
+    AUDIT_TARGET, AccessError, AuditLine, AuthenticationError, Authenticator, Credentials, Identity,
+    Requester, Role, Roles,
+};
+pub use error::{ErrorKind, RemoteError, StoreError};
+pub use groups::Groups;
+pub use procedure::{CallKind, EncodedCall, Procedure};
+pub use routing::{CallOrigin, REPEAT_WINDOW};
+pub use transaction::{Freshness, PendingTransaction, Row, RowPage, Transaction, WriteSize};
+pub use transport::{Destination, Transport, TransportError, TransportFuture};
+pub use two_phase::StepRejection;
+pub use watch::ChangeBatch;
+pub use writes::{Change, Expiry, Write};
+
+/// The state of the node that runs the store.
+pub trait NodeState: Debug + Send + Sync {
+    /// `None` until the node has created or joined a cluster.
+    fn cluster_name(&self) -> Option<String>;
+    fn is_stopping(&self) -> bool;
+}
+
+#[derive(Debug)]
+pub struct StoreParts {
+    pub groups: Groups,
+    pub node: Arc<dyn NodeState>,
+    pub transport: Arc<dyn Transport>,
+    pub authenticator: Arc<dyn Authenticator>,
+    /// The time limit for a read or a write, and for the search for a leader.
+    pub request_timeout: Duration,
+    /// How long old versions stay readable.
+    pub retention: Duration,
+}
+
+#[derive(Clone, derive_more::Debug)]
+#[debug("Store({:?})", parts.groups)]
+pub struct Store {
+    parts: Arc<StoreParts>,
+    procedures: Arc<procedure::Procedures>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct MemberInfo {
+    pub name: NodeName,
+    pub is_leader: bool,
+    pub is_me: bool,
+    pub is_voter: bool,
+}
+
+impl Store {
+    pub fn new(parts: StoreParts) -> Self {
+        Self { parts: Arc::new(parts), procedures: Arc::default() }
+    }
+
+    pub fn groups(&self) -> &Groups {
+        &self.parts.groups
+    }
+
+    pub fn request_timeout(&self) -> Duration {
+        self.parts.request_timeout
+    }
+
+    pub fn cluster_name(&self) -> Option<String> {
+        self.parts.node.cluster_name()
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.parts.node.is_stopping()
+    }
+
+    /// The current term, if this node believes that it is the leader of the control group.
+    pub fn leading_term(&self) -> Option<Term> {
+        self.groups().control().group().leading_term()
+    }
+
+    /// The members of the control group.
+    pub fn members(&self) -> Vec<MemberInfo> {
+        let group = self.groups().control().group();
+        let status = group.status();
+        let info = |member: &Member| MemberInfo {
+            is_leader: status.leader == Some(member.id()),
+            is_me: member.id() == group.me(),
+            is_voter: status.membership.is_voter(member.id()),
+            name: member.name.clone(),
+        };
+        status.membership.members.values().map(info).collect()
+    }
+}

@@ -1,0 +1,402 @@
+//! Optimistic transactions that run on the leader and read directly from its local store.
+//!
+//! A transaction reads from a snapshot and buffers its writes. It records which keys it has read. The commit fails with
+//! a conflict if one of these keys has changed since the snapshot.
+//!
+//! Time stands still during a transaction, so a key may expire between its read and the commit. This is a conflict only
+//! if the commit would bring the expired key back. Otherwise, a transaction that reads many short-lived keys could
+//! never commit.
+//!
+//! The buffer is a stack of layers, one for each open savepoint. A read searches the layers from the top.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashMap};
+use std::num::NonZeroUsize;
+use std::ops::Bound;
+
+use bytes::Bytes;
+use elastickv_consensus::GroupError;
+use elastickv_engine::Direction;
+use elastickv_fsm::{KeySpan, Mutation, Mutations, ReadSet};
+use elastickv_mvcc::{PageLimit, RowError, ScanRequest, ValueExpiry, expiry, newer_version};
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_txn::{Consistency, LimitError, Limits, ReadFailure, ReadPoint, TimestampedView, WriteError};
+use elastickv_types::Timestamp;
+
+use crate::{Store, StoreError};
+
+/// The maximum number of rows that the open savepoints may change together.
+const MAX_SAVEPOINT_ROWS: usize = 250_000;
+/// A transaction caches the rows that it has read, up to this size.
+const MAX_CACHED_BYTES: usize = 16 << 20;
+/// The approximate memory of a cached row, without its key and value.
+const CACHE_ENTRY_BYTES: usize = 128;
+
+/// Which writes a new transaction sees.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Freshness {
+    /// The writes that this node has applied. Works on any node.
+    Stale,
+    /// All acknowledged writes. See also [`Transaction::needs_settled_snapshot`].
+    Acknowledged,
+    /// All acknowledged writes, and all writes that are being replicated.
+    Settled,
+}
+
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Row({} bytes)", value.len())]
+pub struct Row {
+    pub value: Bytes,
+    /// Unix time in milliseconds. The row is invisible from this time on.
+    pub expire_at: Option<u64>,
+}
+
+/// The result of one step of a scan.
+#[derive(derive_more::Debug)]
+#[debug("RowPage({} rows)", rows.len())]
+pub struct RowPage {
+    pub rows: Vec<(Bytes, Row)>,
+    /// The start of the next step, or `None` at the end of the range. More rows may follow an empty page.
+    pub next: Option<Bytes>,
+}
+
+/// The size of buffered writes.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct WriteSize {
+    pub rows: usize,
+    pub bytes: usize,
+}
+
+/// Buffered writes. `None` is a deletion.
+#[derive(Default)]
+struct WriteLayer {
+    rows: BTreeMap<Bytes, Option<Row>>,
+    bytes: usize,
+}
+
+#[derive(Default)]
+struct RecordedReads {
+    /// The keys, and the expiry times of their stored rows.
+    keys: HashMap<Bytes, Option<u64>>,
+    ranges: Vec<(Bytes, Bytes)>,
+    scanned_rows: usize,
+    /// The commit must happen before this expiry.
+    first_expiry: Option<ValueExpiry>,
+    /// A value expired after the timestamp of the snapshot. A pending write may still extend its life.
+    saw_recent_expiry: bool,
+    cache: HashMap<Bytes, Option<Row>>,
+    cached_bytes: usize,
+}
+
+/// All methods may wait for the disk, so they must not run on the threads of the async runtime.
+#[derive(derive_more::Debug)]
+#[debug("Transaction(at {})", view.settled)]
+pub struct Transaction {
+    view: TimestampedView,
+    limits: Limits,
+    layers: RefCell<Vec<WriteLayer>>,
+    reads: RefCell<RecordedReads>,
+}
+
+/// A transaction whose timestamp is chosen, but whose snapshot is not open yet.
+#[derive(Debug)]
+pub struct PendingTransaction {
+    point: ReadPoint,
+    limits: Limits,
+}
+
+impl PendingTransaction {
+    /// Opens the snapshot. May block the thread.
+    pub fn open(self) -> Result<Transaction, StoreError> {
+        let layers = RefCell::new(vec![WriteLayer::default()]);
+        Ok(Transaction { view: self.point.open()?, limits: self.limits, layers, reads: RefCell::default() })
+    }
+}
+
+impl Store {
+    /// Begins a transaction on this node. Unless it is stale, this node must be the leader.
+    pub async fn begin_local(&self, freshness: Freshness) -> Result<PendingTransaction, StoreError> {
+        let coordinator = self.groups().control();
+        let point = match freshness {
+            Freshness::Stale => coordinator.read_point(Consistency::Stale).await?,
+            Freshness::Acknowledged => coordinator.read_point(Consistency::Linearizable).await?,
+            Freshness::Settled => coordinator.settled_read_point().await?,
+        };
+        Ok(PendingTransaction { point, limits: *coordinator.limits() })
+    }
+
+    /// Runs a short, linearizable, read-only transaction on this node, which must be the leader.
+    pub async fn read_local<T: Send + 'static>(
+        &self,
+        read: impl Fn(&Transaction) -> T + Clone + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let attempt = async |freshness| {
+            let (pending, read) = (self.begin_local(freshness).await?, read.clone());
+            let output = self.groups().control().read_pool().run(move || {
+                let transaction = pending.open()?;
+                let output = read(&transaction);
+                Ok::<_, StoreError>((output, transaction.needs_settled_snapshot()))
+            });
+            output
+                .await
+                .ok_or_else(|| ReadFailure::from(GroupError::Stopped("a read panicked".to_owned())))?
+        };
+        match attempt(Freshness::Acknowledged).await? {
+            (output, false) => Ok(output),
+            (_, true) => Ok(attempt(Freshness::Settled).await?.0),
+        }
+    }
+
+    /// Commits a transaction, and waits until a majority has stored it. A transaction without writes needs no commit.
+    pub async fn commit_local(&self, transaction: Transaction) -> Result<(), StoreError> {
+        let (reads, first_expiry, mutations) = transaction.into_write()?;
+        if mutations.is_empty() {
+            return Ok(());
+        }
+        let write = self.groups().control().write_summarized(reads, first_expiry, mutations);
+        let written = tokio::time::timeout(self.request_timeout(), write).await;
+        Ok(written.unwrap_or(Err(WriteError::OutcomeUnknown)).map(drop)?)
+    }
+}
+
+impl Transaction {
+    /// The leader's time at the start of the transaction, in Unix milliseconds.
+    pub fn now_ms(&self) -> u64 {
+        self.view.at.unix_ms()
+    }
+
+    /// The timestamp of the snapshot.
+    pub fn timestamp(&self) -> Timestamp {
+        self.view.settled
+    }
+
+    pub fn get(&self, key: &Bytes) -> Result<Option<Row>, StoreError> {
+        let row = self.get_unvalidated(key)?;
+        if self.written(key).is_none() {
+            self.reads.borrow_mut().keys.insert(key.clone(), row.as_ref().and_then(|row| row.expire_at));
+        }
+        Ok(row)
+    }
+
+    /// Makes the commit fail if this key expires before the commit. The transaction must have read the key.
+    pub fn require_unexpired(&self, key: &Bytes) {
+        self.reads.borrow_mut().require_unexpired(key);
+    }
+
+    /// Whether the caller must repeat the transaction with [`Freshness::Settled`] to get linearizable results. This is
+    /// needed if a read-only transaction saw a value as expired, but a pending write may extend the life of that value.
+    /// If the transaction writes, its commit detects the pending write instead.
+    pub fn needs_settled_snapshot(&self) -> bool {
+        self.reads.borrow().saw_recent_expiry && self.write_size().rows == 0
+    }
+
+    /// Reads a row without adding it to the read set. This is safe if every change of this row also changes another
+    /// row, and that row is in the read set.
+    pub fn get_unvalidated(&self, key: &Bytes) -> Result<Option<Row>, StoreError> {
+        if let Some(row) = self.written(key) {
+            return Ok(row.filter(|row| self.is_alive(row)));
+        }
+        if let Some(row) = self.reads.borrow().cache.get(key) {
+            return Ok(row.clone());
+        }
+        self.limits.check_key(key)?;
+        let stored = self.view.rows().get(key, self.view.settled).map_err(unreadable)?;
+        let row = stored.and_then(|stored| self.visible(stored.value, stored.expire_at));
+        self.reads.borrow_mut().cache_row(key, row.clone());
+        Ok(row)
+    }
+
+    /// Whether the key was written or deleted after a timestamp. Includes the writes of this transaction.
+    pub fn changed_after(&self, key: &Bytes, timestamp: Timestamp) -> Result<bool, StoreError> {
+        self.limits.check_key(key)?;
+        self.reads.borrow_mut().keys.entry(key.clone()).or_default();
+        let rows = self.view.rows();
+        let newer = newer_version(rows.view, rows.keyspace, key, timestamp).map_err(unreadable)?;
+        Ok(newer.is_some() || self.written(key).is_some())
+    }
+
+    /// Reads the first rows of `start..end`, in the order of their keys. `limit` does not apply to buffered writes.
+    pub fn scan(&self, start: &Bytes, end: &Bytes, limit: NonZeroUsize) -> Result<RowPage, StoreError> {
+        self.scan_page(start, end, limit, |end, rows| {
+            let mut reads = self.reads.borrow_mut();
+            reads.ranges.push((start.clone(), end.clone()));
+            reads.scanned_rows += rows;
+        })
+    }
+
+    /// Like [`Transaction::scan`], but the commit succeeds even if the rows have changed meanwhile.
+    pub fn scan_unvalidated(
+        &self,
+        start: &Bytes,
+        end: &Bytes,
+        limit: NonZeroUsize,
+    ) -> Result<RowPage, StoreError> {
+        self.scan_page(start, end, limit, |_, _| {})
+    }
+
+    /// `record` gets the end of the page and the number of its stored rows.
+    fn scan_page(
+        &self,
+        start: &Bytes,
+        end: &Bytes,
+        limit: NonZeroUsize,
+        record: impl FnOnce(&Bytes, usize),
+    ) -> Result<RowPage, StoreError> {
+        if start >= end {
+            return Ok(RowPage { rows: Vec::new(), next: None });
+        }
+        let (at, direction) = (self.view.settled, Direction::Forward);
+        let request = ScanRequest { start: start.clone(), end: end.clone(), at, direction, keys_only: false };
+        let limit = PageLimit { pairs: limit, bytes: self.limits.page_bytes, visited: PageLimit::VISITED };
+        let page = self.view.rows().scan(&request, None, limit).map_err(unreadable)?;
+        let next = page.next.map(|token| token.position().clone());
+        let end = next.as_ref().unwrap_or(end);
+        let stored = page.pairs.into_iter().map(|pair| (pair.key, self.visible(pair.value, pair.expire_at)));
+        let mut rows: BTreeMap<_, _> = stored.collect();
+        record(end, rows.len());
+        for layer in self.layers.borrow().iter() {
+            let written = layer.rows.range::<Bytes, _>((Bound::Included(start), Bound::Excluded(end)));
+            rows.extend(written.map(|(key, row)| (key.clone(), row.clone())));
+        }
+        let rows =
+            rows.into_iter().filter_map(|(key, row)| Some((key, row.filter(|row| self.is_alive(row))?)));
+        Ok(RowPage { rows: rows.collect(), next })
+    }
+
+    pub fn put(&self, key: Bytes, row: Row) -> Result<(), StoreError> {
+        let (found, limit) = (row.value.len(), self.limits.value_bytes);
+        if found > limit {
+            return Err(LimitError::ValueTooLarge { found, limit }.into());
+        }
+        let row = Some(row).filter(|row| self.is_alive(row));
+        self.write(key, row)
+    }
+
+    pub fn delete(&self, key: Bytes) -> Result<(), StoreError> {
+        self.write(key, None)
+    }
+
+    /// Runs `work`. If it fails, its writes are undone. The size limits of a write apply to the outermost savepoint.
+    pub fn savepoint<T, E>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+        self.layers.borrow_mut().push(WriteLayer::default());
+        let result = work();
+        let mut layers = self.layers.borrow_mut();
+        if let (Some(top), Some(below), true) = (layers.pop(), layers.last_mut(), result.is_ok()) {
+            top.rows.into_iter().for_each(|(key, row)| below.insert(key, row));
+        }
+        result
+    }
+
+    /// Calls `visit` for each key that was written since the innermost savepoint.
+    pub fn for_each_written_key(&self, visit: impl FnMut(&Bytes)) {
+        self.layers.borrow().last().into_iter().flat_map(|layer| layer.rows.keys()).for_each(visit);
+    }
+
+    pub fn write_size(&self) -> WriteSize {
+        WriteSize::of(&self.layers.borrow())
+    }
+
+    fn write(&self, key: Bytes, row: Option<Row>) -> Result<(), StoreError> {
+        self.limits.check_key(&key)?;
+        let mut layers = self.layers.borrow_mut();
+        if let Some(top) = layers.last_mut() {
+            top.insert(key, row);
+        }
+        let WriteSize { rows, bytes } = WriteSize::of(layers.get(1..).unwrap_or_default());
+        if rows > MAX_SAVEPOINT_ROWS {
+            return Err(LimitError::TooManyMutations { found: rows, limit: MAX_SAVEPOINT_ROWS }.into());
+        }
+        match bytes > self.limits.write_bytes {
+            true => Err(LimitError::WriteTooLarge { found: bytes, limit: self.limits.write_bytes }.into()),
+            false => Ok(()),
+        }
+    }
+
+    /// The buffered state of a key, or `None` if this transaction has not written the key.
+    fn written(&self, key: &Bytes) -> Option<Option<Row>> {
+        self.layers.borrow().iter().rev().find_map(|layer| layer.rows.get(key).cloned())
+    }
+
+    fn is_alive(&self, row: &Row) -> bool {
+        row.expire_at.is_none_or(|at| at > self.now_ms())
+    }
+
+    /// Converts a row that was visible at the timestamp of the snapshot. The row may have expired since then.
+    fn visible(&self, value: Bytes, expire_at: u64) -> Option<Row> {
+        let row = Row { value, expire_at: (expire_at != expiry::NEVER).then_some(expire_at) };
+        let is_alive = self.is_alive(&row);
+        self.reads.borrow_mut().saw_recent_expiry |= !is_alive;
+        is_alive.then_some(row)
+    }
+
+    fn into_write(self) -> Result<(Option<ReadSet>, Option<ValueExpiry>, Mutations), StoreError> {
+        let (layers, mut recorded) = (self.layers.into_inner(), self.reads.into_inner());
+        for (key, row) in layers.iter().flat_map(|layer| &layer.rows) {
+            if let (Some(row), Some(&Some(old_expiry))) = (row, recorded.keys.get(key))
+                && row.expire_at.is_none_or(|new_expiry| new_expiry > old_expiry)
+            {
+                recorded.require_unexpired(key);
+            }
+        }
+        let mutations =
+            Mutations::of(layers.iter().flat_map(|layer| &layer.rows).map(|(key, row)| match row {
+                Some(Row { value, expire_at }) => {
+                    Mutation::Put { key, value, expire_at: expire_at.unwrap_or(expiry::NEVER) }
+                }
+                None => Mutation::Delete { key },
+            }));
+        let mutations = mutations.map_err(LimitError::from)?;
+        let has_reads = !(recorded.keys.is_empty() && recorded.ranges.is_empty());
+        if mutations.is_empty() || !has_reads || SafetyRule::LocalReadSets.is_disabled() {
+            return Ok((None, None, mutations));
+        }
+        let zero = || WriteError::Damaged("timestamp zero cannot be read".to_owned());
+        let mut reads = ReadSet::builder(self.view.settled).ok_or_else(zero)?;
+        recorded.keys.keys().try_for_each(|key| reads.key(key)).map_err(LimitError::from)?;
+        reads.spans(recorded.ranges.iter().map(|(start, end)| KeySpan { start, end }).collect());
+        let (reads, Limits { validated_rows, page_bytes, .. }) = (reads.build(), self.limits);
+        if recorded.scanned_rows > validated_rows || reads.encoded_len() > 4 * page_bytes {
+            return Err(WriteError::TooMuchRead { limit: validated_rows }.into());
+        }
+        Ok((Some(reads), recorded.first_expiry, mutations))
+    }
+}
+
+fn unreadable(error: RowError) -> StoreError {
+    ReadFailure::from(error).into()
+}
+
+fn size_of_row(key: &Bytes, row: Option<&Row>) -> usize {
+    key.len() + row.map_or(0, |row| row.value.len())
+}
+
+impl WriteLayer {
+    fn insert(&mut self, key: Bytes, row: Option<Row>) {
+        self.bytes += size_of_row(&key, row.as_ref());
+        if let Some(replaced) = self.rows.insert(key.clone(), row) {
+            self.bytes -= size_of_row(&key, replaced.as_ref());
+        }
+    }
+}
+
+impl WriteSize {
+    fn of(layers: &[WriteLayer]) -> Self {
+        let rows = layers.iter().map(|layer| layer.rows.len()).sum();
+        Self { rows, bytes: layers.iter().map(|layer| layer.bytes).sum() }
+    }
+}
+
+impl RecordedReads {
+    fn require_unexpired(&mut self, key: &Bytes) {
+        let expiry = self.keys.get(key).copied().flatten().map(|at| ValueExpiry { key: key.clone(), at });
+        self.first_expiry = ValueExpiry::earliest(self.first_expiry.take(), expiry);
+    }
+
+    fn cache_row(&mut self, key: &Bytes, row: Option<Row>) {
+        if self.cached_bytes > MAX_CACHED_BYTES {
+            (self.cache, self.cached_bytes) = Default::default();
+        }
+        self.cached_bytes += CACHE_ENTRY_BYTES + size_of_row(key, row.as_ref());
+        self.cache.insert(key.clone(), row);
+    }
+}

@@ -1,0 +1,113 @@
+//! A connection to one server. It does not retry and does not reconnect.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+use super::Reply;
+use crate::wait::TIMEOUT;
+
+type Input = BufReader<Box<dyn AsyncRead + Unpin + Send>>;
+type Output = Box<dyn AsyncWrite + Unpin + Send>;
+
+pub struct Connection {
+    address: SocketAddr,
+    input: Input,
+    output: Output,
+}
+
+impl Connection {
+    pub async fn open(address: SocketAddr) -> Result<Self> {
+        Ok(Self::over(connect(address).await?, address))
+    }
+
+    pub async fn open_with_tls(address: SocketAddr, config: Arc<ClientConfig>) -> Result<Self> {
+        let name = ServerName::IpAddress(address.ip().into());
+        Ok(Self::over(TlsConnector::from(config).connect(name, connect(address).await?).await?, address))
+    }
+
+    fn over(stream: impl AsyncRead + AsyncWrite + Send + 'static, address: SocketAddr) -> Self {
+        let (input, output) = tokio::io::split(stream);
+        Self { address, input: BufReader::new(Box::new(input)), output: Box::new(output) }
+    }
+
+    /// Run a command whose words are separated by spaces. An error reply is an error.
+    pub async fn run(&mut self, line: &str) -> Result<Reply> {
+        let reply = self.call(&line.split(' ').collect::<Vec<_>>()).await;
+        reply.and_then(Reply::success).with_context(|| format!("{line:.80} failed"))
+    }
+
+    /// Run a command. An error reply is returned like any other reply.
+    pub async fn call(&mut self, words: &[impl AsRef<[u8]>]) -> Result<Reply> {
+        self.send(words).await?;
+        self.receive().await
+    }
+
+    /// Send all commands without waiting for replies, and return one reply for each.
+    pub async fn pipeline<W: AsRef<[u8]>>(&mut self, commands: &[impl AsRef<[W]>]) -> Result<Vec<Reply>> {
+        let bytes: Vec<_> = commands.iter().flat_map(|words| encode(words.as_ref())).collect();
+        let (input, mut replies) = (&mut self.input, Vec::new());
+        let receive_all = async {
+            while replies.len() < commands.len() {
+                replies.push(receive(input).await?);
+            }
+            Ok(())
+        };
+        // The server stops reading if its replies are not read.
+        tokio::try_join!(write(&mut self.output, &bytes), receive_all)?;
+        Ok(replies)
+    }
+
+    pub async fn send(&mut self, words: &[impl AsRef<[u8]>]) -> Result<()> {
+        self.send_raw(&encode(words)).await
+    }
+
+    /// Send bytes that need not be valid commands.
+    pub async fn send_raw(&mut self, bytes: &[u8]) -> Result<()> {
+        write(&mut self.output, bytes).await
+    }
+
+    /// Wait for the next reply or published message.
+    pub async fn receive(&mut self) -> Result<Reply> {
+        receive(&mut self.input).await
+    }
+}
+
+impl fmt::Debug for Connection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Connection({})", self.address)
+    }
+}
+
+async fn connect(address: SocketAddr) -> Result<TcpStream> {
+    let stream = TcpStream::connect(address).await.with_context(|| format!("cannot connect to {address}"))?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+async fn write(output: &mut Output, bytes: &[u8]) -> Result<()> {
+    let write = async {
+        output.write_all(bytes).await?;
+        output.flush().await
+    };
+    Ok(tokio::time::timeout(TIMEOUT, write).await.context("the server does not read")??)
+}
+
+async fn receive(input: &mut Input) -> Result<Reply> {
+    tokio::time::timeout(TIMEOUT, Reply::read(input)).await.context("the server does not answer")?
+}
+
+fn encode(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
+    for word in words.iter().map(AsRef::as_ref) {
+        bytes.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
+    }
+    bytes
+}

@@ -1,0 +1,57 @@
+//! A real Redis server. Tests compare its behavior with ours.
+
+use std::ffi::OsString;
+use std::net::SocketAddr;
+
+use anyhow::Result;
+
+use super::Connection;
+use crate::process::{Process, ProcessConfig};
+use crate::scratch::Scratch;
+use crate::wait::{self, TIMEOUT};
+use crate::{conda, ports, python};
+
+/// The version whose commands and replies we implement.
+const PACKAGE: &str = "redis-server=7.4.7";
+
+/// Dropping this value stops the server.
+#[derive(Debug)]
+pub struct ReferenceServer {
+    pub address: SocketAddr,
+    pub process: Process,
+    _scratch: Scratch,
+}
+
+impl ReferenceServer {
+    /// Start an empty server that saves nothing. Returns `None` if the test should be skipped.
+    pub async fn start() -> Result<Option<Self>> {
+        Self::start_with(&[]).await
+    }
+
+    /// Like [`Self::start`], with further flags such as `["--appendonly", "yes"]`.
+    pub async fn start_with(flags: &[&str]) -> Result<Option<Self>> {
+        let Some(programs) = python::or_skip("Redis", conda::install(PACKAGE))? else { return Ok(None) };
+        let (scratch, address) = (Scratch::new("reference")?, ports::free()?);
+        let (port, dir) = (address.port().to_string(), format!("{}/", scratch.path().display()));
+        // The guardian of the scratch directory finds the process by its command line, so Redis must not change it.
+        let own_flags =
+            ["--bind", "127.0.0.1", "--port", &port, "--dir", &dir, "--save", "", "--set-proc-title", "no"];
+        let process = Process::new(ProcessConfig {
+            name: "reference".to_owned(),
+            binary: programs.join("redis-server"),
+            arguments: own_flags.iter().chain(flags).map(OsString::from).collect(),
+            environment: Vec::new(),
+            log: scratch.path().join("redis.log"),
+        });
+        process.start()?;
+        wait::until("Redis to answer", TIMEOUT, || async {
+            Connection::open(address).await?.run("PING").await
+        })
+        .await?;
+        Ok(Some(Self { address, process, _scratch: scratch }))
+    }
+
+    pub async fn connect(&self) -> Result<Connection> {
+        Connection::open(self.address).await
+    }
+}

@@ -1,0 +1,59 @@
+//! Steps that several tests share.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
+use elastickv_tests::redis::{Connection, Reply};
+use elastickv_tests::wait::TIMEOUT;
+
+/// Three nodes that serve the Redis protocol. Their data is on a tmpfs if possible, because many clients here wait for
+/// each write.
+pub fn config(label: &str) -> ClusterConfig {
+    let (config, tmpfs) = (ClusterConfig::new(label).with_redis(), Path::new("/dev/shm"));
+    // In containers, this file system is often too small.
+    let is_large = rustix::fs::statvfs(tmpfs).is_ok_and(|space| space.f_bavail * space.f_frsize > 4 << 30);
+    if is_large { config.below(tmpfs.to_owned()) } else { config }
+}
+
+/// Like [`config`], but requests wait for a slow election instead of failing.
+pub fn patient_config(label: &str) -> ClusterConfig {
+    config(label).setting("request-timeout", "30s")
+}
+
+/// Like [`patient_config`], for tests that must know the leader. A short stall does not cause an election.
+pub fn steady_config(label: &str) -> ClusterConfig {
+    patient_config(label).election_timeout(Duration::from_secs(3))
+}
+
+/// Run the storage cutover and the raft cutover.
+pub async fn encrypt(cluster: &Cluster) -> Result<()> {
+    let leader = cluster.node(cluster.leader(TIMEOUT).await?).client();
+    leader.enable_storage().await?;
+    leader.enable_raft().await?;
+    cluster.settle(TIMEOUT).await.map(drop)
+}
+
+/// The leader and the two followers of a cluster in which all nodes run.
+pub async fn leader_and_followers(cluster: &Cluster) -> Result<[&Node; 3]> {
+    let leader = cluster.settle(TIMEOUT).await?;
+    let followers = cluster.others(leader);
+    Ok([leader, followers[0], followers[1]].map(|index| cluster.node(index)))
+}
+
+pub fn strings(items: &[&str]) -> Reply {
+    Reply::Array(items.iter().map(Reply::bulk).collect())
+}
+
+pub async fn expect(connection: &mut Connection, line: &str, expected: Reply) -> Result<()> {
+    let reply = connection.run(line).await?;
+    ensure!(reply == expected, "{line}: expected {expected:?}, got {reply:?}");
+    Ok(())
+}
+
+pub async fn expect_error(connection: &mut Connection, words: &[&str], prefix: &str) -> Result<()> {
+    let reply = connection.call(words).await?;
+    ensure!(reply.is_error(prefix), "{words:?}: expected the error {prefix:?}, got {reply:?}");
+    Ok(())
+}

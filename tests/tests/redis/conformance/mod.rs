@@ -1,0 +1,148 @@
+//! The test suites of other projects run against our server and against Redis.
+//!
+//! If Redis passes a test, then our server must pass it too, unless `known_differences.txt` lists the test.
+
+mod lists;
+mod resp_compatibility;
+mod runner;
+mod suites;
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use anyhow::{Result, ensure};
+use elastickv_tests::redis::ReferenceServer;
+use elastickv_tests::{python, scale, test_slots};
+
+use crate::common::{config, encrypt};
+use lists::TestList;
+use suites::{Suite, Tools};
+
+/// If set, only the suites whose names contain this text are run.
+const FILTER_VARIABLE: &str = "ELASTICKV_SUITE";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn we_pass_the_tests_that_redis_passes() -> Result<()> {
+    let Some(tools) = python::or_skip("the Redis test suites", Tools::install())? else { return Ok(()) };
+    let Some(reference) = ReferenceServer::start().await? else { return Ok(()) };
+    let known = TestList::parse(include_str!("known_differences.txt"))?;
+    let full_run_only = TestList::parse(scale::pick(include_str!("full_run_only.txt"), ""))?;
+    // Many of these tests measure time.
+    let _slots = test_slots::acquire_all().await?;
+    let cluster = config("conformance").nodes(1).encrypted().setting("gc-retention", "30s").start().await?;
+    encrypt(&cluster).await?;
+
+    let filter = std::env::var(FILTER_VARIABLE).unwrap_or_default();
+    let (mut core, mut all, mut problems) = (Score::default(), Score::default(), Vec::new());
+    for suite in Suite::all().filter(|suite| suite.name().contains(&filter)) {
+        let (known, full_run_only) = (known.of(suite.name()), full_run_only.of(suite.name()));
+        let skipped = [known.as_slice(), &full_run_only].concat();
+        let (theirs, ours) = tokio::try_join!(
+            suite.run(&tools, reference.address, &full_run_only),
+            suite.run(&tools, cluster.nodes()[0].redis_address, &skipped)
+        )?;
+        let score = Score::of(&theirs, &ours);
+        println!("{:26} {score}; Redis fails {}", suite.name(), theirs.failed());
+        for test in &known {
+            println!("    known difference: {test}");
+        }
+        problems
+            .extend(compare(&theirs, &ours, &known).iter().map(|text| format!("{}: {text}", suite.name())));
+        all.add(score);
+        if suite.is_core() {
+            core.add(score);
+        }
+    }
+    println!("{:26} {core}\n{:26} {all}", "core types", "all suites");
+    ensure!(problems.is_empty(), "{} problems:\n{}", problems.len(), problems.join("\n"));
+    cluster.finish().await
+}
+
+/// The results of one suite on one server.
+#[derive(Debug, Default)]
+pub struct Results {
+    /// Several tests can have the same name. Each failure has a description.
+    by_name: BTreeMap<String, Vec<Result<(), String>>>,
+    /// Why the suite ended early.
+    interruption: Option<String>,
+}
+
+impl Results {
+    fn add(&mut self, name: &str, result: Result<(), String>) {
+        self.by_name.entry(name.to_owned()).or_default().push(result);
+    }
+
+    fn of(&self, name: &str) -> &[Result<(), String>] {
+        self.by_name.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    fn passed(&self, name: &str) -> usize {
+        self.of(name).iter().flatten().count()
+    }
+
+    fn failed(&self) -> usize {
+        self.by_name.values().flatten().filter(|result| result.is_err()).count()
+    }
+}
+
+fn compare(theirs: &Results, ours: &Results, known: &[&str]) -> Vec<String> {
+    let mut problems = Vec::from_iter(ours.interruption.clone());
+    problems.extend(theirs.interruption.iter().map(|reason| format!("with Redis, {reason}")));
+    if Score::of(theirs, ours).theirs == 0 {
+        problems.push("Redis passes no test".to_owned());
+    }
+    // Only a full run can find obsolete entries, because a short run omits some tests.
+    let unknown = known.iter().filter(|name| scale::pick(false, theirs.of(name).is_empty()));
+    problems
+        .extend(unknown.map(|name| format!("{name}\n    is a known difference, but has not run with Redis")));
+    for name in theirs.by_name.keys().filter(|name| !known.contains(&name.as_str())) {
+        if ours.passed(name) < theirs.passed(name) {
+            let failure = ours.of(name).iter().find_map(|result| result.as_ref().err());
+            problems.push(format!("{name}\n    {}", failure.map_or("has not run", String::as_str)));
+        }
+    }
+    problems
+}
+
+/// How many tests Redis passes, and how many of those we pass.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+struct Score {
+    theirs: usize,
+    ours: usize,
+}
+
+impl Score {
+    fn of(theirs: &Results, ours: &Results) -> Self {
+        let mut score = Self::default();
+        for name in theirs.by_name.keys() {
+            score.add(Self { theirs: theirs.passed(name), ours: ours.passed(name).min(theirs.passed(name)) });
+        }
+        score
+    }
+
+    fn add(&mut self, other: Self) {
+        self.theirs += other.theirs;
+        self.ours += other.ours;
+    }
+}
+
+impl fmt::Display for Score {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let share = 100.0 * self.ours as f64 / self.theirs.max(1) as f64;
+        write!(f, "we pass {:4} of the {:4} tests that Redis passes ({share:5.1} %)", self.ours, self.theirs)
+    }
+}
+
+#[test]
+fn failed_and_missing_tests_are_problems_unless_they_are_known() {
+    let (mut theirs, mut ours) = (Results::default(), Results::default());
+    for name in ["passed", "failed", "missing", "known"] {
+        theirs.add(name, Ok(()));
+    }
+    theirs.add("failed by both", Err("no".to_owned()));
+    ours.add("failed by both", Err("no".to_owned()));
+    ours.add("failed", Err("no".to_owned()));
+    ours.add("passed", Ok(()));
+    assert_eq!(compare(&theirs, &ours, &["known"]), ["failed\n    no", "missing\n    has not run"]);
+    assert_eq!(Score::of(&theirs, &ours), Score { theirs: 4, ours: 1 });
+}

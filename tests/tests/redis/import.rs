@@ -1,0 +1,88 @@
+//! `elastickv-admin redis import`, with a real Redis server as the source.
+
+use anyhow::{Result, ensure};
+use elastickv_tests::redis::{Connection, ReferenceServer, Reply};
+use elastickv_tests::test_slots;
+use elastickv_tests::transcripts::Operator;
+use elastickv_tests::wait::TIMEOUT;
+
+use crate::common::{config, expect};
+
+const CTRL_C: &str = "\x03";
+const SETUP: &[&str] = &[
+    "SET string value PXAT 4000000000000",
+    "RPUSH list a 1 -70000",
+    "SADD set 1 2 3",
+    "ZADD sorted 1.5 a inf b",
+    "HSET hash a 1 b 2",
+    "HPEXPIREAT hash 4000000000000 FIELDS 1 a",
+    "XADD stream 1-1 a 1",
+    "XADD stream 2-1 b 2",
+    "XGROUP CREATE stream group 0",
+    "XREADGROUP GROUP group consumer COUNT 1 STREAMS stream >",
+];
+const READS: &[&str] = &[
+    "GET string",
+    "LRANGE list 0 -1",
+    "SORT set",
+    "ZRANGE sorted 0 -1 WITHSCORES",
+    "HMGET hash a b",
+    "HPEXPIRETIME hash FIELDS 2 a b",
+    "XRANGE stream - +",
+    "XPENDING stream group",
+    "XINFO GROUPS stream",
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_copies_all_types_and_follows_changes() -> Result<()> {
+    let Some(redis) = ReferenceServer::start().await? else { return Ok(()) };
+    let _slot = test_slots::acquire().await?;
+    let cluster = config("redis-import").nodes(1).start().await?;
+    let node = cluster.node(cluster.settle(TIMEOUT).await?);
+    let (mut source, mut target) = (redis.connect().await?, node.redis().await?);
+    for line in SETUP {
+        source.run(line).await?;
+    }
+    // Redis compresses the payload of DUMP, so a large value must be random.
+    let large: Vec<u8> = std::iter::repeat_with(rand::random).take(17 << 20).collect();
+    source.call(&[b"SET".as_slice(), b"large", &large]).await?.success()?;
+
+    let operator = Operator::of(&cluster)?;
+    let import = format!("redis import --from redis://{} --to {}", redis.address, node.redis_address);
+    let document = operator.run_json(&import)?;
+    ensure!(
+        document["exit_code"] == 7 && document["data"]["rejected"][0]["key"]["text"] == "large",
+        "{document}"
+    );
+    compare(&mut source, &mut target).await?;
+    ensure!(target.run("TTL string").await?.integer()? > 0, "the time to live was lost");
+    ensure!(operator.run_json(&import)?["error"]["code"] == "EK-1928", "existing keys were overwritten");
+
+    source.run("DEL large").await?;
+    let terminal = operator.terminal(&format!("{import} --replace --follow --expect-cluster test"))?;
+    terminal.wait_for_screen("the end of the first copy", |screen| screen.contains("press Ctrl-C")).await?;
+    for line in ["DEL set", "RPUSH list more", "SELECT 3", "SET string other", "SELECT 0"] {
+        source.run(line).await?;
+    }
+    terminal.type_text(CTRL_C)?;
+    terminal.wait_for_exit(0).await?;
+    compare(&mut source, &mut target).await?;
+
+    for key in ["string", "list", "sorted", "hash", "stream"] {
+        let Reply::Bulk(payload) = target.run(&format!("DUMP {key}")).await? else {
+            anyhow::bail!("{key} is missing")
+        };
+        source.call(&[b"RESTORE".as_slice(), key.as_bytes(), b"0", &payload, b"REPLACE"]).await?.success()?;
+    }
+    compare(&mut source, &mut target).await?;
+    target.run("SELECT 3").await?;
+    expect(&mut target, "GET string", Reply::bulk("other")).await?;
+    cluster.finish().await
+}
+
+async fn compare(source: &mut Connection, target: &mut Connection) -> Result<()> {
+    for line in READS {
+        expect(target, line, source.run(line).await?).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,180 @@
+//! What Redis commands leave in the store and on the disks.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use elastickv_tests::canaries::{self, Canary, CanarySearch};
+use elastickv_tests::client::Client;
+use elastickv_tests::client::Consistency::Linearizable;
+use elastickv_tests::cluster::Node;
+use elastickv_tests::redis::{Connection, Reply};
+use elastickv_tests::test_slots;
+use elastickv_tests::wait::{self, TIMEOUT};
+
+use crate::common::{encrypt, expect, leader_and_followers, steady_config};
+
+/// The keys of the pages of large collections start with these bytes.
+const PAGE_PREFIX: &[u8] = b"\xff\xffp";
+/// A collection with this many canaries needs several pages.
+const LARGE: usize = 200;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn collections_are_encrypted_and_leave_nothing_behind() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let cluster = steady_config("redis-storage").encrypted().start().await?;
+    // A follower is used because the leader also stores the responses to forwarded commands.
+    let [_, follower, _] = leader_and_followers(&cluster).await?;
+    check_strings_are_shared(follower).await?;
+    check_pages_are_deleted(follower).await?;
+
+    let before = Secrets::write(&mut follower.redis().await?).await?;
+    cluster.settle(TIMEOUT).await?;
+    encrypt(&cluster).await?;
+    let after = Secrets::write(&mut follower.redis().await?).await?;
+    ensure!(count_pages(&follower.client()).await? > 0, "no collection has pages");
+    cluster.check_digests().await?;
+    for node in cluster.nodes() {
+        node.client().snapshot(false).await?;
+    }
+    for index in cluster.node_indexes() {
+        ensure!(cluster.terminate(index).await?.success(), "a node has failed");
+    }
+
+    for node in cluster.nodes() {
+        let found = CanarySearch::of(&before.canaries)?.below(&node.data_dir)?;
+        println!("{}, written before the cutovers: {} canaries", node.name, found.canaries());
+        ensure!(found.canaries() == before.canaries.len(), "the search must find all plaintext: {found}");
+        ensure!(before.has_score_below(&node.data_dir)?, "the search must find plaintext scores");
+    }
+    // This directory also contains the logs.
+    let found = CanarySearch::of(&after.canaries)?.below(cluster.scratch())?;
+    println!("all nodes, written after the cutovers: {found}");
+    ensure!(found.canaries() == 0, "{found}");
+    ensure!(!after.has_score_below(cluster.scratch())?, "a file contains a score");
+    cluster.finish().await
+}
+
+/// Random data that was written to the cluster.
+#[derive(Debug, Default)]
+struct Secrets {
+    canaries: Vec<Canary>,
+    scores: Vec<f64>,
+}
+
+impl Secrets {
+    /// Put secrets into every part of every type. A second call adds to the same keys.
+    async fn write(connection: &mut Connection) -> Result<Self> {
+        let mut secrets = Self::default();
+        let mut lines = Vec::new();
+        for size in [1, LARGE] {
+            for _ in 0..size {
+                lines.extend([
+                    format!("HSET hash:{size} CANARY CANARY"),
+                    format!("RPUSH list:{size} CANARY"),
+                    format!("SADD set:{size} CANARY"),
+                    format!("ZADD sorted:{size} {} CANARY", secrets.new_score()),
+                    format!("XADD stream:{size} * CANARY CANARY"),
+                ]);
+            }
+            let group = secrets.new_canary();
+            lines.extend([
+                format!("XGROUP CREATE stream:{size} {group} 0"),
+                format!("XREADGROUP GROUP {group} CANARY STREAMS stream:{size} >"),
+                format!("LMOVE list:{size} list:{size} RIGHT LEFT"),
+            ]);
+        }
+        lines.extend(
+            [
+                "SET string CANARY",
+                "GEOADD places 13.4 52.5 CANARY",
+                "SCRIPT LOAD return'CANARY'",
+                "EVAL return(redis.call('SADD','by-script','CANARY')) 0",
+                "FUNCTION LOAD REPLACE #!lua\tname=secret\nredis.register_function('f',function()return'CANARY'end)",
+            ]
+            .map(str::to_owned),
+        );
+        let commands: Vec<Vec<_>> =
+            lines.iter().map(|line| line.split(' ').map(|word| secrets.fill_in(word)).collect()).collect();
+        for (line, reply) in lines.iter().zip(connection.pipeline(&commands).await?) {
+            reply.success().with_context(|| line.clone())?;
+        }
+        Ok(secrets)
+    }
+
+    /// Replace `CANARY` with a new canary, and a tab with a space.
+    fn fill_in(&mut self, word: &str) -> String {
+        let word = word.replace('\t', " ");
+        if word.contains("CANARY") { word.replace("CANARY", &self.new_canary()) } else { word }
+    }
+
+    /// Canaries consist of letters, so that they can be part of a script.
+    fn new_canary(&mut self) -> String {
+        let canary = [(); canaries::BYTES].map(|()| rand::random_range(b'a'..=b'z'));
+        self.canaries.push(canary);
+        String::from_utf8_lossy(&canary).into_owned()
+    }
+
+    fn new_score(&mut self) -> f64 {
+        let score = 1.0 + rand::random::<f64>();
+        self.scores.push(score);
+        score
+    }
+
+    /// Scores are too short for canaries. This searches for them as text and in both byte orders. It ignores the byte
+    /// with the sign, because encodings that preserve the order change this byte.
+    fn has_score_below(&self, dir: &Path) -> Result<bool> {
+        let forms = |score: &f64| {
+            [score.to_string().into_bytes(), score.to_be_bytes()[1..].into(), score.to_le_bytes()[..7].into()]
+        };
+        is_in_files(&aho_corasick::AhoCorasick::new(self.scores.iter().flat_map(forms))?, dir)
+    }
+}
+
+fn is_in_files(patterns: &aho_corasick::AhoCorasick, path: &Path) -> Result<bool> {
+    if !path.is_dir() {
+        return Ok(patterns.is_match(&fs::read(path)?));
+    }
+    fs::read_dir(path)?.try_fold(false, |found, entry| Ok(found || is_in_files(patterns, &entry?.path())?))
+}
+
+async fn check_strings_are_shared(node: &Node) -> Result<()> {
+    let (mut redis, grpc) = (node.redis().await?, node.client());
+    grpc.put("counter".into(), "41".into(), Bytes::new()).await?;
+    expect(&mut redis, "INCR counter", Reply::Integer(42)).await?;
+    let value = grpc.get("counter".into(), Linearizable).await?;
+    ensure!(value == Some("42".into()), "gRPC has read {value:?}");
+
+    redis.run("WATCH counter").await?;
+    grpc.delete("counter".into(), Bytes::new()).await?;
+    redis.run("MULTI").await?;
+    redis.run("SET counter 43").await?;
+    expect(&mut redis, "EXEC", Reply::Nil).await?;
+    expect(&mut redis, "EXISTS counter", Reply::Integer(0)).await
+}
+
+async fn check_pages_are_deleted(node: &Node) -> Result<()> {
+    let (mut redis, grpc) = (node.redis().await?, node.client());
+    let elements: String = (0..LARGE).map(|number| format!(" {number:064}")).collect();
+    let mut pages = 0;
+    for key in ["deleted", "overwritten", "expired", "overwritten-by-grpc"] {
+        redis.run(&format!("SADD {key}{elements}")).await?;
+        let before = std::mem::replace(&mut pages, count_pages(&grpc).await?);
+        ensure!(pages > before, "the set {key} has no pages");
+    }
+    for line in ["DEL deleted", "SET overwritten string", "PEXPIRE expired 50"] {
+        redis.run(line).await?;
+    }
+    grpc.put("overwritten-by-grpc".into(), "string".into(), Bytes::new()).await?;
+    wait::until("all pages to be deleted", TIMEOUT, || async {
+        let left = count_pages(&grpc).await?;
+        ensure!(left == 0, "{left} of {pages} pages are left");
+        Ok(())
+    })
+    .await
+}
+
+async fn count_pages(grpc: &Client) -> Result<usize> {
+    Ok(grpc.scan_all(Linearizable).await?.iter().filter(|(key, _)| key.starts_with(PAGE_PREFIX)).count())
+}
