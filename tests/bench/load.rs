@@ -129,27 +129,42 @@ impl LoadGenerator {
         running.join_all().await.into_iter().collect()
     }
 
-    /// Run all clients, and count the calls after the warm-up. Also returns the results of `read_counters` from the
-    /// beginning and from the end of the measurement.
+    /// See [`run_clients`].
     pub async fn run<T>(
         &self,
         warm_up: Duration,
         measured: Duration,
         read_counters: impl AsyncFn() -> Result<T>,
     ) -> Result<(LoadResult, T, T)> {
-        let phase = Arc::new(AtomicU8::new(WARMING));
-        let clients = self.clients(self.shape.clients);
-        let running: JoinSet<_> = clients.map(|client| client.run(Arc::clone(&phase))).collect();
-        tokio::time::sleep(warm_up).await;
-        let before = read_counters().await?;
-        let begun = Instant::now();
-        phase.store(MEASURING, Ordering::Relaxed);
-        tokio::time::sleep(measured).await;
-        phase.store(FINISHED, Ordering::Relaxed);
-        let elapsed = begun.elapsed();
-        let after = read_counters().await?;
-        Ok((merge(running.join_all().await, elapsed)?, before, after))
+        run_clients(self.clients(self.shape.clients), warm_up, measured, read_counters).await
     }
+}
+
+/// A client of any protocol.
+pub trait Caller: Send + 'static {
+    fn call(&mut self) -> impl Future<Output = Result<()>> + Send;
+}
+
+/// Run all clients, and count the calls after the warm-up. Also returns the results of `read_counters` from the
+/// beginning and from the end of the measurement.
+pub async fn run_clients<T>(
+    clients: impl IntoIterator<Item = impl Caller>,
+    warm_up: Duration,
+    measured: Duration,
+    read_counters: impl AsyncFn() -> Result<T>,
+) -> Result<(LoadResult, T, T)> {
+    let phase = Arc::new(AtomicU8::new(WARMING));
+    let running: JoinSet<_> =
+        clients.into_iter().map(|client| run_client(client, Arc::clone(&phase))).collect();
+    tokio::time::sleep(warm_up).await;
+    let before = read_counters().await?;
+    let begun = Instant::now();
+    phase.store(MEASURING, Ordering::Relaxed);
+    tokio::time::sleep(measured).await;
+    phase.store(FINISHED, Ordering::Relaxed);
+    let elapsed = begun.elapsed();
+    let after = read_counters().await?;
+    Ok((merge(running.join_all().await, elapsed)?, before, after))
 }
 
 #[derive(Debug)]
@@ -166,8 +181,8 @@ struct ClientResult {
     first_error: Option<String>,
 }
 
-impl LoadClient {
-    pub async fn call(&mut self) -> Result<()> {
+impl Caller for LoadClient {
+    async fn call(&mut self) -> Result<()> {
         let key = key(self.random.random_range(0..self.shape.keys));
         match self.shape.operation {
             LoadOperation::Put => self.put(key).await,
@@ -176,26 +191,34 @@ impl LoadClient {
             }
         }
     }
+}
 
+impl LoadClient {
     async fn put(&mut self, key: Bytes) -> Result<()> {
-        let bytes = self.shape.value_bytes;
-        let at = self.random.random_range(0..POOL.len() - bytes);
-        self.store.put(self.channel.clone(), key, POOL.slice(at..at + bytes)).await
+        self.store
+            .put(self.channel.clone(), key, random_value(self.shape.value_bytes, &mut self.random))
+            .await
     }
+}
 
-    async fn run(mut self, phase: Arc<AtomicU8>) -> Result<ClientResult> {
-        let mut result = ClientResult { latency_us: Histogram::new(3)?, errors: 0, first_error: None };
-        loop {
-            let begun = Instant::now();
-            let response = self.call().await;
-            match (phase.load(Ordering::Relaxed), response) {
-                (WARMING, _) => {}
-                (FINISHED, _) => return Ok(result),
-                (_, Ok(())) => result.latency_us.record(begun.elapsed().as_micros() as u64)?,
-                (_, Err(error)) => {
-                    result.errors += 1;
-                    result.first_error.get_or_insert_with(|| format!("{error:#}"));
-                }
+/// Returns bytes that cannot be compressed.
+pub fn random_value(bytes: usize, random: &mut StdRng) -> Bytes {
+    let at = random.random_range(0..POOL.len() - bytes);
+    POOL.slice(at..at + bytes)
+}
+
+async fn run_client(mut client: impl Caller, phase: Arc<AtomicU8>) -> Result<ClientResult> {
+    let mut result = ClientResult { latency_us: Histogram::new(3)?, errors: 0, first_error: None };
+    loop {
+        let begun = Instant::now();
+        let response = client.call().await;
+        match (phase.load(Ordering::Relaxed), response) {
+            (WARMING, _) => {}
+            (FINISHED, _) => return Ok(result),
+            (_, Ok(())) => result.latency_us.record(begun.elapsed().as_micros() as u64)?,
+            (_, Err(error)) => {
+                result.errors += 1;
+                result.first_error.get_or_insert_with(|| format!("{error:#}"));
             }
         }
     }

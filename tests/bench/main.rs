@@ -1,4 +1,4 @@
-//! Benchmarks that compare elastickv with etcd, and that measure the cost of encryption.
+//! Benchmarks that compare elastickv with other stores, and that measure the cost of encryption.
 //!
 //! On a small shared machine, absolute numbers depend on the other users of the hardware. The ratio between two stores
 //! stays stable if the stores are measured alternately. So stores A and B are measured in the order A B B A
@@ -31,12 +31,14 @@ mod operator;
 mod overhead;
 mod pauses;
 mod probe;
+mod redis;
 mod report;
 mod resource_usage;
 mod rewrite;
 mod store;
 mod targets;
 mod turns;
+mod verdict;
 
 use std::path::PathBuf;
 
@@ -60,6 +62,8 @@ enum Benchmark {
     Targets(targets::TargetsOptions),
     /// Compare throughput and latency with etcd
     Compare(compare::CompareOptions),
+    /// Check the performance targets of the Redis protocol, which takes about 3 minutes
+    Redis(redis::RedisOptions),
     /// Compare encrypted operations with plaintext ones, in short turns
     EncryptionCost(encryption_cost::EncryptionCostOptions),
     /// Measure the total cost of encryption: runs `pauses`, `overhead`, `encryption-cost` and a leader profile
@@ -88,6 +92,7 @@ impl Arguments {
         match self.benchmark {
             Benchmark::Targets(options) => targets::run(options, &file("targets")).await,
             Benchmark::Compare(options) => compare::run(options, &file("compare")).await,
+            Benchmark::Redis(options) => redis::run(options, &file("redis")).await,
             Benchmark::EncryptionCost(options) => {
                 encryption_cost::run(options, &file("encryption-cost")).await
             }

@@ -19,7 +19,7 @@ use serde_json::json;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
-use crate::load::{LoadGenerator, LoadShape};
+use crate::load::{Caller, LoadGenerator, LoadShape};
 use crate::medium::Medium;
 use crate::store::StoreKind;
 use crate::{elastickv, report};

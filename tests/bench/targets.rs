@@ -22,9 +22,9 @@ use crate::rewrite::RewriteOptions;
 use crate::rewrite::single_node::{self, RewriteSpeed};
 use crate::rewrite::under_load::{self, RATE_MIB, RewriteUnderLoad};
 use crate::store::StoreKind;
-use crate::turns::Ratio;
+use crate::verdict::Limit::{AtLeast, AtMost};
+use crate::verdict::Verdict;
 use crate::{failover, report};
-use Limit::{AtLeast, AtMost};
 
 const GET_CLIENTS: usize = 64;
 const COST_PAIRS_PER_ROUND: usize = 50;
@@ -219,44 +219,4 @@ fn etcd_verdicts(cell: &ComparisonCell) -> Vec<Verdict> {
         }
     }
     verdicts
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Limit {
-    AtLeast(f64),
-    AtMost(f64),
-}
-
-#[derive(Debug, Serialize)]
-struct Verdict {
-    target: String,
-    limit: String,
-    measured: String,
-    is_met: bool,
-}
-
-impl Limit {
-    fn check(self, target: String, measured: f64) -> Verdict {
-        let (limit, is_met) = match self {
-            AtLeast(limit) => (format!(">= {limit}"), measured >= limit),
-            AtMost(limit) => (format!("<= {limit}"), measured <= limit),
-        };
-        Verdict { target, limit, measured: format!("{measured:.3}"), is_met }
-    }
-
-    /// The verdict depends only on the median. The table also shows the confidence interval.
-    fn check_median(self, target: String, ratio: Ratio) -> Verdict {
-        Verdict { measured: ratio.text(), ..self.check(target, ratio.median) }
-    }
-}
-
-impl Verdict {
-    fn columns(&self) -> report::Row {
-        vec![
-            ("TARGET", self.target.clone()),
-            ("LIMIT", self.limit.clone()),
-            ("MEASURED", self.measured.clone()),
-            ("MET", if self.is_met { "yes" } else { "no" }.to_owned()),
-        ]
-    }
 }

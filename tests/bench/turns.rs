@@ -8,14 +8,14 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 
-use crate::load::{LoadGenerator, LoadShape};
+use crate::load::{Caller, LoadGenerator, LoadShape, run_clients};
 use crate::report;
 use crate::resource_usage::cpu_seconds;
 use crate::store::{StoreCluster, StoreKind};
 
 /// Warm-up time before each turn. All clients start together, so their first calls are not representative.
 const WARM_UP: Duration = Duration::from_millis(100);
-const TURN: Duration = Duration::from_millis(500);
+pub const TURN: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Turn {
@@ -37,6 +37,7 @@ pub struct Ratio {
 #[derive(Debug)]
 pub struct StoreUnderLoad {
     servers: Vec<u32>,
+    client_count: usize,
     pub load: LoadGenerator,
 }
 
@@ -61,16 +62,23 @@ pub async fn alternate(
 impl StoreUnderLoad {
     pub async fn connect(kind: StoreKind, store: &StoreCluster, shape: LoadShape) -> Result<Self> {
         let load = LoadGenerator::connect(kind, &store.leader().await?, shape).await?;
-        Ok(Self { servers: store.processes(), load })
+        Ok(Self { servers: store.processes(), client_count: shape.clients, load })
     }
 
     async fn turn(&self) -> Result<Turn> {
+        Turn::measure(self.load.clients(self.client_count), &self.servers).await
+    }
+}
+
+impl Turn {
+    /// `servers` are the ids of the server processes.
+    pub async fn measure(clients: impl IntoIterator<Item = impl Caller>, servers: &[u32]) -> Result<Self> {
         let (outcome, before, after) =
-            self.load.run(WARM_UP, TURN, async || cpu_seconds(&self.servers)).await?;
+            run_clients(clients, WARM_UP, TURN, async || cpu_seconds(servers)).await?;
         ensure!(outcome.errors == 0, "call failed: {}", outcome.first_error.unwrap_or_default());
         ensure!(outcome.operations > 0, "no call completed within a turn");
         let servers_cpu_us = (after - before) * 1e6 / outcome.operations as f64;
-        Ok(Turn {
+        Ok(Self {
             per_second: outcome.per_second,
             p50_us: outcome.p50_us,
             p99_us: outcome.p99_us,

@@ -1,0 +1,91 @@
+//! Measure several servers or loads in alternating turns.
+
+use anyhow::{Context, Result};
+use serde::Serialize;
+
+use super::server::RedisServer;
+use super::workload::RedisLoad;
+use crate::report;
+use crate::turns::{Ratio, Turn};
+use crate::verdict::{Limit, Verdict};
+
+#[derive(Clone, Copy, Debug)]
+pub struct Contender<'a> {
+    pub name: &'static str,
+    pub server: &'a RedisServer,
+    pub load: RedisLoad,
+}
+
+/// The turns of one contender. Rates and CPU times refer to one command. Latencies refer to a whole pipeline.
+#[derive(Clone, Debug, Serialize)]
+pub struct TurnSeries {
+    workload: String,
+    contender: &'static str,
+    turns: Vec<Turn>,
+}
+
+/// Measure in the order A B C, C B A, and so on.
+pub async fn alternate<const N: usize>(
+    workload: &str,
+    contenders: [Contender<'_>; N],
+    rounds: u32,
+) -> Result<[TurnSeries; N]> {
+    let mut all_series = contenders.map(|contender| TurnSeries {
+        workload: workload.to_owned(),
+        contender: contender.name,
+        turns: Vec::new(),
+    });
+    let mut order: Vec<_> = contenders.iter().zip(&mut all_series).collect();
+    for round in 0..rounds {
+        for (contender, series) in &mut order {
+            series.turns.push(
+                contender.turn(round).await.with_context(|| format!("{workload}, {}", contender.name))?,
+            );
+        }
+        order.reverse();
+    }
+    Ok(all_series)
+}
+
+impl Contender<'_> {
+    async fn turn(&self, round: u32) -> Result<Turn> {
+        let turn =
+            Turn::measure(self.load.connect(self.server, round).await?, &self.server.process_ids()).await?;
+        self.server.finish_replication().await?;
+        let commands = self.load.commands_per_call() as f64;
+        Ok(Turn {
+            per_second: turn.per_second * commands,
+            servers_cpu_us: turn.servers_cpu_us / commands,
+            ..turn
+        })
+    }
+}
+
+impl TurnSeries {
+    pub fn check_throughput(&self, limit: Limit, baseline: &Self) -> Result<Verdict> {
+        self.check(limit, baseline, "throughput", |turn| turn.per_second)
+    }
+
+    pub fn check_latency(&self, limit: Limit, baseline: &Self) -> Result<Verdict> {
+        self.check(limit, baseline, "p50", |turn| turn.p50_us)
+    }
+
+    fn check(&self, limit: Limit, baseline: &Self, name: &str, figure: fn(&Turn) -> f64) -> Result<Verdict> {
+        let ratios =
+            self.turns.iter().zip(&baseline.turns).map(|(turn, baseline)| figure(turn) / figure(baseline));
+        let target = format!("{}: {name}, {} / {}", self.workload, self.contender, baseline.contender);
+        Ok(limit.check_median(target, Ratio::of(ratios)?))
+    }
+
+    pub fn columns(&self) -> report::Row {
+        let median = |figure: fn(&Turn) -> f64| report::median(self.turns.iter().map(figure));
+        vec![
+            ("WORKLOAD", self.workload.clone()),
+            ("CONTENDER", self.contender.to_owned()),
+            ("/S", format!("{:.0}", median(|turn| turn.per_second))),
+            ("P50 MS", format!("{:.2}", median(|turn| turn.p50_us) / 1e3)),
+            ("P99 MS", format!("{:.2}", median(|turn| turn.p99_us) / 1e3)),
+            ("SRV US/OP", format!("{:.0}", median(|turn| turn.servers_cpu_us))),
+        ]
+    }
+}
