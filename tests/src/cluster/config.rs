@@ -5,10 +5,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
+use rustix::fs::{StatVfsMountFlags, statvfs};
 
 use super::Cluster;
 use crate::wait::TIMEOUT;
 use crate::workspace;
+
+const SYSTEM_TMPFS: &str = "/dev/shm";
+const MIN_TMPFS_BYTES: u64 = 4 << 30;
 
 /// Controls what happens to written data when a server is killed. Without a file layer, all written data survives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,6 +60,16 @@ impl ClusterConfig {
             settings: Vec::new(),
             storage_reserve: "16MiB".to_owned(),
         }
+    }
+
+    /// Like [`Self::new`], but the directories are on a tmpfs if possible, so that the test does not wait for the disk.
+    pub fn on_tmpfs(label: &str) -> Self {
+        // In containers, this file system is often too small, or programs cannot be run from it.
+        let is_usable = statvfs(SYSTEM_TMPFS).is_ok_and(|tmpfs| {
+            let free_bytes = tmpfs.f_bavail * tmpfs.f_frsize;
+            free_bytes > MIN_TMPFS_BYTES && !tmpfs.f_flag.contains(StatVfsMountFlags::NOEXEC)
+        });
+        if is_usable { Self::new(label).below(SYSTEM_TMPFS.into()) } else { Self::new(label) }
     }
 
     /// Configure three nodes that run `binary` with the server's default timing and storage reserve.

@@ -17,3 +17,9 @@ mod pitfalls;
 mod readme;
 mod released;
 mod transcripts;
+
+/// Tests start in alphabetical order. This test takes the longest, so its name must come first.
+#[tokio::test(flavor = "multi_thread")]
+async fn all_commands_match_their_transcripts() -> anyhow::Result<()> {
+    transcripts::check_commands().await
+}

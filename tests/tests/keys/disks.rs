@@ -32,7 +32,7 @@ const EXIT_NOT_ADMITTED: i32 = 5;
 /// A cluster with encrypted rows and log entries. All nonces have the same salt, so a reused epoch repeats nonces.
 async fn encrypted_cluster(label: &str) -> Result<Cluster> {
     let cluster =
-        ClusterConfig::new(label).encrypted().setting("testing-without", "fresh-salts").start().await?;
+        ClusterConfig::on_tmpfs(label).encrypted().setting("testing-without", "fresh-salts").start().await?;
     encrypt(&cluster).await?;
     put(&cluster, "sealed", "value").await?;
     Ok(cluster)

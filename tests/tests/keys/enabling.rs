@@ -29,7 +29,7 @@ async fn stages(cluster: &Cluster) -> Result<Vec<Name>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_and_log_entries_are_encrypted_after_their_cutovers() -> Result<()> {
-    let cluster = ClusterConfig::new("seal-rows").encrypted().start().await?;
+    let cluster = ClusterConfig::on_tmpfs("seal-rows").encrypted().start().await?;
     put(&cluster, "before", PLAINTEXT).await?;
     wait_for_value(&cluster, "before", PLAINTEXT).await?;
     let response = leader_client(&cluster).await?.enable_storage().await?;
@@ -95,7 +95,8 @@ async fn lock(cluster: &Cluster, ttl_ms: u64, keys: &[&'static str], value: &'st
 #[tokio::test(flavor = "multi_thread")]
 async fn the_values_in_transaction_locks_are_encrypted() -> Result<()> {
     const LOCK_TTL_MS: u64 = 600_000;
-    let cluster = ClusterConfig::new("seal-locks").encrypted().setting("keep-log-entries", 0).start().await?;
+    let cluster =
+        ClusterConfig::on_tmpfs("seal-locks").encrypted().setting("keep-log-entries", 0).start().await?;
     let plaintext_ts = lock(&cluster, LOCK_TTL_MS, &["clear"], PLAINTEXT).await?;
     encrypt(&cluster).await?;
     let encrypted_ts = lock(&cluster, LOCK_TTL_MS, &["a", "b"], ENCRYPTED_ENTRY).await?;
@@ -139,7 +140,7 @@ async fn the_values_in_transaction_locks_are_encrypted() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_kek_can_be_removed_once_no_member_needs_it() -> Result<()> {
-    let cluster = ClusterConfig::new("rewrap").encrypted().start().await?;
+    let cluster = ClusterConfig::on_tmpfs("rewrap").encrypted().start().await?;
     bootstrap_with_a_member_down(&cluster).await?;
     encrypt(&cluster).await?;
     put(&cluster, "sealed", ENCRYPTED_ROW).await?;

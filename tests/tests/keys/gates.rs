@@ -161,7 +161,7 @@ async fn check_rejected(cluster: &Cluster, leader: NodeIndex, expected: &[Blocke
 #[tokio::test(flavor = "multi_thread")]
 async fn preflight_checks_find_all_problems_and_change_nothing() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    let mut cluster = ClusterConfig::new("gates").encrypted().with_adjustable_clocks().start().await?;
+    let mut cluster = ClusterConfig::on_tmpfs("gates").encrypted().with_adjustable_clocks().start().await?;
     let [leader, second, third] = [NodeIndex(0), NodeIndex(1), NodeIndex(2)];
     cluster.transfer_leadership(leader, TIMEOUT).await?;
     let original = cluster.node(third).process.config().arguments;

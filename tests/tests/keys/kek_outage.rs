@@ -148,7 +148,7 @@ async fn test_every_call(operation: EncryptionOperation, calls: usize) -> Result
     cases.push(format!("fail {}", calls + REPEATED_CHECKS * CALLS_PER_CHECK));
     let outages = cases.iter().map(async |fault| {
         let label = format!("away-{operation:?}-{}", fault.replace(' ', "-"));
-        let cluster = ClusterConfig::new(&label).nodes(1).encrypted().start().await?;
+        let cluster = ClusterConfig::on_tmpfs(&label).nodes(1).encrypted().start().await?;
         let writes = run_during_outage(&cluster, operation, fault).await.with_context(|| label.clone())?;
         println!("{label}: acknowledged writes: {writes:?}");
         let is_last = Some(fault) == cases.last();
@@ -188,7 +188,8 @@ async fn three_nodes_continue_during_a_kek_outage() -> Result<()> {
         [(EncryptionOperation::EncryptRows, "hang 1"), (EncryptionOperation::Rotate, "hang 3")]
     {
         // Each case needs a new cluster, because the data check would report the other case's writes as errors.
-        let cluster = ClusterConfig::new(&format!("away-from-all-{operation:?}")).encrypted().start().await?;
+        let cluster =
+            ClusterConfig::on_tmpfs(&format!("away-from-all-{operation:?}")).encrypted().start().await?;
         run_during_outage(&cluster, operation, fault).await?.context("no call failed")?;
         cluster.check_digests().await?;
         cluster.finish().await?;
@@ -200,7 +201,7 @@ async fn three_nodes_continue_during_a_kek_outage() -> Result<()> {
 /// pass the leadership back and forth forever.
 #[tokio::test(flavor = "multi_thread")]
 async fn leaders_without_the_kek_hand_over_to_a_node_that_can_encrypt() -> Result<()> {
-    let cluster = ClusterConfig::new("away-leader").encrypted().start().await?;
+    let cluster = ClusterConfig::on_tmpfs("away-leader").encrypted().start().await?;
     encrypt(&cluster).await?;
     // Only one node keeps its KEK. Choose the node that a leader considers last as its successor.
     let with_kek =
@@ -256,7 +257,7 @@ async fn wait_until_waiting_for_key(cluster: &Cluster, index: NodeIndex) -> Resu
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_starts_without_the_kek_waits_and_reports_it() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    let cluster = ClusterConfig::new("away-start").encrypted().start().await?;
+    let cluster = ClusterConfig::on_tmpfs("away-start").encrypted().start().await?;
     encrypt(&cluster).await?;
     put(&cluster, "kept", "value").await?;
     for fault in ["fail 0", "hang 0", "fail 1", "hang 1"] {

@@ -101,7 +101,7 @@ async fn all_failures() -> Result<Vec<NodeFailure>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_applies_the_cutover_before_it_proposes() -> Result<()> {
-    let cluster = ClusterConfig::new("late-marker").encrypted().with_fault_points().start().await?;
+    let cluster = ClusterConfig::on_tmpfs("late-marker").encrypted().with_fault_points().start().await?;
     let found = write_to_lagging_leader(&cluster, TIMEOUT).await?;
     ensure!(found.canaries() == 0, "plaintext after the cutover: {found}");
     cluster.finish().await
@@ -109,7 +109,7 @@ async fn a_new_leader_applies_the_cutover_before_it_proposes() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn control_without_the_readiness_wait_a_new_leader_writes_plaintext() -> Result<()> {
-    let config = ClusterConfig::new("no-readiness").setting("testing-without", "readiness");
+    let config = ClusterConfig::on_tmpfs("no-readiness").setting("testing-without", "readiness");
     let cluster = config.encrypted().with_fault_points().start().await?;
     let found = write_to_lagging_leader(&cluster, TIMEOUT).await?;
     ensure!(found.canaries() > 0, "the control run must write plaintext: {found}");
@@ -119,7 +119,7 @@ async fn control_without_the_readiness_wait_a_new_leader_writes_plaintext() -> R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn control_the_cutover_never_completes_if_its_own_entry_must_be_encrypted() -> Result<()> {
-    let config = ClusterConfig::new("not-strictly").setting("testing-without", "strictly-above");
+    let config = ClusterConfig::on_tmpfs("not-strictly").setting("testing-without", "strictly-above");
     let cluster = config.encrypted().with_fault_points().start().await?;
     let result = write_to_lagging_leader(&cluster, CONTROL_TIMEOUT).await;
     cluster.abandon();
@@ -259,7 +259,8 @@ async fn a_plaintext_entry_after_the_cutover_is_encrypted_and_proposed_again() -
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_that_is_proposed_again_gets_a_timestamp_after_concurrent_reads() -> Result<()> {
     // Use a single node, so that timestamps follow the clock of this machine. A leader change would move them ahead.
-    let cluster = ClusterConfig::new("turned-away").nodes(1).encrypted().with_fault_points().start().await?;
+    let cluster =
+        ClusterConfig::on_tmpfs("turned-away").nodes(1).encrypted().with_fault_points().start().await?;
     run_once_commands(&cluster).await?;
     for attempt in 1..=ATTEMPTS {
         if read_first(&cluster.nodes()[0], attempt).await? {

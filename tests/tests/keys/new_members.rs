@@ -103,7 +103,7 @@ async fn check_same_keys(cluster: &Cluster, index: NodeIndex) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn new_members_of_an_encrypted_cluster_never_store_plaintext() -> Result<()> {
-    let mut cluster = ClusterConfig::new("join-stages").encrypted().start().await?;
+    let mut cluster = ClusterConfig::on_tmpfs("join-stages").encrypted().start().await?;
     let clear = WrittenValues::new(&cluster, "clear").await?;
     let mut joined = vec![join(&mut cluster, None).await?];
     leader_client(&cluster).await?.bootstrap_encryption(Default::default()).await?;
@@ -169,7 +169,7 @@ async fn check_new_members(
 /// snapshot instead. In the control run, this rule is disabled, and the node accepts the leader's offer.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_member_accepts_no_entries_before_its_first_snapshot() -> Result<()> {
-    let mut cluster = ClusterConfig::new("first-snapshot").encrypted().start().await?;
+    let mut cluster = ClusterConfig::on_tmpfs("first-snapshot").encrypted().start().await?;
     let clear = WrittenValues::new(&cluster, "clear").await?;
     encrypt(&cluster).await?;
     let encrypted = WrittenValues::new(&cluster, "sealed").await?;
@@ -201,7 +201,7 @@ async fn a_new_member_accepts_no_entries_before_its_first_snapshot() -> Result<(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_missed_rotations_and_a_purge_catches_up_with_a_snapshot() -> Result<()> {
-    let cluster = ClusterConfig::new("slept").encrypted().start().await?;
+    let cluster = ClusterConfig::on_tmpfs("slept").encrypted().start().await?;
     encrypt(&cluster).await?;
     let before = WrittenValues::new(&cluster, "before").await?;
     let offline = any_follower(&cluster).await?;

@@ -31,7 +31,7 @@ const CLAIMS: [(&str, &str); 5] = [
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_encrypts_a_cluster_and_rotates_with_a_member_down() -> Result<()> {
-    let cluster = ClusterConfig::new("operator").nodes(3).encrypted().start().await?;
+    let cluster = ClusterConfig::on_tmpfs("operator").nodes(3).encrypted().start().await?;
     let mut written = WrittenCanaries::of("early");
     written.write(&all_clients(&cluster), CANARIES).await?;
     put(&cluster, "clear", "clear").await?;

@@ -21,7 +21,7 @@ use crate::failpoints::encryption_state::wait_for_same_state;
 const REGISTERED_MESSAGE: &str = "registered as a writer";
 
 async fn encrypted_cluster(label: &str) -> Result<Cluster> {
-    let cluster = ClusterConfig::new(label).encrypted().with_fault_points().start().await?;
+    let cluster = ClusterConfig::on_tmpfs(label).encrypted().with_fault_points().start().await?;
     leader_client(&cluster).await?.enable_storage().await?;
     put(&cluster, "sealed", "value").await?;
     Ok(cluster)
@@ -81,7 +81,7 @@ async fn check_registration_by_the_next_leader(cluster: &Cluster) -> Result<()> 
 /// contains the keys.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_encrypted_store_is_rebuilt_from_the_log() -> Result<()> {
-    let cluster = ClusterConfig::new("rebuilt-store").nodes(1).encrypted().start().await?;
+    let cluster = ClusterConfig::on_tmpfs("rebuilt-store").nodes(1).encrypted().start().await?;
     let index = cluster.node_indexes()[0];
     put(&cluster, "clear", "value").await?;
     leader_client(&cluster).await?.enable_storage().await?;
@@ -182,7 +182,7 @@ async fn check_exhausted_epochs(cluster: &Cluster, index: NodeIndex) -> Result<(
 /// remember that a rotation was requested. When one of them becomes the leader, it rotates the keys.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolling_restart_can_rotate_the_keys() -> Result<()> {
-    let cluster = ClusterConfig::new("rotate-at-start").encrypted().start().await?;
+    let cluster = ClusterConfig::on_tmpfs("rotate-at-start").encrypted().start().await?;
     leader_client(&cluster).await?.enable_storage().await?;
     let leader = cluster.leader(TIMEOUT).await?;
     let first = DataDirectory::of(cluster.node(leader)).sidecar()?.active;

@@ -21,7 +21,7 @@ use crate::data_directory::{DataDirectory, RAFT, STORAGE, key};
 const NODE: NodeIndex = NodeIndex(0);
 
 async fn cluster_with_keys(label: &str) -> Result<(Cluster, DataDirectory)> {
-    let cluster = ClusterConfig::new(label).nodes(1).encrypted().with_fault_points().start().await?;
+    let cluster = ClusterConfig::on_tmpfs(label).nodes(1).encrypted().with_fault_points().start().await?;
     for number in 0..5 {
         put(&cluster, &format!("key-{number}"), "value").await?;
     }

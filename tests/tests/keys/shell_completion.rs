@@ -18,7 +18,7 @@ const ROTATIONS: usize = 20;
 #[tokio::test(flavor = "multi_thread")]
 async fn shells_complete_key_ids_and_member_names() -> Result<()> {
     SHELLS.into_iter().try_for_each(|shell| debian::ensure(shell, shell))?;
-    let cluster = ClusterConfig::new("shells").nodes(1).encrypted().start().await?;
+    let cluster = ClusterConfig::on_tmpfs("shells").nodes(1).encrypted().start().await?;
     leader_client(&cluster).await?.enable_storage().await?;
     encryption(&cluster, "rotate-dek --purpose storage", 0).await?;
     let retiring = key_ids(&cluster, "retiring").await?.pop().context("no key is retiring")?;

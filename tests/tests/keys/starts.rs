@@ -14,7 +14,7 @@ const CANARY: &str = "a-canary-that-is-looked-for-in-files";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_keys_writes_load_marks_but_no_sidecar() -> Result<()> {
-    let cluster = ClusterConfig::new("marks").nodes(1).encrypted().start().await?;
+    let cluster = ClusterConfig::on_tmpfs("marks").nodes(1).encrypted().start().await?;
     let node = &cluster.nodes()[0];
     let directory = DataDirectory::of(node);
     put(&cluster, "colour", CANARY).await?;
@@ -34,7 +34,7 @@ async fn a_node_without_keys_writes_load_marks_but_no_sidecar() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_kek_is_erased_from_the_environment() -> Result<()> {
-    let cluster = ClusterConfig::new("variable").nodes(1).encrypted().prepare().await?;
+    let cluster = ClusterConfig::on_tmpfs("variable").nodes(1).encrypted().prepare().await?;
     let node = &cluster.nodes()[0];
     let (kek, control) = ("1f".repeat(32), "2e".repeat(32));
     replace_flags(&node.process, &["--kek="], vec!["--kek=env:THE_KEK".into()]);
@@ -53,7 +53,7 @@ async fn a_kek_is_erased_from_the_environment() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_keys_uses_a_new_epoch_at_each_startup() -> Result<()> {
-    let cluster = ClusterConfig::new("epochs").nodes(1).encrypted().start().await?;
+    let cluster = ClusterConfig::on_tmpfs("epochs").nodes(1).encrypted().start().await?;
     let (index, node) = (cluster.node_indexes()[0], &cluster.nodes()[0]);
     let directory = DataDirectory::of(node);
     put(&cluster, "clear", "as before").await?;

@@ -1,6 +1,5 @@
 //! Steps that several tests share.
 
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -11,10 +10,7 @@ use elastickv_tests::wait::TIMEOUT;
 /// Three nodes that serve the Redis protocol. Their data is on a tmpfs if possible, because many clients here wait for
 /// each write.
 pub fn config(label: &str) -> ClusterConfig {
-    let (config, tmpfs) = (ClusterConfig::new(label).with_redis(), Path::new("/dev/shm"));
-    // In containers, this file system is often too small.
-    let is_large = rustix::fs::statvfs(tmpfs).is_ok_and(|space| space.f_bavail * space.f_frsize > 4 << 30);
-    if is_large { config.below(tmpfs.to_owned()) } else { config }
+    ClusterConfig::on_tmpfs(label).with_redis()
 }
 
 /// Like [`config`], but requests wait for a slow election instead of failing.

@@ -46,8 +46,7 @@ fn every_exit_status_occurs_in_a_transcript() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn commands_match_their_transcripts() -> Result<()> {
+pub async fn check_commands() -> Result<()> {
     let config = ClusterConfig::new("transcripts")
         .nodes(3)
         .encrypted()

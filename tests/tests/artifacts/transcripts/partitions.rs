@@ -22,7 +22,7 @@ const WRITERS: usize = 4;
 #[tokio::test(flavor = "multi_thread")]
 async fn errors_during_partitions_match_their_transcripts() -> Result<()> {
     let cluster =
-        ClusterConfig::new("parted").with_links().election_timeout(ELECTION_TIMEOUT).start().await?;
+        ClusterConfig::on_tmpfs("parted").with_links().election_timeout(ELECTION_TIMEOUT).start().await?;
     let mut operator = Operator::of(&cluster)?;
     for node in cluster.nodes() {
         operator.add_node_placeholders(node.index.0, node.advertised, node.http_address);

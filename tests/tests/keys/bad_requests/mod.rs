@@ -32,7 +32,7 @@ const CONCURRENCY: usize = 50;
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_requests_are_rejected_without_side_effects() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    let cluster = ClusterConfig::new("bad-requests").encrypted().with_fault_points().start().await?;
+    let cluster = ClusterConfig::on_tmpfs("bad-requests").encrypted().with_fault_points().start().await?;
     let leader = leader_client(&cluster).await?;
     let member = leader.encryption_status().await?.facts.context("no facts")?.full_node_id;
     cases::before_keys(&cluster, member).await?;
@@ -166,7 +166,7 @@ async fn ids_of_forgotten_operations_are_rejected() -> Result<()> {
         return Ok(());
     }
     let _slot = test_slots::acquire().await?;
-    let cluster = ClusterConfig::new("expired-ids").encrypted().start().await?;
+    let cluster = ClusterConfig::on_tmpfs("expired-ids").encrypted().start().await?;
     let rewrap = || pb::v1::RewrapRequest { operation_id: request_id(), ..Default::default() };
     let oldest = rewrap();
     let case = ("rewrap without keys", oldest.clone(), (Code::FailedPrecondition, "NotBootstrapped"));

@@ -37,7 +37,7 @@ async fn a_cluster_under_load_uses_a_kms_from_bootstrap_to_restore() -> Result<(
     servers.connect_to_vault_directly();
     for service in KmsService::ALL {
         let started = Instant::now();
-        let cluster = servers.start_cluster(ClusterConfig::new(service.scheme()), service).await?;
+        let cluster = servers.start_cluster(ClusterConfig::on_tmpfs(service.scheme()), service).await?;
         use_under_load(&servers, &cluster, service).await.context(service.scheme())?;
         cluster.finish().await?;
         println!("{}: {:.1?}", service.scheme(), started.elapsed());
@@ -47,7 +47,7 @@ async fn a_cluster_under_load_uses_a_kms_from_bootstrap_to_restore() -> Result<(
 
 /// `--kek` and `--kek-previous` name the same PKCS#11 module, but with different paths.
 async fn replace_key_in_hsm(servers: &KmsServers) -> Result<()> {
-    let cluster = servers.start_cluster(ClusterConfig::new("hsm-keys").nodes(1), Pkcs11).await?;
+    let cluster = servers.start_cluster(ClusterConfig::on_tmpfs("hsm-keys").nodes(1), Pkcs11).await?;
     encrypt(&cluster).await?;
     put(&cluster, "kept", "value").await?;
     let new = servers.uri(Pkcs11, "second").replace(MODULE, &format!("/.{MODULE}"));
@@ -141,7 +141,7 @@ async fn restore(servers: &KmsServers, cluster: &Cluster, kek: &str) -> Result<(
 async fn the_runbook_moves_the_kek_from_a_file_to_each_kms_and_back() -> Result<()> {
     let services = scale::pick(&[Aws, Vault, Gcp][..], &[Aws, Vault, Gcp, Azure, Pkcs11]);
     let Some(servers) = KmsServers::start(services).await? else { return Ok(()) };
-    let cluster = servers.prepare(ClusterConfig::new("kms-moves")).await?;
+    let cluster = servers.prepare(ClusterConfig::on_tmpfs("kms-moves")).await?;
     cluster.start_all()?;
     cluster.settle(TIMEOUT).await?;
     encrypt(&cluster).await?;

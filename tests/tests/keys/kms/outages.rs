@@ -92,7 +92,7 @@ async fn list_outages(servers: &KmsServers, services: &[KmsService]) -> Result<V
 /// Rotates a key while each KMS call takes more than a second. Wrapping a key then takes more than two seconds.
 async fn rotate_with_distant_kms(servers: &KmsServers) -> Result<()> {
     let servers = servers.with_new_proxy().await?;
-    let cluster = servers.start_cluster(ClusterConfig::new("kms-distant").nodes(1), Aws).await?;
+    let cluster = servers.start_cluster(ClusterConfig::on_tmpfs("kms-distant").nodes(1), Aws).await?;
     encrypt(&cluster).await?;
     servers.set_fault(Aws, "distant", 0).await?;
     leader_client(&cluster).await?.with_deadline(CALL_TIMEOUT).rotate(DekPurpose::Storage).await?;
@@ -115,7 +115,7 @@ impl Outage {
         let case = async {
             let servers = servers.with_new_proxy().await?;
             let cluster =
-                servers.start_cluster(ClusterConfig::new("kms-fault").nodes(1), self.service).await?;
+                servers.start_cluster(ClusterConfig::on_tmpfs("kms-fault").nodes(1), self.service).await?;
             if !matches!(self.activity, Activity::Bootstrap) {
                 encrypt(&cluster).await?;
             }
@@ -251,7 +251,7 @@ fn sidecar_keys(cluster: &Cluster) -> Result<Map<String, Value>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_node_serves_without_its_hsm_and_a_starting_node_waits_for_the_hsm() -> Result<()> {
     let Some(servers) = KmsServers::start(&[Pkcs11]).await? else { return Ok(()) };
-    let cluster = servers.start_cluster(ClusterConfig::new("hsm-outage").nodes(1), Pkcs11).await?;
+    let cluster = servers.start_cluster(ClusterConfig::on_tmpfs("hsm-outage").nodes(1), Pkcs11).await?;
     encrypt(&cluster).await?;
     let (node, old_key) = (&cluster.nodes()[0], only_key(&cluster, "storage", "active").await?);
     let tokens = cluster.scratch().join(format!("hsm-{}/tokens", node.name));
@@ -289,7 +289,7 @@ pub async fn wait_for_reason(node: &Node, reason: &str) -> Result<String> {
 async fn nodes_wait_for_an_unreachable_kms_but_refuse_a_moved_alias() -> Result<()> {
     let Some(servers) = KmsServers::start(&[Aws]).await? else { return Ok(()) };
     let _slot = test_slots::acquire().await?;
-    let config = ClusterConfig::new("kms-start").nodes(scale::pick(3, 9)).with_fault_points();
+    let config = ClusterConfig::on_tmpfs("kms-start").nodes(scale::pick(3, 9)).with_fault_points();
     let cluster = servers.prepare(config).await?;
     cluster.start_all()?;
     cluster.settle(TIMEOUT).await?;

@@ -89,7 +89,7 @@ async fn text_of(command: Command) -> Result<String> {
 /// with a wrong PIN if the KMS is an HSM.
 async fn collect_from_node(servers: &KmsServers, service: KmsService, outputs: &mut Outputs) -> Result<()> {
     let filter = "info,elastickv=trace,ureq=trace,reqsign=trace";
-    let config = ClusterConfig::new("kms-secrets").nodes(1).setting("log-level", filter);
+    let config = ClusterConfig::on_tmpfs("kms-secrets").nodes(1).setting("log-level", filter);
     let cluster = servers.start_cluster(config, service).await?;
     encrypt(&cluster).await?;
     stop_all(&cluster).await?;

@@ -120,7 +120,7 @@ pub async fn release_write(test: &mut RetirementTest, paused_write: PausedWrite)
 #[tokio::test(flavor = "multi_thread")]
 async fn control_without_a_key_floor_an_entry_with_an_old_key_stops_the_node() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    let config = ClusterConfig::new("no-floor").nodes(1).setting("testing-without", "key-floor");
+    let config = ClusterConfig::on_tmpfs("no-floor").nodes(1).setting("testing-without", "key-floor");
     let mut test = RetirementTest::start_encrypted(config).await?;
     let old = only_key(&test.cluster, "raft", "active").await?;
     let paused_write = pause_write(&mut test).await?;

@@ -220,7 +220,7 @@ fn pair(number: usize) -> (Bytes, Bytes) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_can_be_retired_only_when_nothing_needs_it() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    let mut test = RetirementTest::start_encrypted(ClusterConfig::new("retire")).await?;
+    let mut test = RetirementTest::start_encrypted(ClusterConfig::on_tmpfs("retire")).await?;
     test.write().await?;
     test.run("rotate-dek --purpose storage").await?;
     blockers::storage(&mut test).await.context("retiring a storage key")?;
@@ -235,7 +235,7 @@ async fn a_key_can_be_retired_only_when_nothing_needs_it() -> Result<()> {
 /// The rows stay plaintext in this test, so only log entries can need the key.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_raft_key_can_be_retired_while_rows_are_plaintext() -> Result<()> {
-    let cluster = ClusterConfig::new("retired-clear").nodes(1).encrypted().start().await?;
+    let cluster = ClusterConfig::on_tmpfs("retired-clear").nodes(1).encrypted().start().await?;
     let run = async |line: &str| encryption(&cluster, line, 0).await;
     run(&format!("bootstrap {CONFIRM_FLAGS}")).await?;
     run(&format!("enable-raft-envelope {CONFIRM_FLAGS}")).await?;

@@ -14,7 +14,7 @@ use crate::admin::{CONFIRM_FLAGS, encryption};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_rewrite_requests_are_rejected() -> Result<()> {
-    let cluster = ClusterConfig::new("norewrite").nodes(1).encrypted().start().await?;
+    let cluster = ClusterConfig::on_tmpfs("norewrite").nodes(1).encrypted().start().await?;
     encryption(&cluster, "rewrite", 3).await?;
     encryption(&cluster, "rewrite pause", 2).await?;
     ensure!(job(&cluster).await?.is_null());

@@ -103,7 +103,7 @@ async fn a_rewrite_during_failures_keeps_all_data_and_erases_old_bytes() -> Resu
 #[tokio::test(flavor = "multi_thread")]
 async fn control_old_bytes_are_found_if_erasing_is_disabled() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    let config = ClusterConfig::new("unerased").setting("testing-without", "erase");
+    let config = ClusterConfig::on_tmpfs("unerased").setting("testing-without", "erase");
     let mut test = RewriteTest::start(config, DataSize { keys: 1_000, canaries: 100 }).await?;
     test.run("rewrite").await?;
     let active = test.active_key().await?;

@@ -35,7 +35,7 @@ const KEYS: usize = 50;
 #[tokio::test(flavor = "multi_thread")]
 async fn runbooks_succeed_and_can_be_repeated_after_a_failure() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    let mut cluster = ClusterConfig::new("runbooks").encrypted().with_fault_points().start().await?;
+    let mut cluster = ClusterConfig::on_tmpfs("runbooks").encrypted().with_fault_points().start().await?;
     let new_node = cluster.add_joining_node().await?;
     for number in 0..KEYS {
         put(&cluster, &format!("k{number}"), &format!("v{number}")).await?;

@@ -10,9 +10,10 @@ mod suites;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use elastickv_tests::redis::ReferenceServer;
 use elastickv_tests::{python, scale, test_slots};
+use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::common::{config, encrypt};
 use lists::TestList;
@@ -24,24 +25,22 @@ const FILTER_VARIABLE: &str = "ELASTICKV_SUITE";
 #[tokio::test(flavor = "multi_thread")]
 async fn we_pass_the_tests_that_redis_passes() -> Result<()> {
     let Some(tools) = python::or_skip("the Redis test suites", Tools::install())? else { return Ok(()) };
-    let Some(reference) = ReferenceServer::start().await? else { return Ok(()) };
+    if ReferenceServer::start().await?.is_none() {
+        return Ok(());
+    }
     let known = TestList::parse(include_str!("known_differences.txt"))?;
     let full_run_only = TestList::parse(scale::pick(include_str!("full_run_only.txt"), ""))?;
     // Many of these tests measure time.
     let _slots = test_slots::acquire_all().await?;
-    let cluster = config("conformance").nodes(1).encrypted().setting("gc-retention", "30s").start().await?;
-    encrypt(&cluster).await?;
 
     let filter = std::env::var(FILTER_VARIABLE).unwrap_or_default();
+    // A suite sends one command at a time, so it uses one core. The full run has tests that need an idle machine.
+    let mut runs = stream::iter(Suite::all().filter(|suite| suite.name().contains(&filter)))
+        .map(|suite| run_on_both(suite, &tools, &known, &full_run_only))
+        .buffer_unordered(scale::pick(2, 1));
     let (mut core, mut all, mut problems) = (Score::default(), Score::default(), Vec::new());
-    for suite in Suite::all().filter(|suite| suite.name().contains(&filter)) {
-        let (known, full_run_only) = (known.of(suite.name()), full_run_only.of(suite.name()));
-        let skipped = [known.as_slice(), &full_run_only].concat();
-        let (theirs, ours) = tokio::try_join!(
-            suite.run(&tools, reference.address, &full_run_only),
-            suite.run(&tools, cluster.nodes()[0].redis_address, &skipped)
-        )?;
-        let score = Score::of(&theirs, &ours);
+    while let Some((suite, theirs, ours)) = runs.try_next().await? {
+        let (known, score) = (known.of(suite.name()), Score::of(&theirs, &ours));
         println!("{:26} {score}; Redis fails {}", suite.name(), theirs.failed());
         for test in &known {
             println!("    known difference: {test}");
@@ -55,7 +54,27 @@ async fn we_pass_the_tests_that_redis_passes() -> Result<()> {
     }
     println!("{:26} {core}\n{:26} {all}", "core types", "all suites");
     ensure!(problems.is_empty(), "{} problems:\n{}", problems.len(), problems.join("\n"));
-    cluster.finish().await
+    Ok(())
+}
+
+/// Returns the results of Redis, then ours. Each suite gets new servers, because suites change settings and keys.
+async fn run_on_both(
+    suite: Suite,
+    tools: &Tools,
+    known: &TestList,
+    full_run_only: &TestList,
+) -> Result<(Suite, Results, Results)> {
+    let reference = ReferenceServer::start().await?.context("Redis is not installed")?;
+    let cluster = config("conformance").nodes(1).encrypted().setting("gc-retention", "30s").start().await?;
+    encrypt(&cluster).await?;
+    let full_run_only = full_run_only.of(suite.name());
+    let skipped = [known.of(suite.name()), full_run_only.clone()].concat();
+    let (theirs, ours) = tokio::try_join!(
+        suite.run(tools, reference.address, &full_run_only),
+        suite.run(tools, cluster.nodes()[0].redis_address, &skipped)
+    )?;
+    cluster.finish().await.context(suite.name())?;
+    Ok((suite, theirs, ours))
 }
 
 /// The results of one suite on one server.

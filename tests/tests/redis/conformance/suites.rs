@@ -57,12 +57,10 @@ pub enum Suite {
 }
 
 impl Suite {
+    /// The slowest suite comes first, so that other suites can run at the same time.
     pub fn all() -> impl Iterator<Item = Self> {
-        CORE_UNITS
-            .into_iter()
-            .chain(OTHER_UNITS)
-            .map(Self::Tcl)
-            .chain([Self::RespCompatibility, Self::RedisPy])
+        let units = CORE_UNITS.into_iter().chain(OTHER_UNITS).map(Self::Tcl);
+        [Self::RedisPy].into_iter().chain(units).chain([Self::RespCompatibility])
     }
 
     pub fn name(self) -> &'static str {

@@ -15,6 +15,27 @@ proc wait_for_condition [info args wait_for_condition] [string cat {
     set maxtries [expr {max($maxtries, 10000 / max($delay, 1))}]
 } [info body wait_for_condition]]
 
+# The tests of SORT create their data with 66,000 writes, and do not use the replies. One at a time, these writes take
+# minutes. So send them in pipelines. The procedure `r` runs one command.
+set ::pipeline {}
+rename r run_command
+proc r {args} {
+    if {[info level] == 1 || [lindex [info level -1] 0] ne "create_random_dataset"} {
+        flush_pipeline
+        return [run_command {*}$args]
+    }
+    if {[llength [lappend ::pipeline $args]] == 500} flush_pipeline
+}
+
+proc flush_pipeline {} {
+    if {[llength $::pipeline] == 0} return
+    run_command deferred 1
+    foreach command $::pipeline { run_command {*}$command }
+    foreach command $::pipeline { run_command read }
+    run_command deferred 0
+    set ::pipeline {}
+}
+
 proc report {status name {detail ""}} {
     set one_line {"\n" " " "\r" " " "\t" " "}
     puts "$status\t[string map $one_line $name]\t[string map $one_line [string range $detail 0 400]]"
