@@ -11,6 +11,7 @@
 //! - A membership change fails if the membership has changed since the caller read it.
 //! - A leader without a quorum reports this state, and rejects proposals.
 
+mod append_batching;
 mod config;
 mod convert;
 mod entry;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use elastickv_log::Vote;
 use elastickv_types::{FullNodeId, GroupId};
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::Stream;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, stream_append_sequential};
@@ -19,6 +19,7 @@ use openraft::raft::{
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use tokio::sync::{Notify, watch};
 
+use crate::append_batching::{batch_while_not_needed, coalesce_commits};
 use crate::convert::{self, RaftVote, TypeConfig};
 use crate::entry;
 use crate::member::{Member, MemberId};
@@ -40,10 +41,6 @@ const MIN_BANDWIDTH: f64 = 1024.0 * 1024.0;
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const DAMAGE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
-
-/// How long to delay a new commit index, so that it can be sent together with new entries. Followers may apply entries
-/// this much later.
-const COMMIT_DELAY: Duration = Duration::from_millis(2);
 
 #[derive(Clone, Debug)]
 pub struct PeerClients {
@@ -105,24 +102,6 @@ fn vote_response(answer: VoteAnswer) -> VoteResponse<TypeConfig> {
     VoteResponse::new(convert::raft_vote(answer.vote), last_log, answer.granted)
 }
 
-/// Delays a request that carries only a commit index. If a newer request arrives during the delay, only the newer
-/// request is sent. This is safe, because the newer request has the same or a higher commit index. Its response
-/// acknowledges both requests. Heartbeats are not delayed, because the stream of requests ends right after a heartbeat.
-fn coalesce_commits(
-    requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
-) -> BoxStream<'static, AppendEntriesRequest<TypeConfig>> {
-    Box::pin(stream::unfold(requests.fuse(), async |mut requests| {
-        let mut request = requests.next().await?;
-        let deadline = tokio::time::Instant::now() + COMMIT_DELAY;
-        while request.entries.is_empty()
-            && let Ok(Some(newer)) = tokio::time::timeout_at(deadline, requests.next()).await
-        {
-            request = newer;
-        }
-        Some((request, requests))
-    }))
-}
-
 impl RaftNetworkV2<TypeConfig> for PeerClient {
     type SnapshotData = SnapshotFile;
 
@@ -134,7 +113,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
-        stream_append_sequential(self, coalesce_commits(requests), option)
+        let quorum = self.peers.quorum.clone();
+        let requests = batch_while_not_needed(coalesce_commits(requests), move || quorum.committed_index());
+        stream_append_sequential(self, requests, option)
     }
 
     async fn append_entries(
@@ -320,45 +301,5 @@ fn call_timeout(call: &AppendCall, heartbeat: Duration, append_timeout: Duration
     match call.entries.is_empty() {
         true => heartbeat,
         false => append_timeout + Duration::from_secs_f64(bytes as f64 / MIN_BANDWIDTH),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use openraft::EntryPayload;
-    use tokio::time::{Instant, sleep_until};
-
-    use super::*;
-    use crate::convert::RaftEntry;
-    use crate::tests::log_id;
-
-    /// Each input is (arrival time in ms, commit index, has an entry). Each output is (send time in ms, commit index).
-    async fn sent(requests: &'static [(u64, u64, bool)]) -> Vec<(u128, u64)> {
-        let start = Instant::now();
-        let requests = stream::iter(requests).then(move |&(ready, committed, has_entry)| async move {
-            sleep_until(start + Duration::from_millis(ready)).await;
-            let id = convert::raft_log_id(log_id(1, committed));
-            let entry = has_entry.then_some(RaftEntry { log_id: id, payload: EntryPayload::Blank });
-            let vote = RaftVote::new(1, 1);
-            AppendEntriesRequest {
-                vote,
-                prev_log_id: None,
-                entries: Vec::from_iter(entry),
-                leader_commit: Some(id),
-            }
-        });
-        let sent = coalesce_commits(requests.boxed());
-        sent.map(|request| (start.elapsed().as_millis(), request.leader_commit.unwrap().index))
-            .collect()
-            .await
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_request_is_delayed_only_if_it_carries_just_a_new_commit_index() {
-        assert_eq!(sent(&[(0, 1, false)]).await, [(0, 1)], "a heartbeat");
-        assert_eq!(sent(&[(0, 1, true), (1, 2, true)]).await, [(0, 1), (1, 2)]);
-        assert_eq!(sent(&[(0, 1, false), (1, 2, true), (9, 3, true)]).await, [(1, 2), (9, 3)]);
-        let commits = sent(&[(0, 1, false), (1, 2, false), (9, 3, true)]).await;
-        assert_eq!(commits, [(2, 2), (9, 3)], "a newer commit index does not extend the delay");
     }
 }

@@ -79,6 +79,11 @@ impl Quorum {
         })
     }
 
+    /// The index of the last entry that a majority has acknowledged.
+    pub fn committed_index(&self) -> Option<u64> {
+        self.metrics.get()?.borrow_watched().cluster_committed.map(|id| id.index)
+    }
+
     /// Whether a leader may send after it has had no quorum for the duration `silence`. During the lease, it may always
     /// send. Afterwards, it alternates between a pause and a sending period. The pause is long enough for an election.
     /// The sending period is half as long, which is enough for one retry of the Raft library.
