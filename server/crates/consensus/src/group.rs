@@ -456,7 +456,7 @@ impl GroupHandle {
 
     /// Waits until `leader` is no longer the known leader.
     pub async fn wait_for_leader_change(&self, leader: FullNodeId) {
-        let mut metrics = self.inner.raft.metrics();
+        let mut metrics = self.inner.raft.server_metrics();
         drop(metrics.wait_until(|now| now.current_leader != Some(leader.get())).await);
     }
 

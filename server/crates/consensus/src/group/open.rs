@@ -283,7 +283,9 @@ impl GroupHandle {
     /// Reports a fault when the Raft library stops. If the log has failed, this method reports the error of the log as
     /// the root cause.
     fn watch_for_faults(&self) {
-        let mut metrics = self.inner.raft.metrics();
+        // The full metrics change several times per entry, so waiting for their changes would be expensive.
+        let (metrics, mut server_metrics) = (self.inner.raft.metrics(), self.inner.raft.server_metrics());
+        let (interval, mut is_closed) = (self.inner.config.heartbeat, false);
         let (faults, log) = (self.inner.faults.clone(), self.inner.log.clone());
         elastickv_sys::task::spawn(async move {
             let fault = loop {
@@ -293,11 +295,11 @@ impl GroupHandle {
                     (Some(openraft::errors::Fatal::Stopped), None) => return,
                     (_, Some(error)) => break error.to_string(),
                     (Some(error), None) => break error.to_string(),
+                    (None, None) if is_closed => return,
                     (None, None) => {}
                 }
-                if metrics.changed().await.is_err() {
-                    return;
-                }
+                is_closed =
+                    matches!(tokio::time::timeout(interval, server_metrics.changed()).await, Ok(Err(_)));
             };
             watchdog::report_fault(&faults, fault);
         });
