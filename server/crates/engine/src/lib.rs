@@ -102,6 +102,11 @@ pub struct KeyRange {
 impl KeyRange {
     pub const ALL: KeyRange = KeyRange { start: Bound::Unbounded, end: Bound::Unbounded };
 
+    fn with_prefix(prefix: &[u8]) -> Self {
+        let last = Bytes::from([prefix, &[u8::MAX; SUFFIX_BYTES]].concat());
+        Self { start: Bound::Included(last.slice(..prefix.len())), end: Bound::Included(last) }
+    }
+
     /// Whether the range ends before it starts, so that it cannot contain any key.
     pub fn is_empty(&self) -> bool {
         match (&self.start, &self.end) {
@@ -125,7 +130,15 @@ pub trait View: Send + Sync + std::fmt::Debug {
         range: KeyRange,
         direction: Direction,
     ) -> Result<KeyValueIter<'v>>;
+    /// The first pair whose key starts with `prefix`. All such keys must be [`SUFFIX_BYTES`] longer than the prefix. The
+    /// result may come from a cache. While [`Engine::rewrite_values`] runs, it may have the value from before that call.
+    fn first_with_prefix(&self, keyspace: &KeyspaceName, prefix: &[u8]) -> Result<Option<KeyValue>> {
+        self.range(keyspace, KeyRange::with_prefix(prefix), Direction::Forward)?.next().transpose()
+    }
 }
+
+/// The length of the last part of a key, such as a version. See [`View::first_with_prefix`].
+pub const SUFFIX_BYTES: usize = 8;
 
 pub trait Engine: Send + Sync + std::fmt::Debug + 'static {
     /// Creates a keyspace unless it exists. When this returns, the keyspace and all earlier writes are

@@ -101,6 +101,7 @@ pub fn small_options() -> LsmOptions {
     LsmOptions {
         memtable_bytes: 4 * 1024,
         cache: BlockCache::new(256 * 1024),
+        row_cache_bytes: 256 * 1024,
         open_files: 10,
         reserve_bytes: 0,
         erase_deadline: ERASE_DEADLINE,

@@ -10,6 +10,7 @@
 //! like an envelope.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use elastickv_crypto::ENVELOPE_OVERHEAD_BYTES;
 
 use crate::{Result, RowError};
 
@@ -41,6 +42,12 @@ pub struct RowDraft<'a> {
     pub tombstone: bool,
     pub expire_at: u64,
     pub body: &'a [u8],
+}
+
+impl RowDraft<'_> {
+    pub fn max_stored_len(&self) -> usize {
+        ROW_HEADER_BYTES + ENVELOPE_OVERHEAD_BYTES + self.body.len()
+    }
 }
 
 impl RowHeader {

@@ -7,11 +7,11 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use elastickv_crypto::{ENVELOPE_OVERHEAD_BYTES, EnvelopeHeader, RowContext, Storage};
+use elastickv_crypto::{EnvelopeHeader, RowContext, Storage};
 use elastickv_keyring::{KeyAndNonce, KeyState, Keystore};
 
 use crate::rewrite::sealing_key;
-use crate::row::{ROW_HEADER_BYTES, RowDraft, RowHeader, RowState};
+use crate::row::{RowDraft, RowHeader, RowState};
 use crate::sealer::{CleartextSealer, OpenedRow, SealedOnly, Sealer};
 use crate::{Result, RowError};
 
@@ -75,17 +75,15 @@ impl EncryptingSealer {
 }
 
 impl Sealer for EncryptingSealer {
-    fn seal(&self, row_key: &[u8], draft: RowDraft<'_>) -> Result<Bytes> {
+    fn seal_into(&self, row_key: &[u8], draft: RowDraft<'_>, out: &mut BytesMut) -> Result<()> {
         if !self.keys.seals_rows() {
-            return CleartextSealer.seal(row_key, draft);
+            return CleartextSealer.seal_into(row_key, draft, out);
         }
         let KeyAndNonce { dek, nonce } = self.keys.key_and_nonce::<Storage>()?;
         let state = RowState::Sealed;
         let header = RowHeader { tombstone: draft.tombstone, state, expire_at: draft.expire_at }.encode();
-        let mut row = BytesMut::with_capacity(ROW_HEADER_BYTES + ENVELOPE_OVERHEAD_BYTES + draft.body.len());
-        row.put_slice(&header);
-        dek.seal(nonce, RowContext { header: &header, row_key }, draft.body, &mut row)?;
-        Ok(row.freeze())
+        out.put_slice(&header);
+        Ok(dek.seal(nonce, RowContext { header: &header, row_key }, draft.body, out)?)
     }
 
     fn open(&self, row_key: &[u8], value: Bytes) -> Result<OpenedRow> {

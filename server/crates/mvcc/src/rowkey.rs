@@ -11,11 +11,11 @@
 use std::ops::Bound;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use elastickv_engine::KeyRange;
+use elastickv_engine::{KeyRange, SUFFIX_BYTES};
 use elastickv_types::Timestamp;
 
 const TERMINATOR: [u8; 2] = [0x00, 0x01];
-pub(crate) const TIMESTAMP_BYTES: usize = 8;
+pub(crate) const TIMESTAMP_BYTES: usize = SUFFIX_BYTES;
 pub(crate) const TOO_SHORT: &str = "it is shorter than a timestamp";
 
 pub fn escaped_len(user_key: &[u8]) -> usize {
@@ -23,9 +23,9 @@ pub fn escaped_len(user_key: &[u8]) -> usize {
 }
 
 pub(crate) fn escape_into(out: &mut BytesMut, user_key: &[u8]) {
-    for &byte in user_key {
-        out.put_u8(byte);
-        if byte == 0 {
+    for part in user_key.split_inclusive(|&byte| byte == 0) {
+        out.extend_from_slice(part);
+        if part.last() == Some(&0) {
             out.put_u8(0xff);
         }
     }
@@ -42,14 +42,24 @@ pub struct RowKey {
 
 impl RowKey {
     pub fn encode(user_key: &[u8], commit_ts: Timestamp) -> Bytes {
-        let mut out = Self::prefix(user_key);
-        out.put_u64(!commit_ts.get());
+        let mut out = BytesMut::with_capacity(Self::encoded_len(user_key));
+        Self::encode_into(user_key, commit_ts, &mut out);
         out.freeze()
     }
 
-    fn prefix(user_key: &[u8]) -> BytesMut {
-        let capacity = escaped_len(user_key) + TERMINATOR.len() + TIMESTAMP_BYTES;
-        let mut out = BytesMut::with_capacity(capacity);
+    pub fn encoded_len(user_key: &[u8]) -> usize {
+        escaped_len(user_key) + TERMINATOR.len() + TIMESTAMP_BYTES
+    }
+
+    pub fn encode_into(user_key: &[u8], commit_ts: Timestamp, out: &mut BytesMut) {
+        escape_into(out, user_key);
+        out.put_slice(&TERMINATOR);
+        out.put_u64(!commit_ts.get());
+    }
+
+    /// The part of a row key that all versions of a user key share.
+    pub(crate) fn prefix(user_key: &[u8]) -> BytesMut {
+        let mut out = BytesMut::with_capacity(Self::encoded_len(user_key));
         escape_into(&mut out, user_key);
         out.put_slice(&TERMINATOR);
         out

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::row::{RowDraft, RowHeader, RowState};
 use crate::{Result, RowError};
@@ -24,7 +24,13 @@ impl OpenedRow {
 
 /// Converts rows to their stored form (`seal`) and back (`open`).
 pub trait Sealer: Send + Sync + std::fmt::Debug + 'static {
-    fn seal(&self, row_key: &[u8], draft: RowDraft<'_>) -> Result<Bytes>;
+    /// Appends the stored form of a row to `out`. It has at most [`RowDraft::max_stored_len`] bytes.
+    fn seal_into(&self, row_key: &[u8], draft: RowDraft<'_>, out: &mut BytesMut) -> Result<()>;
+    fn seal(&self, row_key: &[u8], draft: RowDraft<'_>) -> Result<Bytes> {
+        let mut row = BytesMut::with_capacity(draft.max_stored_len());
+        self.seal_into(row_key, draft, &mut row)?;
+        Ok(row.freeze())
+    }
     fn open(&self, row_key: &[u8], value: Bytes) -> Result<OpenedRow>;
     /// Prepares a stored row for transfer to another node. Re-encrypts the row if its encryption is outdated.
     fn prepare_outgoing(&self, _row_key: &[u8], value: Bytes) -> Result<Bytes> {
@@ -66,10 +72,12 @@ pub type SharedSealer = Arc<dyn Sealer>;
 pub struct CleartextSealer;
 
 impl Sealer for CleartextSealer {
-    fn seal(&self, _row_key: &[u8], draft: RowDraft<'_>) -> Result<Bytes> {
+    fn seal_into(&self, _row_key: &[u8], draft: RowDraft<'_>, out: &mut BytesMut) -> Result<()> {
         let header =
             RowHeader { tombstone: draft.tombstone, state: RowState::Clear, expire_at: draft.expire_at };
-        Ok(header.join(draft.body))
+        out.put_slice(&header.encode());
+        out.put_slice(draft.body);
+        Ok(())
     }
 
     fn open(&self, _row_key: &[u8], value: Bytes) -> Result<OpenedRow> {

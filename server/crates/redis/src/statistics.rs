@@ -1,11 +1,12 @@
 //! Counters for `INFO` and for the metrics of the node.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
 
 use crate::commands::{Command, FAMILIES};
 
@@ -17,7 +18,7 @@ const MAX_ERROR_CODE_BYTES: usize = 32;
 #[derive(derive_more::Debug)]
 #[debug("Statistics")]
 pub struct Statistics {
-    commands: HashMap<&'static str, CommandCounters>,
+    commands: FxHashMap<&'static str, CommandCounters>,
     error_codes: Mutex<BTreeMap<String, u64>>,
     pub error_replies: AtomicU64,
     pub connected_clients: AtomicU64,

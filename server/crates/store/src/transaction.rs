@@ -94,6 +94,8 @@ struct RecordedReads {
 pub struct Transaction {
     view: TimestampedView,
     limits: Limits,
+    /// If false, the transaction does not record the keys that it reads.
+    may_commit: bool,
     layers: RefCell<Vec<WriteLayer>>,
     reads: RefCell<RecordedReads>,
 }
@@ -109,7 +111,8 @@ impl PendingTransaction {
     /// Opens the snapshot. May block the thread.
     pub fn open(self) -> Result<Transaction, StoreError> {
         let layers = RefCell::new(vec![WriteLayer::default()]);
-        Ok(Transaction { view: self.point.open()?, limits: self.limits, layers, reads: RefCell::default() })
+        let (view, limits) = (self.point.open()?, self.limits);
+        Ok(Transaction { view, limits, may_commit: true, layers, reads: RefCell::default() })
     }
 }
 
@@ -133,7 +136,7 @@ impl Store {
         let attempt = async |freshness| {
             let (pending, read) = (self.begin_local(freshness).await?, read.clone());
             let output = self.groups().control().read_pool().run(move || {
-                let transaction = pending.open()?;
+                let transaction = Transaction { may_commit: false, ..pending.open()? };
                 let output = read(&transaction);
                 Ok::<_, StoreError>((output, transaction.needs_settled_snapshot()))
             });
@@ -172,7 +175,7 @@ impl Transaction {
 
     pub fn get(&self, key: &Bytes) -> Result<Option<Row>, StoreError> {
         let row = self.get_unvalidated(key)?;
-        if self.written(key).is_none() {
+        if self.may_commit && self.written(key).is_none() {
             self.reads.borrow_mut().keys.insert(key.clone(), row.as_ref().and_then(|row| row.expire_at));
         }
         Ok(row)
@@ -282,7 +285,7 @@ impl Transaction {
         let result = work();
         let mut layers = self.layers.borrow_mut();
         if let (Some(top), Some(below), true) = (layers.pop(), layers.last_mut(), result.is_ok()) {
-            top.rows.into_iter().for_each(|(key, row)| below.insert(key, row));
+            below.merge(top);
         }
         result
     }
@@ -371,6 +374,13 @@ fn size_of_row(key: &Bytes, row: Option<&Row>) -> usize {
 }
 
 impl WriteLayer {
+    fn merge(&mut self, newer: Self) {
+        match self.rows.is_empty() {
+            true => *self = newer,
+            false => newer.rows.into_iter().for_each(|(key, row)| self.insert(key, row)),
+        }
+    }
+
     fn insert(&mut self, key: Bytes, row: Option<Row>) {
         self.bytes += size_of_row(&key, row.as_ref());
         if let Some(replaced) = self.rows.insert(key.clone(), row) {

@@ -57,6 +57,8 @@ impl LsmStore {
             self.disk_reserve.require(largest.unwrap_or_default())?;
         }
         let old_tables = self.compact_all(cancellation, rewriter);
+        // A compaction rewrites values without a write, so the cache cannot notice these changes by itself.
+        self.row_cache.invalidate_before(self.sequence.next() + 1);
         self.start_compaction();
         let old_tables = old_tables?;
         // The last step frees disk space, so it continues even if the caller cancels because space is low.

@@ -8,6 +8,7 @@
 //! - `background` runs flushes and compactions, and slows down writers if these fall behind.
 //! - `erase` removes overwritten values from the files, and can rewrite values on the way. `full_compaction`
 //!   does the main part without blocking writers.
+//! - `row_cache` keeps the results of recent lookups.
 //! - `compaction_filter` cancels and throttles compactions, so that closing the store does not wait for them.
 
 mod background;
@@ -20,6 +21,7 @@ mod full_compaction;
 mod levels;
 mod manifest;
 mod options;
+mod row_cache;
 mod store;
 mod table_checksums;
 #[cfg(test)]

@@ -29,6 +29,8 @@ pub struct LsmOptions {
     /// time.
     pub first_flush_early: u64,
     pub cache: BlockCache,
+    /// The memory for the results of recent lookups.
+    pub row_cache_bytes: u64,
     /// The number of table files that each keyspace keeps open.
     pub open_files: usize,
     /// Background flushes stop if less disk space is free. The remaining space is for compactions and for `persist`.
@@ -46,6 +48,7 @@ impl Default for LsmOptions {
             memtable_bytes: 16 * MIB,
             first_flush_early: 0,
             cache: BlockCache::new(32 * MIB),
+            row_cache_bytes: 32 * MIB,
             open_files: 256,
             reserve_bytes: 128 * MIB,
             erase_deadline: Duration::from_secs(600),

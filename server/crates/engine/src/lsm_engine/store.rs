@@ -17,6 +17,7 @@ use super::compaction_filter::CompactionControl;
 use super::disk_reserve::DiskReserve;
 use super::error_context::ErrorContext;
 use super::options::LsmOptions;
+use super::row_cache::RowCache;
 use super::tree::{KEYSPACES, KeyspaceTree, PinnedTree, TreesByName};
 use super::view::OpenViews;
 use super::{POLL_INTERVAL, manifest, upgrade};
@@ -37,6 +38,7 @@ pub(super) struct LsmStore {
     pub(super) disk_reserve: DiskReserve,
     pub(super) control: Arc<CompactionControl>,
     pub(super) background: BackgroundWork,
+    pub(super) row_cache: RowCache,
     /// Numbers the changes, and the versions of the trees.
     pub(super) sequence: SequenceNumberCounter,
     /// A writer holds the write lock during a batch. So views and checkpoints never contain a part of a batch.
@@ -65,6 +67,7 @@ impl LsmStore {
             dir: dir.to_owned(),
             disk_reserve: DiskReserve::new(dir.to_owned(), context.clone(), &options),
             background: BackgroundWork::new(&options),
+            row_cache: RowCache::new(options.row_cache_bytes),
             // lsm-tree gives the sequence number zero a special meaning.
             sequence: SequenceNumberCounter::new(1),
             control: Arc::default(),
@@ -164,7 +167,9 @@ impl LsmStore {
             batch.ops().iter().try_for_each(|op| tree_of(op).map(drop))?;
             self.memtable_bytes.fetch_add(memory_of(&batch), Ordering::Relaxed);
             for op in batch.into_ops() {
-                let (lsm, number) = (&tree_of(&op)?.lsm, self.sequence.next());
+                let (KeyspaceTree { id, lsm, .. }, number) = (&**tree_of(&op)?, self.sequence.next());
+                let (BatchOp::Put { key, .. } | BatchOp::Delete { key, .. }) = &op;
+                self.row_cache.record_write(*id, key, number);
                 match op {
                     BatchOp::Put { key, value, .. } => lsm.insert(key, value, number),
                     BatchOp::Delete { key, .. } => lsm.remove(key, number),

@@ -10,8 +10,10 @@ use lsm_tree::{AbstractTree, AnyTree, Guard, SeqNo};
 
 use super::store::LsmStore;
 use super::table_checksums;
-use super::tree::TreesByName;
-use crate::{Direction, EngineError, KeyRange, KeyValueIter, KeyspaceName, MAX_KEY_BYTES, Result, View};
+use super::tree::{KeyspaceTree, TreesByName};
+use crate::{
+    Direction, EngineError, KeyRange, KeyValue, KeyValueIter, KeyspaceName, MAX_KEY_BYTES, Result, View,
+};
 
 /// The number of open views at each sequence number.
 #[derive(Default)]
@@ -44,8 +46,8 @@ impl LsmView {
         Self { sequence, trees: trees.clone(), store: store.clone() }
     }
 
-    fn tree(&self, name: &KeyspaceName) -> Result<&AnyTree> {
-        self.trees.get(name).map(|tree| &tree.lsm).ok_or_else(|| self.store.context.no_keyspace(name))
+    fn tree(&self, name: &KeyspaceName) -> Result<&Arc<KeyspaceTree>> {
+        self.trees.get(name).ok_or_else(|| self.store.context.no_keyspace(name))
     }
 
     /// Turns a read error into a fault that names the damaged file.
@@ -74,7 +76,7 @@ impl Drop for LsmView {
 
 impl View for LsmView {
     fn get(&self, keyspace: &KeyspaceName, key: &[u8]) -> Result<Option<Bytes>> {
-        let tree = self.tree(keyspace)?;
+        let tree = &self.tree(keyspace)?.lsm;
         if key.len() > MAX_KEY_BYTES {
             return Ok(None);
         }
@@ -84,13 +86,23 @@ impl View for LsmView {
         })
     }
 
+    fn first_with_prefix(&self, keyspace: &KeyspaceName, prefix: &[u8]) -> Result<Option<KeyValue>> {
+        let (cache, tree) = (&self.store.row_cache, self.tree(keyspace)?.id);
+        if let Some(pair) = cache.get(tree, prefix, self.sequence) {
+            return Ok(Some(pair));
+        }
+        let first =
+            self.range(keyspace, KeyRange::with_prefix(prefix), Direction::Forward)?.next().transpose()?;
+        Ok(first.inspect(|pair| cache.insert(tree, pair, self.sequence)))
+    }
+
     fn range<'v>(
         &'v self,
         keyspace: &KeyspaceName,
         range: KeyRange,
         direction: Direction,
     ) -> Result<KeyValueIter<'v>> {
-        let tree = self.tree(keyspace)?;
+        let tree = &self.tree(keyspace)?.lsm;
         if range.is_empty() {
             return Ok(Box::new(std::iter::empty()));
         }

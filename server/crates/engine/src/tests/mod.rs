@@ -8,6 +8,7 @@ mod erase;
 mod flushing;
 mod killed_process;
 mod random;
+mod row_cache;
 mod upgrade;
 
 use std::collections::BTreeMap;

@@ -101,7 +101,9 @@ pub struct Mutations(pub(super) Bytes);
 
 impl Mutations {
     pub fn of<'a>(mutations: impl IntoIterator<Item = Mutation<'a>>) -> Result<Self, EmptyKey> {
-        let mut list = MutationsBuilder::default();
+        let mutations = Vec::from_iter(mutations);
+        let len = mutations.iter().map(|mutation| part_len(mutation.encoded_len())).sum();
+        let mut list = MutationsBuilder(BytesMut::with_capacity(len));
         mutations.into_iter().try_for_each(|mutation| list.push(mutation))?;
         Ok(list.build())
     }

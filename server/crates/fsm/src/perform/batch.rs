@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use elastickv_engine::{Batch, BatchOp, Engine, KeyspaceName, View};
 use elastickv_mvcc::{
     LockKey, OpenedRow, RowDraft, RowError, RowKey, Sealer, first_newer_version, newer_version,
@@ -49,6 +49,9 @@ pub struct ApplyBatch<'a> {
     applied: AppliedState,
     tables: GroupTables,
     batch: Batch,
+    /// The rows of an entry share two allocations. Keys have their own, because they are kept longer than values.
+    row_keys: BytesMut,
+    row_values: BytesMut,
     /// The values of the locks that this batch writes, indexed by lock key. They are not visible in the
     /// engine's view yet.
     prewritten: BTreeMap<Bytes, OpenedRow>,
@@ -85,6 +88,8 @@ impl<'a> ApplyBatch<'a> {
             applied,
             tables,
             batch,
+            row_keys: BytesMut::new(),
+            row_values: BytesMut::new(),
             prewritten,
             pending_view,
             touched,
@@ -116,6 +121,7 @@ impl<'a> ApplyBatch<'a> {
     }
 
     pub fn perform(&mut self, actions: Vec<PlannedAction>) -> Result<(), PerformError> {
+        self.reserve_rows(&actions);
         for action in actions {
             self.applied.state.perform(&action, &mut self.touched);
             match action {
@@ -141,10 +147,25 @@ impl<'a> ApplyBatch<'a> {
         Ok(())
     }
 
+    fn reserve_rows(&mut self, actions: &[PlannedAction]) {
+        let (mut key_bytes, mut value_bytes) = (0, 0);
+        for action in actions {
+            let PlannedAction::PutRows { mutations, .. } = action else { continue };
+            for mutation in mutations.iter() {
+                key_bytes += RowKey::encoded_len(mutation.key());
+                value_bytes += draft_of(mutation).max_stored_len();
+            }
+        }
+        reserve_exact(&mut self.row_keys, key_bytes);
+        reserve_exact(&mut self.row_values, value_bytes);
+    }
+
     fn put_row(&mut self, key: &[u8], commit_ts: Timestamp, draft: RowDraft<'_>) -> Result<(), PerformError> {
-        let row_key = RowKey::encode(key, commit_ts);
-        let value = self.store.sealer.seal(&row_key, draft)?;
-        self.batch.put(&self.rows, row_key, value);
+        reserve_exact(&mut self.row_keys, RowKey::encoded_len(key));
+        reserve_exact(&mut self.row_values, draft.max_stored_len());
+        RowKey::encode_into(key, commit_ts, &mut self.row_keys);
+        self.store.sealer.seal_into(&self.row_keys, draft, &mut self.row_values)?;
+        self.batch.put(&self.rows, self.row_keys.split(), self.row_values.split());
         Ok(())
     }
 
@@ -271,6 +292,13 @@ impl<'a> ApplyBatch<'a> {
         }
         self.batch.put(meta, stored::APPLIED, stored::applied(&self.applied));
         FinishedBatch { batch: self.batch, applied: self.applied, tables: self.tables }
+    }
+}
+
+/// Replaces an empty buffer if it is too small. `BytesMut::reserve` could allocate much more than needed.
+fn reserve_exact(buffer: &mut BytesMut, bytes: usize) {
+    if buffer.capacity() < bytes {
+        *buffer = BytesMut::with_capacity(bytes);
     }
 }
 

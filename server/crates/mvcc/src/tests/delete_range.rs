@@ -13,7 +13,7 @@ use crate::*;
 struct KeylessSealer;
 
 impl Sealer for KeylessSealer {
-    fn seal(&self, _row_key: &[u8], _draft: RowDraft<'_>) -> Result<Bytes> {
+    fn seal_into(&self, _row_key: &[u8], _draft: RowDraft<'_>, _out: &mut bytes::BytesMut) -> Result<()> {
         Err(RowError::Sealed)
     }
 

@@ -29,10 +29,11 @@ fn tag(row_key: &[u8], header: RowHeader, body: &[u8]) -> [u8; TAG] {
 }
 
 impl Sealer for TaggingSealer {
-    fn seal(&self, row_key: &[u8], draft: RowDraft<'_>) -> Result<Bytes> {
+    fn seal_into(&self, row_key: &[u8], draft: RowDraft<'_>, out: &mut bytes::BytesMut) -> Result<()> {
         let header =
             RowHeader { tombstone: draft.tombstone, state: RowState::Sealed, expire_at: draft.expire_at };
-        Ok(header.join(&[&tag(row_key, header, draft.body)[..], draft.body].concat()))
+        out.extend(header.join(&[&tag(row_key, header, draft.body)[..], draft.body].concat()));
+        Ok(())
     }
 
     fn open(&self, row_key: &[u8], value: Bytes) -> Result<OpenedRow> {

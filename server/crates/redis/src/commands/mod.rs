@@ -16,10 +16,10 @@ mod streams;
 mod strings;
 pub mod utility;
 
-use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
+use rustc_hash::FxHashMap;
 
 use crate::args::Args;
 use crate::connection::{SessionHandler, commands as session_commands};
@@ -217,11 +217,11 @@ type TableKey = ([u8; MAX_NAME_BYTES], usize);
 #[derive(Default)]
 struct TableEntry {
     command: Option<&'static Command>,
-    subcommands: HashMap<TableKey, &'static Command>,
+    subcommands: FxHashMap<TableKey, &'static Command>,
 }
 
-static TABLE: LazyLock<HashMap<TableKey, TableEntry>> = LazyLock::new(|| {
-    let mut table = HashMap::<_, TableEntry>::new();
+static TABLE: LazyLock<FxHashMap<TableKey, TableEntry>> = LazyLock::new(|| {
+    let mut table = FxHashMap::<_, TableEntry>::default();
     for command in FAMILIES.iter().flat_map(|(_, commands)| *commands) {
         let (name, subcommand) = command.name.split_once('|').unwrap_or((command.name, ""));
         let entry = table.entry(lowercase(name.as_bytes())).or_default();

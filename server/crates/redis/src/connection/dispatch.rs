@@ -216,6 +216,7 @@ impl<S: Transport> Connection<S> {
         }
         // The leader does not measure single commands, so each command gets an equal share of the time.
         let share = took / u32::try_from(replies.len().max(1)).unwrap_or(u32::MAX);
+        self.socket.output.reserve(replies.iter().map(Bytes::len).sum());
         for reply in &replies {
             let Some((command, words)) = self.pipeline.commands.pop_front() else { break };
             self.pipeline.bytes -= memory_of(&words);

@@ -86,19 +86,17 @@ impl<'t> Execution<'t> {
             resume_at: self.request.resume_at.clone().filter(|_| self.response.replies.is_empty()),
             messages: Default::default(),
         };
-        let mut written_keys = Vec::new();
-        let result = self.rows.savepoint(|| {
-            let response = self.run(&context)?;
-            self.rows.for_each_written_key(|key| written_keys.push(key.clone()));
-            Ok(response)
+        let (rows, answered, mut written_keys) = (self.rows, self.response.replies.len(), Vec::new());
+        let result = rows.savepoint(|| {
+            self.run(&context)?;
+            rows.for_each_written_key(|key| written_keys.push(key.clone()));
+            Ok(())
         });
+        if result.is_err() {
+            self.response.replies.truncate(answered);
+        }
         match result {
-            Ok(response) => {
-                self.response.outcome = response.outcome;
-                self.response.resume_at = response.resume_at;
-                self.response.replies.extend(response.replies);
-                Ok(StepEffects { written_keys, messages: context.messages.take() })
-            }
+            Ok(()) => Ok(StepEffects { written_keys, messages: context.messages.take() }),
             Err(CommandError::Blocked(blocked)) => Err(Interruption::Blocked(blocked)),
             Err(CommandError::TimedOut) => Err(Interruption::ScriptTimedOut),
             Err(error) => {
@@ -116,15 +114,16 @@ impl<'t> Execution<'t> {
         self.response.replies.push(reply.to_bytes(self.request.protocol()));
     }
 
-    fn run(&self, context: &Context<'_>) -> Result<Response> {
+    fn run(&mut self, context: &Context<'_>) -> Result<()> {
         let (is_transaction, commands) =
             (self.request.kind() == RequestKind::Transaction, &self.request.commands);
         if is_transaction && self.has_changed_watched_key()? {
-            return Ok(Response::new(Outcome::WatchedKeyChanged, Vec::new()));
+            self.response.set_outcome(Outcome::WatchedKeyChanged);
+            return Ok(());
         }
         let count = if is_transaction { commands.len() } else { 1 };
-        let (mut replies, mut bytes) = (Vec::with_capacity(count), 0);
-        for Invocation { database, words } in commands.iter().skip(self.response.replies.len()).take(count) {
+        let (answered, mut bytes) = (self.response.replies.len(), 0);
+        for Invocation { database, words } in commands.iter().skip(answered).take(count) {
             context.database.set(database_index(*database));
             let reply = if is_transaction { context.run_nested(words) } else { context.run(words) }?;
             bytes += reply.size();
@@ -132,12 +131,14 @@ impl<'t> Execution<'t> {
                 let text = "ERR the reply is larger than 64 MiB; use a smaller range, or a SCAN command";
                 return Err(CommandError::Abort(text.into()));
             }
-            replies.push(reply.to_bytes(self.request.protocol()));
+            self.response.replies.push(reply.to_bytes(self.request.protocol()));
         }
-        Ok(match context.unfinished.take() {
-            resume_at @ Some(_) => Response { resume_at, ..Response::new(Outcome::Unfinished, Vec::new()) },
-            None => Response::new(Outcome::Executed, replies),
-        })
+        if let Some(position) = context.unfinished.take() {
+            self.response.replies.truncate(answered);
+            self.response.resume_at = Some(position);
+            self.response.set_outcome(Outcome::Unfinished);
+        }
+        Ok(())
     }
 
     fn watch(&self, key: &WatchedKey) -> Result<WatchedKey, StoreError> {

@@ -1,0 +1,96 @@
+//! Caches the results of [`View::first_with_prefix`](crate::View::first_with_prefix).
+//!
+//! Without the cache, such a lookup seeks in every level of the tree. A write does not touch the cached pairs. It only
+//! records its sequence number in a table that is indexed by the hash of its prefix. A view may use a cached pair if no
+//! write with this hash lies between the view that read the pair and the view itself.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use lsm_tree::SeqNo;
+use quick_cache::Weighter;
+use quick_cache::sync::Cache;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::{KeyValue, SUFFIX_BYTES};
+
+/// The memory of a cached pair, without its key and value.
+const ENTRY_BYTES: u64 = 160;
+const TYPICAL_PAIR_BYTES: u64 = 1024;
+/// Copying a larger value would take longer than the seek.
+const MAX_VALUE_BYTES: usize = 16 * 1024;
+/// The table of writes has one slot for this many bytes of the cache.
+const BYTES_PER_SLOT: u64 = 512;
+
+pub(super) struct RowCache {
+    /// Indexed by the hash of the tree and the prefix.
+    pairs: Cache<u64, CachedPair, ByMemory>,
+    last_writes: Box<[AtomicU64]>,
+    /// Pairs that were read before this sequence number are invalid.
+    valid_from: AtomicU64,
+}
+
+#[derive(Clone)]
+struct CachedPair {
+    tree: u64,
+    /// The sequence number of the view that read the pair.
+    read_at: SeqNo,
+    pair: KeyValue,
+}
+
+#[derive(Clone)]
+struct ByMemory;
+
+impl Weighter<u64, CachedPair> for ByMemory {
+    fn weight(&self, _: &u64, CachedPair { pair: (key, value), .. }: &CachedPair) -> u64 {
+        ENTRY_BYTES + (key.len() + value.len()) as u64
+    }
+}
+
+impl RowCache {
+    pub(super) fn new(bytes: u64) -> Self {
+        Self {
+            pairs: Cache::with_weighter((bytes / TYPICAL_PAIR_BYTES) as usize, bytes, ByMemory),
+            last_writes: (0..=bytes / BYTES_PER_SLOT).map(|_| AtomicU64::new(0)).collect(),
+            valid_from: AtomicU64::new(0),
+        }
+    }
+
+    pub(super) fn get(&self, tree: u64, prefix: &[u8], view: SeqNo) -> Option<KeyValue> {
+        let hash = xxh3_64_with_seed(prefix, tree);
+        let cached = self.pairs.get(&hash)?;
+        let is_unchanged = self.last_write(hash)?.load(Ordering::Acquire) < cached.read_at.min(view)
+            && cached.read_at >= self.valid_from.load(Ordering::Acquire);
+        (is_unchanged && cached.tree == tree && prefix_of(&cached.pair.0) == prefix).then_some(cached.pair)
+    }
+
+    pub(super) fn insert(&self, tree: u64, (key, value): &KeyValue, view: SeqNo) {
+        if value.len() <= MAX_VALUE_BYTES {
+            // The originals are slices of larger buffers, which must not stay in memory.
+            let pair = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+            self.pairs
+                .insert(xxh3_64_with_seed(prefix_of(key), tree), CachedPair { tree, read_at: view, pair });
+        }
+    }
+
+    /// Must be called before a view can see the write.
+    pub(super) fn record_write(&self, tree: u64, key: &[u8], sequence: SeqNo) {
+        if let Some(last_write) = self.last_write(xxh3_64_with_seed(prefix_of(key), tree)) {
+            last_write.store(sequence, Ordering::Release);
+        }
+    }
+
+    /// Removes all pairs. Views before `sequence` may still insert pairs, but these pairs are never returned.
+    pub(super) fn invalidate_before(&self, sequence: SeqNo) {
+        self.valid_from.store(sequence, Ordering::Release);
+        self.pairs.clear();
+    }
+
+    fn last_write(&self, hash: u64) -> Option<&AtomicU64> {
+        self.last_writes.get((hash % self.last_writes.len() as u64) as usize)
+    }
+}
+
+fn prefix_of(key: &[u8]) -> &[u8] {
+    key.split_last_chunk::<SUFFIX_BYTES>().map_or(&[], |(prefix, _)| prefix)
+}
