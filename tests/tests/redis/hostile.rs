@@ -7,7 +7,7 @@ use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::common::{config, expect, expect_error};
+use crate::common::{config, expect, expect_error, strings};
 
 /// The default of `--max-connections`.
 const MAX_CLIENTS: u64 = 10_000;
@@ -33,10 +33,14 @@ async fn hostile_clients_get_errors_and_bounded_memory() -> Result<()> {
     };
     target.send_huge_headers().await.context("huge headers")?;
     check_memory("huge headers", 64)?;
+    target.subscribe_to_slow_patterns().await.context("slow patterns")?;
+    check_memory("slow patterns", 64)?;
     target.open_idle_connections(max_clients).await.context("idle connections")?;
     check_memory(&format!("{max_clients} idle connections"), 256)?;
     target.read_slowly().await.context("slow readers")?;
     check_memory("slow readers", 512)?;
+    target.run_slow_transaction().await.context("a slow transaction")?;
+    check_memory("a slow transaction", 1024)?;
     target.run_endless_scripts().await.context("endless scripts")?;
     check_memory("endless scripts", 1024)?;
     cluster.finish().await
@@ -86,6 +90,28 @@ impl Target<'_> {
             incomplete.push(connection);
         }
         self.check_bystander().await
+    }
+
+    async fn subscribe_to_slow_patterns(&mut self) -> Result<()> {
+        // Each byte of a channel is compared with the whole pattern. 16 such patterns reach the limit of the node.
+        let slow = |number: usize| format!("*[{number:01021}]");
+        let mut attackers = Vec::new();
+        for number in 0..16 {
+            let mut attacker = self.node.redis().await?;
+            attacker.run(&format!("PSUBSCRIBE {}", slow(number))).await?;
+            expect_error(&mut attacker, &["PSUBSCRIBE", "*x"], "ERR the patterns of a client").await?;
+            attackers.push(attacker);
+        }
+        let mut subscriber = self.node.redis().await?;
+        expect_error(&mut subscriber, &["PSUBSCRIBE", "*x"], "ERR the patterns on a node").await?;
+        subscriber.run("PSUBSCRIBE news.*").await?;
+        expect(&mut self.bystander, "PUBLISH news.today hello", Reply::Integer(1)).await?;
+        let message = subscriber.receive().await?;
+        ensure!(message == strings(&["pmessage", "news.*", "news.today", "hello"]), "{message:?}");
+
+        drop(attackers);
+        self.wait_for("PUBSUB NUMPAT", |count| *count == Reply::Integer(1)).await?;
+        subscriber.run("PSUBSCRIBE *x").await.map(drop)
     }
 
     async fn open_idle_connections(&mut self, max_clients: u64) -> Result<()> {
@@ -147,6 +173,18 @@ impl Target<'_> {
         self.wait_for(&publish, |receivers| *receivers == Reply::Integer(0))
             .await
             .context("a slow subscriber")?;
+        self.check_bystander().await
+    }
+
+    /// Each command copies a page of 8 MiB. Without a time limit, the transaction would stop all writes for minutes.
+    async fn run_slow_transaction(&mut self) -> Result<()> {
+        let mut attacker = self.node.redis().await?;
+        attacker.call(&["RPUSH", "list", &"x".repeat(8 * MIB as usize)]).await?.success()?;
+        let mut commands = vec![vec!["MULTI"], vec!["SET", "bystander", "wrong"]];
+        commands.extend((0..20_000).flat_map(|_| [vec!["LPUSH", "list", "x"], vec!["LPOP", "list"]]));
+        attacker.pipeline(&commands).await?;
+        let error = "EXECABORT Transaction discarded because of: ERR the request exceeded its time limit";
+        tokio::try_join!(expect_error(&mut attacker, &["EXEC"], error), self.check_bystander())?;
         self.check_bystander().await
     }
 

@@ -1,14 +1,20 @@
 //! `elastickv-admin redis import`, with a real Redis server as the source.
 
-use anyhow::{Result, ensure};
+use std::net::SocketAddr;
+
+use anyhow::{Context, Result, ensure};
+use elastickv_tests::certificates::{CertificateSpec, TestCa, replace_file};
 use elastickv_tests::redis::{Connection, ReferenceServer, Reply};
-use elastickv_tests::test_slots;
 use elastickv_tests::transcripts::Operator;
 use elastickv_tests::wait::TIMEOUT;
+use elastickv_tests::{ports, test_slots};
 
 use crate::common::{config, expect};
 
 const CTRL_C: &str = "\x03";
+const CANNOT_CONNECT: &str = "EK-1001";
+const TLS_FAILED: &str = "EK-1014";
+const UNAUTHENTICATED: &str = "EK-1101";
 const SETUP: &[&str] = &[
     "SET string value PXAT 4000000000000",
     "RPUSH list a 1 -70000",
@@ -77,7 +83,64 @@ async fn an_import_copies_all_types_and_follows_changes() -> Result<()> {
     compare(&mut source, &mut target).await?;
     target.run("SELECT 3").await?;
     expect(&mut target, "GET string", Reply::bulk("other")).await?;
+
+    target.run("SELECT 0").await?;
+    let mut importer = Importer { operator, to: node.redis_address, source, target };
+    importer.check_tls().await.context("a source with TLS")?;
+    importer.check_passwords(redis.address).await.context("a source with passwords")?;
     cluster.finish().await
+}
+
+/// Imports one key with different options for the source.
+struct Importer {
+    operator: Operator,
+    to: SocketAddr,
+    source: Connection,
+    target: Connection,
+}
+
+impl Importer {
+    async fn check_tls(&mut self) -> Result<()> {
+        let (home, from) = (self.operator.home(), ports::free()?);
+        let authority = TestCa::new(&home.join("trusted"))?;
+        TestCa::new(&home.join("other"))?;
+        let files = authority.issue("source", &CertificateSpec::node("source"))?;
+        let (certificate, key, port) = (files.certificate.display(), files.key.display(), from.port());
+        let settings = format!("tls-cert-file {certificate} tls-key-file {key} tls-auth-clients no");
+        self.source.run(&format!("CONFIG SET {settings} tls-port {port}")).await?;
+        self.expect_error(from, "", CANNOT_CONNECT)?;
+        self.expect_error(from, "--from-tls-ca other/ca.crt", TLS_FAILED)?;
+        self.expect_copy(from, "--from-tls-ca trusted/ca.crt").await
+    }
+
+    async fn check_passwords(&mut self, from: SocketAddr) -> Result<()> {
+        self.source.run("CONFIG SET requirepass first-secret").await?;
+        self.source.run("AUTH first-secret").await?;
+        self.source.run("ACL SETUSER importer on >second-secret allkeys +@read +@connection +info").await?;
+        replace_file(&self.operator.home().join("first"), b"first-secret\n")?;
+        replace_file(&self.operator.home().join("second"), b"second-secret")?;
+        self.expect_error(from, "", UNAUTHENTICATED)?;
+        self.expect_error(from, "--from-password-file second", UNAUTHENTICATED)?;
+        self.expect_copy(from, "--from-password-file first").await?;
+        self.expect_copy(from, "--from-user importer --from-password-file second").await
+    }
+
+    fn command(&self, from: SocketAddr, options: &str) -> String {
+        let common = "--match counter --replace --expect-cluster test";
+        format!("redis import --from {from} --to {} {common} {options}", self.to)
+    }
+
+    fn expect_error(&self, from: SocketAddr, options: &str, code: &str) -> Result<()> {
+        let document = self.operator.run_json(&self.command(from, options))?;
+        ensure!(document["error"]["code"] == code, "{options:?}: expected {code}, got {document}");
+        Ok(())
+    }
+
+    async fn expect_copy(&mut self, from: SocketAddr, options: &str) -> Result<()> {
+        let value = self.source.run("INCR counter").await?.integer()?;
+        self.operator.run_successfully(&self.command(from, options))?;
+        expect(&mut self.target, "GET counter", Reply::bulk(value.to_string())).await
+    }
 }
 
 async fn compare(source: &mut Connection, target: &mut Connection) -> Result<()> {

@@ -11,6 +11,7 @@
 mod access;
 mod common;
 mod conformance;
+mod expiry;
 mod failover;
 mod frameworks;
 mod histories;

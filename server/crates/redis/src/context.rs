@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
+use elastickv_sys::pause_point;
 
 use crate::commands::Command;
 use crate::error::{CommandError, Result};
@@ -49,12 +50,17 @@ impl<'t> Context<'t> {
         let (command, mut args) = Command::find(words)?;
         let handler =
             command.data.ok_or(CommandError::fixed("ERR This Redis command is not allowed from script"))?;
+        // Threads that only read need no limit, because no write waits for them.
+        if self.scripts.is_some() {
+            self.storage.limit_time(self.shared.script_time());
+        }
         self.storage.rows.savepoint(|| {
             // A bug in one command must not stop the writer. The savepoint undoes the command's partial writes.
             let reply = catch_unwind(AssertUnwindSafe(|| handler(self, &mut args))).unwrap_or(Err(
                 CommandError::Abort("ERR internal error; see the log of the leader".into()),
             ))?;
             self.storage.delete_empty_collections()?;
+            pause_point!(RedisCommandExecuted, if self.scripts.is_some());
             Ok(reply)
         })
     }

@@ -2,6 +2,7 @@
 //!
 //! Messages are never stored. A subscriber misses them while it is disconnected, or while its node is unreachable.
 
+mod patterns;
 mod subscribers;
 
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use elastickv_sys::task;
 use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
+pub use patterns::wildcard_bytes;
 pub use subscribers::{Mailbox, Subscribers, SubscriptionKind, Subscriptions};
 
 /// The limit for messages that wait to be sent to the other members.

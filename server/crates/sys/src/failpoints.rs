@@ -162,6 +162,8 @@ named_enum! {
     SnapshotBegun "snapshot-begun",
     /// A node has passed the checks for new members and is about to become a member.
     MemberAdmitted "member-admitted",
+    /// The Redis writer has executed a command, but has not committed its writes yet.
+    RedisCommandExecuted "redis-command-executed",
 }
 
 /// What happens at the failpoints of a process.

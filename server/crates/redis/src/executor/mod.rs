@@ -41,7 +41,7 @@ pub struct SharedState {
     pub pubsub: PubSub,
     /// The number of commands that wait for a key on this node.
     pub blocked_clients: AtomicUsize,
-    /// The time limit for a script.
+    /// The time limit for a script, and for a command or transaction that writes.
     pub script_time_ms: AtomicU64,
     /// Approximate trimming removes stream entries in steps of this size.
     pub stream_trim_step: AtomicU64,
@@ -50,7 +50,7 @@ pub struct SharedState {
 impl SharedState {
     /// In Redis, `busy-reply-threshold` never aborts a script. So here it can raise the time limit, but cannot lower
     /// it.
-    fn script_time(&self) -> Duration {
+    pub fn script_time(&self) -> Duration {
         Duration::from_millis(self.script_time_ms.load(Ordering::Relaxed).max(DEFAULT_SCRIPT_TIME_MS))
     }
 }

@@ -8,7 +8,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
 use super::PublishedMessage;
-use crate::glob;
+use super::patterns::{PatternIndex, wildcard_bytes};
 use crate::reply::Reply;
 
 const MAX_MAILBOX_BYTES: usize = 64 << 20;
@@ -77,9 +77,16 @@ impl Mailbox {
 /// Mailboxes by client id.
 type Mailboxes = BTreeMap<u64, Arc<Mailbox>>;
 
+#[derive(Default)]
+struct SubscriberTable {
+    mailboxes: ByKind<BTreeMap<Bytes, Mailboxes>>,
+    /// The keys of `mailboxes.patterns`.
+    index: PatternIndex,
+}
+
 #[derive(Default, derive_more::Debug)]
 #[debug("Subscribers")]
-pub struct Subscribers(RwLock<ByKind<BTreeMap<Bytes, Mailboxes>>>);
+pub struct Subscribers(RwLock<SubscriberTable>);
 
 impl Subscribers {
     /// Returns the number of deliveries.
@@ -107,25 +114,33 @@ impl Subscribers {
 
     /// The channels or patterns that have a subscriber.
     pub fn names(&self, kind: SubscriptionKind) -> Vec<Bytes> {
-        self.0.read().get(kind).keys().cloned().collect()
+        self.0.read().mailboxes.get(kind).keys().cloned().collect()
     }
 
     pub fn count_names(&self, kind: SubscriptionKind) -> usize {
-        self.0.read().get(kind).len()
+        self.0.read().mailboxes.get(kind).len()
     }
 
     pub fn count_subscribers(&self, kind: SubscriptionKind, name: &Bytes) -> usize {
-        self.0.read().get(kind).get(name).map_or(0, Mailboxes::len)
+        self.0.read().mailboxes.get(kind).get(name).map_or(0, Mailboxes::len)
+    }
+
+    /// The [`wildcard_bytes`] that all patterns on this node would have after a subscription to these patterns.
+    pub fn wildcard_bytes_with(&self, patterns: &BTreeSet<&Bytes>) -> usize {
+        let table = self.0.read();
+        let new = patterns.iter().filter(|pattern| !table.mailboxes.patterns.contains_key(**pattern));
+        table.index.wildcard_bytes() + new.map(|pattern| wildcard_bytes(pattern)).sum::<usize>()
     }
 
     fn for_each_match(&self, message: &PublishedMessage, mut visit: impl FnMut(Option<&Bytes>, &Mailboxes)) {
-        let all = self.0.read();
+        let SubscriberTable { mailboxes: all, index } = &*self.0.read();
         let channels = if message.is_sharded { &all.shard_channels } else { &all.channels };
         if let Some(mailboxes) = channels.get(&message.channel) {
             visit(None, mailboxes);
         }
         if !message.is_sharded {
-            let matches = all.patterns.iter().filter(|(pattern, _)| glob::matches(pattern, &message.channel));
+            let matches =
+                index.matching(&message.channel).filter_map(|found| all.patterns.get_key_value(found));
             matches.for_each(|(pattern, mailboxes)| visit(Some(pattern), mailboxes));
         }
     }
@@ -162,21 +177,27 @@ impl Subscriptions {
     pub fn add(&mut self, kind: SubscriptionKind, name: &Bytes) {
         if self.names.get_mut(kind).insert(name.clone()) {
             self.bytes += name.len() + SUBSCRIPTION_OVERHEAD_BYTES;
-            let mut all = self.subscribers.0.write();
+            let SubscriberTable { mailboxes: all, index } = &mut *self.subscribers.0.write();
             all.get_mut(kind).entry(name.clone()).or_default().insert(self.client_id, self.mailbox.clone());
+            if kind == SubscriptionKind::Pattern {
+                index.insert(name);
+            }
         }
     }
 
     pub fn remove(&mut self, kind: SubscriptionKind, name: &Bytes) {
         if self.names.get_mut(kind).remove(name) {
             self.bytes -= name.len() + SUBSCRIPTION_OVERHEAD_BYTES;
-            let mut all = self.subscribers.0.write();
+            let SubscriberTable { mailboxes: all, index } = &mut *self.subscribers.0.write();
             let by_name = all.get_mut(kind);
             if by_name
                 .get_mut(name)
                 .is_some_and(|found| found.remove(&self.client_id).is_some() && found.is_empty())
             {
                 by_name.remove(name);
+                if kind == SubscriptionKind::Pattern {
+                    index.remove(name);
+                }
             }
         }
     }

@@ -6,19 +6,24 @@
 //!
 //! All changes address entries by rank. So the same tree can store a list, whose entries all have an empty key.
 //!
+//! A change copies each page on the path from the root to a leaf. A [`LeafEdit`] shares this cost among many entries.
+//!
 //! The caller stores the root page. A small tree has no other page.
 
+use std::iter::Peekable;
 use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::page::{EntrySlices, Page};
+use super::page::{ENDS_BYTES, EntrySlices, Page};
 use crate::error::{DAMAGED, Result};
 
 /// A larger page is split, unless it has too few entries.
 const MAX_PAGE_BYTES: usize = if cfg!(test) { 128 } else { 4096 };
 /// A smaller page is merged with a neighbor, if both fit into one page.
 const MIN_PAGE_BYTES: usize = MAX_PAGE_BYTES / 4;
+/// An edit is full at this size. So its entries usually fit into one page.
+const FULL_EDIT_BYTES: usize = MAX_PAGE_BYTES / 4 * 3;
 
 /// Stores the pages other than the root.
 pub trait PageStore {
@@ -50,21 +55,55 @@ impl LeafPosition {
         let share = |part| leaf.bytes().slice_ref(part);
         (index < leaf.len()).then(|| Entry { key: share(leaf.key(index)), value: share(leaf.value(index)) })
     }
+
+    /// The number of entries in the tree with a smaller key. The key must belong to this leaf.
+    fn rank(&self, key: &[u8]) -> u64 {
+        self.first_rank + self.leaf.partition_point(0..self.leaf.len(), |other| other < key) as u64
+    }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum PutMode {
-    Insert,
-    Replace,
+/// Entries that replace a range of ranks in one leaf.
+#[derive(Debug)]
+pub struct LeafEdit {
+    ranks: Range<u64>,
+    entries: Vec<Entry>,
+    bytes: usize,
+}
+
+impl LeafEdit {
+    /// An edit that inserts its entries before this rank.
+    pub fn at(rank: u64) -> Self {
+        Self { ranks: rank..rank, entries: Vec::new(), bytes: 0 }
+    }
+
+    pub fn push(&mut self, entry: Entry) {
+        self.bytes += ENDS_BYTES + entry.key.len() + entry.value.len();
+        self.entries.push(entry);
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.bytes >= FULL_EDIT_BYTES
+    }
+
+    /// Extends the edit up to and including `key`. Then removes the key from the edit, and returns its value.
+    fn take_value(&mut self, position: &LeafPosition, key: &Bytes) -> Option<Bytes> {
+        while let Some(entry) = position.entry(self.ranks.end).filter(|entry| entry.key <= *key) {
+            self.push(entry);
+            self.ranks.end += 1;
+        }
+        self.entries.pop_if(|entry| entry.key == *key).map(|entry| entry.value)
+    }
 }
 
 /// Where a leaf is split. A queue or a stream grows only at its ends, so a split in the middle would leave its leaves
 /// half empty.
 #[derive(Clone, Copy)]
 enum SplitPoint {
-    AfterFirst,
+    /// After this many entries.
+    AfterFirst(usize),
     Middle,
-    BeforeLast,
+    /// Before this many entries.
+    BeforeLast(usize),
 }
 
 /// An entry of an inner page.
@@ -106,15 +145,23 @@ fn child_with_rank(inner: &Page, rank: u64) -> (usize, u64) {
 impl BTree<'_> {
     /// Returns the number of entries with a smaller key, and the value of the key.
     pub fn search(&self, root: &Page, key: &[u8]) -> Result<(u64, Option<Bytes>)> {
-        let (mut page, mut rank) = (root.clone(), 0);
+        let (position, _) = self.leaf_with_key(root, key)?;
+        let rank = position.rank(key);
+        Ok((rank, position.entry(rank).filter(|entry| entry.key == key).map(|entry| entry.value)))
+    }
+
+    /// Also returns the separator of the next leaf.
+    fn leaf_with_key(&self, root: &Page, key: &[u8]) -> Result<(LeafPosition, Option<Bytes>)> {
+        let (mut page, mut first_rank, mut next_separator) = (root.clone(), 0, None);
         while page.level() > 0 {
-            let index = page.partition_point(1..page.len(), |separator| separator <= key) - 1;
-            rank += count_before(&page, index);
-            page = self.load_child(&page, index)?;
+            let next = page.partition_point(1..page.len(), |separator| separator <= key);
+            if next < page.len() {
+                next_separator = Some(page.bytes().slice_ref(page.key(next)));
+            }
+            first_rank += count_before(&page, next - 1);
+            page = self.load_child(&page, next - 1)?;
         }
-        let index = page.partition_point(0..page.len(), |other| other < key);
-        let found = index < page.len() && page.key(index) == key;
-        Ok((rank + index as u64, found.then(|| page.bytes().slice_ref(page.value(index)))))
+        Ok((LeafPosition { leaf: page, first_rank }, next_separator))
     }
 
     pub fn leaf_with_rank(&self, root: &Page, rank: u64) -> Result<LeafPosition> {
@@ -127,14 +174,48 @@ impl BTree<'_> {
         Ok(LeafPosition { leaf: page, first_rank })
     }
 
-    /// Returns the new root. The keys must stay sorted.
-    pub fn put(&self, root: &Page, rank: u64, mode: PutMode, entry: EntrySlices<'_>) -> Result<Page> {
-        let split_point = match mode {
-            PutMode::Insert if rank == 0 => SplitPoint::AfterFirst,
-            PutMode::Insert if rank == count(root) => SplitPoint::BeforeLast,
+    /// Takes at least one item, and the following items that belong to the same leaf, until the edit is full. Returns
+    /// `None` if they change nothing. The items must be sorted by key. See [`super::Tree::update_all`].
+    pub fn plan_edit<T>(
+        &self,
+        root: &Page,
+        items: &mut Peekable<impl Iterator<Item = (Bytes, T)>>,
+        mut update: impl FnMut(&Bytes, Option<Bytes>, T) -> Result<Option<Bytes>>,
+    ) -> Result<Option<LeafEdit>> {
+        let Some((first_key, _)) = items.peek() else { return Ok(None) };
+        let (position, next_separator) = self.leaf_with_key(root, first_key)?;
+        let (mut edit, mut has_changes) = (LeafEdit::at(position.rank(first_key)), false);
+        while !edit.is_full()
+            && let Some((key, argument)) =
+                items.next_if(|(key, _)| next_separator.as_ref().is_none_or(|next| key < next))
+        {
+            let old = edit.take_value(&position, &key);
+            let new = update(&key, old.clone(), argument)?;
+            has_changes |= new != old;
+            if let Some(value) = new {
+                edit.push(Entry { key, value });
+            }
+        }
+        Ok(has_changes.then_some(edit))
+    }
+
+    /// Returns the new root.
+    pub fn apply(&self, root: &Page, edit: &LeafEdit) -> Result<Page> {
+        let entries: Vec<_> = edit.entries.iter().map(|entry| (&*entry.key, &*entry.value)).collect();
+        // Only `remove` merges small pages and frees empty pages. So it removes the surplus entries.
+        let surplus = edit.ranks.end.min(edit.ranks.start + entries.len() as u64)..edit.ranks.end;
+        let root = if surplus.is_empty() { root.clone() } else { self.remove(root, surplus.clone())? };
+        if entries.is_empty() { Ok(root) } else { self.put(&root, edit.ranks.start..surplus.start, &entries) }
+    }
+
+    /// Replaces a range of ranks in one leaf with at least one entry. The keys must stay sorted. Returns the new root.
+    pub fn put(&self, root: &Page, ranks: Range<u64>, entries: &[EntrySlices<'_>]) -> Result<Page> {
+        let split_point = match ranks.is_empty() {
+            true if ranks.start == 0 => SplitPoint::AfterFirst(entries.len()),
+            true if ranks.start == count(root) => SplitPoint::BeforeLast(entries.len()),
             _ => SplitPoint::Middle,
         };
-        let mut root = self.put_below(root, rank, (mode, split_point), entry)?;
+        let mut root = self.put_below(root, ranks, entries, split_point)?;
         while is_too_large(&root) {
             let children = self.save_split(self.0.allocate()?, &[], root.clone(), split_point)?;
             root = Page::new(root.level().checked_add(1).ok_or(DAMAGED)?, &slices(&children));
@@ -165,22 +246,23 @@ impl BTree<'_> {
     fn put_below(
         &self,
         page: &Page,
-        rank: u64,
-        (mode, split_point): (PutMode, SplitPoint),
-        entry: EntrySlices<'_>,
+        ranks: Range<u64>,
+        entries: &[EntrySlices<'_>],
+        split_point: SplitPoint,
     ) -> Result<Page> {
         if page.level() == 0 {
-            let indexes = rank as usize..rank as usize + usize::from(mode == PutMode::Replace);
-            return if indexes.end <= page.len() { Ok(page.splice(indexes, &[entry])) } else { Err(DAMAGED) };
+            let indexes = ranks.start as usize..ranks.end as usize;
+            return if indexes.end <= page.len() { Ok(page.splice(indexes, entries)) } else { Err(DAMAGED) };
         }
-        let (mut index, mut first_rank) = child_with_rank(page, rank);
-        // A new entry between two children belongs to the left child if its key is below the separator.
-        if mode == PutMode::Insert && index > 0 && rank == first_rank && entry.0 < page.key(index) {
+        let (mut index, mut first_rank) = child_with_rank(page, ranks.start);
+        // New entries between two children belong to the left child if their keys are below the separator.
+        let is_between_children = index > 0 && ranks == (first_rank..first_rank);
+        if is_between_children && entries.first().is_some_and(|(key, _)| *key < page.key(index)) {
             index -= 1;
             first_rank -= child(page, index).1;
         }
-        let changed =
-            self.put_below(&self.load_child(page, index)?, rank - first_rank, (mode, split_point), entry)?;
+        let below = ranks.start - first_rank..ranks.end - first_rank;
+        let changed = self.put_below(&self.load_child(page, index)?, below, entries, split_point)?;
         let children = self.save_split(child(page, index).0, page.key(index), changed, split_point)?;
         Ok(page.splice(index..index + 1, &slices(&children)))
     }
@@ -199,8 +281,8 @@ impl BTree<'_> {
             return Ok(vec![ChildEntry { separator: separator.to_vec(), value }]);
         }
         let index = match (page.level(), at) {
-            (0, SplitPoint::AfterFirst) => 1,
-            (0, SplitPoint::BeforeLast) => page.len() - 1,
+            (0, SplitPoint::AfterFirst(count)) => count.min(page.len() - 1),
+            (0, SplitPoint::BeforeLast(count)) => (page.len() - count).max(1),
             (0, SplitPoint::Middle) => page.middle().clamp(1, page.len() - 1),
             _ => page.middle().clamp(2, page.len() - 2),
         };
@@ -295,6 +377,7 @@ mod tests {
     struct MemoryPages {
         pages: RefCell<BTreeMap<u64, Page>>,
         next: Cell<u64>,
+        saves: Cell<u64>,
     }
 
     impl PageStore for MemoryPages {
@@ -303,6 +386,7 @@ mod tests {
         }
 
         fn save(&self, number: u64, page: Page) -> Result<()> {
+            self.saves.update(|count| count + 1);
             self.pages.borrow_mut().insert(number, page);
             Ok(())
         }
@@ -333,8 +417,56 @@ mod tests {
         ]
     }
 
+    /// Sets the values of keys. `None` removes a key.
+    fn set_all(tree: &BTree<'_>, mut root: Page, mut items: Vec<(Bytes, Option<Bytes>)>) -> Page {
+        items.sort_by(|a, b| a.0.cmp(&b.0));
+        let mut items = items.into_iter().peekable();
+        while items.peek().is_some() {
+            if let Some(edit) = tree.plan_edit(&root, &mut items, |_, _, new| Ok(new)).unwrap() {
+                root = tree.apply(&root, &edit).unwrap();
+            }
+        }
+        root
+    }
+
+    fn items() -> impl Strategy<Value = Vec<(Bytes, Option<Bytes>)>> {
+        let bytes = |max: usize| prop::collection::vec(0_u8..4, 0..max).prop_map(Bytes::from);
+        let sized = move || prop_oneof![40 => bytes(5), 1 => bytes(300)];
+        prop::sample::select(vec![0.02, 0.5, 0.98]).prop_flat_map(move |share_of_values| {
+            prop::collection::vec((sized(), prop::option::weighted(share_of_values, sized())), 0..300)
+        })
+    }
+
+    #[test]
+    fn edits_save_fewer_pages_than_single_changes() {
+        let keys = || (0..2000_u16).map(|number| Bytes::copy_from_slice(&number.to_be_bytes()));
+        let (together, singly) = (MemoryPages::default(), MemoryPages::default());
+        let items = || keys().map(|key| (key, Some(Bytes::new())));
+        set_all(&BTree(&together), Page::EMPTY, items().collect());
+        items().fold(Page::EMPTY, |root, item| set_all(&BTree(&singly), root, vec![item]));
+        assert!(together.saves.get() * 5 < singly.saves.get(), "{:?} {:?}", together.saves, singly.saves);
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn edits_behave_like_a_map(rounds in prop::collection::vec(items(), 1..8)) {
+            let pages = MemoryPages::default();
+            let (tree, mut root, mut model) = (BTree(&pages), Page::EMPTY, BTreeMap::new());
+            for items in rounds {
+                root = set_all(&tree, root, items.clone());
+                model.extend(items);
+                let mut rank = 0;
+                for (key, value) in &model {
+                    prop_assert_eq!(tree.search(&root, key).unwrap(), (rank, value.clone()));
+                    rank += u64::from(value.is_some());
+                }
+                prop_assert_eq!(count(&root), rank);
+            }
+            set_all(&tree, root, model.into_keys().map(|key| (key, None)).collect());
+            prop_assert!(pages.pages.borrow().is_empty(), "pages were leaked");
+        }
 
         #[test]
         fn a_tree_behaves_like_a_vector(is_list: bool, changes in prop::collection::vec(change(), 0..800)) {
@@ -351,13 +483,11 @@ mod tests {
                             prop_assert_eq!(rank as usize, found.unwrap_or_else(|rank| rank));
                             prop_assert_eq!(old, found.ok().map(|rank| model[rank].value.clone()));
                         }
-                        let (rank, mode) = match found {
-                            Ok(rank) => (rank, PutMode::Replace),
-                            Err(rank) => (rank, PutMode::Insert),
-                        };
-                        root = tree.put(&root, rank as u64, mode, (&key, &value)).unwrap();
+                        let rank = found.unwrap_or_else(|rank| rank);
+                        let end = rank + usize::from(found.is_ok());
+                        root = tree.put(&root, rank as u64..end as u64, &[(&key, &value)]).unwrap();
                         let entry = Entry { key: key.into(), value: value.into() };
-                        model.splice(rank..rank + usize::from(found.is_ok()), [entry]);
+                        model.splice(rank..end, [entry]);
                     }
                     Change::Remove { .. } if model.is_empty() => {}
                     Change::Remove { position, count } => {

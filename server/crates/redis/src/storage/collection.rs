@@ -9,11 +9,15 @@ use bytes::Bytes;
 use elastickv_store::Row;
 use elastickv_sys::random;
 
-use super::btree::{self, BTree, Entry, LeafPosition, PageStore, PutMode};
+use super::btree::{self, BTree, Entry, LeafEdit, LeafPosition, PageStore};
 use super::layout::{CollectionId, CollectionRoot, InternalTable, RootValue, page_key};
 use super::page::Page;
 use super::{KeyType, Storage};
 use crate::error::{DAMAGED, Result, WRONG_TYPE};
+
+/// [`Tree::update_all`] sorts this many items at a time. This limits its memory, and its time between two checks of the
+/// time limit.
+const MAX_SORTED_ITEMS: usize = 1 << 20;
 
 /// If tree 0 is empty at the end of a command, the collection is deleted. However, a stream may be empty.
 #[derive(Clone, derive_more::Debug)]
@@ -169,8 +173,8 @@ impl<'t> Tree<'t> {
     /// Sets the value of a key, and returns the previous value.
     pub fn insert(&self, key: &[u8], value: &[u8]) -> Result<Option<Bytes>> {
         let (rank, previous) = self.search(key)?;
-        let mode = if previous.is_some() { PutMode::Replace } else { PutMode::Insert };
-        self.change(|tree, root| tree.put(root, rank, mode, (key, value)))?;
+        let ranks = rank..rank + u64::from(previous.is_some());
+        self.change(|tree, root| tree.put(root, ranks, &[(key, value)]))?;
         Ok(previous)
     }
 
@@ -181,20 +185,75 @@ impl<'t> Tree<'t> {
         Ok(previous)
     }
 
-    /// Inserts an entry before the entry with this rank, or at the end. The keys must stay sorted.
-    pub fn insert_at(&self, rank: u64, key: &[u8], value: &[u8]) -> Result<()> {
-        self.change(|tree, root| tree.put(root, rank.min(btree::count(root)), PutMode::Insert, (key, value)))
+    /// Changes many keys. This is much faster than one call for each key.
+    ///
+    /// `update` gets the key of an item, its current value, and the argument of the item. It returns the new value, or
+    /// `None` to remove the key. It must not use this tree. Only items with the same key keep their order.
+    pub fn update_all<T>(
+        &self,
+        items: impl IntoIterator<Item = (Bytes, T)>,
+        mut update: impl FnMut(&Bytes, Option<Bytes>, T) -> Result<Option<Bytes>>,
+    ) -> Result<()> {
+        let mut items = items.into_iter().peekable();
+        while items.peek().is_some() {
+            let mut sorted: Vec<_> = items.by_ref().take(MAX_SORTED_ITEMS).collect();
+            sorted.sort_by(|a, b| a.0.cmp(&b.0));
+            self.update_sorted(sorted, |key, old, argument| {
+                self.collection.storage.charge(old.as_ref().map_or(0, Bytes::len))?;
+                update(key, old, argument)
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Sets the values of many keys. `None` removes a key. Returns the number of changes.
+    pub fn set_all(&self, items: impl IntoIterator<Item = (Bytes, Option<Bytes>)>) -> Result<u64> {
+        let mut changes = 0;
+        self.update_all(items, |_, old, new| {
+            changes += u64::from(new != old);
+            Ok(new)
+        })?;
+        Ok(changes)
+    }
+
+    /// Inserts entries before the entry with this rank, or at the end. The keys must stay sorted.
+    pub fn insert_at(&self, rank: u64, entries: impl IntoIterator<Item = Result<Entry>>) -> Result<()> {
+        let (mut rank, mut entries) = (rank.min(self.len()?), entries.into_iter().peekable());
+        while entries.peek().is_some() {
+            let mut edit = LeafEdit::at(rank);
+            while let Some(entry) = entries.next_if(|_| !edit.is_full()) {
+                edit.push(entry?);
+                rank += 1;
+            }
+            self.change(|tree, root| tree.apply(root, &edit))?;
+        }
+        Ok(())
     }
 
     /// Replaces the value of an existing entry. `key` is the key of that entry.
     pub fn replace_at(&self, rank: u64, key: &[u8], value: &[u8]) -> Result<()> {
-        self.change(|tree, root| tree.put(root, rank, PutMode::Replace, (key, value)))
+        self.change(|tree, root| tree.put(root, rank..rank + 1, &[(key, value)]))
     }
 
     /// Ranks after the last entry are ignored. Writes nothing if there is nothing to remove.
     pub fn remove_ranks(&self, ranks: Range<u64>) -> Result<()> {
         let ranks = ranks.start..ranks.end.min(self.len()?);
         if ranks.is_empty() { Ok(()) } else { self.change(|tree, root| tree.remove(root, ranks)) }
+    }
+
+    fn update_sorted<T>(
+        &self,
+        items: Vec<(Bytes, T)>,
+        mut update: impl FnMut(&Bytes, Option<Bytes>, T) -> Result<Option<Bytes>>,
+    ) -> Result<()> {
+        let mut items = items.into_iter().peekable();
+        while items.peek().is_some() {
+            let (pages, root) = self.open()?;
+            if let Some(edit) = BTree(&pages).plan_edit(&root, &mut items, &mut update)? {
+                self.change(|tree, root| tree.apply(root, &edit))?;
+            }
+        }
+        Ok(())
     }
 
     fn open(&self) -> Result<(PageRows<'t>, Page)> {
@@ -204,6 +263,7 @@ impl<'t> Tree<'t> {
 
     fn change(&self, change: impl FnOnce(BTree<'_>, &Page) -> Result<Page>) -> Result<()> {
         let Collection { storage, root_key, .. } = &self.collection;
+        storage.check_time()?;
         let mut root = self.collection.root()?;
         let pages = PageRows::of(storage, &root);
         let tree = root.trees.get_mut(self.index).ok_or(DAMAGED)?;

@@ -137,18 +137,14 @@ impl<'t> Database<'t> {
         save_root(self.storage, &target.root_key(target_key), &root)?;
         let (source, copy) =
             (self.collection(key, root.key_type)?, target.collection(target_key, root.key_type)?);
-        for index in 0..TREES {
-            for (rank, entry) in (0..).zip(source.tree(index).entries(0..u64::MAX)?) {
-                let entry = entry?;
-                copy.tree(index).insert_at(rank, &entry.key, &entry.value)?;
-            }
-        }
-        Ok(())
+        (0..TREES)
+            .try_for_each(|index| copy.tree(index).insert_at(0, source.tree(index).entries(0..u64::MAX)?))
     }
 
     /// Reads about `limit` keys, starting at the position `from`. The result contains all keys with the prefix, but
     /// may also contain other keys.
     pub fn scan(&self, prefix: &Bytes, from: Option<&Bytes>, limit: usize) -> Result<KeyPage> {
+        self.storage.check_time()?;
         let (start, end) = layout::root_range(self.index, prefix);
         let limit = NonZeroUsize::new(limit).unwrap_or(NonZeroUsize::MIN);
         let page = self.storage.rows.scan(from.map_or(&start, |from| from.max(&start)), &end, limit)?;
@@ -161,6 +157,7 @@ impl<'t> Database<'t> {
     }
 
     fn row(&self, key: &Bytes) -> Result<Option<Row>> {
+        self.storage.check_time()?;
         Ok(self.storage.rows.get(&self.root_key(key))?)
     }
 }

@@ -10,12 +10,14 @@ mod layout;
 mod orphans;
 mod page;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::num::NonZeroUsize;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_store::{StoreError, Transaction};
+use tokio::time::Instant;
 
 pub use btree::Entry;
 pub use collection::{Collection, Tree};
@@ -32,6 +34,8 @@ pub const MAX_VALUE_BYTES: usize = 16 << 20;
 const READ_BUDGET_BYTES: usize = 1 << 30;
 /// The approximate memory of an element in a reply, without its data.
 const ELEMENT_OVERHEAD_BYTES: usize = 96;
+/// Only every nth check of the time limit reads the clock. So a small command never fails, even if the process stalls.
+const CHECKS_PER_CLOCK_READ: u64 = 32;
 
 /// The type of the key with this root row.
 pub fn root_type(rows: &Transaction, root_key: &Bytes) -> Result<Option<KeyType>, StoreError> {
@@ -44,21 +48,40 @@ pub fn root_type(rows: &Transaction, root_key: &Bytes) -> Result<Option<KeyType>
 pub struct Storage<'t> {
     pub rows: &'t Transaction,
     read_bytes: Cell<usize>,
+    /// When the time limit began, and its length.
+    time_limit: OnceCell<(Instant, Duration)>,
+    time_checks: Cell<u64>,
     /// Root rows of collections that may have no elements.
     maybe_empty: RefCell<Vec<Bytes>>,
 }
 
 impl<'t> Storage<'t> {
     pub fn new(rows: &'t Transaction) -> Self {
-        Self { rows, read_bytes: Cell::new(0), maybe_empty: RefCell::default() }
+        let (read_bytes, time_limit, time_checks, maybe_empty) = Default::default();
+        Self { rows, read_bytes, time_limit, time_checks, maybe_empty }
     }
 
     pub fn database(&'t self, index: u8) -> Database<'t> {
         Database::new(self, index)
     }
 
-    /// Counts one element of this size against the read budget.
+    /// Makes reads and writes fail after this time. Only the first call has an effect.
+    pub fn limit_time(&self, limit: Duration) {
+        self.time_limit.get_or_init(|| (Instant::now(), limit));
+    }
+
+    fn check_time(&self) -> Result<()> {
+        self.time_checks.update(|count| count + 1);
+        let is_late = self.time_checks.get().is_multiple_of(CHECKS_PER_CLOCK_READ)
+            && self.time_limit.get().is_some_and(|(began, limit)| began.elapsed() >= *limit);
+        let text = "ERR the request exceeded its time limit; its writes were undone. Split it into smaller \
+                    requests, or raise busy-reply-threshold";
+        if is_late { Err(CommandError::Abort(text.into())) } else { Ok(()) }
+    }
+
+    /// Counts one element of this size against the read budget, and checks the time limit.
     pub fn charge(&self, bytes: usize) -> Result<()> {
+        self.check_time()?;
         self.read_bytes.set(self.read_bytes.get() + bytes + ELEMENT_OVERHEAD_BYTES);
         let text = "ERR the request reads more than 1 GiB; use a smaller range, or a SCAN command";
         if self.read_bytes.get() > READ_BUDGET_BYTES { Err(CommandError::Abort(text.into())) } else { Ok(()) }

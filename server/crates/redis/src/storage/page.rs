@@ -12,7 +12,7 @@ use std::ops::Range;
 use bytes::{BufMut, Bytes};
 
 const HEADER_BYTES: usize = 5;
-const ENDS_BYTES: usize = 8;
+pub const ENDS_BYTES: usize = 8;
 
 /// A key and its value.
 pub type EntrySlices<'a> = (&'a [u8], &'a [u8]);
@@ -104,10 +104,11 @@ impl Page {
         Self { level: self.level, len, bytes: out.into() }
     }
 
-    /// The smallest index such that the entries before it contain at least half of the data.
+    /// The smallest index such that the entries before it use at least half of the page.
     pub fn middle(&self) -> usize {
-        let half = self.offset(2 * self.len) / 2;
-        (0..self.len).find(|index| self.offset(2 * index) >= half).unwrap_or(self.len)
+        let bytes_before = |index: usize| self.offset(2 * index) + index * ENDS_BYTES;
+        let half = bytes_before(self.len) / 2;
+        (0..self.len).find(|index| bytes_before(*index) >= half).unwrap_or(self.len)
     }
 
     fn data_start(&self) -> usize {

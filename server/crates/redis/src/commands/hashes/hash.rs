@@ -31,7 +31,7 @@ const CLEANUP_FIELDS: u64 = 16;
 pub struct Field {
     #[prost(bytes = "bytes", tag = "1")]
     pub value: Bytes,
-    /// Zero if the hash was large when the field was added.
+    /// Zero if the hash was large before the write that added the field.
     #[prost(uint64, tag = "2")]
     insertion_number: u64,
     /// Unix time in milliseconds.
@@ -140,30 +140,41 @@ impl<'t> Deref for HashWriter<'t> {
 
 impl HashWriter<'_> {
     /// Returns whether the field is new. An expiry time in the past removes the field.
-    pub fn set(&self, name: &[u8], value: Bytes, expire_at: Option<u64>) -> Result<bool> {
+    pub fn set(&self, name: &Bytes, value: Bytes, expire_at: Option<u64>) -> Result<bool> {
         if !self.is_live(expire_at) {
             return Ok(self.remove(name)?.is_none());
         }
-        let (rank, stored) = self.fields.search(name)?;
-        let stored = stored.map(Field::parse).transpose()?;
-        let live = stored.as_ref().filter(|field| self.is_live(field.expire_at));
-        let insertion_number = match live {
-            Some(field) => field.insertion_number,
-            None => self.next_insertion_number()?,
-        };
-        let encoded = Field { value, insertion_number, expire_at }.encode_to_vec();
-        match stored {
-            Some(_) => self.fields.replace_at(rank, name, &encoded)?,
-            None => self.fields.insert_at(rank, name, &encoded)?,
-        }
-        self.record_change(name, stored.as_ref().and_then(|field| field.expire_at), expire_at)?;
-        Ok(live.is_none())
+        Ok(self.set_all([(name.clone(), value, expire_at)])? > 0)
+    }
+
+    /// Takes the name, the value and the expiry time of each field. No time may be in the past. Returns the number of
+    /// new fields.
+    pub fn set_all(&self, fields: impl IntoIterator<Item = (Bytes, Bytes, Option<u64>)>) -> Result<u64> {
+        let is_small = self.fields.len()? < MAX_ORDERED_FIELDS as u64;
+        let last = self.collection.metadata()?.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
+        let numbered = fields.into_iter().zip(1..).map(|((name, value, expire_at), position)| {
+            let insertion_number = if is_small { last.saturating_add(position) } else { 0 };
+            (name, Field { value, insertion_number, expire_at })
+        });
+        let (mut added, mut highest) = (0, last);
+        self.fields.update_all(numbered, |name, stored, mut field| {
+            let stored = stored.map(Field::parse).transpose()?;
+            match stored.as_ref().filter(|stored| self.is_live(stored.expire_at)) {
+                Some(live) => field.insertion_number = live.insertion_number,
+                None => (added, highest) = (added + 1, highest.max(field.insertion_number)),
+            }
+            self.record_change(name, stored.and_then(|stored| stored.expire_at), field.expire_at)?;
+            Ok(Some(field.encode_to_vec().into()))
+        })?;
+        // This writes the key even if all values are the same as before. As in Redis, `WATCH` must notice that.
+        self.collection.set_metadata(Bytes::copy_from_slice(&highest.to_be_bytes()))?;
+        Ok(added)
     }
 
     /// Keeps the expiry time of the field.
-    pub fn update(&self, name: &[u8], update: impl FnOnce(Option<&Bytes>) -> Result<Bytes>) -> Result<Bytes> {
+    pub fn update(&self, name: &Bytes, edit: impl FnOnce(Option<&Bytes>) -> Result<Bytes>) -> Result<Bytes> {
         let field = self.get(name)?;
-        let value = update(field.as_ref().map(|field| &field.value))?;
+        let value = edit(field.as_ref().map(|field| &field.value))?;
         self.set(name, value.clone(), field.and_then(|field| field.expire_at))?;
         Ok(value)
     }
@@ -176,14 +187,16 @@ impl HashWriter<'_> {
         Ok(Some(field.value))
     }
 
-    fn next_insertion_number(&self) -> Result<u64> {
-        if self.fields.len()? >= MAX_ORDERED_FIELDS as u64 {
-            return Ok(0);
-        }
-        let last = self.collection.metadata()?.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
-        let number = last.saturating_add(1);
-        self.collection.set_metadata(Bytes::copy_from_slice(&number.to_be_bytes()))?;
-        Ok(number)
+    /// Returns the number of removed fields.
+    pub fn remove_all(&self, names: &[Bytes]) -> Result<u64> {
+        let mut removed = 0;
+        self.fields.update_all(names.iter().map(|name| (name.clone(), ())), |name, stored, ()| {
+            let field = stored.clone().map(Field::parse).transpose()?;
+            let Some(live) = field.filter(|field| self.is_live(field.expire_at)) else { return Ok(stored) };
+            removed += 1;
+            self.record_change(name, live.expire_at, None).map(|()| None)
+        })?;
+        Ok(removed)
     }
 
     fn record_change(&self, name: &[u8], old_expiry: Option<u64>, new_expiry: Option<u64>) -> Result<()> {

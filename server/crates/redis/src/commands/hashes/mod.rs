@@ -98,11 +98,7 @@ pub(super) fn set_all(
     key: &Bytes,
     fields: &[(Bytes, Bytes, Option<u64>)],
 ) -> Result<()> {
-    Hash::open(context, key)?.change(|hash| {
-        fields
-            .iter()
-            .try_for_each(|(name, value, expire_at)| hash.set(name, value.clone(), *expire_at).map(drop))
-    })
+    Hash::open(context, key)?.change(|hash| hash.set_all(fields.iter().cloned())).map(drop)
 }
 
 pub(super) fn field(context: &Context<'_>, key: &Bytes, name: &[u8]) -> Result<Option<Bytes>> {
@@ -119,10 +115,8 @@ fn pairs(fields: Vec<(Bytes, Field)>) -> Vec<(Reply, Reply)> {
 
 fn hset(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let (key, pairs) = (args.bytes()?, args.pairs()?);
-    Hash::open(context, key)?.change(|hash| {
-        let added = pairs.iter().map(|[name, value]| hash.set(name, value.clone(), None).map(u64::from));
-        Ok(added.sum::<Result<u64>>()?.into())
-    })
+    let fields = pairs.iter().map(|[name, value]| (name.clone(), value.clone(), None));
+    Ok(Hash::open(context, key)?.change(|hash| hash.set_all(fields))?.into())
 }
 
 fn hsetnx(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
@@ -132,10 +126,7 @@ fn hsetnx(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 fn hdel(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    Hash::open(context, args.bytes()?)?.change(|hash| {
-        let removed = args.rest().iter().map(|name| Ok(u64::from(hash.remove(name)?.is_some())));
-        Ok(removed.sum::<Result<u64>>()?.into())
-    })
+    Ok(Hash::open(context, args.bytes()?)?.change(|hash| hash.remove_all(args.rest()))?.into())
 }
 
 fn hgetdel(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {

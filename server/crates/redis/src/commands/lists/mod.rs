@@ -12,7 +12,7 @@ use crate::args::{Args, index_range};
 use crate::context::Context;
 use crate::error::{CommandError, NO_SUCH_KEY, Result, SYNTAX};
 use crate::reply::Reply;
-use crate::storage::{Database, KeyType, Tree};
+use crate::storage::{Database, Entry, KeyType, Tree};
 
 pub const COMMANDS: &[Command] = &[
     Command::write("blmove", 6, pop::blmove, "Move an element between lists, or wait for one")
@@ -127,8 +127,12 @@ fn elements(list: &Tree<'_>, ranks: Range<u64>, from: End) -> Result<Vec<Bytes>>
 }
 
 fn push_all(list: &Tree<'_>, elements: &[Bytes], end: End) -> Result<()> {
-    let rank = if end == End::Left { 0 } else { u64::MAX };
-    elements.iter().try_for_each(|element| list.insert_at(rank, &[], element))
+    let entries = elements.iter().map(entry_of).map(Ok);
+    if end == End::Left { list.insert_at(0, entries.rev()) } else { list.insert_at(u64::MAX, entries) }
+}
+
+fn entry_of(element: &Bytes) -> Entry {
+    Entry { key: Bytes::new(), value: element.clone() }
 }
 
 /// A negative index counts from the end.

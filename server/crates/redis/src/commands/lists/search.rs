@@ -1,6 +1,6 @@
 //! Commands that search a list for an element.
 
-use super::{End, open};
+use super::{End, entry_of, open};
 use crate::args::Args;
 use crate::context::Context;
 use crate::error::{CommandError, Result, SYNTAX};
@@ -75,7 +75,7 @@ pub fn linsert(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let (key, offset) = (args.bytes()?, args.one_of(&[("before", 0), ("after", 1)]).ok_or(SYNTAX)?);
     let (list, pivot, element) = (open(context.db(), key)?, args.bytes()?, args.bytes()?);
     match ElementSearch::FIRST_MATCH.run(&list, pivot)?.pop() {
-        Some(rank) => list.insert_at(rank + offset, &[], element)?,
+        Some(rank) => list.insert_at(rank + offset, [Ok(entry_of(element))])?,
         None if list.len()? > 0 => return Ok(Reply::Integer(-1)),
         None => {}
     }

@@ -70,8 +70,7 @@ pub(super) fn all(db: Database<'_>, key: &Bytes) -> Result<Vec<Bytes>> {
 }
 
 pub(super) fn add_all(db: Database<'_>, key: &Bytes, members: &[Bytes]) -> Result<()> {
-    let set = open(db, key)?;
-    members.iter().try_for_each(|member| add(&set, member).map(drop))
+    add(&open(db, key)?, members).map(drop)
 }
 
 fn open<'t>(db: Database<'t>, key: &Bytes) -> Result<Tree<'t>> {
@@ -90,13 +89,14 @@ fn contains(set: &Tree<'_>, member: &[u8]) -> Result<bool> {
     Ok(set.get(member)?.is_some())
 }
 
-/// Returns whether the member is new. Writes nothing otherwise.
-fn add(set: &Tree<'_>, member: &[u8]) -> Result<bool> {
-    let (rank, existing) = set.search(member)?;
-    if existing.is_none() {
-        set.insert_at(rank, member, &[])?;
-    }
-    Ok(existing.is_none())
+/// Returns the number of new members. Writes nothing if there are none.
+fn add(set: &Tree<'_>, members: &[Bytes]) -> Result<u64> {
+    set.set_all(members.iter().map(|member| (member.clone(), Some(Bytes::new()))))
+}
+
+/// Returns the number of removed members.
+fn remove(set: &Tree<'_>, members: &[Bytes]) -> Result<u64> {
+    set.set_all(members.iter().map(|member| (member.clone(), None)))
 }
 
 fn in_reply_order(mut members: Vec<Bytes>) -> Vec<Bytes> {
@@ -112,14 +112,12 @@ fn set_reply(members: Vec<Bytes>) -> Reply {
 
 fn sadd(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let set = open(context.db(), args.bytes()?)?;
-    let added = args.rest().iter().map(|member| add(&set, member).map(u64::from));
-    Ok(added.sum::<Result<u64>>()?.into())
+    Ok(add(&set, args.rest())?.into())
 }
 
 fn srem(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let set = open(context.db(), args.bytes()?)?;
-    let removed = args.rest().iter().map(|member| Ok(u64::from(set.remove(member)?.is_some())));
-    Ok(removed.sum::<Result<u64>>()?.into())
+    Ok(remove(&set, args.rest())?.into())
 }
 
 fn scard(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
@@ -149,7 +147,7 @@ fn smove(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let destination = open(context.db(), destination_key)?;
     let was_member = source.remove(member)?.is_some();
     if was_member {
-        add(&destination, member)?;
+        add(&destination, std::slice::from_ref(member))?;
     }
     Ok(was_member.into())
 }
@@ -170,7 +168,7 @@ fn take_random(context: &Context<'_>, key: &Bytes, count: u64) -> Result<Vec<Byt
     if count >= set.len()? {
         context.db().delete(key)?;
     } else {
-        taken.iter().try_for_each(|member| set.remove(member).map(drop))?;
+        remove(&set, &taken)?;
     }
     Ok(taken)
 }

@@ -1,6 +1,6 @@
 //! Commands that add, remove and look up single members.
 
-use super::sorted_set::{Direction, ScoreUpdate, member_entry};
+use super::sorted_set::{Direction, member_entry};
 use super::{Element, SortedSet, elements_reply, sort_by_score};
 use crate::args::Args;
 use crate::commands::sampling::{SampleSize, sample};
@@ -51,17 +51,14 @@ impl AddOptions {
     }
 
     pub fn add(self, set: &SortedSet<'_>, elements: &[Element]) -> Result<Reply> {
-        let mut count = 0_u64;
-        for (member, score) in elements {
-            let ScoreUpdate { previous, new } =
-                set.update(member, |previous| self.new_score(previous, *score))?;
-            if self.increment {
-                return Ok(new.into());
-            }
+        let (mut count, mut new) = (0_u64, None);
+        set.update(elements.iter().cloned(), |previous, argument| {
+            new = self.new_score(previous, argument);
             let is_changed = new.is_some() && new != previous;
             count += u64::from(is_changed && (previous.is_none() || self.count_changes));
-        }
-        Ok(count.into())
+            new.or(previous)
+        })?;
+        Ok(if self.increment { new.into() } else { count.into() })
     }
 
     fn new_score(self, previous: Option<f64>, argument: f64) -> Option<f64> {
@@ -90,14 +87,14 @@ pub fn zadd(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 
 pub fn zincrby(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let (key, increment, member) = (args.bytes()?, args.float()?, args.bytes()?);
-    let set = SortedSet::open(context.db(), key)?;
-    Ok(set.update(member, |previous| Some(previous.unwrap_or_default() + increment))?.new.into())
+    let options = AddOptions { increment: true, ..AddOptions::default() };
+    // Adding zero turns a negative zero into the zero that is stored.
+    options.add(&SortedSet::open(context.db(), key)?, &[(member.clone(), increment + 0.0)])
 }
 
 pub fn zrem(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let set = SortedSet::open(context.db(), args.bytes()?)?;
-    let removed: Result<u64> = args.rest().iter().map(|member| set.remove(member).map(u64::from)).sum();
-    Ok(removed?.into())
+    Ok(set.remove(args.rest())?.into())
 }
 
 pub fn zcard(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {

@@ -111,8 +111,7 @@ pub(super) fn all(db: Database<'_>, key: &Bytes) -> Result<Vec<Element>> {
 
 /// Adds members, or replaces their scores. Fails if a score is NaN.
 pub(super) fn add_all(db: Database<'_>, key: &Bytes, elements: &[Element]) -> Result<()> {
-    let set = SortedSet::open(db, key)?;
-    elements.iter().try_for_each(|(member, score)| set.update(member, |_| Some(*score)).map(drop))
+    SortedSet::open(db, key)?.update(elements.iter().cloned(), |_, score| Some(score))
 }
 
 /// Replaces a key of any type, and replies with the number of elements.

@@ -44,14 +44,6 @@ pub struct SortedSet<'t> {
     by_score: Tree<'t>,
 }
 
-/// The result of [`SortedSet::update`].
-#[derive(Clone, Copy)]
-pub struct ScoreUpdate {
-    pub previous: Option<f64>,
-    /// `None` if the update was skipped.
-    pub new: Option<f64>,
-}
-
 impl<'t> SortedSet<'t> {
     pub fn open(db: Database<'t>, key: &Bytes) -> Result<Self> {
         let collection = db.collection(key, KeyType::SortedSet)?;
@@ -97,46 +89,45 @@ impl<'t> SortedSet<'t> {
         }
     }
 
-    /// `new_score` gets the current score of the member. If it returns `None`, nothing changes.
-    pub fn update(
+    /// Changes the scores of members. `new_score` gets the current score of a member and the argument of its item. It
+    /// returns the new score, or `None` to remove the member. Only items with the same member keep their order.
+    pub fn update<T>(
         &self,
-        member: &[u8],
-        new_score: impl FnOnce(Option<f64>) -> Option<f64>,
-    ) -> Result<ScoreUpdate> {
-        let (position, previous) = self.by_member.search(member)?;
-        let previous = previous.as_deref().map(decode_score).transpose()?;
-        let new = new_score(previous);
-        if let Some(score) = new.filter(|_| new != previous) {
-            if score.is_nan() {
+        items: impl IntoIterator<Item = (Bytes, T)>,
+        mut new_score: impl FnMut(Option<f64>, T) -> Option<f64>,
+    ) -> Result<()> {
+        let mut by_score = Vec::new();
+        self.by_member.update_all(items, |member, stored, argument| {
+            let old = stored.as_deref().map(decode_score).transpose()?;
+            let new = new_score(old, argument);
+            if new.is_some_and(f64::is_nan) {
                 return Err(CommandError::fixed("ERR resulting score is not a number (NaN)"));
             }
-            let encoded = encode_score(score).to_be_bytes();
-            match previous {
-                Some(previous) => {
-                    self.by_member.replace_at(position, member, &encoded)?;
-                    self.by_score.remove(&score_key(previous, member))?;
-                }
-                None => self.by_member.insert_at(position, member, &encoded)?,
+            if new != old {
+                by_score.extend(old.map(|score| (score_key(score, member).into(), None)));
+                by_score.extend(new.map(|score| (score_key(score, member).into(), Some(Bytes::new()))));
             }
-            self.by_score.insert(&score_key(score, member), &[])?;
-        }
-        Ok(ScoreUpdate { previous, new })
+            Ok(new.map(|score| Bytes::copy_from_slice(&encode_score(score).to_be_bytes())))
+        })?;
+        self.by_score.set_all(by_score).map(drop)
     }
 
-    /// Returns whether the member existed.
-    pub fn remove(&self, member: &[u8]) -> Result<bool> {
-        let Some(score) = self.by_member.remove(member)? else { return Ok(false) };
-        self.by_score.remove(&score_key(decode_score(&score)?, member))?;
-        Ok(true)
+    /// Returns the number of members that existed.
+    pub fn remove(&self, members: &[Bytes]) -> Result<u64> {
+        let mut removed = 0;
+        self.update(members.iter().map(|member| (member.clone(), ())), |old, ()| {
+            removed += u64::from(old.is_some());
+            None
+        })?;
+        Ok(removed)
     }
 
     pub fn remove_ranks(&self, ranks: Range<u64>) -> Result<()> {
         if ranks == (0..self.len()?) {
             self.by_member.remove_ranks(ranks.clone())?;
         } else {
-            for (member, _) in self.elements(ranks.clone(), Direction::Ascending)? {
-                self.by_member.remove(&member)?;
-            }
+            let elements = self.elements(ranks.clone(), Direction::Ascending)?;
+            self.by_member.set_all(elements.into_iter().map(|(member, _)| (member, None)))?;
         }
         self.by_score.remove_ranks(ranks)
     }

@@ -44,7 +44,7 @@ impl StreamContent {
     pub fn store(&self, db: Database<'_>, key: &Bytes) -> Result<()> {
         let stream = Stream::open(db, key)?;
         stream.set_state(self.state)?;
-        self.entries.iter().try_for_each(|entry| stream.append(entry.id, &entry.fields))?;
+        stream.append(self.entries.iter().map(|entry| (entry.id, entry.fields.as_slice())))?;
         self.groups.iter().try_for_each(|content| {
             let group =
                 Group { stream: stream.clone(), name: content.name.clone(), position: content.position };

@@ -67,7 +67,7 @@ pub fn xadd(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     }
     let state = stream.state()?;
     let id = id.resolve(state.last_id, context.now_ms())?;
-    stream.append(id, fields)?;
+    stream.append([(id, fields)])?;
     stream.set_state(StreamState {
         last_id: id,
         entries_added: state.entries_added.saturating_add(1),

@@ -75,11 +75,14 @@ impl<'t> Stream<'t> {
         self.entries.tree.len()
     }
 
-    /// The id must be higher than all other ids. The caller updates the state.
-    pub fn append(&self, id: StreamId, fields: &[Bytes]) -> Result<()> {
-        let mut value = Vec::new();
-        fields.iter().for_each(|field| put_sized(&mut value, field));
-        self.entries.tree.insert_at(u64::MAX, &id.to_bytes(), &value)
+    /// Each id must be higher than all ids before it. The caller updates the state.
+    pub fn append<'f>(&self, entries: impl IntoIterator<Item = (StreamId, &'f [Bytes])>) -> Result<()> {
+        let encoded = entries.into_iter().map(|(id, fields)| {
+            let mut value = Vec::new();
+            fields.iter().for_each(|field| put_sized(&mut value, field));
+            Ok(Entry { key: Bytes::copy_from_slice(&id.to_bytes()), value: value.into() })
+        });
+        self.entries.tree.insert_at(u64::MAX, encoded)
     }
 
     pub fn get(&self, id: StreamId) -> Result<Option<StreamEntry>> {

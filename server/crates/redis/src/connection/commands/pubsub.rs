@@ -14,12 +14,14 @@ use crate::context::Context;
 use crate::error::{CommandError, Result};
 use crate::glob;
 use crate::pubsub::SubscriptionKind::{self, Channel, Pattern, ShardChannel};
-use crate::pubsub::{PublishedMessage, Subscribers};
+use crate::pubsub::{PublishedMessage, Subscribers, wildcard_bytes};
 use crate::reply::Reply;
 
 const READ: &[Role] = &[Role::Read];
-/// The channel of each message is matched against all patterns. These limits keep that fast.
+/// The time to find the receivers of a message grows with its channel name and with the [`wildcard_bytes`] on the node.
 const MAX_CHANNEL_BYTES: usize = 1024;
+const MAX_WILDCARD_BYTES_PER_NODE: usize = 16 << 10;
+const MAX_WILDCARD_BYTES_PER_CLIENT: usize = 1 << 10;
 const MAX_PATTERNS_PER_CLIENT: usize = 1000;
 const MAX_PATTERN_BYTES_PER_CLIENT: usize = 32 << 10;
 
@@ -135,7 +137,9 @@ fn publish_nested(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 fn subscribe(session: &mut Session, args: &mut Args<'_>, kind: SubscriptionKind) -> Result<()> {
     let names = args.rest();
     if kind == Pattern {
-        check_patterns(session.subscriptions.names(kind), names)?;
+        let subscribed = session.subscriptions.names(kind);
+        check_patterns(subscribed, names)?;
+        check_wildcards(subscribers(session), subscribed, names)?;
     }
     for name in names {
         // The confirmation must be in the mailbox before the first message.
@@ -160,6 +164,23 @@ fn check_patterns(subscribed: &BTreeSet<Bytes>, requested: &[Bytes]) -> Result<(
         }
     }
     Ok(())
+}
+
+/// Clients that subscribe at the same moment can exceed the limit of the node, but only by one client for each thread.
+fn check_wildcards(node: &Subscribers, subscribed: &BTreeSet<Bytes>, requested: &[Bytes]) -> Result<()> {
+    let is_added = |pattern: &&Bytes| wildcard_bytes(pattern) > 0 && !subscribed.contains(*pattern);
+    let added: BTreeSet<_> = requested.iter().filter(is_added).collect();
+    let of_client = subscribed.iter().chain(added.iter().copied()).map(|pattern| wildcard_bytes(pattern));
+    let problem = if added.is_empty() {
+        return Ok(());
+    } else if of_client.sum::<usize>() > MAX_WILDCARD_BYTES_PER_CLIENT {
+        "the patterns of a client can have at most 1 KiB"
+    } else if node.wildcard_bytes_with(&added) > MAX_WILDCARD_BYTES_PER_NODE {
+        "the patterns on a node can have at most 16 KiB"
+    } else {
+        return Ok(());
+    };
+    Err(CommandError::new(format!("ERR {problem} after their prefixes; use patterns of the form PREFIX*")))
 }
 
 fn unsubscribe(session: &mut Session, args: &mut Args<'_>, kind: SubscriptionKind) -> Result<()> {
