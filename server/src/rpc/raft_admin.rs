@@ -29,6 +29,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a new leader may take to apply the current membership, or to learn the progress of the members.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A healthy member can lag for a moment, because the leader may collect its entries into batches.
+const BATCHING_TIMEOUT: Duration = Duration::from_millis(100);
 
 type Changed = Response<RaftAdminConfigurationChangeResponse>;
 
@@ -415,7 +417,7 @@ impl RaftAdmin for RaftAdminService {
                 status.membership.by_name(&name).ok_or_else(|| unknown_member(&name))?;
                 if request.gated {
                     let min_index = index(status.committed).saturating_sub(request.max_lag);
-                    self.check_caught_up(&name, &status, min_index)?;
+                    self.wait_until_caught_up(&name, min_index, BATCHING_TIMEOUT).await?;
                 }
                 if name != self.node.config.node_name {
                     self.node.control_group().transfer_leadership_to(name.full_id()).await.map_err(refuse)?;

@@ -1,4 +1,4 @@
-//! Delays append requests that no client is waiting for, so that fewer and larger requests are sent.
+//! Delays append requests that no commit is waiting for, so that fewer and larger requests are sent.
 
 use std::time::Duration;
 
@@ -35,6 +35,14 @@ pub fn coalesce_commits(
     }))
 }
 
+/// The commit index of the leader, at two points in time.
+#[derive(Clone, Copy, Debug)]
+pub struct CommitIndex {
+    /// When the last response of the member arrived. This index does not include the effect of that response.
+    pub at_response: u64,
+    pub now: u64,
+}
+
 /// Collects the entries for a member while the other members commit without it. The caller must ask for the next
 /// request only after the response to the previous request.
 ///
@@ -43,14 +51,14 @@ pub fn coalesce_commits(
 /// is catching up is never delayed.
 pub fn batch_while_not_needed(
     requests: impl Stream<Item = AppendRequest> + Send + Unpin + 'static,
-    committed: impl Fn() -> Option<u64> + Send + Sync + 'static,
+    committed: impl Fn() -> CommitIndex + Send + Sync + 'static,
 ) -> BoxStream<'static, AppendRequest> {
     Box::pin(stream::unfold((requests, committed, None), async |(mut requests, committed, last_sent)| {
-        let mut seen = committed();
-        if last_sent.is_some() && last_sent <= seen {
+        let CommitIndex { at_response, now: mut seen } = committed();
+        if last_sent.is_some_and(|index: u64| index <= at_response) {
             for _ in 0..MAX_INTERVALS {
                 tokio::time::sleep(PROGRESS_INTERVAL).await;
-                if std::mem::replace(&mut seen, committed()) == seen {
+                if std::mem::replace(&mut seen, committed().now) == seen {
                     break;
                 }
             }
@@ -81,7 +89,10 @@ mod tests {
     /// The delay in ms after the response to `first`. `committed` gives the commit index at each millisecond.
     async fn delay_after(first: AppendRequest, committed: fn(u64) -> u64) -> u128 {
         let start = Instant::now();
-        let committed = move || Some(committed(start.elapsed().as_millis() as u64));
+        let committed = move || CommitIndex {
+            at_response: committed(0),
+            now: committed(start.elapsed().as_millis() as u64),
+        };
         batch_while_not_needed(stream::iter([first, request(None, 0)]), committed).count().await;
         start.elapsed().as_millis()
     }

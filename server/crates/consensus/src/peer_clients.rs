@@ -19,7 +19,7 @@ use openraft::raft::{
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use tokio::sync::{Notify, watch};
 
-use crate::append_batching::{batch_while_not_needed, coalesce_commits};
+use crate::append_batching::{CommitIndex, batch_while_not_needed, coalesce_commits};
 use crate::convert::{self, RaftVote, TypeConfig};
 use crate::entry;
 use crate::member::{Member, MemberId};
@@ -66,13 +66,19 @@ pub struct PeerClient {
     /// Prevents a purge of the entries that the member will need after it has received the snapshot. The hold is
     /// released when this client is dropped. By then, the Raft library knows the result of the transfer.
     log_hold: Option<Arc<LogHold>>,
+    committed_at_response: Arc<AtomicU64>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for PeerClients {
     type Network = PeerClient;
 
     async fn new_client(&mut self, _target: MemberId, member: &Member) -> PeerClient {
-        PeerClient { peers: self.clone(), member: member.clone(), log_hold: None }
+        PeerClient {
+            peers: self.clone(),
+            member: member.clone(),
+            log_hold: None,
+            committed_at_response: Arc::default(),
+        }
     }
 }
 
@@ -113,9 +119,12 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
-        let quorum = self.peers.quorum.clone();
-        let requests = batch_while_not_needed(coalesce_commits(requests), move || quorum.committed_index());
-        stream_append_sequential(self, requests, option)
+        let (quorum, at_response) = (self.peers.quorum.clone(), self.committed_at_response.clone());
+        let committed = move || CommitIndex {
+            at_response: at_response.load(Ordering::Relaxed),
+            now: quorum.committed_index(),
+        };
+        stream_append_sequential(self, batch_while_not_needed(coalesce_commits(requests), committed), option)
     }
 
     async fn append_entries(
@@ -137,6 +146,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let timeout = call_timeout(&call, option.hard_ttl(), *append_timeout);
         let is_heartbeat = call.entries.is_empty();
         let answer = transport.append(*group, &self.member, call, timeout).await;
+        self.committed_at_response.store(self.peers.quorum.committed_index(), Ordering::Relaxed);
         // Heartbeats continue while a snapshot is being sent. A rejected heartbeat must not trigger another snapshot.
         if matches!(answer, Err(PeerError::NeedsSnapshot { .. })) && !is_heartbeat {
             snapshot_wanted.notify_one();

@@ -80,8 +80,11 @@ impl Quorum {
     }
 
     /// The index of the last entry that a majority has acknowledged.
-    pub fn committed_index(&self) -> Option<u64> {
-        self.metrics.get()?.borrow_watched().cluster_committed.map(|id| id.index)
+    pub fn committed_index(&self) -> u64 {
+        self.metrics
+            .get()
+            .and_then(|metrics| metrics.borrow_watched().cluster_committed)
+            .map_or(0, |id| id.index)
     }
 
     /// Whether a leader may send after it has had no quorum for the duration `silence`. During the lease, it may always

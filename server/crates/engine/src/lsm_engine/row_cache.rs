@@ -1,8 +1,8 @@
 //! Caches the results of [`View::first_with_prefix`](crate::View::first_with_prefix).
 //!
 //! Without the cache, such a lookup seeks in every level of the tree. A write does not touch the cached pairs. It only
-//! records its sequence number in a table that is indexed by the hash of its prefix. A view may use a cached pair if no
-//! write with this hash lies between the view that read the pair and the view itself.
+//! records its sequence number in a table that is indexed by the hash of its prefix. A cached pair is valid if the last
+//! write with this hash is older than both the current view and the view that cached the pair.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

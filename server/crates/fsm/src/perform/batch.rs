@@ -49,7 +49,8 @@ pub struct ApplyBatch<'a> {
     applied: AppliedState,
     tables: GroupTables,
     batch: Batch,
-    /// The rows of an entry share two allocations. Keys have their own, because they are kept longer than values.
+    /// The rows of an entry share one buffer for keys and one for values. So if a key stays in memory for long, the
+    /// values can still be freed.
     row_keys: BytesMut,
     row_values: BytesMut,
     /// The values of the locks that this batch writes, indexed by lock key. They are not visible in the

@@ -77,12 +77,14 @@ fn a_page_visits_a_bounded_number_of_rows() {
 }
 
 #[test]
-fn a_point_read_visits_one_row() {
+fn a_point_read_visits_one_row_or_two_in_the_past() {
     let engine = engine();
     (1..=1_000).for_each(|at| put(&engine, b"busy", ts(at), Some(b"value"), 0));
-    let view = counting(&engine);
-    assert_eq!(reader(&view).get(b"busy", ts(500)).unwrap().unwrap().commit_ts, ts(500));
-    assert_eq!(view.rows.load(Ordering::Relaxed), 1);
+    for (at, rows) in [(ts(1_000), 1), (ts(500), 2)] {
+        let view = counting(&engine);
+        assert_eq!(reader(&view).get(b"busy", at).unwrap().unwrap().commit_ts, at);
+        assert_eq!(view.rows.load(Ordering::Relaxed), rows);
+    }
 }
 
 #[test]

@@ -35,7 +35,8 @@ pub fn execute(
     let reply = match words.and_then(|words| run(context, &words, is_read_only)) {
         Ok(reply) => reply,
         Err(CommandError::Reply(text)) => Reply::Error(text),
-        Err(error) => return Err(watchdog::abort(lua, error)),
+        // The command has a time limit too. If both limits have passed, the script must count as timed out.
+        Err(error) => return watchdog::check(lua).and_then(|()| Err(watchdog::abort(lua, error))),
     };
     Ok((to_lua(lua, &reply, protocol(is_resp3))?, matches!(reply, Reply::Error(_))))
 }

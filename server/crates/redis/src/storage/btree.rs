@@ -85,7 +85,8 @@ impl LeafEdit {
         self.bytes >= FULL_EDIT_BYTES
     }
 
-    /// Extends the edit up to and including `key`. Then removes the key from the edit, and returns its value.
+    /// Copies the entries of the leaf up to `key` into the edit. If the edit contains `key`, removes that entry and
+    /// returns its value.
     fn take_value(&mut self, position: &LeafPosition, key: &Bytes) -> Option<Bytes> {
         while let Some(entry) = position.entry(self.ranks.end).filter(|entry| entry.key <= *key) {
             self.push(entry);

@@ -188,7 +188,8 @@ impl<'t> Tree<'t> {
     /// Changes many keys. This is much faster than one call for each key.
     ///
     /// `update` gets the key of an item, its current value, and the argument of the item. It returns the new value, or
-    /// `None` to remove the key. It must not use this tree. Only items with the same key keep their order.
+    /// `None` to remove the key. It must not use this tree. The items may be processed in any order,
+    /// but items with the same key keep their input order.
     pub fn update_all<T>(
         &self,
         items: impl IntoIterator<Item = (Bytes, T)>,

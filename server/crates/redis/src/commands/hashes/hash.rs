@@ -147,8 +147,8 @@ impl HashWriter<'_> {
         Ok(self.set_all([(name.clone(), value, expire_at)])? > 0)
     }
 
-    /// Takes the name, the value and the expiry time of each field. No time may be in the past. Returns the number of
-    /// new fields.
+    /// Takes the name, the value and the expiry time of each field. Each expiry time must be in the future. Returns
+    /// the number of new fields.
     pub fn set_all(&self, fields: impl IntoIterator<Item = (Bytes, Bytes, Option<u64>)>) -> Result<u64> {
         let is_small = self.fields.len()? < MAX_ORDERED_FIELDS as u64;
         let last = self.collection.metadata()?.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));

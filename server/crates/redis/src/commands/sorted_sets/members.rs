@@ -88,7 +88,7 @@ pub fn zadd(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 pub fn zincrby(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let (key, increment, member) = (args.bytes()?, args.float()?, args.bytes()?);
     let options = AddOptions { increment: true, ..AddOptions::default() };
-    // Adding zero turns a negative zero into the zero that is stored.
+    // Adding zero turns -0 into 0, so that the reply matches the stored score.
     options.add(&SortedSet::open(context.db(), key)?, &[(member.clone(), increment + 0.0)])
 }
 

@@ -90,7 +90,8 @@ impl<'t> SortedSet<'t> {
     }
 
     /// Changes the scores of members. `new_score` gets the current score of a member and the argument of its item. It
-    /// returns the new score, or `None` to remove the member. Only items with the same member keep their order.
+    /// returns the new score, or `None` to remove the member. The items may be processed in any order, but items
+    /// with the same member keep their input order.
     pub fn update<T>(
         &self,
         items: impl IntoIterator<Item = (Bytes, T)>,

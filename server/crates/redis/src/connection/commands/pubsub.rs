@@ -166,7 +166,8 @@ fn check_patterns(subscribed: &BTreeSet<Bytes>, requested: &[Bytes]) -> Result<(
     Ok(())
 }
 
-/// Clients that subscribe at the same moment can exceed the limit of the node, but only by one client for each thread.
+/// The check and the subscription are not atomic. So concurrent clients can exceed the limit of the node by 1 KiB per
+/// thread.
 fn check_wildcards(node: &Subscribers, subscribed: &BTreeSet<Bytes>, requested: &[Bytes]) -> Result<()> {
     let is_added = |pattern: &&Bytes| wildcard_bytes(pattern) > 0 && !subscribed.contains(*pattern);
     let added: BTreeSet<_> = requested.iter().filter(is_added).collect();
