@@ -4,7 +4,7 @@
 
 use std::path::PathBuf;
 
-const FILES: [&str; 12] = [
+const FILES: [&str; 13] = [
     "raw_kv.proto",
     "transactional_kv.proto",
     "raft_admin.proto",
@@ -16,6 +16,7 @@ const FILES: [&str; 12] = [
     "elastickv/v1/encryption.proto",
     "elastickv/v1/jobs.proto",
     "elastickv/v1/peer.proto",
+    "elastickv/v1/ranges.proto",
     "elastickv/v1/txn.proto",
 ];
 

@@ -48,6 +48,14 @@ impl From<Duration> for Millis {
     }
 }
 
+impl Millis {
+    /// The time for the `remaining` work, if `done` took `elapsed`. `None` if nothing is done or nothing remains.
+    pub fn to_finish(remaining: u64, done: u64, elapsed: Millis) -> Option<Self> {
+        let time = (u128::from(remaining) * u128::from(elapsed.0)).checked_div(done.into())?;
+        u64::try_from(time).ok().filter(|_| remaining > 0).map(Self)
+    }
+}
+
 impl fmt::Display for Millis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&duration_text(Duration::from_millis(self.0)))
@@ -77,6 +85,11 @@ pub fn bytes_text(bytes: u64) -> String {
     }
     let name = UNITS.get(unit).copied().unwrap_or("PiB");
     if unit == 0 || rest >= 99.95 { format!("{rest:.0} {name}") } else { format!("{rest:.1} {name}") }
+}
+
+/// A number with a noun: `1 range`, `2 ranges`.
+pub fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Formats `used` as a percentage of `limit`, with one decimal place.

@@ -304,13 +304,22 @@ fn members_and_their_changes() {
         unchanged: false,
     };
     check_report("transfer-leader", report);
-    check_report("drain", DrainReport { member: "n2".to_owned(), transferred: Decimal(1), unchanged: false });
+    check_report(
+        "drain",
+        DrainReport {
+            member: "n2".to_owned(),
+            transferred: Decimal(1),
+            replicas_moved: None,
+            unchanged: false,
+        },
+    );
 }
 
 #[test]
 fn digests_that_differ() {
     let row = |member: &str, digest: Option<u8>, differs| DigestRow {
         member: member.to_owned(),
+        group_id: Decimal(1),
         role: "voter",
         digest: digest.map(|byte| format!("{byte:02x}").repeat(32)),
         rows: digest.map(|_| Decimal(190_211)),
@@ -333,6 +342,7 @@ fn digests_that_differ() {
 fn snapshots_of_some_members() {
     let row = |member: &str, error: Option<&str>| SnapshotRow {
         member: member.to_owned(),
+        group_id: Decimal(1),
         index: error.is_none().then_some(Decimal(184_302)),
         bytes: error.is_none().then_some(Decimal(52_428_800)),
         first_log_index: error.is_none().then_some(Decimal(184_303)),

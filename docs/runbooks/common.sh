@@ -186,15 +186,15 @@ all_in_service() {
     [ -z "$silent$drained" ] || await ready
 }
 
-# restarted NAME SETTING...: drains and restarts the member NAME. Before and after the restart, waits until all members
-# are ready. If the script is interrupted, `put_back` undrains the member.
+# restarted NAME SETTING...: drains and restarts the member NAME; its replicas stay. Before and after the restart, waits
+# until all members and replicas are ready. If the script is interrupted, `put_back` undrains the member.
 restarted() {
     await ready
     restarting=$1
     shift
     trap put_back EXIT
     signals_end_it
-    change cluster drain "$restarting"
+    change cluster drain "$restarting" --leaders-only
     on_node "$restarting" restart "$@"
     await "member=$restarting:ready" ready
     trap - EXIT HUP INT TERM

@@ -11,7 +11,7 @@
 #: 'elastickv-admin recover SURVIVOR... --dry-run'.
 #:
 #: Exit status:
-#:   3   DATA_DIR belongs to another node or to the lost cluster
+#:   3   DATA_DIR belongs to another node or to the lost cluster, or ranges have moved to data groups
 #:   12  KEK is not the key of the lost cluster
 set -eu
 . "$(dirname "$0")/common.sh"

@@ -3,7 +3,8 @@
 #:
 #: Replaces the node OLD by the node NEW. NEW is a name that was never used in this cluster. ADDRESS is the address of
 #: the new node. The runbook starts the new node with --join, adds it as a learner, and promotes it after it has caught
-#: up. Then the runbook removes the old node permanently. The old node may be down.
+#: up. Then the runbook removes the old node permanently. The old node may be down. If it runs and placement is
+#: enabled, its replicas move to other members first.
 #:
 #: Exit status:
 #:   3  the cluster would lose its majority, or NEW is already a member with another address
@@ -44,6 +45,8 @@ if [ -n "$was" ]; then
         $1 != old && $2 == "voter" { stay++; if ($3 == "true") answer++ }
         END { if (2 * answer > stay) print "yes" }')
     [ -n "$majority" ] || refuse "without $old, the cluster would have no majority of reachable voters"
+    state=$(of "$old" '/data/placement/nodes/*/{name,state}' cluster status)
+    case $state in live | draining) again change cluster drain "$old" ;; esac
     leads=$(leader)
     if [ "$leads" = "$old" ]; then
         change cluster transfer-leader

@@ -6,7 +6,8 @@
 #: `elastickv-admin cluster status -o wide`. The script skips members that already run BUILD.
 #:
 #: An interrupted run may leave members stopped or drained. The script first starts and undrains these members. Before
-#: each restart, the script waits until all members are ready.
+#: each restart, the script waits until all members and their replicas are ready. A member hands over only its
+#: leadership, so no data moves unless a restart takes longer than `cluster rebalance --dead-after`.
 #:
 #: Exit status:
 #:   8  some members were not ready within EK_PATIENCE

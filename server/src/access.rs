@@ -52,7 +52,16 @@ const CLASSES: &[(&str, AccessClass, &str)] = &[
     ("RawKV", AccessClass::Write, "RawPut RawDelete"),
     ("TransactionalKV", AccessClass::Read, "Get Scan"),
     ("TransactionalKV", AccessClass::Write, "Put Delete PreWrite Commit Rollback"),
-    ("Distribution", AccessClass::State, "GetRoute ListRoutes GetTimestamp"),
+    // The handlers of GetRoute, ListRoutes and ListRanges require a role before they return boundaries of ranges.
+    ("Distribution", AccessClass::State, "GetRoute ListRoutes GetTimestamp GetCatalogCapabilities"),
+    ("Distribution", AccessClass::Read, "WatchCatalog"),
+    ("Distribution", AccessClass::Operate, "SplitRange"),
+    ("elastickv.v1.Ranges", AccessClass::State, "ListRanges GetPlacement"),
+    (
+        "elastickv.v1.Ranges",
+        AccessClass::Operate,
+        "ConfigurePlacement SplitRanges MergeRanges MoveRange DrainReplicas",
+    ),
     ("elastickv.v1.Txn", AccessClass::Read, "Begin Read Scan History Watch"),
     ("elastickv.v1.Txn", AccessClass::Write, "Commit DeleteRange"),
     ("RaftAdmin", AccessClass::State, "Status Configuration"),

@@ -125,6 +125,9 @@ pub struct Flags {
     /// Address at which other nodes can reach this node [default: the address of --listen].
     #[arg(long, env = "ELASTICKV_ADVERTISE", value_name = "HOST:PORT")]
     pub advertise: Option<String>,
+    /// Failure domain of this node, such as zone=a; the replicas of a range are kept in different domains.
+    #[arg(long, env = "ELASTICKV_LOCALITY", value_name = "KEY=VALUE")]
+    pub locality: Option<String>,
     /// Address for /metrics, /healthz and /readyz, or "off" [default: off].
     #[arg(long, env = "ELASTICKV_HTTP_LISTEN", value_name = "HOST:PORT")]
     pub http_listen: Option<String>,

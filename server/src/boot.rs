@@ -5,34 +5,32 @@ mod bootstrap;
 mod checks;
 mod consistency;
 mod keys;
-mod refusal;
-mod store;
+mod opener;
+pub mod refusal;
 
 use std::sync::Arc;
 
 use elastickv_lifecycle::Keks;
-use elastickv_sys::clock::SharedClock;
 use elastickv_sys::files::SharedFiles;
 use elastickv_sys::random::SharedRandom;
 
 use crate::config::Config;
 use crate::identity::LocalIdentity;
 use crate::peers::Peers;
-use crate::recorder::MetricsRecorder;
 use crate::startup::Startup;
 
 pub use assemble::{assemble, lock_data_dir};
 pub use bootstrap::create_or_join_cluster;
+pub use opener::GroupOpener;
 
 /// The parts of a node that exist before its Raft group is opened.
 #[derive(Debug)]
 pub struct BootContext<'a> {
     config: &'a Config,
     files: &'a SharedFiles,
-    clock: &'a SharedClock,
     random: &'a SharedRandom,
     peers: &'a Arc<Peers>,
-    metrics: &'a MetricsRecorder,
+    opener: &'a GroupOpener,
     identity: &'a Arc<LocalIdentity>,
     keks: Option<&'a Keks>,
     startup: &'a Startup,

@@ -6,7 +6,7 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub const SHA: &str = env!("ELASTICKV_BUILD_SHA");
 
 /// The newest version of each format. Each name refers to a page in docs/formats.
-pub const FORMATS: [(&str, u32); 11] = [
+pub const FORMATS: [(&str, u32); 12] = [
     ("identity", 1),
     ("raft-log", 1),
     ("command", 1),
@@ -18,6 +18,7 @@ pub const FORMATS: [(&str, u32); 11] = [
     ("sidecar", 1),
     ("wrapped-dek", 1),
     ("jobs", 1),
+    ("ranges", elastickv_ranges::FORMAT_VERSION),
 ];
 
 pub fn own() -> v1::Build {

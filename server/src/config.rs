@@ -81,6 +81,8 @@ pub struct Config {
     pub cluster_name: Option<ClusterName>,
     pub listen: SocketAddr,
     pub advertise: PeerAddress,
+    /// The failure domain, such as `zone=a`.
+    pub locality: Option<String>,
     pub http_listen: Option<SocketAddr>,
     pub redis: Option<RedisConfig>,
     /// `None` if TLS and authentication are disabled.
@@ -110,6 +112,7 @@ pub struct Config {
 }
 
 const MIN_HEARTBEAT: Duration = Duration::from_millis(10);
+const MAX_LOCALITY_WORD: usize = 63;
 const MIN_RETENTION: Duration = Duration::from_secs(1);
 
 impl Config {
@@ -127,6 +130,7 @@ impl Config {
             cluster_name: settings.optional(SettingName::ClusterName)?,
             listen,
             advertise,
+            locality: settings.get(SettingName::Locality).map(|_| locality(settings)).transpose()?,
             http_listen,
             redis: redis(settings)?,
             tls: tls(settings)?,
@@ -202,6 +206,15 @@ fn listen_address(text: &str) -> Result<SocketAddr, &'static str> {
     let local = text.strip_prefix("localhost:").map(|port| format!("127.0.0.1:{port}"));
     let address = local.as_deref().unwrap_or(text).parse();
     address.map_err(|_| "expected an IP address or localhost, and a port, such as 127.0.0.1:50051")
+}
+
+fn locality(settings: &ServerSettings) -> Result<String, ConfigError> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    let is_word = |word: &str| (1..=MAX_LOCALITY_WORD).contains(&word.len()) && word.bytes().all(is_allowed);
+    settings.parse_as(SettingName::Locality, |text| match text.split_once('=') {
+        Some((key, value)) if is_word(key) && is_word(value) => Ok(text.to_owned()),
+        _ => Err("expected KEY=VALUE with letters, digits, '-', '_' and '.', such as zone=a"),
+    })
 }
 
 fn redis(settings: &ServerSettings) -> Result<Option<RedisConfig>, ConfigError> {
@@ -330,6 +343,8 @@ mod tests {
         assert!(bad(&[(Join, "true"), (Bootstrap, "true")]).contains("mutually exclusive"));
         assert!(bad(&[(ElectionTimeout, "200ms")]).contains("three heartbeat"));
         assert!(bad(&[(GcRetention, "999ms")]).contains("the minimum is 1s"));
+        assert!(bad(&[(Locality, "a")]).contains("such as zone=a"));
+        assert!(bad(&[(Locality, "zone=a,rack=1")]).contains("such as zone=a"));
         assert!(bad(&[(GcRate, "-1")]).starts_with("invalid gc-rate"));
     }
 }

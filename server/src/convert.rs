@@ -10,6 +10,7 @@ macro_rules! same_variant {
 }
 
 pub mod encryption;
+pub mod ranges;
 
 use bytes::Bytes;
 use elastickv_consensus::{

@@ -11,10 +11,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use elastickv_consensus::GroupHandle;
 use elastickv_log::LogSpace;
 use elastickv_sys::files::{DiskSpace, SharedFiles};
 use elastickv_txn::DiskUse;
+
+use crate::hosting::Hosting;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -54,19 +55,22 @@ impl DiskSpaceMonitor {
             total: AtomicU64::new(0),
             full: AtomicBool::new(false),
         };
-        monitor.update(LogSpace::Available)?;
+        monitor.update(true)?;
         Ok(Arc::new(monitor))
     }
 
     /// Checks the space periodically until the node stops.
-    pub fn start(self: &Arc<Self>, group: GroupHandle) {
+    pub fn start(self: &Arc<Self>, hosting: Arc<Hosting>) {
         let monitor = self.clone();
         elastickv_sys::task::spawn(async move {
             let mut interval = tokio::time::interval(POLL_INTERVAL);
             interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             loop {
                 interval.tick().await;
-                match monitor.update(group.log_space()) {
+                let mut replicas = hosting.replicas().into_iter();
+                match monitor
+                    .update(replicas.all(|replica| replica.handle().log_space() == LogSpace::Available))
+                {
                     Ok(false) => {}
                     Ok(true) if monitor.is_full() => {
                         tracing::warn!(
@@ -84,11 +88,11 @@ impl DiskSpaceMonitor {
     }
 
     /// Returns whether [`Self::is_full`] has changed.
-    fn update(&self, log_space: LogSpace) -> std::io::Result<bool> {
+    fn update(&self, logs_have_space: bool) -> std::io::Result<bool> {
         let DiskSpace { free, total } = self.files.space(&self.dir)?;
         self.free.store(free, Ordering::Relaxed);
         self.total.store(total, Ordering::Relaxed);
-        let full = free < self.reserve || log_space != LogSpace::Available;
+        let full = free < self.reserve || !logs_have_space;
         Ok(self.full.swap(full, Ordering::SeqCst) != full)
     }
 

@@ -90,6 +90,10 @@ impl ErrorResponse {
         self.with("retry_after_ms", RETRY_AFTER_MS)
     }
 
+    fn moved(message: impl ToString) -> Self {
+        Self::new(Code::Unavailable, "RangeMoved", message).retryable()
+    }
+
     fn with_key(self, key: &[u8]) -> Self {
         self.with("key", hex::encode(key))
     }
@@ -118,7 +122,10 @@ impl ErrorResponse {
         match error {
             WriteError::Group(error) => Self::group(group, error),
             WriteError::NoKey(_) => Self::new(Code::Unavailable, "KeyNotOpen", message).retryable(),
-            WriteError::Busy => Self::new(Code::ResourceExhausted, "Busy", message).retryable(),
+            WriteError::NotOwner => Self::moved(message),
+            WriteError::Busy | WriteError::Prepared(_) => {
+                Self::new(Code::ResourceExhausted, "Busy", message).retryable()
+            }
             WriteError::StorageFull => Self::new(Code::ResourceExhausted, "StorageFull", message),
             WriteError::OutcomeUnknown => Self::new(Code::Aborted, "OutcomeUnknown", message),
             WriteError::Conflict { key, commit_ts } => {
@@ -211,7 +218,9 @@ impl ErrorResponse {
             StoreError::Denied { identity, needs } => {
                 Self::not_permitted(&identity, message).with("needs", needs.requirement())
             }
-            StoreError::NoLeader => Self::new(Code::Unavailable, "NoLeader", message),
+            StoreError::NoLeader | StoreError::Unreachable => {
+                Self::new(Code::Unavailable, "NoLeader", message)
+            }
             StoreError::ReadInterrupted(_) => Self::new(Code::Unavailable, "NoQuorum", message),
             StoreError::WriteInterrupted(_) => Self::new(Code::DeadlineExceeded, "OutcomeUnknown", message),
             StoreError::Stopping => Self::not_ready("Stopping", message),
@@ -230,6 +239,7 @@ impl ErrorResponse {
         match error {
             ReadFailure::Limit(error) => error.clone().into(),
             ReadFailure::Group(error) => Self::group(group, error.clone()),
+            ReadFailure::NotOwner => Self::moved(error),
             ReadFailure::InFuture { asked, now } => Self::in_future(*asked, *now, error),
             ReadFailure::ScanTooLarge { pairs } => {
                 Self::new(Code::OutOfRange, "ScanTooLarge", error).with("pairs", pairs)

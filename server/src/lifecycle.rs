@@ -3,6 +3,7 @@
 mod facts;
 mod groups;
 mod members;
+mod replicas;
 mod sidecars;
 
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use elastickv_lifecycle::{Operations, OperationsParts};
 use crate::node::Node;
 
 pub use facts::{capability, key_wraps, member_facts};
+pub use replicas::{count_rows, last_row_count, rewrite_part};
 pub use sidecars::sidecar_state;
 
 /// Starts the task that runs encryption operations while this node is the leader. `started_ms` is the start time of the
@@ -28,6 +30,9 @@ pub fn start(node: &Arc<Node>, started_ms: u64) -> Arc<Operations> {
         rotate_older_than: node.config.encryption.rotate_on_startup.then(|| UnixMillis::new(started_ms)),
     });
     elastickv_sys::task::spawn(operations.clone().run());
-    elastickv_sys::task::spawn(node.rewriter.clone().run());
+    elastickv_sys::task::spawn(node.hosting.control().rewriter.clone().run());
+    if node.keys.is_some() {
+        elastickv_sys::task::spawn(groups::follow_control_group(node.clone()));
+    }
     operations
 }

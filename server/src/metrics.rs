@@ -4,7 +4,11 @@
 mod encryption;
 mod redis;
 
+use std::collections::BTreeMap;
+
 use elastickv_consensus::GroupRole;
+use elastickv_ranges::GroupHealth;
+use elastickv_store::Group;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
@@ -14,10 +18,10 @@ use crate::convert::index;
 use crate::node::Node;
 
 pub fn render(node: &Node) -> Result<String, std::fmt::Error> {
-    let mut page =
-        Page { registry: Registry::with_prefix("elastickv"), group: node.control_group().group().get() };
+    let mut page = Page { registry: Registry::with_prefix("elastickv"), group: 0, by_group: BTreeMap::new() };
     page.read_node(node);
-    page.read_group(node);
+    node.hosting.replicas().iter().for_each(|replica| page.read_group(&replica.group));
+    page.read_balancer(node);
     page.read_encryption(node);
     page.read_redis(&node.metrics.redis);
     let mut text = String::new();
@@ -27,10 +31,14 @@ pub fn render(node: &Node) -> Result<String, std::fmt::Error> {
     Ok(text)
 }
 
+type GaugeFamily = Family<[(&'static str, String); 1], Gauge>;
+
 /// The current values for one response.
 struct Page {
     registry: Registry,
+    /// The group that is being read.
     group: u64,
+    by_group: BTreeMap<&'static str, GaugeFamily>,
 }
 
 impl Page {
@@ -38,8 +46,13 @@ impl Page {
         self.registry.register(name, help, ConstGauge::new(value.try_into().unwrap_or(i64::MAX)));
     }
 
-    fn group_gauge(&mut self, name: &str, help: &str, value: impl TryInto<i64>) {
-        self.family(name, help, "group", [(self.group, value)]);
+    fn group_gauge(&mut self, name: &'static str, help: &str, value: impl TryInto<i64>) {
+        let family = self.by_group.entry(name).or_insert_with(|| {
+            let family = GaugeFamily::default();
+            self.registry.register(name, help, family.clone());
+            family
+        });
+        family.get_or_create(&[("group", self.group.to_string())]).set(value.try_into().unwrap_or(i64::MAX));
     }
 
     /// A metric with a label. It is omitted if there are no values.
@@ -50,11 +63,32 @@ impl Page {
         label: &'static str,
         values: impl IntoIterator<Item = (impl ToString, impl TryInto<i64>)>,
     ) {
-        let family = Family::<[(&str, String); 1], Gauge>::default();
+        let family = GaugeFamily::default();
         for (key, value) in values {
             family.get_or_create(&[(label, key.to_string())]).set(value.try_into().unwrap_or(i64::MAX));
         }
         self.registry.register(name, help, family);
+    }
+
+    fn read_balancer(&mut self, node: &Node) {
+        let (catalog, balancer) = (node.store.groups().catalog(), node.balancer.metrics());
+        let groups_with = |health| balancer.health.iter().filter(|other| **other == health).count();
+        self.gauge("ranges", "Number of ranges in the cluster", catalog.ranges().len());
+        self.gauge("range_moves", "Moves of ranges in progress in the cluster", catalog.moves.len());
+        let help = "Groups with too few working replicas; 0 unless this node leads the control group";
+        self.gauge("under_replicated_groups", help, groups_with(GroupHealth::UnderReplicated));
+        let help = "Groups without a leader; 0 unless this node leads the control group";
+        self.gauge("unavailable_groups", help, groups_with(GroupHealth::Unavailable));
+        self.gauge(
+            "balancer_changes",
+            "Changes made by the balancer since the start",
+            balancer.finished_tasks,
+        );
+        self.gauge(
+            "balancer_failures",
+            "Failed attempts of the balancer since the start",
+            balancer.failed_tasks,
+        );
     }
 
     fn read_node(&mut self, node: &Node) {
@@ -72,10 +106,13 @@ impl Page {
         self.gauge("clock_skew_ms", help, node.store.groups().control().clock().skew_ms());
         let help = "1 while writes are rejected because the disk is nearly full";
         self.gauge("disk_full", help, node.space.is_full());
+        let help = "Replicas of this node that are missing or cannot be opened";
+        self.gauge("unusable_replicas", help, node.hosting.problems().len());
     }
 
-    fn read_group(&mut self, node: &Node) {
-        let (group, coordinator) = (node.control_group(), node.store.groups().control());
+    fn read_group(&mut self, coordinator: &Group) {
+        let group = coordinator.group();
+        self.group = group.group().get();
         let (status, timestamps) = (group.status(), group.timestamps());
         let (holds, gc) = (coordinator.hold_stats(), coordinator.gc_stats());
         let help = "1 if this node leads the group";
@@ -103,6 +140,14 @@ impl Page {
         let help = "Oldest timestamp that long scans keep readable; 0 if there is none";
         self.group_gauge("oldest_held_unix_ms", help, oldest);
         self.group_gauge("locked_keys", "Keys locked by transactions", coordinator.locked().keys);
+        let transactions = group.applied().state.transactions.clone();
+        let help = "Transactions across groups that are prepared and wait for their outcome";
+        self.group_gauge("prepared_transactions", help, transactions.prepared.len());
+        let help = "Outcomes of transactions across groups that the group keeps as their coordinator";
+        self.group_gauge("transaction_records", help, transactions.records.len());
+        let help =
+            "Transactions across groups that this node has committed as their coordinator since the start";
+        self.group_gauge("cross_group_commits", help, coordinator.cross_group_commits());
         let help = "Rows examined by garbage collection since the start";
         self.group_gauge("gc_visited_rows", help, gc.visited);
         let help = "Old versions removed by garbage collection since the start";

@@ -6,19 +6,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use elastickv_consensus::GroupHandle;
-use elastickv_lifecycle::{LocalRewriter, RowCounter};
 use elastickv_proto::v1;
-use elastickv_store::{NodeState, Store, StoreError};
+use elastickv_ranges::Balancer;
+use elastickv_store::{Group, NodeState, Store, StoreError};
 use elastickv_sys::clock::{MonotonicTime, SharedClock};
 use elastickv_sys::random::SharedRandom;
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_txn::{AdmissionCheck, AdmissionError, Coordinator};
+use elastickv_txn::{AdmissionCheck, AdmissionError};
 use elastickv_types::{FullNodeId, GroupId};
 use tonic::Status;
 
 use crate::config::Config;
 use crate::disk_space::DiskSpaceMonitor;
 use crate::error_response::ErrorResponse;
+use crate::hosting::Hosting;
 use crate::identity::LocalIdentity;
 use crate::keys::KeyManager;
 use crate::listener::Authorizer;
@@ -33,6 +34,7 @@ pub use readiness::NotReadyReason;
 pub struct ServingState {
     serving: AtomicBool,
     draining: AtomicBool,
+    drains_replicas: AtomicBool,
     stopping: AtomicBool,
 }
 
@@ -44,9 +46,8 @@ pub struct Node {
     /// `None` on a node without encryption.
     pub keys: Option<KeyManager>,
     pub store: Store,
-    /// Re-encrypts this node's rows during a rewrite job.
-    pub rewriter: Arc<LocalRewriter>,
-    pub row_counter: Arc<RowCounter>,
+    pub hosting: Arc<Hosting>,
+    pub balancer: Arc<Balancer>,
     pub space: Arc<DiskSpaceMonitor>,
     pub metrics: Arc<MetricsRecorder>,
     /// Limits the log lines about slow requests.
@@ -106,6 +107,15 @@ impl ServingState {
     pub fn is_draining(&self) -> bool {
         self.draining.load(Ordering::SeqCst)
     }
+
+    /// Asks the balancer to move the replicas of this node away. Returns the previous value.
+    pub fn set_drains_replicas(&self, drains: bool) -> bool {
+        self.drains_replicas.swap(drains, Ordering::SeqCst)
+    }
+
+    pub fn drains_replicas(&self) -> bool {
+        self.drains_replicas.load(Ordering::SeqCst)
+    }
 }
 
 impl Node {
@@ -133,9 +143,8 @@ impl Node {
     }
 
     /// Finds a group by its id. Zero means the control group.
-    pub fn group_named(&self, raw: u64) -> Option<&GroupHandle> {
-        let group = GroupId::from_u64(raw).unwrap_or(GroupId::CONTROL);
-        self.store.groups().by_id(group).map(Coordinator::group)
+    pub fn group_named(&self, raw: u64) -> Option<Arc<Group>> {
+        self.store.groups().by_id(GroupId::from_u64(raw).unwrap_or(GroupId::CONTROL))
     }
 
     /// When the node's certificate expires, or zero without TLS.
@@ -149,7 +158,12 @@ impl Node {
             total_bytes: self.space.space().total,
             reserve_bytes: self.space.reserve,
             full: self.space.is_full(),
-            used_bytes: self.control_group().store_bytes().unwrap_or(0),
+            used_bytes: self
+                .hosting
+                .replicas()
+                .iter()
+                .filter_map(|replica| replica.handle().store_bytes())
+                .sum(),
         }
     }
 }

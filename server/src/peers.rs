@@ -4,6 +4,7 @@ mod append_stream;
 mod connections;
 mod forwarding;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -60,6 +61,8 @@ pub struct Peers {
     /// Set if another node has used this node's name before. This node notices it when a member expects a different
     /// store id (the id of the data directory). The values are the member's name and the expected store id.
     pub predecessor: Mutex<Option<(String, StoreId)>>,
+    /// The store ids of this node's replicas of data groups.
+    pub replica_stores: Mutex<BTreeMap<GroupId, StoreId>>,
 }
 
 fn unreachable(member: &str, address: &PeerAddress, reason: impl ToString) -> PeerError {
@@ -174,10 +177,11 @@ impl Peers {
     }
 
     fn envelope(&self, group: GroupId, to: &Member) -> v1::Envelope {
+        let from_store = self.replica_stores.lock().get(&group).copied().unwrap_or(self.identity.store_id());
         v1::Envelope {
             cluster_id: convert::cluster(self.identity.cluster()).0,
             from_node: self.me.to_string(),
-            from_store: Bytes::copy_from_slice(self.identity.store_id().as_bytes()),
+            from_store: Bytes::copy_from_slice(from_store.as_bytes()),
             to_node: to.name.to_string(),
             to_store: Bytes::copy_from_slice(to.store_id.as_bytes()),
             group_id: group.get(),

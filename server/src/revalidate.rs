@@ -26,7 +26,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub fn is_client_stream(path: &str) -> bool {
     matches!(
         path,
-        "/elastickv.v1.Backup/Fetch"
+        "/Distribution/WatchCatalog"
+            | "/elastickv.v1.Backup/Fetch"
             | "/elastickv.v1.Encryption/WatchOperation"
             | "/elastickv.v1.Jobs/Verify"
             | "/elastickv.v1.Jobs/Watch"

@@ -1,7 +1,7 @@
 //! The gRPC services and their shared helpers. Each service has its own file.
 
 mod admin;
-mod backup;
+pub mod backup;
 mod changes;
 pub mod cluster;
 mod distribution;
@@ -12,6 +12,7 @@ mod jobs;
 pub mod operations;
 pub mod peer;
 pub mod raft_admin;
+mod ranges;
 mod raw_kv;
 pub mod registration;
 mod single_write;

@@ -15,6 +15,7 @@ use elastickv_proto::v1::cluster_server::ClusterServer;
 use elastickv_proto::v1::encryption_server::EncryptionServer;
 use elastickv_proto::v1::jobs_server::JobsServer;
 use elastickv_proto::v1::peer_server::PeerServer;
+use elastickv_proto::v1::ranges_server::RangesServer;
 use elastickv_proto::v1::txn_server::TxnServer;
 use elastickv_sys::clock::SystemClock;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -25,6 +26,7 @@ use tokio::sync::watch;
 
 use crate::config::Config;
 use crate::exit::StopReason;
+use crate::hosting::HostedReplica;
 use crate::listener::{self, Authorizer, ConnectionLimit, Listener, MemoryBudgets};
 use crate::logging::Logs;
 use crate::middleware::AccessMiddleware;
@@ -154,11 +156,7 @@ async fn refused_as_writer(node: &Node) -> StopReason {
 }
 
 async fn group_fault(node: &Node) -> StopReason {
-    let mut faults = node.control_group().faults();
-    let text = match faults.wait_for(Option::is_some).await {
-        Ok(fault) => fault.clone().unwrap_or_default(),
-        Err(_) => "the group has stopped".to_owned(),
-    };
+    let text = node.hosting.fault().await;
     let remedy = "correct the cause, then start the node again; acknowledged writes are on the other members";
     StopReason::fault("Fault", text, remedy)
 }
@@ -198,10 +196,11 @@ async fn grpc(
         .add_service(RaftAdminServer::new(RaftAdminService { node: node.clone(), operations }))
         .add_service(AdminServer::from_arc(node.clone()))
         .add_service(DistributionServer::from_arc(node.clone()))
+        .add_service(large!(RangesServer::from_arc(node.clone())))
         .add_service(large!(TxnServer::new(rpc::txn::TxnService { node: node.clone() })))
         .add_service(ClusterServer::new(rpc::cluster::ClusterService { node: node.clone(), logs }))
         .add_service(JobsServer::new(runner.clone()))
-        .add_service(large!(BackupServer::new(runner.clone())))
+        .add_service(large!(BackupServer::new(rpc::backup::BackupService::new(runner.clone()))))
         .add_service(EncryptionServer::new(runner.clone()))
         .add_service(EncryptionAdminServer::new(runner))
         .add_service(rpc::health::service(node))
@@ -214,7 +213,7 @@ async fn grpc(
     Ok(())
 }
 
-/// Rejects new calls, finishes running ones, transfers the leadership, and closes the group.
+/// Rejects new calls, finishes running ones, transfers the leadership, and closes the groups.
 async fn shut_down(
     node: &Node,
     redis: RedisServer,
@@ -224,21 +223,22 @@ async fn shut_down(
     // This comes first, so that Redis clients get the replies to their running requests instead of errors.
     redis.stop().await;
     node.serving_state.set_stopping();
-    let group = node.control_group();
     // Without a quorum, writes in flight cannot finish.
-    while node.store.groups().control().pending_writes() > 0 && group.has_quorum() {
+    let is_writing =
+        |replica: &Arc<HostedReplica>| replica.group.pending_writes() > 0 && replica.handle().has_quorum();
+    while node.hosting.replicas().iter().any(is_writing) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    group.set_draining(true);
-    if group.is_leader()
-        && let Err(error) = group.transfer_leadership().await
-    {
-        tracing::info!(%error, "no other member took over the leadership; the others will elect a leader");
+    for (group, result) in node.hosting.drain().await {
+        if let Err(error) = result {
+            let group = group.group().get();
+            tracing::info!(group, %error, "no other member took over the leadership; the others will elect a leader");
+        }
     }
     stop_serving.send_replace(true);
     // Some streams do not end on their own.
     drop(tokio::time::timeout(FINISH_TIMEOUT, server).await);
-    group.shutdown().await.map_err(anyhow::Error::msg)?;
+    node.hosting.shut_down().await.map_err(anyhow::Error::msg)?;
     tracing::info!("stopped");
     Ok(())
 }

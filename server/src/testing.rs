@@ -79,6 +79,8 @@ enum DisabledRule {
     VoteDelay,
     PreVoteAfterTransfer,
     LeaseNeedsStableVoters,
+    RangeOwnership,
+    TransactionRecord,
     /// The store keeps no writes in memory, so it refuses every write on a full disk.
     Memtables,
 }
@@ -103,6 +105,8 @@ impl DisabledRule {
             DisabledRule::VoteDelay => &[SafetyRule::VoteDelay],
             DisabledRule::PreVoteAfterTransfer => &[SafetyRule::PreVoteAfterTransfer],
             DisabledRule::LeaseNeedsStableVoters => &[SafetyRule::LeaseNeedsStableVoters],
+            DisabledRule::RangeOwnership => &[SafetyRule::RangeOwnership],
+            DisabledRule::TransactionRecord => &[SafetyRule::TransactionRecord],
             DisabledRule::ReadValidation
             | DisabledRule::Sessions
             | DisabledRule::FreshReads

@@ -31,6 +31,7 @@ mod operator;
 mod overhead;
 mod pauses;
 mod probe;
+mod ranges;
 mod redis;
 mod report;
 mod resource_usage;
@@ -64,6 +65,8 @@ enum Benchmark {
     Compare(compare::CompareOptions),
     /// Check the performance targets of the Redis protocol, which takes about 3 minutes
     Redis(redis::RedisOptions),
+    /// Check the performance targets of many ranges, which takes about 5 minutes
+    Ranges(ranges::RangesOptions),
     /// Compare encrypted operations with plaintext ones, in short turns
     EncryptionCost(encryption_cost::EncryptionCostOptions),
     /// Measure the total cost of encryption: runs `pauses`, `overhead`, `encryption-cost` and a leader profile
@@ -93,6 +96,7 @@ impl Arguments {
             Benchmark::Targets(options) => targets::run(options, &file("targets")).await,
             Benchmark::Compare(options) => compare::run(options, &file("compare")).await,
             Benchmark::Redis(options) => redis::run(options, &file("redis")).await,
+            Benchmark::Ranges(options) => ranges::run(options, &file("ranges")).await,
             Benchmark::EncryptionCost(options) => {
                 encryption_cost::run(options, &file("encryption-cost")).await
             }

@@ -47,13 +47,22 @@ pub async fn alternate(
     b: &StoreUnderLoad,
     pair_count: usize,
 ) -> Result<Vec<(Turn, Turn)>> {
+    alternate_with(async || a.turn().await, async || b.turn().await, pair_count).await
+}
+
+/// Like [`alternate`], for any two functions that measure a turn.
+pub async fn alternate_with(
+    a: impl AsyncFn() -> Result<Turn>,
+    b: impl AsyncFn() -> Result<Turn>,
+    pair_count: usize,
+) -> Result<Vec<(Turn, Turn)>> {
     let mut pairs = Vec::new();
     for number in 0..pair_count {
         if number.is_multiple_of(2) {
-            pairs.push((a.turn().await?, b.turn().await?));
+            pairs.push((a().await?, b().await?));
         } else {
-            let turn_of_b = b.turn().await?;
-            pairs.push((a.turn().await?, turn_of_b));
+            let turn_of_b = b().await?;
+            pairs.push((a().await?, turn_of_b));
         }
     }
     Ok(pairs)

@@ -53,6 +53,14 @@ def user_key(row_key):
     return row_key[:end].replace(b"\x00\xff", b"\x00")
 
 
+def belongs_to_backup(row_key, group, read_ts):
+    if "spans" not in group:
+        return True
+    key, commit_ts = user_key(row_key).hex(), ~int.from_bytes(row_key[-8:], "big") % 2**64
+    in_span = any(span["start"] <= key and (key < span["end"] or not span["end"]) for span in group["spans"])
+    return in_span and commit_ts <= read_ts
+
+
 def unwrap_keys(keys, kek):
     cluster = bytes.fromhex(keys["cluster_id"].replace("-", ""))
     opened = {}
@@ -97,13 +105,13 @@ def main(directory, kek_file):
         if hashlib.sha256(read(name)).hexdigest() != entry["sha256"]:
             raise SystemExit(f"{name} was modified: its checksum does not match")
     keys = unwrap_keys(json.loads(read("keys.json")), kek) if "keys.json" in manifest["files"] else {}
-    values, deleted = {}, set()
+    values, deleted, read_ts = {}, set(), int(manifest["read_ts"])
     for group in manifest["groups"]:
         for tag, body in sections(read(group["file"])):
             for row_key, row in pairs(body) if tag == ROWS else ():
                 key = user_key(row_key).hex()
                 # The newest version of a key comes first.
-                if key in values or key in deleted:
+                if key in values or key in deleted or not belongs_to_backup(row_key, group, read_ts):
                     continue
                 value = value_of(row_key, row, keys)
                 if row[0] & 1:

@@ -41,6 +41,18 @@ impl LargeData {
             .await
     }
 
+    /// The keys, and the sizes of their values.
+    pub fn sizes(&self) -> impl Iterator<Item = (Bytes, u64)> {
+        (0..self.pairs).map(|number| (key(number), VALUE_BYTES as u64))
+    }
+
+    /// All pairs, in an order in which the first pairs already cover the keys evenly.
+    pub fn scattered(&self) -> impl Iterator<Item = KeyValue> {
+        let mut numbers: Vec<u64> = (0..self.pairs).collect();
+        numbers.sort_by_key(|number| number.reverse_bits());
+        numbers.into_iter().map(|number| (key(number), value(number)))
+    }
+
     /// Check that a full scan returned exactly the pairs of this data set. Other keys are ignored.
     pub fn check(&self, content: &[KeyValue]) -> Result<()> {
         let ours = content.iter().filter(|(key, _)| key.starts_with(PREFIX.as_bytes()));

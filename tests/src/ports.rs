@@ -22,20 +22,33 @@ static RESERVED: Mutex<BTreeMap<u16, File>> = Mutex::new(BTreeMap::new());
 
 /// Returns a loopback address with a free port. No other test gets this port until this process exits.
 pub fn free() -> Result<SocketAddr> {
-    let dir = lock_dir();
-    std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let mut reserved = locked(&RESERVED);
     for port in FIRST_PORT..END_PORT {
         if reserved.contains_key(&port) {
             continue;
         }
-        let lock = File::create(dir.join(port.to_string())).context("cannot create a port's lock file")?;
+        let lock = lock_file(port)?;
         if lock.try_lock().is_ok() && TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
             reserved.insert(port, lock);
             return Ok(SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
         }
     }
     bail!("no free port between {FIRST_PORT} and {END_PORT}")
+}
+
+/// Reserves a port below the range that [`free`] uses. If another process has reserved it, waits until that process
+/// exits. Call it only once per port and process.
+pub fn fixed(port: u16) -> Result<SocketAddr> {
+    let lock = lock_file(port)?;
+    lock.lock().with_context(|| format!("cannot reserve port {port}"))?;
+    locked(&RESERVED).insert(port, lock);
+    Ok(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))
+}
+
+fn lock_file(port: u16) -> Result<File> {
+    let dir = lock_dir();
+    std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    File::create(dir.join(port.to_string())).context("cannot create a port's lock file")
 }
 
 /// Each user has a separate directory, because users cannot write each other's files.

@@ -29,6 +29,7 @@ pub enum BackupCommand {
     /// Back up a running cluster to a new directory
     #[command(after_help = "\
 The backup contains all writes that were acknowledged before the backup began.
+It is consistent across all ranges, at one timestamp.
 Encrypted values stay encrypted. Until the backup is complete, the directory is
 called DIR.partial. Use --resume to continue an interrupted backup.
 
@@ -62,6 +63,9 @@ The new cluster gets its own id and DEKs, so the original cluster can keep
 running. Start the node with the name, address and KEK that you pass to this
 command. During its first start, the node encrypts all values with a new DEK.
 This takes a while. Then add more nodes with `cluster add-learner`.
+
+All data must fit on this first node. The new cluster keeps the ranges of the
+backup, and spreads them again when nodes join.
 
 If the backup contains DEKs, --kek is required. The restored data does not
 depend on the KEK in --kek-previous.

@@ -7,6 +7,7 @@ use clap::builder::PossibleValue;
 use clap::{Args, Subcommand, ValueEnum, ValueHint};
 use elastickv_types::{LogIndex, NodeName, PeerAddress};
 
+use super::rebalance::{self, RebalanceArgs};
 use super::{ChangeArgs, ExpectArgs, SafetyOptions, WatchArgs};
 
 const LEGEND: &str = "\
@@ -16,15 +17,16 @@ Terms:
   learner   a member that has the data but no vote; new members start as learners
   leader    the voter that accepts all writes
   lag       the number of committed log entries that a member has not applied yet
-  drain     take a node out of service for maintenance: it hands over its leadership,
+  drain     take a node out of service: it hands over its leadership and its replicas,
             and reports that it is not ready
+  replica   the copy of a Raft group on one node; see `elastickv-admin range --help`
   digest    a hash of all data at one log index, to compare replicas
 
 Examples:
   elastickv-admin cluster status
   elastickv-admin cluster add-learner n4 10.0.0.14:50051
   elastickv-admin cluster wait --for learner-caught-up=n4 && elastickv-admin cluster promote n4
-  elastickv-admin cluster drain n2 && elastickv-admin cluster wait --for leader";
+  elastickv-admin cluster drain n2 --leaders-only && elastickv-admin cluster wait --for leader";
 
 #[derive(Subcommand, Debug, Clone)]
 #[command(after_help = LEGEND)]
@@ -97,19 +99,27 @@ Examples:
     /// Compare the data of all replicas; exits with 9 if the data differs
     #[command(after_help = "\
 First, the leader hashes its data. Then the other members hash their data at the
-same log index and timestamp.
+same log index and timestamp. The command does this for each Raft group.
 
 Examples:
   elastickv-admin cluster digest
   elastickv-admin cluster digest -o short | head -1")]
     Digest(DigestArgs),
 
-    /// Take a node out of service for maintenance: it hands over its leadership and reports that it is not ready
+    /// Spread the data evenly over the members, and keep it that way; the first use is irreversible
+    #[command(after_help = rebalance::HELP)]
+    Rebalance(RebalanceArgs),
+
+    /// Take a node out of service: it hands over its leadership and its replicas, and reports that it is not ready
     #[command(after_help = "\
+If the node has replicas of data groups, the command waits until they have moved
+to other members. Ctrl-C only stops the waiting. The drain ends with
+`cluster undrain`, or when the node restarts.
+
 Examples:
-  elastickv-admin cluster drain n2
-  elastickv-admin cluster drain n2 && ssh n2 systemctl restart elastickv")]
-    Drain(ClusterNodeArgs),
+  elastickv-admin cluster drain n2 --leaders-only && ssh n2 systemctl restart elastickv
+  elastickv-admin cluster drain n2 && elastickv-admin cluster remove n2")]
+    Drain(DrainArgs),
 
     /// Put a drained node back into service
     #[command(after_help = "\
@@ -120,10 +130,10 @@ Examples:
     /// Wait until the given conditions are true; exits with 8 if --deadline passes first
     #[command(after_help = "\
 Conditions:
-  ready                  there is a leader with a quorum, and all members are ready
+  ready                  there is a leader with a quorum, and all members and replicas are ready
   leader                 there is a leader with a quorum
   healthy                the same as ready, and `cluster status` has no warnings
-  applied=INDEX          every member has applied this log entry
+  applied=INDEX          every member has applied this log entry of the control group
   member=NAME:STATE      STATE is voter, learner, leader, ready, drained or absent
   learner-caught-up=NAME the learner is at most --max-lag entries behind the leader
 
@@ -155,7 +165,10 @@ impl ClusterCommand {
             Self::Promote(args) => Some(SafetyOptions::of_change(&args.change)),
             Self::Remove(args) => Some(SafetyOptions::of_change(&args.change).asking()),
             Self::TransferLeader(args) => Some(SafetyOptions::of_change(&args.change)),
-            Self::Drain(args) | Self::Undrain(args) => Some(SafetyOptions::of_change(&args.change)),
+            Self::Rebalance(args) => (!args.dry_run).then(|| SafetyOptions::of_many(&args.change.expect)),
+            Self::Drain(DrainArgs { node: args, .. }) | Self::Undrain(args) => {
+                Some(SafetyOptions::of_change(&args.change))
+            }
             Self::Snapshot(args) => Some(SafetyOptions::of_many(&args.expect)),
             Self::LogLevel(args) => args.changes().then(|| SafetyOptions::of_many(&args.expect)),
             _ => None,
@@ -259,9 +272,18 @@ pub struct DigestArgs {
 /// Selects a Raft group.
 #[derive(Args, Debug, Clone)]
 pub struct GroupArgs {
-    /// Number of the Raft group; the first group (the control group) has number 1
-    #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
-    pub group: u64,
+    /// Number of the Raft group; the control group has number 1 (default: all groups)
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
+    pub group: Option<u64>,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct DrainArgs {
+    /// Hand over only the leadership, and keep the replicas; use this before a restart
+    #[arg(long)]
+    pub leaders_only: bool,
+    #[command(flatten)]
+    pub node: ClusterNodeArgs,
 }
 
 #[derive(Args, Debug, Clone)]

@@ -15,6 +15,8 @@ pub mod encryption;
 mod kek;
 pub mod kms;
 pub mod kv;
+pub mod range;
+pub mod rebalance;
 pub mod recover;
 pub mod redis;
 pub mod rewrite;
@@ -45,6 +47,7 @@ pub use encryption::EncryptionCommand;
 pub use kek::KekArgs;
 pub use kms::KmsCommand;
 pub use kv::KvCommand;
+pub use range::RangeCommand;
 pub use recover::RecoverArgs;
 pub use redis::RedisCommand;
 pub use scan::ScanCommand;
@@ -126,9 +129,12 @@ fn without_global_options(command: Command) -> Command {
 
 #[derive(Subcommand, Debug, Clone)]
 pub enum AdminCommand {
-    /// Manage members, leadership and snapshots
+    /// Manage members, leadership, snapshots and the placement of data
     #[command(subcommand)]
     Cluster(ClusterCommand),
+    /// List, split, merge and move ranges of keys
+    #[command(subcommand)]
+    Range(RangeCommand),
     /// Read and write keys
     #[command(subcommand)]
     Kv(KvCommand),
@@ -180,6 +186,7 @@ impl AdminCommand {
     pub fn safety(&self) -> Option<SafetyOptions<'_>> {
         match self {
             AdminCommand::Cluster(command) => command.safety(),
+            AdminCommand::Range(command) => command.safety(),
             AdminCommand::Kv(command) => command.safety(),
             AdminCommand::Redis(RedisCommand::Import(args)) => Some(SafetyOptions::of_many(&args.expect)),
             AdminCommand::Encryption(command) => command.safety(),
@@ -211,6 +218,7 @@ impl AdminCommand {
     pub fn reaches_a_cluster(&self) -> bool {
         match self {
             AdminCommand::Cluster(_)
+            | AdminCommand::Range(_)
             | AdminCommand::Kv(_)
             | AdminCommand::Redis(_)
             | AdminCommand::SupportBundle(_) => true,

@@ -11,7 +11,8 @@ use super::KekArgs;
 #[command(after_help = "\
 Use this command only if a majority of the voters has permanently lost its data.
 If a majority still has its data, restart those voters instead. A restart loses
-no data.
+no data. If ranges have moved to data groups, this command cannot help: restore
+a backup instead.
 
 Specify the data directories of all remaining members. The directories must be
 on this machine, and their nodes must be stopped. The command chooses the member

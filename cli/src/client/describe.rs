@@ -79,6 +79,7 @@ impl From<v1::DescribeResponse> for NodeDescription {
             certificate_ends_ms: Some(wire.certificate_ends_ms).filter(|at| *at > 0),
             rejected_files: files.iter().filter(|(_, rejected)| *rejected).map(|(file, _)| *file).collect(),
             log: wire.log.map(LogView::from).unwrap_or_default(),
+            catalog_version: wire.catalog_version,
             groups: wire.groups.into_iter().map(group).collect(),
         }
     }

@@ -30,7 +30,7 @@ pub use facts::{CommandFacts, MemberRow, role_name};
 pub use failure::RpcFailure;
 pub use pin::ClusterPin;
 pub use retry::CallKind;
-pub use rpc::{backup_rpc, encryption_rpc, jobs_rpc};
+pub use rpc::{backup_rpc, encryption_rpc, jobs_rpc, ranges_rpc};
 pub use survey::{GroupDescription, MembershipEntry, NodeDescription, NodeReply, Survey, SurveyedMember};
 
 use crate::contexts::{KnownCluster, MembersFile};
@@ -163,8 +163,8 @@ impl Session {
     /// times: the leader's clock, the last commit and the local clock. It limits the result to one hour after the later
     /// of the first two times.
     fn offset_of_writes(&self, survey: &Survey, leader: i64) -> i64 {
-        let controls = survey.members.iter().filter_map(SurveyedMember::control);
-        let last = controls.map(|control| Timestamp::from_u64(control.last_commit_ts).unix_ms()).max();
+        let replicas = survey.members.iter().filter_map(SurveyedMember::facts).flat_map(|node| &node.groups);
+        let last = replicas.map(|replica| Timestamp::from_u64(replica.last_commit_ts).unix_ms()).max();
         let committed = last.and_then(|ms| ms.checked_signed_diff(self.unix_ms())).unwrap_or(leader);
         let servers = leader.max(committed);
         servers.saturating_add(MAX_WRITE_ID_LEAD_MS).min(0).max(servers)

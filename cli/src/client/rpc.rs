@@ -7,6 +7,7 @@ use elastickv_proto::v1::backup_client::BackupClient;
 use elastickv_proto::v1::cluster_client::ClusterClient;
 use elastickv_proto::v1::encryption_client::EncryptionClient;
 use elastickv_proto::v1::jobs_client::JobsClient;
+use elastickv_proto::v1::ranges_client::RangesClient;
 use elastickv_proto::v1::txn_client::TxnClient;
 use elastickv_proto::{self as wire, v1};
 use tonic::transport::Channel;
@@ -73,6 +74,20 @@ pub mod encryption_rpc {
         get_operation: EncryptionClient(v1::GetOperationRequest) -> v1::GetOperationResponse;
         sidecar_state: EncryptionClient(v1::SidecarStateRequest) -> v1::SidecarStateResponse;
         watch_operation: EncryptionClient(v1::WatchOperationRequest) -> Streaming<v1::WatchOperationResponse>;
+    }
+}
+
+pub mod ranges_rpc {
+    use super::*;
+
+    calls! {
+        list_ranges: RangesClient(v1::ListRangesRequest) -> v1::ListRangesResponse;
+        get_placement: RangesClient(v1::GetPlacementRequest) -> v1::PlacementStatus;
+        configure_placement: RangesClient(v1::ConfigurePlacementRequest) -> v1::ConfigurePlacementResponse;
+        split_ranges: RangesClient(v1::SplitRangesRequest) -> v1::SplitRangesResponse;
+        merge_ranges: RangesClient(v1::MergeRangesRequest) -> v1::MergeRangesResponse;
+        move_range: RangesClient(v1::MoveRangeRequest) -> v1::MoveRangeResponse;
+        drain_replicas: RangesClient(v1::DrainReplicasRequest) -> v1::DrainReplicasResponse;
     }
 }
 

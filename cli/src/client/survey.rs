@@ -3,6 +3,7 @@
 //! Each node describes itself and the membership that it knows. The newest membership determines the list of members.
 //! The list also contains members that did not answer.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub use elastickv_proto::v1::Role as GroupRole;
@@ -31,6 +32,8 @@ pub struct NodeDescription {
     /// Configuration files that the node could not reload. The node still uses their previous content.
     pub rejected_files: Vec<&'static str>,
     pub log: LogView,
+    /// Zero if the range catalog was never changed, or if the node's build has none.
+    pub catalog_version: u64,
     pub groups: Vec<GroupDescription>,
 }
 
@@ -105,7 +108,11 @@ pub struct Survey {
 
 impl NodeDescription {
     pub fn control(&self) -> Option<&GroupDescription> {
-        self.groups.iter().find(|facts| facts.group == GroupId::CONTROL.get())
+        self.group(GroupId::CONTROL.get())
+    }
+
+    pub fn group(&self, id: u64) -> Option<&GroupDescription> {
+        self.groups.iter().find(|facts| facts.group == id)
     }
 }
 
@@ -131,6 +138,12 @@ impl SurveyedMember {
 
     pub fn control(&self) -> Option<&GroupDescription> {
         self.facts()?.control()
+    }
+
+    /// The groups that have a replica on this member. If the member did not answer, only the control group is known.
+    pub fn group_ids(&self) -> BTreeSet<u64> {
+        let reported = self.facts().into_iter().flat_map(|facts| &facts.groups);
+        reported.map(|replica| replica.group).chain([GroupId::CONTROL.get()]).collect()
     }
 
     /// The address at which the member answered, or else the address that it advertises.
@@ -220,6 +233,11 @@ impl Survey {
         self.members.iter().find(|member| member.entry.name == name)
     }
 
+    /// Whether ranges were ever split or moved, or placement is enabled.
+    pub fn uses_catalog(&self) -> bool {
+        self.members.iter().filter_map(SurveyedMember::facts).any(|facts| facts.catalog_version > 0)
+    }
+
     pub fn voters(&self) -> usize {
         self.members.iter().filter(|member| member.entry.voter).count()
     }
@@ -290,7 +308,7 @@ fn impostor(cluster_id: &str, entry: &MembershipEntry, reply: &NodeReply) -> Opt
 }
 
 /// A sort key that orders n2 before n10.
-fn natural_sort_key(name: &str) -> (String, u64, String) {
+pub fn natural_sort_key(name: &str) -> (String, u64, String) {
     let (stem, number) = name.split_at(name.trim_end_matches(|letter: char| letter.is_ascii_digit()).len());
     (stem.to_owned(), number.parse().unwrap_or(0), name.to_owned())
 }

@@ -13,7 +13,9 @@ pub mod kv;
 mod leader;
 mod offline;
 mod offline_errors;
+mod placement;
 mod protection;
+mod range;
 mod recover;
 mod redis;
 mod scan_leak;
@@ -109,6 +111,7 @@ pub async fn run(cli: &Cli, settings: &ContextSettings, session: &Session, ui: &
     let runner = CommandRunner { session, ui, settings, guard, path: &cli.path, strictness };
     match &cli.command {
         AdminCommand::Cluster(command) => cluster::run(runner, command).await,
+        AdminCommand::Range(command) => range::run(runner, command).await,
         AdminCommand::Kv(command) => kv::run(runner, command).await,
         AdminCommand::Redis(RedisCommand::Import(args)) => redis::import(runner, args).await,
         AdminCommand::Encryption(command) => encryption::run(runner, command).await,

@@ -70,7 +70,9 @@ impl From<BackupError> for CliError {
             }
             BackupError::DataDir(error) => return error.into(),
             BackupError::Keyring(error) => return CliError::from(&error),
-            BackupError::NoManifest { .. } | BackupError::Missing { .. } => Code::BackupIncomplete,
+            BackupError::NoManifest { .. }
+            | BackupError::Missing { .. }
+            | BackupError::RangesMissing { .. } => Code::BackupIncomplete,
             BackupError::Truncated { .. } => Code::BackupCutShort,
             BackupError::ChecksumMismatch { .. }
             | BackupError::Snapshot(SnapshotError::Damaged { .. })

@@ -116,6 +116,8 @@ mod tests {
         "kv scan",
         "kv watch",
         "man",
+        "range list",
+        "range show",
         "recover",
         "scan",
         "schema",
@@ -129,6 +131,7 @@ mod tests {
         "cluster drain n1",
         "cluster log-level debug",
         "cluster promote n4",
+        "cluster rebalance",
         "cluster remove n4",
         "cluster snapshot",
         "cluster transfer-leader",
@@ -152,6 +155,9 @@ mod tests {
         "kv lock k -- true",
         "kv put k v",
         "kv txn f",
+        "range merge 1 2",
+        "range move 1 --to n1",
+        "range split k",
         "redis import --from a:1 --to b:1",
     ];
 

@@ -111,6 +111,7 @@ impl From<RecoverError> for CliError {
             RecoverError::NotRegistered | RecoverError::LaterStart(_) => {
                 unreadable("recover another member, or restore a backup")
             }
+            RecoverError::Distributed => CliError::new(Code::DataDistributed, text),
             RecoverError::Keyring(error) => CliError::from(&error),
             RecoverError::Rekey(RekeyError::Kek(KekError::Mismatch { .. })) => {
                 CliError::new(Code::KekMismatch, text).hint("use the KEK that the nodes were started with")

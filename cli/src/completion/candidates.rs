@@ -9,11 +9,14 @@ use elastickv_proto::v1;
 
 use super::bash::TypedLine;
 use crate::args::{Cli, ContextName, GlobalArgs};
-use crate::client::{CallPlan, CallTarget, Deadlines, MemberRow, Session, SurveyedMember, encryption_rpc};
+use crate::client::{
+    CallPlan, CallTarget, Deadlines, MemberRow, Session, SurveyedMember, encryption_rpc, ranges_rpc,
+};
 use crate::contexts::{ContextEntry, ContextSettings, Environment};
 use crate::error::{CliError, Code};
 use crate::invocation;
 use crate::model::encryption::KeyView;
+use crate::notation::Notation;
 use crate::schema::KINDS;
 
 /// Time limit for all queries. The goal is to complete within 250 ms, including program startup.
@@ -28,6 +31,20 @@ pub fn members(typed: &OsStr) -> Vec<CompletionCandidate> {
     });
     let row = |member: MemberRow| (member.id, format!("{} at {}", member.role, member.address));
     beginning_with(members.into_iter().flatten().map(row), typed)
+}
+
+pub fn ranges(typed: &OsStr) -> Vec<CompletionCandidate> {
+    let ranges = query_cluster(async |session| {
+        let (plan, request) = (CallPlan::read(CallTarget::Anyone), v1::ListRangesRequest::default());
+        Ok(session.call(plan, &request, ranges_rpc::list_ranges).await?.message.ranges)
+    });
+    let row = |range: v1::RangeStatus| {
+        (
+            range.range_id.to_string(),
+            format!("from \"{}\", group {}", Notation::Text.show(&range.start), range.group_id),
+        )
+    };
+    beginning_with(ranges.into_iter().flatten().map(row), typed)
 }
 
 pub fn keys(typed: &OsStr) -> Vec<CompletionCandidate> {

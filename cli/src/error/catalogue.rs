@@ -13,6 +13,7 @@ mod directories;
 mod findings;
 mod jobs;
 mod permission;
+mod ranges;
 mod refusals;
 mod sidecars;
 mod values;
@@ -103,7 +104,7 @@ codes! {
     directories {
         DataDirInUse NoDataDir NotAFile OtherUser BackupIncomplete BackupMissingSidecar BackupCutShort
         BackupAltered BackupForeign BackupKeyMissing BackupThere NothingToResume DirectoryNotEmpty
-        BackupNeedsKey BackupOfAnother StoreUnfit LogUnfit SetAside RestoreUnfinished
+        BackupNeedsKey BackupOfAnother StoreUnfit LogUnfit SetAside RestoreUnfinished DataDistributed
     }
     values {
         KeyTooLarge ValueTooLarge EmptyKey UnknownGroup KeyNotFound ScanLimited Conflict ConditionFailed
@@ -114,5 +115,9 @@ codes! {
     findings {
         DigestsDiffer LeakFound BadCanaries StageFailed PatientIll ClocksApart CertificateEnds JobStands
         OperationStands BackupOld NoSpareVoter NotAllSealed NotLookedAt FilesRejected
+    }
+    ranges {
+        UnknownRange NotAdjacent InvalidPlacement RangesUnsupported RangeBusy MoveFailed MovesGoOn
+        RangesUnavailable RangesUnderReplicated ReplicaBroken PlacementStands
     }
 }

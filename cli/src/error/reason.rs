@@ -52,7 +52,7 @@ reasons! {
         BadHold MalformedToken BadTransaction WrappedKeyRefused LocalEpochOutOfRange NotControlGroup
         StepNotOfOperation DeadlineNotReached Refused BootstrappedOtherwise KeyIdUsed KeyStateWrong
         KeyPurposeWrong CloseIndexWrong NotInKeyFloor FloorHoldsOwnKey RewrapIncomplete RewrapTwice
-        CommitmentWrong CreatedTooLate FloorBeforeCutover CountBroken;
+        CommitmentWrong CreatedTooLate FloorBeforeCutover CountBroken CatalogChanged;
     UnknownGroup: UnknownGroup;
     BadLogLevel: BadLogLevel;
     NotReady: NotReady KeyNotOpen UnknownProcedure;
@@ -65,7 +65,7 @@ reasons! {
     ForeignCluster: ForeignCluster;
     WrongNode: WrongNode ForeignStore;
     LastVoter: LastVoter;
-    QuorumLoss: QuorumLoss;
+    QuorumLoss: QuorumLoss DataQuorumLoss;
     LaggingLearner: LaggingLearner;
     MemberUnreachable: Unreachable;
     ServerFault: Fault;
@@ -107,6 +107,12 @@ reasons! {
     JobRunning: JobRunning;
     NoSuchJob: UnknownJob;
     JobOver: JobOver;
+    UnknownRange: UnknownRange;
+    NotAdjacent: NotAdjacent;
+    InvalidPlacement: InvalidPlacement BadSplitKey;
+    RangesUnsupported: RangesUnsupported;
+    RangeBusy: RangeBusy RangeMoved;
+    MoveFailed: MoveFailed;
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use elastickv_offline::backup::{KekProof, Manifest, RestoreSummary, RestoredNode, VerifiedBackup};
-use elastickv_types::{ClusterId, KekLabel};
+use elastickv_types::{ClusterId, GroupId, KekLabel};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -21,8 +21,9 @@ pub struct BackupReport {
     pub cluster_name: String,
     pub node: String,
     pub taken_at: String,
-    /// The timestamp of the last write in the backup.
+    /// The backup contains the writes up to this timestamp.
     pub read_ts: String,
+    /// The index of the last log entry of the control group.
     pub applied_index: Decimal,
     pub bytes: Decimal,
     pub rows: Decimal,
@@ -40,7 +41,7 @@ pub struct BackupProof {
 
 impl BackupReport {
     pub fn of(dir: &Path, manifest: &Manifest, proof: Option<KekProof>) -> Self {
-        let group = manifest.groups.first();
+        let group = manifest.group(GroupId::CONTROL);
         Self {
             directory: dir.display().to_string(),
             cluster_id: manifest.cluster_id.to_string(),
@@ -50,7 +51,7 @@ impl BackupReport {
             read_ts: manifest.read_ts.clone(),
             applied_index: Decimal(group.map_or(0, |group| group.applied_index)),
             bytes: Decimal(manifest.files.values().map(|file| file.bytes).sum()),
-            rows: Decimal(group.map_or(0, |group| group.rows)),
+            rows: Decimal(manifest.groups.iter().map(|group| group.rows).sum()),
             clear_rows: Decimal(manifest.clear_rows),
             sealed_rows: Decimal(manifest.keys.iter().map(|key| key.rows).sum()),
             proof: proof.map(|proof| BackupProof { keys_unwrapped: proof.keys, values_opened: proof.values }),

@@ -145,6 +145,8 @@ pub struct DrainReport {
     pub member: String,
     /// The number of groups whose leadership was transferred.
     pub transferred: Decimal,
+    /// Whether all replicas of data groups have left the node; null if the command did not move replicas.
+    pub replicas_moved: Option<bool>,
     /// The node was already drained.
     pub unchanged: bool,
 }
@@ -155,11 +157,16 @@ impl Report for DrainReport {
     fn table(&self) -> Table {
         let Self { member, transferred, .. } = self;
         let groups = if transferred.0 == 1 { "group" } else { "groups" };
-        Table::new().line(match (self.unchanged, transferred.0) {
+        let replicas = self.replicas_moved.map(|moved| match moved {
+            true => format!("{member} has no replicas of data groups"),
+            false => format!("the replicas of {member} are still moving"),
+        });
+        let leadership = match (self.unchanged, transferred.0) {
             (true, _) => format!("{member} was already drained"),
             (false, 0) => format!("{member} is drained; it was not a leader"),
             _ => format!("{member} is drained; it has handed over the leadership of {transferred} {groups}"),
-        })
+        };
+        Table::new().line(leadership).lines(replicas)
     }
 
     fn short(&self) -> String {

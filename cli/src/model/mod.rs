@@ -18,6 +18,8 @@ mod log_level;
 mod members;
 mod missing_answers;
 mod node_ids;
+pub mod placement;
+mod ranges;
 mod recover;
 mod redis;
 mod snapshot;
@@ -51,6 +53,7 @@ pub use members::{
     UndrainReport,
 };
 pub use node_ids::{NodeIdRow, NodeIdsReport};
+pub use ranges::{RangeChangeReport, RangeListReport, RangeReport, RangeView};
 pub use recover::{RecoverReport, SurvivorRow};
 pub use redis::{RedisImportReport, RejectedKey};
 pub use snapshot::{SnapshotReport, SnapshotRow};
@@ -63,7 +66,9 @@ pub use txn::{TxnReport, TxnRow, TxnVerb};
 pub use wait::WaitReport;
 pub use warnings::{silent_members, warnings as status_warnings};
 
-pub use crate::amounts::{Decimal, Millis, bytes_text, duration_text, non_empty, time_of_day, unix_ms, utc};
+pub use crate::amounts::{
+    Decimal, Millis, bytes_text, counted, duration_text, non_empty, time_of_day, unix_ms, utc,
+};
 pub use crate::client::{BuildView, CommandFacts, DiskView, LogView, MemberRow, ReasonView, role_name};
 
 use schemars::JsonSchema;
@@ -168,7 +173,8 @@ impl<R> FinishedCommand<R> {
         match &self.result {
             Ok(output) => output.changed,
             Err(error) => {
-                let still_running = matches!(error.code(), Code::OperationGoesOn | Code::JobGoesOn);
+                let still_running =
+                    matches!(error.code(), Code::OperationGoesOn | Code::JobGoesOn | Code::MovesGoOn);
                 // Some steps of the command may have been executed.
                 let partial = matches!(error.exit(), ExitStatus::OutcomeUnknown | ExitStatus::Partial);
                 (!still_running && !partial).then_some(false)

@@ -12,14 +12,17 @@ use crate::output::{Cell, Grid, Table, Tone};
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct SnapshotReport {
     pub cluster_name: String,
+    /// The group that was selected, or else the control group.
     pub group_id: Decimal,
     pub purged: bool,
+    /// One entry for each member and group.
     pub members: Vec<SnapshotRow>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct SnapshotRow {
     pub member: String,
+    pub group_id: Decimal,
     pub index: Option<Decimal>,
     pub bytes: Option<Decimal>,
     pub first_log_index: Option<Decimal>,
@@ -30,7 +33,12 @@ impl SnapshotReport {
     pub fn problem(&self) -> Option<CliError> {
         let all = self.members.len();
         let failed = blockers(self.members.iter().map(|row| (&row.member, &row.error)));
-        partial_error(failed, |count, names| format!("{count} of {all} members wrote no snapshot: {names}"))
+        let writers = if self.has_several_groups() { "replicas" } else { "members" };
+        partial_error(failed, |count, names| format!("{count} of {all} {writers} wrote no snapshot: {names}"))
+    }
+
+    fn has_several_groups(&self) -> bool {
+        self.members.iter().any(|row| row.group_id != self.group_id)
     }
 }
 
@@ -39,8 +47,11 @@ impl Report for SnapshotReport {
 
     fn table(&self) -> Table {
         let written = if self.purged { "written and purged" } else { "written" };
-        let grid = Grid::of(&self.members)
-            .left("NODE", Always, |row| &row.member)
+        let mut grid = Grid::of(&self.members).left("NODE", Always, |row| &row.member);
+        if self.has_several_groups() {
+            grid = grid.right("GROUP", Always, |row| row.group_id);
+        }
+        let grid = grid
             .right("SNAPSHOT", Always, |row| Cell::maybe(row.index))
             .right("SIZE", IfRoom(2), |row| Cell::maybe(row.bytes.map(|bytes| bytes_text(bytes.0))))
             .right("LOG FROM", IfRoom(1), |row| Cell::maybe(row.first_log_index))

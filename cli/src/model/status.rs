@@ -1,11 +1,11 @@
 //! `cluster status`: the state of all members.
 
-use std::collections::BTreeSet;
-
+use elastickv_types::GroupId;
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::missing_answers::missing_answers_error;
+use super::placement::PlacementView;
 use super::{
     BuildView, Decimal, DiskView, Millis, ReasonView, Report, bytes_text, non_empty, time_of_day, utc,
 };
@@ -32,6 +32,8 @@ pub struct StatusReport {
     pub membership_index: Decimal,
     pub membership_pending: bool,
     pub members: Vec<MemberView>,
+    /// Null if the cluster has never split or moved a range and placement is not enabled, or if there is no leader.
+    pub placement: Option<PlacementView>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
@@ -94,6 +96,7 @@ impl StatusReport {
             membership_index: Decimal(survey.membership_index),
             membership_pending: survey.membership_pending,
             members: survey.members.iter().map(|member| member_view(survey, member)).collect(),
+            placement: None,
         }
     }
 
@@ -130,7 +133,7 @@ fn member_view(survey: &Survey, member: &SurveyedMember) -> MemberView {
 }
 
 /// The commit index of the group's leader. If there is no leader, the highest commit index of any member.
-fn committed(survey: &Survey, group: u64) -> Option<u64> {
+pub(super) fn committed(survey: &Survey, group: u64) -> Option<u64> {
     let groups = survey.members.iter().filter_map(SurveyedMember::facts).flat_map(|node| &node.groups);
     let replicas = groups.filter(|replica| replica.group == group);
     let leaders = replicas.clone().filter(|replica| replica.role == GroupRole::Leader);
@@ -177,7 +180,11 @@ impl Report for StatusReport {
         let details = format!("{term}{}/{} voters answer", self.voters_answering, self.voters);
         let heading =
             heading(&self.cluster_name, self.leader.as_deref(), self.has_quorum, &details, &self.taken_at);
-        Table::new().line(heading).grid(self.grid())
+        let table = Table::new().line(heading).grid(self.grid());
+        match &self.placement {
+            Some(placement) => placement.append_to(table.line("")),
+            None => table,
+        }
     }
 
     fn short(&self) -> String {
@@ -194,15 +201,10 @@ impl Report for StatusReport {
 
 impl StatusReport {
     fn grid(&self) -> Grid<Replica<'_>> {
-        let groups: BTreeSet<u64> =
-            self.members.iter().flat_map(|member| &member.groups).map(|group| group.group_id.0).collect();
-        let several = groups.len() > 1;
-        Grid::of(self.members.iter().flat_map(|member| replicas(member, several)))
+        Grid::of(self.members.iter().map(control_replica))
             .left("NODE", Always, |(member, _)| &member.name)
             .left("ADDRESS", IfRoom(4), |(member, _)| &member.address)
-            .right("GROUP", if several { Always } else { Wide }, |(_, group)| {
-                Cell::maybe(group.map(|group| group.group_id))
-            })
+            .right("GROUP", Wide, |(_, group)| Cell::maybe(group.map(|group| group.group_id)))
             .left("ROLE", Always, role_cell)
             .left("READY", Always, |(member, _)| ready_cell(member))
             .may_be_cut(10)
@@ -235,14 +237,11 @@ pub(super) fn heading(name: &str, leader: Option<&str>, quorum: bool, details: &
     Cell::new(if quorum { Tone::Plain } else { Tone::Bad }, text)
 }
 
-/// A member and its status in one group. The status is `None` if the member did not answer.
+/// A member and its status in the control group. The status is `None` if the member did not answer.
 type Replica<'a> = (&'a MemberView, Option<&'a GroupView>);
 
-/// The rows of a member. If there is only one group, each member has one row.
-fn replicas(member: &MemberView, several_groups: bool) -> Vec<Replica<'_>> {
-    let shown = if several_groups { member.groups.len() } else { 1 };
-    let replicas: Vec<_> = member.groups.iter().take(shown).map(|group| (member, Some(group))).collect();
-    if replicas.is_empty() { vec![(member, None)] } else { replicas }
+fn control_replica(member: &MemberView) -> Replica<'_> {
+    (member, member.groups.iter().find(|group| group.group_id.0 == GroupId::CONTROL.get()))
 }
 
 fn role_cell((member, group): Replica<'_>) -> Cell {

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::status::{MAX_LAG, build_text, is_low};
+use elastickv_types::GroupId;
+
+use super::status::{MAX_LAG, build_text, committed, is_low};
 use super::{Millis, ReasonView, bytes_text};
+use crate::client::survey::GroupRole;
 use crate::client::{NodeDescription, Survey, SurveyedMember, no_leader};
 use crate::error::{Code, Warning};
 
@@ -46,8 +49,14 @@ fn member_warnings(survey: &Survey, member: &SurveyedMember) -> Vec<Warning> {
         let text = format!("{name} cannot load its changed {files}, and still uses the previous version");
         found.push((Code::FilesRejected, text));
     }
-    if let Some(lag) = survey.lag(member).filter(|lag| *lag > MAX_LAG) {
-        found.push((Code::MemberLagging, format!("{name} is {lag} entries behind")));
+    for replica in &facts.groups {
+        let (group, is_control) = (replica.group, replica.group == GroupId::CONTROL.get());
+        let lag = committed(survey, group).unwrap_or_default().saturating_sub(replica.applied);
+        // A learner of a data group is still being built.
+        if lag > MAX_LAG && (is_control || replica.role != GroupRole::Learner) {
+            let place = if is_control { String::new() } else { format!(" in group {group}") };
+            found.push((Code::MemberLagging, format!("{name} is {lag} entries behind{place}")));
+        }
     }
     if let Some(disk) = facts.disk.as_ref().filter(|disk| is_low(disk)) {
         let (free, reserve) = (bytes_text(disk.free_bytes.0), bytes_text(disk.reserve_bytes.0));

@@ -3,32 +3,33 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use elastickv_consensus::{
-    GroupConfig, GroupHandle, GroupParts, GroupWaitReason, NodeKeys, PreparedGroup, open_log,
-};
-use elastickv_lifecycle::{LocalRewriter, RowCounter};
-use elastickv_log::LogOptions;
+use elastickv_consensus::{GroupHandle, GroupWaitReason, NodeKeys, PreparedGroup};
+use elastickv_engine::LsmOptions;
+use elastickv_lifecycle::NodeRewrite;
+use elastickv_ranges::Balancer;
 use elastickv_store::{Groups, Store, StoreParts};
 use elastickv_sys::files::{FileLock, SharedFiles};
 use elastickv_sys::latency::Stopwatch;
 use elastickv_sys::random::SystemRandom;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task::in_place;
-use elastickv_txn::{Coordinator, CoordinatorParts, Limits, ReadPool, watch_clock_skew};
+use elastickv_txn::{ReadPool, watch_clock_skew};
 use elastickv_types::{GroupId, StoreId};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use super::keys::{KeyStartup, StartedKeys, load_keks};
-use super::{BootContext, checks, refusal, store};
+use super::{BootContext, GroupOpener, checks, refusal};
 use crate::config::Config;
 use crate::disk_space::DiskSpaceMonitor;
 use crate::exit::StopReason;
+use crate::hosting::{Hosting, ReplicaServices};
 use crate::identity::LocalIdentity;
 use crate::keys::KeyManager;
 use crate::log_limit::LogLimit;
 use crate::node::{Node, ServingState, StoreHost};
 use crate::peers::{PeerConnections, Peers};
+use crate::ranges::{self, BalancerHost};
 use crate::recorder::MetricsRecorder;
 use crate::rpc::startup::StartInfo;
 use crate::startup::Startup;
@@ -76,46 +77,18 @@ impl BootContext<'_> {
     /// Opens the store and the log, prepares the keys, and opens the group. A retry reuses the prepared keys. If one
     /// step fails, everything that was opened is closed again.
     async fn try_open_group(&self, keys: &OnceCell<Option<StartedKeys>>) -> Result<OpenedGroup, StopReason> {
-        let dir = elastickv_datadir::group_dir(&self.config.data_dir, GroupId::CONTROL);
-        let config = self.group_config();
-        let engine = in_place(|| store::open(self, &dir))?;
-        let log = in_place(|| open_log(self.files, &dir, GroupId::CONTROL, &config))?;
+        let (opener, group) = (self.opener, GroupId::CONTROL);
+        in_place(|| checks::probe_file_system(self.files, &self.config.data_dir))?;
+        let engine = in_place(|| opener.open_store(group))?;
+        let log = in_place(|| opener.open_log(group))?;
+        let dir = opener.dir(group);
         let key_startup = KeyStartup { context: self, group_dir: &dir, engine: &engine, log: &log };
         let keys = keys.get_or_try_init(|| key_startup.start()).await?.clone();
-        let parts = GroupParts {
-            group: GroupId::CONTROL,
-            me: self.config.node_name.full_id(),
-            dir,
-            engine,
-            log,
-            keys: keys.as_ref().map_or_else(NodeKeys::none, |keys| self.node_keys(keys)),
-            files: self.files.clone(),
-            clock: self.clock.clone(),
-            random: self.random.clone(),
-            transport: self.peers.clone(),
-            config,
-        };
-        Ok((in_place(|| PreparedGroup::open(parts))?, keys))
+        Ok((in_place(|| opener.prepare(group, engine, log, self.node_keys(keys.as_ref())))?, keys))
     }
 
-    fn group_config(&self) -> GroupConfig {
-        let stopwatch = Stopwatch::new(self.clock.clone(), self.metrics.stages.clone());
-        GroupConfig {
-            log: LogOptions { stopwatch: stopwatch.clone(), ..GroupConfig::default().log },
-            stopwatch,
-            heartbeat: self.config.heartbeat_interval,
-            election_timeout: self.config.election_timeout,
-            read_lease: self.config.read_lease.unwrap_or_default(),
-            snapshot_entries: self.config.snapshot_entries,
-            snapshot_bytes: self.config.snapshot_log_size,
-            keep_log_entries: self.config.keep_log_entries,
-            storage_reserve: self.config.storage_reserve,
-            rules: self.config.testing.planning_rules(),
-            ..GroupConfig::default()
-        }
-    }
-
-    fn node_keys(&self, keys: &StartedKeys) -> NodeKeys {
+    fn node_keys(&self, keys: Option<&StartedKeys>) -> NodeKeys {
+        let Some(keys) = keys else { return NodeKeys::none() };
         let (me, identity) = (self.config.node_name.full_id(), self.identity.clone());
         NodeKeys::held(keys.store.clone(), me, Arc::new(move || identity.cluster_id()))
     }
@@ -160,19 +133,29 @@ pub async fn assemble(
         connections: PeerConnections::new(config.election_timeout, startup.authorizer.certificates()),
         removed_by: Mutex::default(),
         predecessor: Mutex::default(),
+        replica_stores: Mutex::default(),
     });
+    let opener = GroupOpener {
+        config: config.clone(),
+        files: files.clone(),
+        clock: clock.clone(),
+        random: random.clone(),
+        peers: peers.clone(),
+        stopwatch: Stopwatch::new(clock.clone(), metrics.stages.clone()),
+        caches: LsmOptions::default().caches,
+    };
     let context = BootContext {
         config: &config,
         files: &files,
-        clock: &clock,
         random: &random,
         peers: &peers,
-        metrics: &metrics,
+        opener: &opener,
         identity: &identity,
         keks: keks.as_ref(),
         startup: &startup,
     };
     let (group, started_keys) = context.open_group().await?;
+    let node_keys = context.node_keys(started_keys.as_ref());
     let mut keys = None;
     if let Some(StartedKeys { store, keks, members, control, rebuilds }) = started_keys {
         startup.set_start_info(StartInfo { token: store.load_token(), control, members: members.clone() });
@@ -185,23 +168,21 @@ pub async fn assemble(
     if let Some(keys) = &keys {
         keys.writers.start(group.clone());
     }
-    space.start(group.clone());
     let serving_state = Arc::new(ServingState::default());
     let admission = serving_state.admission(&space);
     let hybrid_clock = config.testing.hybrid_clock(clock.clone());
     watch_clock_skew(hybrid_clock.clone());
-    let rewriter = Arc::new(LocalRewriter::new(group.clone(), clock.clone(), metrics.clone()));
-    let row_counter = RowCounter::new(group.clone(), clock.clone());
-    let coordinator = Coordinator::start(CoordinatorParts {
-        group,
-        clock: hybrid_clock,
-        limits: Limits::default(),
+    let services = ReplicaServices {
+        clock: clock.clone(),
+        hybrid_clock,
         admission,
+        read_pool: ReadPool::start().map_err(|error| refusal::threads(&error))?,
+        rewrite: NodeRewrite::new(group.clone(), clock.clone(), metrics.clone()),
         retention: config.gc_retention,
         gc_rate: config.gc_rate,
-        read_pool: ReadPool::start().map_err(|error| refusal::threads(&error))?,
         rules: config.testing.read_rules(),
-    });
+    };
+    let coordinator = services.coordinator(group);
     let store = Store::new(StoreParts {
         groups: Groups::start(coordinator),
         node: Arc::new(StoreHost { identity: identity.clone(), serving_state: serving_state.clone() }),
@@ -210,14 +191,25 @@ pub async fn assemble(
         request_timeout: config.request_timeout,
         retention: config.gc_retention,
     });
+    let hosting = Hosting::start(store.clone(), opener, node_keys, services);
+    let hosting = hosting.map_err(|error| refusal::data_dir(&dir, &error))?;
+    space.start(hosting.clone());
+    let balancer_host = BalancerHost {
+        format: ranges::supported_format(&config),
+        zone: config.locality.clone().unwrap_or_default(),
+        hosting: hosting.clone(),
+        space: space.clone(),
+        serving_state: serving_state.clone(),
+    };
     let node = Arc::new(Node {
+        balancer: Balancer::start(&store, Arc::new(balancer_host)),
         config,
         identity,
         peers,
         keys,
         store,
-        rewriter,
-        row_counter,
+
+        hosting,
         space,
         metrics,
         slow_request_log: LogLimit::default(),

@@ -78,6 +78,10 @@ pub fn data_dir(dir: &Path, error: &io::Error) -> StopReason {
     StopReason::refused("DataDirUnusable", format!("{}: {error}", dir.display()), "check the file system")
 }
 
+pub fn replica_dir(dir: &Path, error: &io::Error) -> StopReason {
+    stop(cause_of_io(error.kind()), "ReplicaUnusable", format!("{}: {error}", dir.display()))
+}
+
 pub fn store(dir: &Path, error: &EngineError) -> StopReason {
     let what = format!("cannot use the store in {}: {error}", dir.display());
     stop(cause_of_engine(error), "StoreUnusable", what)

@@ -42,6 +42,7 @@ names! {
     ClusterName "cluster-name" None,
     Listen "listen" Some("127.0.0.1:50051"),
     Advertise "advertise" None,
+    Locality "locality" None,
     HttpListen "http-listen" Some("off"),
     RedisListen "redis-listen" Some("off"),
     RedisAdvertise "redis-advertise" None,

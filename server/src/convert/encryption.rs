@@ -7,7 +7,8 @@ use elastickv_fsm::{
 };
 use elastickv_lifecycle::{
     DiskHeadroom, Gate, GateCheck, GateFinding, GateVerdict, JobPart, Judgement, KekProbeResult,
-    MemberCapabilities, MemberKey, MemberReport, MemberRowCount, OperationProgress, RowCount, WaitReason,
+    MemberCapabilities, MemberKey, MemberReport, MemberRowCount, OperationProgress, ReplicaReport, RowCount,
+    WaitReason,
 };
 use elastickv_mvcc::rewrite::RowAmount;
 use elastickv_proto::v1;
@@ -76,7 +77,9 @@ pub fn facts_from_wire(message: v1::CapabilityResponse) -> Option<MemberCapabili
     let facts = message.facts?;
     let build = facts.build?;
     let disk = facts.disk?;
-    let control = facts.groups.iter().find(|group| group.group_id == GroupId::CONTROL.get())?;
+    let replicas = facts.groups.into_iter().map(replica_from_wire).collect::<Option<Vec<_>>>()?;
+    let (mut control, data): (Vec<_>, _) = replicas.into_iter().partition(|it| it.group == GroupId::CONTROL);
+    let (control, rewrite) = (control.pop()?, facts.rewrite.and_then(part_from_wire));
     Some(MemberCapabilities {
         name: facts.node_name.parse().ok()?,
         store: StoreId::from_slice(&facts.store_id)?,
@@ -86,7 +89,7 @@ pub fn facts_from_wire(message: v1::CapabilityResponse) -> Option<MemberCapabili
         encryption: facts.encryption_enabled,
         kek: facts.kek.map(|kek| KekLabel { provider: kek.provider, key: kek.key, version: kek.version }),
         probe: message.probe.as_ref().map_or(KekProbeResult::NotAsked, probe_from_wire),
-        applied: LogIndex::new(control.applied_index),
+        key_version: LogIndex::new(facts.key_version),
         control_index: facts.control_index.map(LogIndex::new),
         fingerprint: Fingerprint::new(facts.fingerprint.as_ref().try_into().ok()?),
         load: Some(message.load_token).filter(|token| *token != 0).map(LoadToken::new),
@@ -94,15 +97,32 @@ pub fn facts_from_wire(message: v1::CapabilityResponse) -> Option<MemberCapabili
         unix_ms: facts.unix_ms,
         disk: DiskHeadroom { free: disk.free_bytes, reserve: disk.reserve_bytes },
         syncs_directories: facts.syncs_directories,
-        first_log: LogIndex::new(control.first_log_index),
-        snapshot: Some(control.snapshot_index).filter(|index| *index != 0).map(LogIndex::new),
         sidecar: facts.sidecar_present,
-        rewrite: facts.rewrite.and_then(part_from_wire),
-        counted: control.counted.as_ref().and_then(row_count_from_wire),
-        older_reads: control.older_reads,
-        building: control.building_snapshot_index.map(LogIndex::new),
-        last_sealed: control.last_sealed.iter().map(key_index_from_wire).collect::<Option<_>>()?,
-        leftovers: control.leftovers.clone(),
+        // An older member has only the control group, and reports its progress only as that of the member.
+        control: ReplicaReport { rewrite: control.rewrite.or_else(|| rewrite.clone()), ..control },
+        rewrite,
+        data,
+        closed_replicas: facts.closed_replicas,
+    })
+}
+
+fn replica_from_wire(message: v1::MemberGroup) -> Option<ReplicaReport> {
+    Some(ReplicaReport {
+        group: GroupId::from_u64(message.group_id)?,
+        applied: LogIndex::new(message.applied_index),
+        first_log: LogIndex::new(message.first_log_index),
+        snapshot: Some(message.snapshot_index).filter(|index| *index != 0).map(LogIndex::new),
+        cutover: message.cutover_index.map(LogIndex::new),
+        floor: message.floor.iter().map(|floor| KeyId::from_u32(floor.key_id)).collect::<Option<_>>()?,
+        rewrite: message.rewrite.and_then(part_from_wire),
+        counted: message.counted.as_ref().and_then(row_count_from_wire),
+        older_reads: message.older_reads,
+        last_sealed: message.last_sealed.iter().map(key_index_from_wire).collect::<Option<_>>()?,
+        leftovers: message.leftovers,
+        building: message.building_snapshot_index.map(LogIndex::new),
+        is_empty: message.empty,
+        snapshot_key_version: message.snapshot_key_version.map(LogIndex::new),
+        rows_key_version: LogIndex::new(message.rows_key_version),
     })
 }
 
@@ -263,13 +283,19 @@ fn checks_of(judgement: &Judgement) -> Vec<GateCheck> {
 fn finding(finding: &GateFinding) -> v1::Finding {
     let verdict = same_variant!(finding.verdict, GateVerdict => v1::Verdict, Passes, NotAsked, Warns, Blocks);
     let problem = finding.problem.as_ref();
+    let groups: Vec<_> = finding.groups.iter().map(|it| it.group.to_string()).collect();
+    let ranges: Vec<_> = finding.groups.iter().flat_map(|it| &it.ranges).map(ToString::to_string).collect();
     v1::Finding {
         check: finding.check.name().to_owned(),
         member: finding.member.as_ref().map(ToString::to_string).unwrap_or_default(),
         verdict: verdict.into(),
         reason: problem.map(|problem| problem.name().to_owned()).unwrap_or_default(),
-        message: problem.map(ToString::to_string).unwrap_or_default(),
-        metadata: Default::default(),
+        message: finding.message(),
+        metadata: [("groups", groups), ("ranges", ranges)]
+            .into_iter()
+            .filter(|(_, ids)| !ids.is_empty())
+            .map(|(name, ids)| (name.to_owned(), ids.join(",")))
+            .collect(),
     }
 }
 

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_consensus::GroupWaitReason;
 use elastickv_crypto::WrapContext;
 use elastickv_fsm::ControlState;
 use elastickv_kek::KekError;
-use elastickv_keyring::{KeyLookupError, KeyStatus};
+use elastickv_keyring::KeyStatus;
 use elastickv_lifecycle::UsedKek;
 use elastickv_proto::v1;
 use elastickv_proto::v1::kek_probe_result::Outcome;
 use elastickv_types::{Commitment, KeyId, LogIndex, Purpose, WrappedKey};
 
+use super::replicas::ReplicaFacts;
 use crate::build;
 use crate::convert::{self, encryption, index, millis};
 use crate::keys::KeyManager;
@@ -65,21 +65,11 @@ fn decode_probe(node: &Node, probe: &v1::KekProbe) -> Option<(WrapContext, Wrapp
 }
 
 pub fn member_facts(node: &Node) -> v1::MemberFacts {
-    // Read `building` before `status`. If a snapshot finishes in between, it still appears in one of the two values. In
-    // the opposite order, it would appear in neither.
-    let building = node.control_group().building_snapshot();
-    let (status, applied) = (node.control_group().status(), node.control_group().applied());
-    // Read `sent` after `status`. Any later transfer sends the snapshot in `status` or a newer snapshot.
-    let sent = node.control_group().oldest_sent_snapshot();
+    let (applied, replicas) = (node.control_group().applied(), ReplicaFacts::of(node));
     let control = applied.state.control.clone().unwrap_or_default();
     let (cluster_id, cluster_name) = convert::cluster(node.identity.cluster());
     let manager = node.keys.as_ref();
     let sidecar = manager.and_then(|keys| keys.store.recorded());
-    let waits_for_key = match status.waiting {
-        Some(GroupWaitReason::Key(KeyLookupError::NotOpen { key, .. })) => Some(key.get()),
-        _ => None,
-    };
-    let last_sealed = |(key, at): (&KeyId, &LogIndex)| v1::KeyIndex { key_id: key.get(), index: at.get() };
     v1::MemberFacts {
         node_name: node.config.node_name.to_string(),
         full_node_id: node.me().get(),
@@ -99,24 +89,14 @@ pub fn member_facts(node: &Node) -> v1::MemberFacts {
         fingerprint: Bytes::copy_from_slice(control.fingerprint().as_bytes()),
         keyring_version: control.keyring_version.map(LogIndex::get),
         keys: manager.map(|own| keys(node, own, &control)).unwrap_or_default(),
-        groups: vec![v1::MemberGroup {
-            group_id: node.control_group().group().get(),
-            applied_index: index(applied.last),
-            first_log_index: status.first_log_index.get(),
-            snapshot_index: index(status.snapshot),
-            cutover_index: applied.state.raft.cutover.map(LogIndex::get),
-            waits_for_key,
-            counted: node.row_counter.last().as_ref().map(encryption::count),
-            leftovers: node.control_group().leftovers(),
-            last_sealed: applied.state.raft.last_sealed.iter().map(last_sealed).collect(),
-            older_reads: node.control_group().replica().reads_before_scan_end() as u64,
-            building_snapshot_index: building.into_iter().chain(sent).min().map(LogIndex::get),
-        }],
+        key_version: node.control_group().replica().node_key_version().get(),
+        groups: replicas.groups,
+        closed_replicas: replicas.closed,
         unix_ms: node.clock.unix_ms(),
         disk: Some(node.disk()),
         // The node checked at startup that its file system can sync directories.
         syncs_directories: true,
-        rewrite: node.rewriter.part().as_ref().map(encryption::part),
+        rewrite: replicas.rewrite.as_ref().map(encryption::part),
     }
 }
 

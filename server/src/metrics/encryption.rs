@@ -40,11 +40,12 @@ impl Page {
     }
 
     fn read_rows(&mut self, node: &Node) {
-        let unfinished = node.metrics.record_rewrite(|| node.rewriter.part()).filter(|part| !part.done);
+        let unfinished =
+            node.metrics.record_rewrite(|| crate::lifecycle::rewrite_part(node)).filter(|part| !part.done);
         let remaining = unfinished.map_or(0, |part| part.total.rows.saturating_sub(part.finished.rows));
         let help = "Rows that the current rewrite still has to encrypt again";
         self.gauge("encryption_rewrite_remaining_rows", help, remaining);
-        let tally = node.row_counter.last().map(|counted| counted.tally).unwrap_or_default();
+        let tally = crate::lifecycle::last_row_count(node).map(|counted| counted.tally).unwrap_or_default();
         let help = "Plaintext values, as of the last full count";
         self.gauge("encryption_clear_values", help, tally.clear.rows);
         let values = tally.keys.iter().map(|(key, amount)| (key.get(), amount.rows));

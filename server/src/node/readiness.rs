@@ -61,6 +61,13 @@ impl Node {
             let text = format!("{lag} committed log entries are not applied yet");
             reasons.push(NotReadyReason::new("CatchingUp", text));
         }
+        // Later replicas do not count, because the node serves their keys by forwarding.
+        if !state.serving.load(Ordering::SeqCst)
+            && let Some(group) = self.hosting.opening().first()
+        {
+            reasons
+                .push(NotReadyReason::new("CatchingUp", format!("the replica of group {group} is opening")));
+        }
         if state.is_stopping() {
             reasons.push(NotReadyReason::new("Stopping", "the node is stopping"));
         } else if state.is_draining() {

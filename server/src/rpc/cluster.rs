@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_consensus::{GroupStatus, Member};
+use elastickv_consensus::{GroupHandle, GroupStatus, Member};
 use elastickv_proto::v1;
 use elastickv_proto::v1::cluster_server::Cluster;
 use elastickv_txn::DigestPosition;
@@ -39,11 +39,11 @@ pub fn member(status: &GroupStatus, member: &Member) -> v1::Member {
     }
 }
 
-fn group(node: &Node) -> v1::Group {
-    let status = node.control_group().status();
+fn group(group: &GroupHandle) -> v1::Group {
+    let status = group.status();
     let leader = status.leader.and_then(|id| status.membership.members.get(&id));
     v1::Group {
-        group_id: node.control_group().group().get(),
+        group_id: group.group().get(),
         role: role(status.role).into(),
         leader: leader.map(|member| member.name.to_string()).unwrap_or_default(),
         term: status.term.get(),
@@ -65,16 +65,17 @@ fn group(node: &Node) -> v1::Group {
 
 async fn drain(node: Arc<Node>) -> Result<v1::DrainResponse, ErrorResponse> {
     let unchanged = node.serving_state.set_draining(true);
-    let group = node.control_group();
-    group.set_draining(true);
-    let is_leader = group.is_leader();
-    if is_leader && let Err(error) = group.transfer_leadership().await {
-        // The transfer failed and this node is still the leader, so undo the drain.
-        group.set_draining(false);
-        node.serving_state.set_draining(false);
-        return Err(ErrorResponse::transfer(group, error));
+    let mut transferred = 0;
+    for (group, result) in node.hosting.drain().await {
+        if let Err(error) = result {
+            // This node is still a leader, so undo the drain.
+            node.hosting.set_draining(false);
+            node.serving_state.set_draining(false);
+            return Err(ErrorResponse::transfer(&group, error));
+        }
+        transferred += 1;
     }
-    Ok(v1::DrainResponse { transferred: is_leader.into(), unchanged })
+    Ok(v1::DrainResponse { transferred, unchanged })
 }
 
 #[tonic::async_trait]
@@ -98,18 +99,19 @@ impl Cluster for ClusterService {
             draining: node.serving_state.is_draining(),
             uptime_ms: millis(node.clock.now().since(node.started)),
             disk: Some(node.disk()),
-            groups: vec![group(node)],
+            groups: node.hosting.replicas().iter().map(|replica| group(replica.handle())).collect(),
             unix_ms: node.clock.unix_ms(),
             certificate_ends_ms: node.certificate_expiry_ms(),
             log: Some(self.logs.current()),
             access_file_rejected,
             certificates_rejected,
+            catalog_version: node.store.groups().catalog().version.get(),
         }))
     }
 
     async fn digest(&self, request: Request<v1::DigestRequest>) -> RpcResult<v1::DigestResponse> {
         let request = request.into_inner();
-        wire::group(&self.node, request.group_id)?;
+        let replica = wire::group(&self.node, request.group_id)?;
         let at = match (request.at_index, request.at_ts) {
             (0, 0) => None,
             (index, ts) => Some(DigestPosition {
@@ -118,8 +120,8 @@ impl Cluster for ClusterService {
                 oldest: Some(Timestamp::from_u64(request.at_oldest)).filter(|at| *at > Timestamp::ZERO),
             }),
         };
-        let digested = self.node.store.groups().control().digest(at).await;
-        let result = digested.map_err(|error| ErrorResponse::read(self.node.control_group(), &error))?;
+        let digested = replica.digest(at).await;
+        let result = digested.map_err(|error| ErrorResponse::read(replica.group(), &error))?;
         Ok(Response::new(v1::DigestResponse {
             index: result.index.get(),
             ts: result.ts.get(),
@@ -132,8 +134,8 @@ impl Cluster for ClusterService {
 
     async fn snapshot(&self, request: Request<v1::SnapshotRequest>) -> RpcResult<v1::SnapshotResponse> {
         let request = request.into_inner();
-        wire::group(&self.node, request.group_id)?;
-        let group = self.node.control_group();
+        let replica = wire::group(&self.node, request.group_id)?;
+        let group = replica.group();
         let snapshot = match request.purge {
             // A purge frees disk space, so its snapshot may use part of the reserved disk space.
             true => group.take_snapshot_to_purge(delete_floor(self.node.space.reserve)).await,
@@ -160,7 +162,7 @@ impl Cluster for ClusterService {
 
     async fn undrain(&self, _request: Request<v1::UndrainRequest>) -> RpcResult<v1::UndrainResponse> {
         let was_draining = self.node.serving_state.set_draining(false);
-        self.node.control_group().set_draining(false);
+        self.node.hosting.set_draining(false);
         Ok(Response::new(v1::UndrainResponse { unchanged: !was_draining }))
     }
 

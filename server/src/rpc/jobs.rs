@@ -19,6 +19,7 @@ use super::operations::{OperationRunner, operation_id};
 use super::wire;
 use crate::convert::encryption;
 use crate::error_response::ErrorResponse;
+use crate::lifecycle::count_rows;
 use crate::listener::Caller;
 
 /// How often to query the members while a client watches a job.
@@ -110,9 +111,9 @@ impl Jobs for OperationRunner {
     async fn verify(&self, request: Request<v1::VerifyRequest>) -> RpcResult<Self::VerifyStream> {
         let rate = NonZeroU64::new(request.into_inner().rate);
         let (sender, receiver) = watch::channel(0);
-        let row_counter = self.node.row_counter.clone();
+        let node = self.node.clone();
         let counting = async move {
-            let count = row_counter.count(rate, |rows| sender.send_modify(|current| *current = rows)).await;
+            let count = count_rows(&node, rate, |rows| sender.send_modify(|current| *current = rows)).await;
             count.map_err(|error| Status::from(ErrorResponse::new(Code::Aborted, "CountBroken", error)))
         };
         let response = |counted_rows, count| v1::VerifyResponse { counted_rows, count };

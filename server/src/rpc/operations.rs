@@ -84,8 +84,7 @@ pub struct OperationOutcome {
     pub judgement: Option<Arc<Judgement>>,
 }
 
-/// Implements the services that need the encryption operations: `Encryption`, `EncryptionAdmin`, `Jobs` and
-/// `Backup`.
+/// Implements the services that need the encryption operations: `Encryption`, `EncryptionAdmin` and `Jobs`.
 #[derive(Clone, Debug)]
 pub struct OperationRunner {
     pub node: Arc<Node>,
@@ -149,7 +148,9 @@ impl OperationRunner {
         if !known {
             let validated = self.operations.validate_supplied(&view, purpose, &request.supplied).await;
             validated.map_err(ErrorResponse::supplied)?;
-            if let Some(first) = reached(control) {
+            // Data groups may still be behind, for example after a deadline. The operation then waits for them again.
+            let concerns_groups = view.has_placement() && kind != OperationKind::Bootstrap;
+            if let Some(first) = reached(control).filter(|_| !concerns_groups) {
                 return Ok(self.already_reached(request, first).await);
             }
         }
@@ -278,6 +279,13 @@ impl OperationRunner {
         if let Ok(waiting) = self.operations.members_behind(LogIndex::new(done.first_index)).await {
             found.settled = waiting.is_empty();
             found.waiting = waiting.iter().map(encryption::waiting).collect();
+        }
+        let has_placement = elastickv_lifecycle::has_placement(&self.node.store.groups().catalog());
+        if found.kind() == v1::OperationKind::EnableRaft && has_placement {
+            let cutovers = self.operations.data_group_cutovers().await.unwrap_or_default().into_iter();
+            let cutovers = cutovers
+                .map(|(group, at)| v1::Cutover { group_id: group.get(), index: at.map(LogIndex::get) });
+            found.cutovers.extend(cutovers);
         }
         Ok(found)
     }

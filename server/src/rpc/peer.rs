@@ -7,7 +7,7 @@ use elastickv_consensus::{GroupHandle, SnapshotOfferAnswer, VoteCall};
 use elastickv_lifecycle::Operations;
 use elastickv_proto::v1;
 use elastickv_proto::v1::peer_server::Peer;
-use elastickv_store::EncodedCall;
+use elastickv_store::{EncodedCall, replica_store_id};
 use elastickv_types::{ClusterId, GroupId, LoadToken, LogIndex, NodeName, StoreId};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -41,6 +41,7 @@ pub fn identify_response(
         waiting: cluster_id.is_empty(),
         encryption_enabled,
         load_token: load.map_or(0, LoadToken::get),
+        ranges_format: elastickv_ranges::FORMAT_VERSION,
         cluster_id,
         cluster_name,
     }
@@ -61,7 +62,7 @@ impl PeerService {
         &self,
         caller: &Caller,
         envelope: Option<v1::Envelope>,
-    ) -> Result<(NodeName, &GroupHandle), ErrorResponse> {
+    ) -> Result<(NodeName, GroupHandle), ErrorResponse> {
         let envelope = envelope.ok_or_else(malformed)?;
         check_is_node(&caller.actor, &envelope.from_node)?;
         let own = self.node.identity.cluster();
@@ -75,11 +76,26 @@ impl PeerService {
             let text = format!("this node belongs to cluster {ours}, but the request comes from {theirs}");
             return Err(ErrorResponse::precondition("ForeignCluster", text));
         }
-        self.check_receiver(&envelope.to_node, &envelope.to_store)?;
-        let group = wire::group(&self.node, envelope.group_id)?;
+        let id = GroupId::from_u64(envelope.group_id).unwrap_or(GroupId::CONTROL);
+        let replica = self.node.hosting.replica(id).ok_or_else(|| wire::unknown_group(id.get()))?;
+        let store = replica.id.map_or(self.node.identity.store_id(), |replica| replica_store_id(id, replica));
+        self.check_receiver(&envelope.to_node, &envelope.to_store, store)?;
         let from: NodeName = envelope.from_node.parse().map_err(|_| malformed())?;
-        self.check_store(&from, &envelope.from_store)?;
-        Ok((from, group))
+        self.check_store(replica.handle(), &from, &envelope.from_store)?;
+        // Requests cannot reach a removed node. So it must not stay or become the leader of a data group.
+        if id != GroupId::CONTROL {
+            self.check_not_removed(&from)?;
+        }
+        Ok((from, replica.handle().clone()))
+    }
+
+    fn check_not_removed(&self, from: &NodeName) -> Result<(), ErrorResponse> {
+        match self.node.hosting.control().handle().was_removed(from.full_id()) {
+            true => {
+                Err(ErrorResponse::precondition("Removed", format!("{from} was removed from the cluster")))
+            }
+            false => Ok(()),
+        }
     }
 
     /// Detects that another node has used this node's name before. In that case, members call this node with the right
@@ -99,7 +115,7 @@ impl PeerService {
         &self,
         request: Request<T>,
         envelope: impl FnOnce(&mut T) -> Option<v1::Envelope>,
-    ) -> Result<(T, &GroupHandle), ErrorResponse> {
+    ) -> Result<(T, GroupHandle), ErrorResponse> {
         let (caller, mut message) = Caller::with_message(request);
         let (_, group) = self.check(&caller, envelope(&mut message))?;
         Ok((message, group))
@@ -116,24 +132,20 @@ impl PeerService {
         Ok(convert::append_answer_to_wire(answer))
     }
 
-    /// Rejects vote requests from nodes that were removed from the cluster. Append requests need no such check: the
-    /// Raft term decides whether they are accepted. Also, a leader must still send entries during its own removal.
+    /// Rejects vote requests from nodes that were removed from the cluster. The control group still accepts their
+    /// append requests, because a leader must send entries during its own removal.
     fn checked_vote(
         &self,
         request: Request<v1::VoteRequest>,
-    ) -> Result<(VoteCall, &GroupHandle), ErrorResponse> {
+    ) -> Result<(VoteCall, GroupHandle), ErrorResponse> {
         let (caller, mut request) = Caller::with_message(request);
         let (from, group) = self.check(&caller, request.envelope.take())?;
-        if group.was_removed(from.full_id()) {
-            let text = format!("{from} was removed from the cluster");
-            return Err(ErrorResponse::precondition("Removed", text));
-        }
+        self.check_not_removed(&from)?;
         Ok((convert::vote_call_from_wire(&request).ok_or_else(malformed)?, group))
     }
 
-    fn check_receiver(&self, to_node: &str, to_store: &[u8]) -> Result<(), ErrorResponse> {
+    fn check_receiver(&self, to_node: &str, to_store: &[u8], store: StoreId) -> Result<(), ErrorResponse> {
         let name = &self.node.config.node_name;
-        let store = self.node.identity.store_id();
         if to_node == name.as_str() && to_store == store.as_bytes() {
             return Ok(());
         }
@@ -142,10 +154,15 @@ impl PeerService {
         Err(ErrorResponse::precondition("WrongNode", text))
     }
 
-    /// Fails if the sender has the name of a member, but a different store id.
-    fn check_store(&self, from: &NodeName, store: &[u8]) -> Result<(), ErrorResponse> {
-        let listed = self.node.control_group().member(from.full_id());
-        if listed.is_some_and(|member| member.store_id.as_bytes() != store) {
+    /// Fails if the sender has the name of a member, but a different store id. A lagging replica of a data group may
+    /// still list an earlier replica of the sender, so the catalog counts as well.
+    fn check_store(&self, group: &GroupHandle, from: &NodeName, store: &[u8]) -> Result<(), ErrorResponse> {
+        let is_in_catalog = || {
+            let replica = self.node.store.groups().catalog().replica(group.group(), from.full_id());
+            replica.is_some_and(|replica| replica_store_id(group.group(), replica.id).as_bytes() == store)
+        };
+        let listed = group.member(from.full_id());
+        if listed.is_some_and(|member| member.store_id.as_bytes() != store) && !is_in_catalog() {
             let text = format!("{from} is a member, but the sender has another store id");
             return Err(ErrorResponse::precondition("ForeignStore", text));
         }
@@ -167,13 +184,15 @@ impl Peer for PeerService {
     async fn identify(&self, _request: Request<v1::IdentifyRequest>) -> RpcResult<v1::IdentifyResponse> {
         let encryption = self.node.config.encryption.enabled;
         let load = self.node.keys.as_ref().map(|keys| keys.store.load_token());
-        Ok(Response::new(identify_response(&self.node.identity, encryption, load)))
+        let identity = identify_response(&self.node.identity, encryption, load);
+        let ranges_format = crate::ranges::supported_format(&self.node.config);
+        Ok(Response::new(v1::IdentifyResponse { ranges_format, ..identity }))
     }
 
     async fn invite(&self, request: Request<v1::InviteRequest>) -> RpcResult<v1::InviteResponse> {
         let (caller, request) = Caller::with_message(request);
         check_is_node(&caller.actor, &request.from_node)?;
-        self.check_receiver(&request.to_node, &request.to_store)?;
+        self.check_receiver(&request.to_node, &request.to_store, self.node.identity.store_id())?;
         let id = ClusterId::from_slice(&request.cluster_id).ok_or_else(malformed)?;
         let name = request.cluster_name.parse().map_err(|_| malformed())?;
         let expected = self.node.config.cluster_name.as_ref();
@@ -265,9 +284,9 @@ impl Peer for PeerService {
         let mut durable_bytes = 0;
         while let Some(chunk) = chunks.next().await {
             let chunk = chunk?;
-            let group = match checked_group {
+            let group: &GroupHandle = match &checked_group {
                 Some(group) => group,
-                None => *checked_group.insert(self.check(&caller, chunk.envelope)?.1),
+                None => checked_group.insert(self.check(&caller, chunk.envelope)?.1),
             };
             if crc32c::crc32c(&chunk.data) != chunk.crc32c {
                 let text = format!("the chunk at byte {} was damaged in transit", chunk.offset);

@@ -11,6 +11,7 @@ use elastickv_fsm::{OperationKind, Rejection};
 use elastickv_lifecycle::{AdmitError, Operations};
 use elastickv_proto::raft_admin_server::RaftAdmin;
 use elastickv_proto::*;
+use elastickv_ranges::FORMAT_VERSION;
 use elastickv_sys::pause_point;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{LogIndex, NodeName, PeerAddress, StoreId};
@@ -177,6 +178,11 @@ impl RaftAdminService {
             let text = format!("{name} was started without encryption, but this cluster has keys");
             return Err(not_capable(&name, text));
         }
+        if self.node.store.groups().catalog().is_changed() && found.ranges_format < FORMAT_VERSION {
+            let text =
+                format!("{name} runs a release without ranges, but this cluster uses them; upgrade {name}");
+            return Err(ErrorResponse::precondition("RangesUnsupported", text).with("member", name));
+        }
         Ok(Member { name, address, store_id })
     }
 
@@ -230,6 +236,7 @@ impl RaftAdminService {
         self.check_no_cutover()?;
         self.check_membership(&status, previous_index)?;
         self.wait_until_applied(&status).await?;
+        let _catalog_guard = self.node.balancer.delay_first_change().await;
         let member = self.candidate(name, address, &status).await?;
         self.invite(&member).await?;
         loop {
@@ -308,8 +315,7 @@ impl RaftAdminService {
 #[tonic::async_trait]
 impl RaftAdmin for RaftAdminService {
     async fn status(&self, request: Request<RaftAdminStatusRequest>) -> RpcResult<RaftAdminStatusResponse> {
-        wire::group(&self.node, request.into_inner().group_id)?;
-        let status = self.node.control_group().status();
+        let status = wire::group(&self.node, request.into_inner().group_id)?.group().status();
         let leader = status.leader.and_then(|id| status.membership.members.get(&id));
         let contacts = status.progress.iter().filter_map(|progress| progress.last_contact);
         let last_contact = contacts.min().map_or(0, |age| i64::try_from(age.as_nanos()).unwrap_or(i64::MAX));
@@ -335,8 +341,7 @@ impl RaftAdmin for RaftAdminService {
         &self,
         request: Request<RaftAdminConfigurationRequest>,
     ) -> RpcResult<RaftAdminConfigurationResponse> {
-        wire::group(&self.node, request.into_inner().group_id)?;
-        let status = self.node.control_group().status();
+        let status = wire::group(&self.node, request.into_inner().group_id)?.group().status();
         let member = |member: &Member| RaftAdminMember {
             id: member.name.to_string(),
             address: member.address.to_string(),
@@ -395,6 +400,7 @@ impl RaftAdmin for RaftAdminService {
             return Err(unknown_member(&name).into());
         }
         self.check_no_cutover()?;
+        self.node.balancer.check_removal(&name).await.map_err(|error| self.node.ranges_refusal(error))?;
         let removed =
             self.node.control_group().remove(name.full_id(), expected(request.previous_index)).await;
         Ok(self.to_response(removed)?)

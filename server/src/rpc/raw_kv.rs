@@ -38,7 +38,7 @@ impl RawKv for Node {
 
     async fn raw_get(&self, request: Request<RawGetRequest>) -> RpcResult<RawGetResponse> {
         let (caller, message) = Caller::with_message(request);
-        wire::group(self, message.group_id)?;
+        wire::check_group(self, message.group_id)?;
         let (at, consistency) = (wire::read_at(message.ts), consistency(message.consistency)?);
         let read = self.store.get(caller.requester(), &message.key, at, consistency).await;
         let read = read.map_err(|error| self.refusal(error))?;
@@ -65,7 +65,7 @@ impl RawKv for Node {
 
     async fn raw_scan_at(&self, request: Request<RawScanAtRequest>) -> RpcResult<RawScanAtResponse> {
         let (caller, message) = Caller::with_message(request);
-        wire::group(self, message.group_id)?;
+        wire::check_group(self, message.group_id)?;
         let consistency = consistency(message.consistency)?;
         let scan = RangeScan {
             start: message.start_key,

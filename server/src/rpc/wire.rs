@@ -1,11 +1,11 @@
 //! Validates and converts fields that are common to several requests.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_consensus::GroupHandle;
 use elastickv_fsm::{ReasonText, request_created_at};
-use elastickv_store::{Expiry, HoldId, ReadAt, ScanToken};
-use elastickv_types::{LocalEpoch, NodeName, RequestId, Timestamp};
+use elastickv_store::{Expiry, Group, HoldId, ReadAt, ScanToken};
+use elastickv_types::{GroupId, LocalEpoch, NodeName, RequestId, Timestamp};
 
 use crate::error_response::ErrorResponse;
 use crate::node::Node;
@@ -18,10 +18,22 @@ pub fn local_epoch(raw: u32) -> Result<LocalEpoch, ErrorResponse> {
     LocalEpoch::from_wire(raw).map_err(|error| ErrorResponse::bad_request("LocalEpochOutOfRange", error))
 }
 
-pub fn group(node: &Node, raw: u64) -> Result<&GroupHandle, ErrorResponse> {
-    let unknown =
-        || ErrorResponse::bad_request("UnknownGroup", format!("unknown group {raw}")).with("value", raw);
-    node.group_named(raw).ok_or_else(unknown)
+/// A group that has a replica on this node. Zero means the control group.
+pub fn group(node: &Node, raw: u64) -> Result<Arc<Group>, ErrorResponse> {
+    node.group_named(raw).ok_or_else(|| unknown_group(raw))
+}
+
+/// Fails unless the group exists on some node.
+pub fn check_group(node: &Node, raw: u64) -> Result<(), ErrorResponse> {
+    let data_group = GroupId::from_u64(raw).filter(|group| *group != GroupId::CONTROL);
+    match data_group.is_none_or(|group| node.store.groups().catalog().groups.contains_key(&group)) {
+        true => Ok(()),
+        false => Err(unknown_group(raw)),
+    }
+}
+
+pub fn unknown_group(raw: u64) -> ErrorResponse {
+    ErrorResponse::bad_request("UnknownGroup", format!("unknown group {raw}")).with("value", raw)
 }
 
 /// Zero means the current time.

@@ -11,7 +11,7 @@ use tonic_types::StatusExt;
 const DOMAIN: &str = "elastickv";
 
 /// Each of these error reasons proves that a write was not proposed.
-const REJECTIONS: [&str; 11] = [
+const REJECTIONS: [&str; 12] = [
     "NotLeader",
     "NoLeader",
     "NoQuorum",
@@ -23,6 +23,7 @@ const REJECTIONS: [&str; 11] = [
     "BadRequestId",
     "NotReady",
     "Draining",
+    "RangeMoved",
 ];
 
 /// The outcome of a write that was not acknowledged.

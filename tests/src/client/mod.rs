@@ -6,6 +6,7 @@
 mod call_error;
 mod encryption;
 mod locking;
+mod ranges;
 mod transactions;
 
 use std::sync::Arc;
@@ -29,6 +30,7 @@ use v1::cluster_client::ClusterClient;
 
 pub use call_error::{CallError, ErrorOutcome};
 pub use pb::ReadConsistency as Consistency;
+pub use ranges::RangeAdmin;
 
 /// This deadline is longer than the request timeout of any test server, so the server always responds first.
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -157,7 +159,10 @@ impl Client {
 
     /// Returns the digest of the control group. For each argument that is zero, the node chooses a value.
     pub async fn digest(&self, at_index: u64, at_ts: u64, at_oldest: u64) -> CallResult<v1::DigestResponse> {
-        let request = v1::DigestRequest { group_id: CONTROL_GROUP, at_index, at_ts, at_oldest };
+        self.group_digest(v1::DigestRequest { group_id: CONTROL_GROUP, at_index, at_ts, at_oldest }).await
+    }
+
+    pub async fn group_digest(&self, request: v1::DigestRequest) -> CallResult<v1::DigestResponse> {
         self.call(self.cluster().digest(self.request(request)).boxed()).await
     }
 

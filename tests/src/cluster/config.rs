@@ -38,6 +38,7 @@ pub struct ClusterConfig {
     pub(super) fault_points: bool,
     pub(super) tls: bool,
     pub(super) redis: bool,
+    pub(super) first_port: Option<u16>,
     settings: Vec<(String, String)>,
     storage_reserve: String,
 }
@@ -57,6 +58,7 @@ impl ClusterConfig {
             fault_points: false,
             tls: false,
             redis: false,
+            first_port: None,
             settings: Vec::new(),
             storage_reserve: "16MiB".to_owned(),
         }
@@ -79,6 +81,11 @@ impl ClusterConfig {
 
     pub fn nodes(self, nodes: usize) -> Self {
         Self { nodes, ..self }
+    }
+
+    /// Give the first node a [fixed port](crate::ports::fixed), because its data directory exists already.
+    pub fn first_port(self, port: u16) -> Self {
+        Self { first_port: Some(port), ..self }
     }
 
     /// Put a relay in front of every node, so that tests can cut links.

@@ -4,6 +4,7 @@ mod agreement;
 mod config;
 pub mod kek;
 mod node;
+mod ranges;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -91,7 +92,10 @@ impl Cluster {
 
     async fn add_node(&mut self, name: String) -> Result<NodeIndex> {
         let index = NodeIndex(self.nodes.len());
-        let address = ports::free()?;
+        let address = match self.config.first_port.filter(|_| self.nodes.is_empty()) {
+            Some(port) => ports::fixed(port)?,
+            None => ports::free()?,
+        };
         let mut advertised = address;
         if let Some(links) = &self.links {
             advertised = ports::free()?;

@@ -4,7 +4,7 @@
 //! ([`lists`]), on bank accounts ([`bank`]) and on single keys ([`registers`]). All clients use the same few keys, so
 //! there are many conflicts.
 //!
-//! With [`HistoryConfig::two_phase`], all clients transfer money, most of them with two-phase transactions
+//! The clients of [`HistoryConfig::two_phase_clients`] only transfer money, mostly with two-phase transactions
 //! ([`locking`]).
 //!
 //! A call without a response is retried on another node with the same request id ([`retry`]). Some calls are retried
@@ -36,13 +36,13 @@ pub use record::HistoryRecord;
 pub struct HistoryConfig {
     pub clients: usize,
     pub seed: u64,
-    /// Run only transfers, most of them with two-phase transactions.
-    pub two_phase: bool,
+    /// This many of the clients run only transfers, most of them with two-phase transactions.
+    pub two_phase_clients: usize,
 }
 
 impl HistoryConfig {
     pub fn new(seed: u64) -> Self {
-        Self { clients: 32, seed, two_phase: false }
+        Self { clients: 32, seed, two_phase_clients: 0 }
     }
 }
 
@@ -61,7 +61,8 @@ impl HistoryClients {
         let origin = Instant::now();
         let client = |id| HistoryClient::new(id, &nodes, config.seed, origin, Arc::clone(&shared));
         client(0).open_accounts().await?;
-        let running = (1..=config.clients as u32).map(|id| client(id).run(config.two_phase)).collect();
+        let running =
+            (1..=config.clients).map(|id| client(id as u32).run(id <= config.two_phase_clients)).collect();
         Ok(Self { running, final_reader: client(u32::MAX), shared })
     }
 

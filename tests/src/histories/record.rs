@@ -1,7 +1,7 @@
 //! The recorded history, in the types of the consistency checkers.
 
 use elastickv_check::bank::{Bank, Snapshot};
-use elastickv_check::{Findings, lists, registers, timestamps};
+use elastickv_check::{ElapsedNanos, Findings, lists, registers, timestamps};
 
 use super::TwoPhaseOutcomes;
 use super::bank::{ACCOUNTS, TOTAL};
@@ -25,10 +25,23 @@ pub struct HistoryRecord {
 impl HistoryRecord {
     /// Check the history. Returns the answers that no correct store could have given.
     pub fn check(&self) -> Findings {
-        lists::check(&self.lists)
-            .join(registers::check(&self.registers))
+        lists::check(&self.lists).join(self.check_keys()).join(timestamps::check(&self.timestamps))
+    }
+
+    /// Like [`Self::check`], for a cluster with several groups. There, a write without reads may be ordered before a
+    /// transaction that ended earlier in another group. All other transactions must still follow real time. Commit
+    /// timestamps of different groups are not comparable with real time, and may be equal.
+    pub fn check_across_groups(&self) -> Findings {
+        let mut lists = self.lists.clone();
+        for blind_write in lists.iter_mut().filter(|transaction| transaction.reads.is_empty()) {
+            blind_write.call.begun = ElapsedNanos(0);
+        }
+        lists::check(&lists).join(self.check_keys())
+    }
+
+    fn check_keys(&self) -> Findings {
+        registers::check(&self.registers)
             .join(Bank { accounts: ACCOUNTS, total: TOTAL }.check(&self.snapshots))
-            .join(timestamps::check(&self.timestamps))
     }
 
     pub fn describe(&self) -> String {

@@ -11,6 +11,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 
 use super::delay;
+use crate::client::CONTROL_GROUP;
 use crate::cluster::Cluster;
 use crate::links::LinkState::{Open, Reset, Silent};
 use crate::links::{LinkState, NodeIndex};
@@ -27,6 +28,9 @@ const CLOCK_JUMP_MESSAGE: &str = "the wall clock has moved";
 /// Operations that a leader with a wrong clock must acknowledge. The number is high enough to include writes that began
 /// under this leader. A single operation could be a read, or a late response from the previous leader.
 const ACKNOWLEDGED_WITH_WRONG_CLOCK: u64 = 64;
+
+/// Even a busy machine acknowledges this many operations within [`TIMEOUT`].
+const MIN_OPERATIONS_PER_TIMEOUT: u64 = 300;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum FaultKind {
@@ -69,10 +73,21 @@ pub struct FaultRounds {
 impl FaultRounds {
     /// Run all rounds and return the injected faults.
     pub async fn run(&self, cluster: &Cluster, progress: &WorkloadProgress) -> Result<Vec<InjectedFault>> {
+        self.run_on_groups(cluster, progress, &[CONTROL_GROUP]).await
+    }
+
+    /// Like [`Self::run`], but the faults hit the leaders of these groups in turn.
+    pub async fn run_on_groups(
+        &self,
+        cluster: &Cluster,
+        progress: &WorkloadProgress,
+        groups: &[u64],
+    ) -> Result<Vec<InjectedFault>> {
         let mut random = StdRng::seed_from_u64(self.seed);
         let mut injected = Vec::new();
-        for (round, fault) in self.sequence(&mut random).into_iter().enumerate() {
-            let result = self.round(cluster, progress, fault, &mut random).await;
+        let rounds = self.sequence(&mut random).into_iter().zip(groups.iter().cycle());
+        for (round, (fault, &group)) in rounds.enumerate() {
+            let result = self.round(cluster, progress, (fault, group), &mut random).await;
             injected.push(result.with_context(|| format!("in round {round}, {fault:?}"))?);
         }
         Ok(injected)
@@ -94,23 +109,32 @@ impl FaultRounds {
         &self,
         cluster: &Cluster,
         progress: &WorkloadProgress,
-        fault: FaultKind,
+        (fault, group): (FaultKind, u64),
         random: &mut StdRng,
     ) -> Result<InjectedFault> {
-        progress.wait_for_acknowledged(self.acknowledged_between, TIMEOUT).await?;
-        let leader = cluster.leader(TIMEOUT).await?;
+        let limit = TIMEOUT * (1 + self.acknowledged_between / MIN_OPERATIONS_PER_TIMEOUT) as u32;
+        progress.wait_for_acknowledged(self.acknowledged_between, limit).await?;
+        let leader = leader_among(cluster, group, &cluster.node_indexes()).await?;
         delay(random).await;
         let begun = Instant::now();
         let hits = match fault {
             FaultKind::KillLeader => kill(cluster, leader, random).await?,
-            FaultKind::SuspendLeader => suspend(cluster, leader).await?,
-            FaultKind::DisconnectLeader => partition(cluster, leader, Silent, Silent).await?,
-            FaultKind::BlockMessagesToLeader => partition(cluster, leader, Silent, Open).await?,
-            FaultKind::ResetLeaderConnections => partition(cluster, leader, Reset, Reset).await?,
+            FaultKind::SuspendLeader => suspend(cluster, group, leader).await?,
+            FaultKind::DisconnectLeader => partition(cluster, group, leader, Silent, Silent).await?,
+            FaultKind::BlockMessagesToLeader => partition(cluster, group, leader, Silent, Open).await?,
+            FaultKind::ResetLeaderConnections => partition(cluster, group, leader, Reset, Reset).await?,
             FaultKind::JumpClock => move_clock(cluster, progress, random).await?,
         };
         progress.wait_for_acknowledged(1, TIMEOUT).await?;
-        Ok(InjectedFault { what: format!("{fault:?} {leader:?}"), hits, begun, ended: Instant::now() })
+        let what = format!("{fault:?} {leader:?} of group {group}");
+        Ok(InjectedFault { what, hits, begun, ended: Instant::now() })
+    }
+}
+
+async fn leader_among(cluster: &Cluster, group: u64, indexes: &[NodeIndex]) -> Result<NodeIndex> {
+    match group {
+        CONTROL_GROUP => cluster.leader_among(indexes, TIMEOUT).await,
+        _ => cluster.group_leader_among(group, indexes).await,
     }
 }
 
@@ -122,10 +146,10 @@ async fn kill(cluster: &Cluster, victim: NodeIndex, random: &mut StdRng) -> Resu
     Ok(hits)
 }
 
-async fn suspend(cluster: &Cluster, leader: NodeIndex) -> Result<usize> {
+async fn suspend(cluster: &Cluster, group: u64, leader: NodeIndex) -> Result<usize> {
     let process = &cluster.node(leader).process;
     process.suspend()?;
-    let replaced = cluster.leader_among(&cluster.others(leader), TIMEOUT).await;
+    let replaced = leader_among(cluster, group, &cluster.others(leader)).await;
     process.resume()?;
     replaced?;
     cluster.wait_for_answer(leader, TIMEOUT).await?;
@@ -135,6 +159,7 @@ async fn suspend(cluster: &Cluster, leader: NodeIndex) -> Result<usize> {
 /// Change the leader's links until another node is elected, then open the links again.
 async fn partition(
     cluster: &Cluster,
+    group: u64,
     leader: NodeIndex,
     inbound: LinkState,
     outbound: LinkState,
@@ -145,7 +170,7 @@ async fn partition(
         links.set(other, leader, inbound);
         links.set(leader, other, outbound);
     }
-    let replaced = cluster.leader_among(&cluster.others(leader), TIMEOUT).await;
+    let replaced = leader_among(cluster, group, &cluster.others(leader)).await;
     let after = links.stats();
     links.heal();
     replaced?;

@@ -1,5 +1,7 @@
 //! Random fault injection, repeatable with a seed: kills ([`KillRounds`]) or a mix of all faults ([`FaultRounds`]).
+//! [`Churn`] changes ranges at random.
 
+mod churn;
 mod fault_rounds;
 mod kills;
 
@@ -8,6 +10,7 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
+pub use churn::{Churn, ChurnConfig, ChurnCounts};
 pub use fault_rounds::{CLOCK_JUMP, FaultKind, FaultRounds};
 pub use kills::{KillRounds, Victims};
 

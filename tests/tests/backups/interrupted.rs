@@ -7,12 +7,11 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_tests::client::Consistency::Linearizable;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
+use elastickv_tests::operator::{admin, admin_on_cluster, command, endpoint_flag};
+use elastickv_tests::restored::{RestoredCluster, restore_line};
 use elastickv_tests::scale;
 use elastickv_tests::transcripts::Operator;
 use elastickv_tests::wait::{self, TIMEOUT};
-
-use crate::operator::{admin, admin_on_cluster, command, endpoint_flag};
-use crate::restored::{RestoredCluster, restore_line};
 
 /// Wait until more than `before` bytes are written. Returns the number of written bytes.
 async fn wait_for_growth(bytes_written: &impl Fn() -> Result<u64>, before: u64) -> Result<u64> {

@@ -11,12 +11,12 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_proto::DekPurpose;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
+use elastickv_tests::operator::{admin, command};
 use elastickv_tests::ports;
+use elastickv_tests::restored::restore_line;
 use elastickv_tests::transcripts::Operator;
 
 use crate::lifecycle::{copy, create, manifest};
-use crate::operator::{admin, command};
-use crate::restored::restore_line;
 
 fn flip_bit(file: &Path, at: usize) -> Result<()> {
     let mut bytes = fs::read(file)?;

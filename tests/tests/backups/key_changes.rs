@@ -9,10 +9,10 @@ use anyhow::{Context, Result, ensure};
 use elastickv_proto::DekPurpose;
 use elastickv_tests::client::Consistency::Linearizable;
 use elastickv_tests::cluster::ClusterConfig;
+use elastickv_tests::restored::RestoredCluster;
 use elastickv_tests::wait::TIMEOUT;
 
 use crate::lifecycle::{SourceCluster, create, write};
-use crate::restored::RestoredCluster;
 
 /// At this failpoint, the content of a snapshot is fixed, but no row is written yet.
 const SNAPSHOT_BEGUN: &str = "snapshot-begun";

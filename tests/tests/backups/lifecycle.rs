@@ -22,11 +22,10 @@ use elastickv_tests::canaries::{Canary, CanarySearch};
 use elastickv_tests::client::Consistency::Linearizable;
 use elastickv_tests::client::{CallResult, Client};
 use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
+use elastickv_tests::operator::{admin, admin_on_cluster};
+use elastickv_tests::restored::RestoredCluster;
 use elastickv_tests::scale;
 use elastickv_tests::wait::TIMEOUT;
-
-use crate::operator::{admin, admin_on_cluster};
-use crate::restored::RestoredCluster;
 
 const KEYS: usize = 40;
 

@@ -12,7 +12,5 @@ mod interrupted_resync;
 mod invalid;
 mod key_changes;
 mod lifecycle;
-mod operator;
 mod recovery;
-mod restored;
 mod resync;

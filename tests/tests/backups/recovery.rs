@@ -21,12 +21,12 @@ use elastickv_tests::client::Consistency::Linearizable;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::nonces;
+use elastickv_tests::operator::admin;
+use elastickv_tests::restored::RestoredCluster;
 use elastickv_tests::wait::TIMEOUT;
 use serde_json::Value;
 
 use crate::lifecycle::{copy, key_ids};
-use crate::operator::admin;
-use crate::restored::RestoredCluster;
 
 /// Two members of a stopped cluster: one has all acknowledged writes, and the other lacks some.
 struct SurvivingMembers {

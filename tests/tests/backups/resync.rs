@@ -19,12 +19,11 @@ use elastickv_tests::client::Consistency::Stale;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::nonces;
+use elastickv_tests::operator::{AdminCommandResult, admin, admin_on_cluster};
 use elastickv_tests::scale;
 use elastickv_tests::transcripts::Operator;
 use elastickv_tests::wait::{self, TIMEOUT};
 use serde_json::Value;
-
-use crate::operator::{AdminCommandResult, admin, admin_on_cluster};
 
 const KEYS: usize = 20;
 const ISOLATED_STARTS: usize = 3;

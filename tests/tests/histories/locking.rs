@@ -39,7 +39,7 @@ async fn control_without_locks_the_total_changes() -> Result<()> {
 async fn run_with_kills(config: ClusterConfig, rounds: usize) -> Result<HistoryRun> {
     let (seed, acknowledged_between) = (*SEED, scale::pick(150, 800));
     let kills = FaultRounds { rounds, seed, acknowledged_between, faults: vec![FaultKind::KillLeader] };
-    HistoryRun::of(config, HistoryConfig { clients: CLIENTS, seed, two_phase: true }, kills).await
+    HistoryRun::of(config, HistoryConfig { clients: CLIENTS, seed, two_phase_clients: CLIENTS }, kills).await
 }
 
 /// The leader rolls back abandoned transactions, so no lock may remain.

@@ -8,12 +8,12 @@ use anyhow::{Context, Result, bail, ensure};
 use elastickv_tests::canaries::CanarySearch;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
 use elastickv_tests::workspace;
+use elastickv_tests::written_canaries::WrittenCanaries;
 use serde_json::Value;
 
 use crate::admin::{
     CONFIRM_FLAGS, admin_command, encryption, endpoints, expect_status, listed_keys, output_of,
 };
-use crate::all_steps::canaries::WrittenCanaries;
 use crate::common::{all_clients, any_follower, check_value, put, start_and_settle};
 use crate::rewrite::leaks;
 

@@ -1,9 +1,11 @@
 //! `backup create`
 //!
-//! The leader writes a snapshot of its data and sends the snapshot. If the transfer breaks, this command resumes the
-//! transfer from the same member. Resuming works even after that member has restarted. If the member no longer has the
-//! snapshot, the backup starts again with a new snapshot from the current leader.
+//! The leader of each Raft group writes a snapshot of its data. This command fetches all these *parts* at the same
+//! time, because an open transfer keeps its part readable. If a transfer breaks, this command resumes the transfer from
+//! the same member. Resuming works even after that member has restarted. If the member no longer has the snapshot, the
+//! backup starts again with new snapshots from the current leaders.
 
+use std::cell::{Cell, RefCell};
 use std::num::NonZeroU64;
 use std::time::Duration;
 
@@ -12,7 +14,9 @@ use elastickv_offline::RateLimiter;
 use elastickv_offline::backup::{BackupLock, BackupPart, BackupPlan, PartFile, UnfinishedBackup};
 use elastickv_proto::v1;
 use elastickv_sys::files::SystemFiles;
-use elastickv_types::{ClusterId, PeerAddress};
+use elastickv_types::{ClusterId, GroupId, PeerAddress, Timestamp};
+use futures_util::TryStreamExt;
+use futures_util::stream::FuturesUnordered;
 
 use crate::args::backup::CreateArgs;
 use crate::args::rewrite::RateLimit;
@@ -35,7 +39,7 @@ pub async fn run(session: &Session, args: &CreateArgs) -> CommandResult<BackupRe
         let text = format!("{}.partial is an unfinished backup", args.dir.display());
         return Err(CliError::new(Code::BackupThere, text).hint("continue it with --resume, or delete it"));
     }
-    let survey = find_leader(session, args.expect_cluster.as_deref()).await?;
+    let mut survey = find_leader(session, args.expect_cluster.as_deref()).await?;
     let mut partial = match args.resume {
         true => UnfinishedBackup::resume(SystemFiles::shared(), &args.dir)?,
         false => None,
@@ -51,7 +55,7 @@ pub async fn run(session: &Session, args: &CreateArgs) -> CommandResult<BackupRe
     for _ in 0..MAX_ATTEMPTS {
         let current = match partial.take() {
             Some(partial) => partial,
-            None => begin(session, args).await?,
+            None => begin(session, args, &mut survey).await?,
         };
         session.set_resume_hint(resume_command(args));
         let fetched = fetch(session, &survey, &current, args.rate).await;
@@ -71,12 +75,17 @@ fn resume_command(args: &CreateArgs) -> String {
     format!("{{cli}} backup create {} --resume{}", args.dir.display(), rate.unwrap_or_default())
 }
 
-async fn begin(session: &Session, args: &CreateArgs) -> Result<UnfinishedBackup, CliError> {
+/// Also updates the survey, because the members may have changed since the last attempt.
+async fn begin(
+    session: &Session,
+    args: &CreateArgs,
+    survey: &mut Survey,
+) -> Result<UnfinishedBackup, CliError> {
     session.begin_step();
     session.progress().say("the leader is writing a snapshot");
-    let survey = session.survey_with_leader().await?;
-    let request = v1::PrepareBackupRequest { expected_cluster_id: expected_cluster_id(&survey) };
-    let plan = CallPlan { time_limit: TimeLimit::Work, ..CallPlan::read(leader_target(&survey)) };
+    *survey = session.survey_with_leader().await?;
+    let request = v1::PrepareBackupRequest { expected_cluster_id: expected_cluster_id(survey) };
+    let plan = CallPlan { time_limit: TimeLimit::Work, ..CallPlan::read(leader_target(survey)) };
     session.begin_step_on_all_data();
     let response = session.call(plan, &request, backup_rpc::prepare).await?.message;
     let invalid = || CliError::new(Code::Unexpected, "this build does not understand the leader's answer");
@@ -86,12 +95,14 @@ async fn begin(session: &Session, args: &CreateArgs) -> Result<UnfinishedBackup,
 }
 
 fn contents(response: &v1::PrepareBackupResponse) -> Option<BackupPlan> {
+    let read_ts = (response.read_ts != 0).then_some(Timestamp::from_u64(response.read_ts));
     let part = |part: &v1::BackupPart| {
         Some(BackupPart {
-            group_id: part.group_id,
+            group_id: GroupId::from_u64(part.group_id)?,
             snapshot_id: part.snapshot_id.as_ref().try_into().ok()?,
             bytes: part.bytes,
             crc32c: part.crc32c,
+            node_name: read_ts.map(|_| part.node_name.parse()).transpose().ok()?,
         })
     };
     let parts: Option<Vec<_>> = response.parts.iter().map(part).collect();
@@ -100,33 +111,37 @@ fn contents(response: &v1::PrepareBackupResponse) -> Option<BackupPlan> {
         cluster_name: response.cluster_name.parse().ok()?,
         node_name: response.node_name.parse().ok()?,
         taken_at: utc(response.unix_ms),
-        parts: parts.filter(|parts| parts.len() == 1)?,
+        read_ts,
+        parts: parts.filter(|parts| parts.len() == 1 || read_ts.is_some())?,
     })
 }
 
-/// Fetches the missing data. Returns false if the member no longer has the snapshot.
+/// Fetches the missing data. Returns false if a member no longer has its snapshot.
 async fn fetch(
     session: &Session,
     survey: &Survey,
     partial: &UnfinishedBackup,
     rate: Option<NonZeroU64>,
 ) -> Result<bool, CliError> {
-    // The member was removed, so its snapshot cannot be fetched.
-    let Ok(member) = survey.resolve(partial.plan.node_name.as_str()) else { return Ok(false) };
-    let address = session.address_of(member)?;
-    let mut throttle = rate_limiter(rate);
-    for part in &partial.plan.parts {
-        let mut file = partial.open_part(part)?;
-        session.begin_step();
-        while file.len < part.bytes {
-            let before = file.len;
-            let failure = stream(session, &address, part, &mut file, &mut throttle).await?;
-            if file.len > before {
-                session.begin_step();
-            } else if !wait_for_member(session, &address, failure).await? {
-                return Ok(false);
-            }
+    let parts = &partial.plan.parts;
+    let mut files = parts.iter().map(|part| partial.open_part(part)).collect::<Result<Vec<_>, _>>()?;
+    let download = Download {
+        session,
+        survey,
+        plan: &partial.plan,
+        throttle: RefCell::new(rate_limiter(rate)),
+        fetched_bytes: Cell::new(files.iter().map(|file| file.len).sum()),
+    };
+    session.begin_step();
+    let transfers = parts.iter().zip(&mut files).map(|(part, file)| download.fetch_part(part, file));
+    let mut transfers: FuturesUnordered<_> = transfers.collect();
+    while let Some(is_complete) = transfers.try_next().await? {
+        if !is_complete {
+            return Ok(false);
         }
+    }
+    drop(transfers);
+    for (part, file) in parts.iter().zip(files) {
         if !partial.check_part(part, file)? {
             return Ok(false);
         }
@@ -134,35 +149,69 @@ async fn fetch(
     Ok(true)
 }
 
-/// Reads one stream until it ends. Returns the failure if the stream cannot be opened.
-async fn stream(
-    session: &Session,
-    address: &PeerAddress,
-    part: &BackupPart,
-    file: &mut PartFile,
-    throttle: &mut RateLimiter,
-) -> Result<Option<RpcFailure>, CliError> {
-    let request = v1::FetchBackupRequest {
-        group_id: part.group_id,
-        snapshot_id: Bytes::copy_from_slice(&part.snapshot_id),
-        offset: file.len,
-    };
-    let mut chunks = match session.ask(address, TimeLimit::Read, &request, backup_rpc::fetch).await {
-        Ok(response) => response.message,
-        Err(failure) => return Ok(Some(failure)),
-    };
-    while let Some(chunk) = next_message(&mut chunks, STREAM_IDLE_TIMEOUT).await {
-        if chunk.offset != file.len || file.len + chunk.data.len() as u64 > part.bytes {
-            break;
+/// The state that the transfers of all parts share.
+struct Download<'a> {
+    session: &'a Session,
+    survey: &'a Survey,
+    plan: &'a BackupPlan,
+    throttle: RefCell<RateLimiter>,
+    fetched_bytes: Cell<u64>,
+}
+
+impl Download<'_> {
+    /// Returns false if the member no longer has the snapshot.
+    async fn fetch_part(&self, part: &BackupPart, file: &mut PartFile) -> Result<bool, CliError> {
+        let name = part.node_name.as_ref().unwrap_or(&self.plan.node_name);
+        while file.len < part.bytes {
+            // The member was removed, so its snapshot cannot be fetched.
+            let Ok(member) = self.survey.resolve(name.as_str()) else { return Ok(false) };
+            let (address, before) = (self.session.address_of(member)?, file.len);
+            let failure = self.stream(&address, part, file).await?;
+            if file.len > before {
+                self.session.begin_step();
+            } else if !wait_for_member(self.session, &address, failure).await? {
+                return Ok(false);
+            }
         }
-        file.append(&chunk.data)?;
-        session.progress().say(progress_text("fetching", (file.len, part.bytes), session.elapsed()));
-        let pause = throttle.delay_for(chunk.data.len() as u64);
+        Ok(true)
+    }
+
+    /// Reads one stream until it ends. Returns the failure if the stream cannot be opened.
+    async fn stream(
+        &self,
+        address: &PeerAddress,
+        part: &BackupPart,
+        file: &mut PartFile,
+    ) -> Result<Option<RpcFailure>, CliError> {
+        let request = v1::FetchBackupRequest {
+            group_id: part.group_id.get(),
+            snapshot_id: Bytes::copy_from_slice(&part.snapshot_id),
+            offset: file.len,
+        };
+        let mut chunks = match self.session.ask(address, TimeLimit::Read, &request, backup_rpc::fetch).await {
+            Ok(response) => response.message,
+            Err(failure) => return Ok(Some(failure)),
+        };
+        while let Some(chunk) = next_message(&mut chunks, STREAM_IDLE_TIMEOUT).await {
+            if chunk.offset != file.len || file.len + chunk.data.len() as u64 > part.bytes {
+                break;
+            }
+            file.append(&chunk.data)?;
+            self.record_progress(chunk.data.len() as u64).await;
+        }
+        Ok(None)
+    }
+
+    /// Shows the progress, and sleeps as long as the rate limit requires.
+    async fn record_progress(&self, bytes: u64) {
+        self.fetched_bytes.set(self.fetched_bytes.get() + bytes);
+        let progress = (self.fetched_bytes.get(), self.plan.parts.iter().map(|part| part.bytes).sum());
+        self.session.progress().say(progress_text("fetching", progress, self.session.elapsed()));
+        let pause = self.throttle.borrow_mut().delay_for(bytes);
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
     }
-    Ok(None)
 }
 
 /// Decides whether to continue after an attempt that received no data. An unreachable member may be restarting, so the

@@ -110,6 +110,11 @@ fn consequences(survey: &Survey, member: &SurveyedMember) -> Vec<String> {
     if survey.leader().is_some_and(|leader| leader.entry.name == entry.name) {
         lines.push("it is the leader: another one must be elected".to_owned());
     }
+    if member.facts().is_some_and(|facts| facts.groups.len() > 1) {
+        lines.push(format!(
+            "its ranges lose a copy until they are rebuilt; `cluster drain {name}` avoids that"
+        ));
+    }
     lines.push(format!("the name {name} can never be used again"));
     lines
 }

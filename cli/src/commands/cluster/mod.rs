@@ -4,6 +4,7 @@ mod digest;
 mod drain;
 mod log_level;
 mod membership;
+mod rebalance;
 pub(super) mod snapshot;
 pub(super) mod status;
 mod transfer_leader;
@@ -25,6 +26,7 @@ pub async fn run(runner: CommandRunner<'_>, command: &ClusterCommand) -> ExitSta
         ClusterCommand::TransferLeader(args) => runner.show(transfer_leader::run(session, args)).await,
         ClusterCommand::Snapshot(args) => runner.show(snapshot::run(session, args)).await,
         ClusterCommand::Digest(args) => runner.show(digest::run(session, args)).await,
+        ClusterCommand::Rebalance(args) => runner.show(rebalance::run(session, ui, args)).await,
         ClusterCommand::Drain(args) => runner.show(drain::drain(session, args)).await,
         ClusterCommand::Undrain(args) => runner.show(drain::undrain(session, args)).await,
         ClusterCommand::Wait(args) => runner.show(wait::run(session, args)).await,

@@ -1,6 +1,7 @@
 //! `cluster snapshot`
 
 use elastickv_proto::v1::{SnapshotRequest, SnapshotResponse};
+use elastickv_types::GroupId;
 use futures_util::future::join_all;
 
 use crate::args::cluster::SnapshotArgs;
@@ -19,13 +20,23 @@ pub async fn run(session: &Session, args: &SnapshotArgs) -> CommandResult<Snapsh
     session.expect_cluster(&survey, args.expect.expect_cluster.as_deref())?;
     let members = targets(&survey, args)?;
     session.progress().say(format!("{}: writing a snapshot", member_names(members.iter().copied())));
-    let request = SnapshotRequest { group_id: args.group.group, purge: args.purge };
     let addresses = members.iter().map(|member| session.address_of(member)).collect::<Result<Vec<_>, _>>()?;
     session.begin_concurrent_changes("run it again; another snapshot does no harm");
-    let requests =
-        addresses.iter().map(|address| session.ask(address, TimeLimit::Work, &request, rpc::snapshot));
-    let results = join_all(requests).await;
-    if let [Err(failure)] = results.as_slice() {
+    // A member writes one snapshot at a time, because its disk may be almost full.
+    let requests = members.iter().zip(&addresses).map(async |(member, address)| {
+        let mut results = Vec::new();
+        for group_id in args.group.group.map_or_else(|| member.group_ids(), |id| [id].into()) {
+            let request = SnapshotRequest { group_id, purge: args.purge };
+            results.push((
+                *member,
+                group_id,
+                session.ask(address, TimeLimit::Work, &request, rpc::snapshot).await,
+            ));
+        }
+        results
+    });
+    let results: Vec<_> = join_all(requests).await.into_iter().flatten().collect();
+    if let [(_, _, Err(failure))] = results.as_slice() {
         // The operator named a single member, so its failure is the failure of the command.
         let plan = CallPlan::write(CallTarget::Only(failure.address().clone()));
         return Err(session.error_of(&plan, failure, &[]));
@@ -33,12 +44,12 @@ pub async fn run(session: &Session, args: &SnapshotArgs) -> CommandResult<Snapsh
     session.end_concurrent_changes();
     let report = SnapshotReport {
         cluster_name: survey.cluster_name.clone(),
-        group_id: Decimal(args.group.group),
+        group_id: Decimal(args.group.group.unwrap_or(GroupId::CONTROL.get())),
         purged: args.purge,
-        members: members.iter().zip(&results).map(|(member, result)| row(member, result)).collect(),
+        members: results.iter().map(|(member, group_id, result)| row(member, *group_id, result)).collect(),
     };
     let problem = report.problem();
-    let any = results.iter().any(Result::is_ok);
+    let any = results.iter().any(|(_, _, result)| result.is_ok());
     Ok(CommandOutput::changed(report, any).with_problem(problem))
 }
 
@@ -59,10 +70,15 @@ fn targets<'a>(survey: &'a Survey, args: &SnapshotArgs) -> Result<Vec<&'a Survey
     Ok(members)
 }
 
-fn row(member: &SurveyedMember, result: &Result<NodeResponse<SnapshotResponse>, RpcFailure>) -> SnapshotRow {
+fn row(
+    member: &SurveyedMember,
+    group_id: u64,
+    result: &Result<NodeResponse<SnapshotResponse>, RpcFailure>,
+) -> SnapshotRow {
     let response = result.as_ref().ok().map(|result| &result.message);
     SnapshotRow {
         member: member.entry.name.clone(),
+        group_id: Decimal(group_id),
         index: response.map(|response| Decimal(response.index)),
         bytes: response.map(|response| Decimal(response.bytes)),
         first_log_index: response.map(|response| Decimal(response.first_log_index)),

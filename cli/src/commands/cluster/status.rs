@@ -2,14 +2,17 @@
 
 use crate::client::Session;
 use crate::commands::leader::query_members;
-use crate::commands::{CommandResult, warn_all};
+use crate::commands::{CommandResult, placement, warn_all};
 use crate::error::{Code, Warning};
 use crate::model::{CommandOutput, MembersReport, StatusReport, status_warnings};
 
 pub async fn run(session: &Session) -> CommandResult<StatusReport> {
     let survey = query_members(session).await?;
     warn_all(session, status_warnings(&survey));
-    let report = StatusReport::of(&survey, session.unix_ms());
+    let answer = placement::query(session, &survey).await;
+    warn_all(session, answer.iter().flat_map(placement::warnings));
+    let placement = answer.and_then(Result::ok).as_ref().map(Into::into);
+    let report = StatusReport { placement, ..StatusReport::of(&survey, session.unix_ms()) };
     let problem = report.problem();
     Ok(CommandOutput::read(report).with_problem(problem))
 }

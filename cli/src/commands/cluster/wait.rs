@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::args::cluster::{MemberState, WaitArgs, WaitCondition};
 use crate::client::{Session, Survey, SurveyedMember, no_leader};
-use crate::commands::CommandResult;
+use crate::commands::{CommandResult, placement};
 use crate::error::{Blocker, CliError, Code};
 use crate::model::{CommandOutput, WaitReport, duration_text, status_warnings};
 
@@ -15,7 +15,9 @@ pub async fn run(session: &Session, args: &WaitArgs) -> CommandResult<WaitReport
     session.progress().say("querying all members");
     loop {
         let missing = match session.survey().await {
-            Ok(survey) => all_missing(args, &survey),
+            Ok(survey) => {
+                [all_missing(args, &survey), missing_for_ranges(session, args, &survey).await].concat()
+            }
             // If the endpoints belong to the wrong cluster, waiting does not help.
             Err(error) if matches!(error.code(), Code::ForeignCluster | Code::PinnedOtherwise) => {
                 return Err(error);
@@ -37,6 +39,21 @@ fn all_missing(args: &WaitArgs, survey: &Survey) -> Vec<String> {
     let mut unique = BTreeSet::new();
     let all = args.conditions.iter().flat_map(|condition| missing(condition, survey, args.max_lag));
     all.filter(|text| unique.insert(text.clone())).collect()
+}
+
+/// A restart is safe only if the data groups work, too. A cluster with too few members for its replicas is still ready.
+async fn missing_for_ranges(session: &Session, args: &WaitArgs, survey: &Survey) -> Vec<String> {
+    let is_wanted = |condition| args.conditions.contains(&condition);
+    if !is_wanted(WaitCondition::Ready) && !is_wanted(WaitCondition::Healthy) {
+        return Vec::new();
+    }
+    let mut warnings: Vec<_> =
+        placement::query(session, survey).await.iter().flat_map(placement::warnings).collect();
+    if !is_wanted(WaitCondition::Healthy) {
+        warnings
+            .retain(|warning| !matches!(warning.code, Code::RangesUnderReplicated | Code::PlacementStands));
+    }
+    warnings.into_iter().map(|warning| warning.message).collect()
 }
 
 fn report(session: &Session, args: &WaitArgs, missing: Vec<String>) -> WaitReport {

@@ -13,7 +13,7 @@ use crate::client::{Session, Survey};
 use crate::commands::encryption::operation::{EncryptionStep, run_preflight_checks};
 use crate::commands::encryption::{rewrite, status};
 use crate::commands::leader::query_members;
-use crate::commands::{CommandResult, warn_all};
+use crate::commands::{CommandResult, placement, warn_all};
 use crate::error::CliError;
 use crate::model::CommandOutput;
 use crate::model::doctor::{self, DoctorReport, Examination, Finding};
@@ -21,12 +21,18 @@ use crate::model::encryption::{EncryptionStatusReport, MemberKek};
 
 const KEK_CHECK: &str = "KEKs, with a test on each member";
 const JOB_CHECK: &str = "jobs";
+const RANGE_CHECK: &str = "ranges, replicas, moves";
 
 pub async fn run(session: &Session, args: &DoctorArgs, cli: &str) -> CommandResult<DoctorReport> {
     let survey = query_members(session).await?;
     let mut examination = Examination::default();
     let members = "members, leader, majority, lag, disks, clocks, certificates, builds";
     examination.examined(members, doctor::of_survey(&survey, session.unix_ms()));
+    match placement::query(session, &survey).await {
+        Some(Ok(status)) => examination.examined(RANGE_CHECK, doctor::of_placement(&status)),
+        Some(Err(error)) => examination.not_examined(RANGE_CHECK, error),
+        None => {}
+    }
     let report = status::of(session, &survey).await;
     examine_keys(session, &report, &mut examination);
     if survey.working_leader().is_some() {

@@ -39,7 +39,10 @@ pub async fn run(session: &Session, dir: &Path, keks: &KekArgs, cli: &str) -> Co
     let node = locked.identity().node.to_string();
     let reading = "reading the state of the node";
     let (examined, _locked) = with_progress(session, reading, move |_| (locked.examine(), locked)).await?;
-    examination.examined("store and log", check_store_and_log(&node, &examined));
+    examination.examined(
+        "store and log",
+        check_store_and_log(&node, &examined).into_iter().chain(data_groups(&node, &examined)),
+    );
     examination.examined("the sidecar", sidecar(&node, dir, &examined));
     let what = "whether sidecar, store and log are from the same time";
     match &examined.start {
@@ -78,6 +81,18 @@ fn check_store_and_log(node: &str, examined: &DataDirReport) -> Option<Finding> 
         Err(error) => (Code::StoreUnfit, format!("the store of {node} cannot be read: {error}")),
     };
     Some(Finding::new(code, node, text))
+}
+
+fn data_groups(node: &str, examined: &DataDirReport) -> Vec<Finding> {
+    let problems = examined.own.iter().flat_map(|own| &own.data_group_problems);
+    let finding = |(group, problem)| {
+        Finding::new(
+            Code::StoreUnfit,
+            node,
+            format!("the store of group {group} on {node} cannot be read: {problem}"),
+        )
+    };
+    problems.map(finding).collect()
 }
 
 fn store_finding(node: &str, problem: &StoreProblem) -> Option<Finding> {

@@ -115,7 +115,7 @@ pub async fn prepare(
 }
 
 async fn purge_logs(session: &Session) -> Result<(), CliError> {
-    let (group, expect) = (GroupArgs { group: 1 }, ExpectArgs::default());
+    let (group, expect) = (GroupArgs { group: None }, ExpectArgs::default());
     let all_members = SnapshotArgs { purge: true, member: Vec::new(), all: true, group, expect };
     match cluster::snapshot::run(session, &all_members).await?.problem {
         Some(problem) => Err(problem),

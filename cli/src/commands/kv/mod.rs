@@ -55,7 +55,11 @@ fn key(args: &KeyArgs, notation: Notation) -> Result<Vec<u8>, CliError> {
     }
 }
 
-fn typed_bytes(typed: &RedactedBytes, notation: Notation, what: &str) -> Result<Vec<u8>, CliError> {
+pub(super) fn typed_bytes(
+    typed: &RedactedBytes,
+    notation: Notation,
+    what: &str,
+) -> Result<Vec<u8>, CliError> {
     notation.read(&typed.0).map_err(|error| CliError::new(Code::BadInput, format!("invalid {what}: {error}")))
 }
 

@@ -48,7 +48,8 @@ super::entries! {
         state: "nothing was changed by this command",
         hint: "run the command again with a longer --timeout or --deadline",
         story: "A read request got no answer in time. --timeout limits a single call, and --deadline limits the whole \
-                command. If a write gets no answer, the error is EK-1007 instead.",
+                command. If a write gets no answer, the error is EK-1007 instead. If only some keys get no answer, \
+                their range may be unavailable; `doctor` reports that.",
     }
     OutcomeUnknown 1007 OutcomeUnknown {
         title: "the change was sent, but no answer arrived",

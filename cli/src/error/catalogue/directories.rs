@@ -136,4 +136,12 @@ super::entries! {
         story: "A node can use a restored directory only after the restore has finished. If the restore was \
                 interrupted, run it again.",
     }
+    DataDistributed 1744 Refused {
+        title: "a cluster with distributed data cannot be recovered from one member",
+        state: "no cluster was created; the data of the members is unchanged",
+        hint: "start a majority of the voters of each group, or restore a backup: {cli} backup restore --help",
+        story: "Ranges have moved to data groups, so each member stores only a part of the data. `recover` uses one \
+                member, and the new cluster would lack the other ranges. If the failed nodes still have their data, \
+                start them again. Otherwise, restore a backup.",
+    }
 }

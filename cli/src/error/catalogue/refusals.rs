@@ -206,7 +206,9 @@ super::entries! {
         story: "After the removal, too few voters would be running to form a majority. The cluster could not elect a \
                 leader, and you could not undo the removal. For example, one of three voters is down, and you remove a \
                 healthy voter. The cluster then needs both remaining voters, but only one is running. The message \
-                lists the members that are down. If a listed member has lost its disk, remove that member first.",
+                lists the members that are down. If a listed member has lost its disk, remove that member first. The \
+                same rule applies to each data group with a replica on the member. `cluster drain` moves these \
+                replicas away.",
     }
     OperationRunning 1240 Conflict {
         title: "another encryption operation is running",

@@ -23,7 +23,7 @@ super::entries! {
     UnknownGroup 1905 Usage {
         title: "unknown group",
         state: "nothing was changed",
-        hint: "leave out --group, to use the control group",
+        hint: "{cli} range list   # shows the groups and their members",
         story: "The node has no Raft group with this number.",
     }
     KeyNotFound 1906 KeyNotFound {

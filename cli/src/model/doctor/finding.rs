@@ -32,6 +32,7 @@ impl Severity {
             Code::NoLeader
             | Code::NoQuorum
             | Code::MemberSilent
+            | Code::RangesUnavailable
             | Code::StorageFull
             | Code::NotCapable
             | Code::KeyNotOpen

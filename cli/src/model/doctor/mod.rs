@@ -8,6 +8,7 @@ mod finding;
 mod jobs;
 mod keys;
 mod members;
+mod ranges;
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -22,6 +23,7 @@ use crate::output::{Cell, Table, Tone};
 pub use jobs::{of_backup, of_job, of_operation};
 pub use keys::{of_encryption, of_gate};
 pub use members::{clocks, of_survey};
+pub use ranges::of_placement;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct DoctorReport {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use elastickv_proto::v1;
+use elastickv_types::GroupId;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -233,8 +234,12 @@ fn source<'a>(
 /// Whether the member found plaintext rows in a count that ran after the rewrite.
 fn found_clear_rows(facts: &v1::MemberFacts, stage: &v1::EncryptionStage) -> bool {
     let Some(rewritten) = stage.rewritten_index else { return false };
-    let counts = facts.groups.iter().filter_map(|group| group.counted.as_ref());
-    counts.filter(|count| count.begun_index >= rewritten).any(|count| count.clear_rows > 0)
+    let mut counts = facts.groups.iter().filter_map(|group| Some((group.group_id, group.counted.as_ref()?)));
+    counts.any(|(group_id, count)| {
+        // The count of a data group has no index that could be compared with the end of the rewrite.
+        let is_data_group = group_id > GroupId::CONTROL.get();
+        count.clear_rows > 0 && if is_data_group { count.sealed_only } else { count.begun_index >= rewritten }
+    })
 }
 
 /// Suggests the next rewrite command, based on the members' progress in the last rewrite.

@@ -20,7 +20,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use elastickv_engine::EngineError;
 use elastickv_fsm::{
-    AppliedState, Command, CommitPosition, LockStatistics, PerformError, StoredRequests, is_always_clear,
+    AppliedState, Command, CommitPosition, GroupState, LockStatistics, PerformError, StoredRequests,
+    StoredTransactions, TransactionOutcome, is_always_clear,
 };
 use elastickv_log::{Log, Vote};
 use elastickv_mvcc::RecentChanges;
@@ -337,8 +338,30 @@ impl GroupHandle {
     }
 
     pub fn timestamps(&self) -> GroupTimestamps {
-        let state = self.inner.replica.applied().state;
-        GroupTimestamps { last_commit_ts: state.last_commit_ts, ceiling: state.ceiling, oldest: state.oldest }
+        self.with_state(|&GroupState { last_commit_ts, ceiling, oldest, .. }| GroupTimestamps {
+            last_commit_ts,
+            ceiling,
+            oldest,
+        })
+    }
+
+    /// Reads the applied state without copying it. `read` must be quick, because it holds a lock.
+    pub fn with_state<T>(&self, read: impl FnOnce(&GroupState) -> T) -> T {
+        self.inner.replica.with_state(read)
+    }
+
+    /// Waits until the applied state meets a condition. The condition is checked after each batch of entries.
+    pub async fn wait_for_state(
+        &self,
+        mut condition: impl FnMut(&GroupState) -> bool,
+    ) -> Result<(), GroupError> {
+        loop {
+            let next = *self.inner.replica.applied_end().borrow();
+            if self.with_state(&mut condition) {
+                return Ok(());
+            }
+            self.wait_applied(next).await?;
+        }
     }
 
     /// The locks of two-phase transactions in the applied state.
@@ -440,6 +463,16 @@ impl GroupHandle {
         StoredRequests { keyspaces, generation }.get(&*read.view, request)
     }
 
+    /// How a two-phase transaction has ended, if that is still stored.
+    pub fn transaction_outcome(
+        &self,
+        read: &ReadView,
+        start_ts: Timestamp,
+    ) -> Result<Option<TransactionOutcome>, PerformError> {
+        let (keyspaces, generation) = (&self.inner.replica.keyspaces, read.applied.generation);
+        StoredTransactions { keyspaces, generation }.get(&*read.view, start_ts)
+    }
+
     /// A channel that receives the reason when a fault stops the group.
     pub fn faults(&self) -> watch::Receiver<Option<String>> {
         self.inner.faults.subscribe()
@@ -536,6 +569,24 @@ impl GroupHandle {
             fault,
             log: self.inner.log.stats(),
         }
+    }
+
+    /// Makes the applied state durable.
+    pub async fn persist(&self) -> Result<(), String> {
+        let engine = self.inner.replica.engine.clone();
+        let persisted = elastickv_sys::task::blocking(move || engine.persist()).await;
+        persisted.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    }
+
+    /// Like [`Self::shutdown`], for a process that keeps running. Also ends the tasks of the group and all waits for
+    /// it. They see the fault "its replica was removed from this node".
+    pub async fn close(&self) -> Result<(), String> {
+        crate::watchdog::report_fault(
+            &self.inner.faults,
+            "its replica was removed from this node".to_owned(),
+        );
+        self.inner.replica.is_closed.store(true, Ordering::Relaxed);
+        self.shutdown().await
     }
 
     /// Stops the group. Persists the store first, so that few entries must be replayed after a restart.

@@ -12,6 +12,7 @@
 //! - A leader without a quorum reports this state, and rejects proposals.
 
 mod append_batching;
+mod backup_coverage;
 mod config;
 mod convert;
 mod entry;
@@ -34,6 +35,7 @@ mod stored_group;
 mod tests;
 mod watchdog;
 
+pub use backup_coverage::BackupCoverage;
 pub use config::GroupConfig;
 pub use convert::ApplyResult;
 pub use group::{

@@ -92,6 +92,11 @@ impl NodeKeys {
         self.store().is_some_and(|store| store.keyring().state::<Storage>(key).is_some())
     }
 
+    /// The *key version* of this node: the index of the last change of keys or stage that is in effect here.
+    pub fn version(&self) -> Option<LogIndex> {
+        self.store()?.keyring().version()
+    }
+
     /// Returns a sealer, which encrypts and decrypts the rows of one group. While `sealed_only` is set, the sealer
     /// treats a plaintext row as an error.
     pub fn sealer(&self, sealed_only: SealedOnly) -> SharedSealer {
@@ -144,7 +149,13 @@ impl NodeKeys {
     ) -> Result<Bytes, NodeKeysError> {
         let key = Self::key_id_of(envelope)?;
         let keyring = self.enabled()?.store.keyring();
-        let dek = keyring.key::<Raft>(key)?;
+        let dek = keyring.key::<Raft>(key).map_err(|error| match error {
+            // A data group can be ahead of the control group, which has yet to deliver the key.
+            KeyLookupError::Unknown { key, purpose } if group != GroupId::CONTROL => {
+                KeyLookupError::NotOpen { key, purpose }
+            }
+            other => other,
+        })?;
         buffer.fill(envelope.len(), |out| Ok(dek.open(EntryContext { group }, envelope, out)?))
     }
 
@@ -168,8 +179,12 @@ impl NodeKeys {
         sealed.into_iter().all(|(purpose, sealed)| !sealed || keyring.seal_key(purpose).is_some())
     }
 
-    /// Copies the keys, the encryption stage and the cutover from `state` to the sidecar.
+    /// Copies the keys, the encryption stage and the cutover from `state` to the sidecar. The cutover of a data group
+    /// is only in the state of that group.
     pub fn record(&self, group: GroupId, state: &GroupState) -> Result<(), NodeKeysError> {
+        if group != GroupId::CONTROL {
+            return Ok(());
+        }
         let enabled = self.enabled()?;
         if let Some(table) = enabled.table(state)? {
             // This only stores the keys. The caller activates them later with `publish`.

@@ -186,11 +186,20 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let peers = self.peers.clone();
-        let admitted = &snapshot.snapshot.head.membership.admitted;
-        if peers.replica.applied().state.is_sealed() && !admitted.contains(&self.member.id()) {
+        let is_listed = snapshot.meta.last_membership.get_node(&self.member.id().get()) == Some(&self.member);
+        if !is_listed && (peers.group != GroupId::CONTROL || peers.replica.applied().state.is_sealed()) {
             peers.snapshot_wanted.notify_one();
             return Err(snapshot_error(
                 "the snapshot is older than the registration of this member; a newer one is sent next",
+            ));
+        }
+        // The rows may be plaintext or use a closed key, and the receiver may already have reported that it has none.
+        if peers.replica.is_data_group()
+            && snapshot.snapshot.head.keyring_version < peers.replica.keys.version()
+        {
+            peers.snapshot_wanted.notify_one();
+            return Err(snapshot_error(
+                "the snapshot is older than the last change of keys; a newer one is sent next",
             ));
         }
         let (snapshots, replica) = (peers.snapshots.clone(), peers.replica.clone());

@@ -24,7 +24,7 @@ pub enum PeerError {
     Timeout { member: String, after: Duration },
     #[error("{member} rejected the request: {reason}")]
     Refused { member: String, reason: String },
-    /// The member joined an encrypted group, and accepts no entries before it has installed a snapshot.
+    /// The member is new, and accepts no entries before it has installed a snapshot.
     #[error("{member} must start with a snapshot")]
     NeedsSnapshot { member: String },
 }

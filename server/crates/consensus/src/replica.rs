@@ -6,11 +6,13 @@
 //! consistent, even while a snapshot is being installed.
 
 mod gc;
+mod key_version;
 mod open_reads;
 mod rewrite;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use elastickv_engine::{Batch, EngineError, KeyspaceName, SharedEngine, View};
 use elastickv_fsm::{
@@ -27,6 +29,7 @@ use tokio::sync::watch;
 
 use crate::node_keys::{NodeKeys, NodeKeysError};
 use gc::GcProgress;
+use key_version::KeyVersions;
 use open_reads::{Era, OpenReads};
 use rewrite::{RECORD, RunningCompaction, read_sealed_only};
 
@@ -100,6 +103,7 @@ pub struct Replica {
     rewrite_progress: Mutex<Option<RewriteProgress>>,
     compaction: RunningCompaction,
     open_reads: OpenReads,
+    key_versions: Mutex<KeyVersions>,
     pub(crate) recent_changes: RecentChanges,
     /// Whether all rows of the current generation are known to be encrypted.
     sealed_only: SealedOnly,
@@ -117,6 +121,8 @@ pub struct Replica {
     members: RwLock<BTreeSet<FullNodeId>>,
     applied_end: watch::Sender<LogIndex>,
     activity: Mutex<ApplyActivity>,
+    /// Tells a blocked state machine to give up.
+    pub(crate) is_closed: AtomicBool,
 }
 
 /// The member ids in a record. If the record is invalid, the set is empty, and opening the group reports the error.
@@ -148,6 +154,7 @@ impl Replica {
         engine.create_keyspace(&keyspaces.locks(applied.generation))?;
         let tables = read_tables(&*engine.view()?, &keyspaces, applied.generation)?;
         let (applied_end, _) = watch::channel(LogIndex::after(applied.last));
+        let generation = keys.version().filter(|_| applied.last.is_none()).unwrap_or_default();
         let replica = Self {
             members: RwLock::new(members_of(&membership)),
             group,
@@ -161,6 +168,7 @@ impl Replica {
             rewrite_progress: Mutex::new(rewrite_progress),
             compaction: RunningCompaction::default(),
             open_reads: OpenReads::default(),
+            key_versions: Mutex::new(KeyVersions { batch: None, generation }),
             recent_changes: RecentChanges::new(applied.state.last_commit_ts, RECENT_CHANGES_BYTES),
             sealed_only,
             published: Mutex::new(applied.clone()),
@@ -170,6 +178,7 @@ impl Replica {
             membership: RwLock::new(membership),
             applied_end,
             activity: Mutex::default(),
+            is_closed: AtomicBool::new(false),
         };
         replica.drop_other_generations()?;
         Ok(replica)
@@ -177,6 +186,10 @@ impl Replica {
 
     pub(crate) fn applied(&self) -> AppliedState {
         self.published.lock().clone()
+    }
+
+    pub(crate) fn with_state<T>(&self, read: impl FnOnce(&GroupState) -> T) -> T {
+        read(&self.published.lock().state)
     }
 
     pub(crate) fn locked(&self) -> LockStatistics {
@@ -253,12 +266,14 @@ impl Replica {
     /// Returns `None` if an earlier batch was abandoned.
     pub(crate) fn begin_batch(&self) -> Option<ApplyBatch<'_>> {
         let tables = self.tables.lock().take()?;
+        self.key_versions.lock().batch = Some(self.node_key_version());
         Some(ApplyBatch::new(self.store(), self.applied(), tables))
     }
 
     /// Takes the tables back from a batch that was written.
     pub(crate) fn return_tables(&self, tables: GroupTables) {
         *self.locked.lock() = tables.locks.statistics();
+        self.key_versions.lock().batch = None;
         *self.tables.lock() = Some(tables);
     }
 
@@ -270,11 +285,17 @@ impl Replica {
         membership: Option<MembershipRecord>,
     ) -> Result<(), EngineError> {
         let end = LogIndex::after(applied.last);
-        let added = AddedRows::of(&batch, &self.keyspaces.rows(applied.generation));
+        let mut added = AddedRows::of(&batch, &self.keyspaces.rows(applied.generation));
+        let ownership = &applied.state.ownership;
+        // Imported rows are old versions, not new changes.
+        if let Some(import) = &ownership.import {
+            added.remove(&import.span.start, &import.span.end);
+        }
         {
             let mut state = self.state.try_write().unwrap_or_else(|| task::in_place(|| self.state.write()));
             self.engine.write(batch)?;
-            match applied.generation == state.generation {
+            let has_adopted = state.state.ownership.import.is_some() && ownership.import.is_none();
+            match applied.generation == state.generation && !has_adopted {
                 true => self.recent_changes.record(added),
                 false => self.recent_changes.skip_to(applied.state.last_commit_ts),
             }
@@ -287,6 +308,17 @@ impl Replica {
         }
         self.applied_end.send_replace(end);
         Ok(())
+    }
+
+    /// Like [`Self::write`], for a batch that may remove rows.
+    pub(crate) fn write_with_latch(
+        &self,
+        batch: Batch,
+        applied: AppliedState,
+        membership: Option<MembershipRecord>,
+    ) -> Result<(), EngineError> {
+        let _latch = task::in_place(|| self.latch.hold());
+        self.write(batch, applied, membership)
     }
 
     /// Whether new rows are still encrypted with a replaced key, because this node has not unwrapped the active key

@@ -11,6 +11,7 @@
 
 mod build;
 mod install;
+mod key_version;
 mod receive;
 mod received_files;
 mod send;
@@ -33,6 +34,7 @@ use parking_lot::Mutex;
 use crate::node_keys::NodeKeysError;
 use crate::replica::Replica;
 
+pub use key_version::is_incoming;
 pub use receive::{CHUNK_BYTES, IncomingSnapshot};
 use received_files::{ReceivedFile, ReceivedFiles};
 pub use send::{LogHold, SnapshotBytes};
@@ -131,11 +133,11 @@ pub struct Snapshots {
     current: Mutex<Option<SnapshotFile>>,
     /// Held while a snapshot is built.
     building: Mutex<()>,
-    /// File name of the snapshot that is being built, and the applied index before the build started.
+    /// File name of the snapshot that is being built, and the index of the control group before the build started.
     in_progress: Mutex<Option<(String, LogIndex)>>,
     /// A complete snapshot that the Raft library does not know of yet.
     ready: Mutex<Option<SnapshotFile>>,
-    /// The open snapshot files that are being sent, each with its log index.
+    /// The open snapshot files that are being sent, each with its index of the control group.
     transfers: Mutex<Vec<(LogIndex, Weak<dyn File>)>>,
     /// Each transfer keeps the entries after its snapshot in the log, because the receiver will need them.
     log_holds: Mutex<Vec<Weak<LogHold>>>,
@@ -254,7 +256,7 @@ impl Snapshots {
         self.current.lock().clone()
     }
 
-    /// A lower bound for the index of the snapshot that is being built.
+    /// The index of the control group before the running build started.
     pub fn building(&self) -> Option<LogIndex> {
         self.in_progress.lock().as_ref().map(|(_, min_index)| *min_index)
     }

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -96,10 +97,12 @@ impl<'a> PendingBatch<'a> {
         self.responders.extend(responder.map(|responder| (responder, result)));
     }
 
-    /// Whether to write the batch now. A change of keys or cutovers is written at once, because later entries depend on
-    /// it.
+    /// Whether to write the batch now. A change of keys, cutovers or ownership is written at once, because later
+    /// entries depend on it.
     fn should_flush(&self) -> bool {
-        self.batch.bytes() >= BATCH_BYTES || self.batch.keyring_updates() != KeyringUpdates::default()
+        self.batch.bytes() >= BATCH_BYTES
+            || self.batch.changes_ownership()
+            || self.batch.keyring_updates() != KeyringUpdates::default()
     }
 }
 
@@ -164,7 +167,7 @@ impl StateMachine {
                 };
                 failpoint!(MisfitMet, if matches!(decision.answer, elastickv_fsm::CommandAnswer::WrongForm(_)));
                 if decision.writes_rows() {
-                    self.wait_for_key(id, NodeKeys::can_seal_rows).await?;
+                    self.wait_for_key(id, |_| self.replica.can_write_rows(None)).await?;
                     let open_locks = || pending.batch.open_locks(&decision.actions);
                     let waits_for = |error: &PerformError| match error {
                         PerformError::Row(error) => error.waits_for(),
@@ -239,7 +242,7 @@ impl StateMachine {
                 },
             }
             waited = true;
-            tokio::time::sleep(KEY_RETRY_INTERVAL).await;
+            self.pause(KEY_RETRY_INTERVAL).await?;
         }
     }
 
@@ -255,6 +258,11 @@ impl StateMachine {
         self.wait_until_durable(last).await?;
         let started = self.stopwatch.now();
         let updates = batch.keyring_updates();
+        let write = match (uses_replaced_key, batch.changes_ownership()) {
+            (true, _) => Replica::write_under_replaced_key,
+            (false, true) => Replica::write_with_latch,
+            (false, false) => Replica::write,
+        };
         let FinishedBatch { batch, applied, tables } = batch.finish();
         let state = applied.state.clone();
         let persist = |replica: &Replica| task::in_place(|| replica.engine.persist());
@@ -266,7 +274,6 @@ impl StateMachine {
             task::in_place(record).map_err(io::Error::other)?;
             failpoint!(SidecarDurable);
         }
-        let write = if uses_replaced_key { Replica::write_under_replaced_key } else { Replica::write };
         self.wait_for_space(|replica| write(replica, batch.clone(), applied.clone(), membership.clone()))
             .await?;
         failpoint!(BatchWritten, if updates != KeyringUpdates::default());
@@ -305,7 +312,16 @@ impl StateMachine {
                 Err(EngineError::Full { .. }) => self.replica.set_waiting(Some(GroupWaitReason::DiskSpace)),
                 Err(error) => return Err(io::Error::other(error)),
             }
-            tokio::time::sleep(SPACE_RETRY_INTERVAL).await;
+            self.pause(SPACE_RETRY_INTERVAL).await?;
+        }
+    }
+
+    /// Waits before a retry. Fails if the group was closed.
+    async fn pause(&self, duration: Duration) -> io::Result<()> {
+        tokio::time::sleep(duration).await;
+        match self.replica.is_closed.load(Ordering::Relaxed) {
+            true => Err(io::Error::other("the group was closed")),
+            false => Ok(()),
         }
     }
 

@@ -24,7 +24,7 @@ use bytes::Bytes;
 
 pub use batch::{Batch, BatchOp};
 pub use keyspace::{KeyspaceName, KeyspaceNameError};
-pub use lsm_engine::{BlockCache, LsmEngine, LsmOptions};
+pub use lsm_engine::{LsmEngine, LsmOptions, StoreCaches};
 
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {

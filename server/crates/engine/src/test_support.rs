@@ -7,7 +7,7 @@ use elastickv_sys::clock::SystemClock;
 use elastickv_sys::files::{Files, SystemFiles};
 
 use crate::model::ModelEngine;
-use crate::{BlockCache, Engine, EngineError, LsmEngine, LsmOptions};
+use crate::{Engine, EngineError, LsmEngine, LsmOptions, StoreCaches};
 
 /// How long a closed store may keep its lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -100,8 +100,7 @@ pub fn temp_dir() -> tempfile::TempDir {
 pub fn small_options() -> LsmOptions {
     LsmOptions {
         memtable_bytes: 4 * 1024,
-        cache: BlockCache::new(256 * 1024),
-        row_cache_bytes: 256 * 1024,
+        caches: StoreCaches::new(256 * 1024, 256 * 1024),
         open_files: 10,
         reserve_bytes: 0,
         erase_deadline: ERASE_DEADLINE,

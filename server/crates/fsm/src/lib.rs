@@ -36,6 +36,7 @@ pub mod fuzz;
 mod keyspaces;
 mod perform;
 mod plan;
+pub mod serialized;
 mod snapshot;
 mod state;
 #[cfg(test)]
@@ -52,17 +53,20 @@ pub use perform::{
 };
 pub use plan::{
     ChangedKey, CommandAnswer, CommittedData, CommittedWrite, Decision, EntryForm, EntryHeader,
-    LockRejection, NoCommittedData, PlanningRule, PlanningRules, RegistryUpdate, TransactionResolution,
-    WrongEntryForm, check_entry_header, check_request_age, is_always_clear, plan,
+    LockRejection, NoCommittedData, PlanningRule, PlanningRules, RangeChange, RangeRejection, RegistryUpdate,
+    TransactionResolution, WrongEntryForm, check_entry_header, check_request_age, is_always_clear, plan,
 };
 pub use snapshot::{
     SnapshotError, SnapshotHead, SnapshotReader, SnapshotRows, SnapshotSection, SnapshotSummary,
     SnapshotWriter, read_snapshot_head,
 };
 pub use state::{
-    ChangeResult, CommitPosition, ControlState, EncryptionMilestone, EncryptionStage, Fingerprint, FreshKey,
-    GroupState, GroupTables, JobPhase, KeyLock, KeyRow, KeyRows, KeyState, LockStatistics, LockTable,
-    LogEncryption, MilestoneReached, OperationHistory, OperationRecord, OperationResult, PlannedAction,
-    Rejection, RequestTable, RequiredKeyState, RestoreError, RestoreParameters, RewriteJob, RunningOperation,
-    StateRecordError, StateRecordKey, TransactionOutcome, WriteRejection, WriterRegistry,
+    Catalog, CatalogChange, ChangeResult, CommitPosition, ControlState, CrossGroupTransactions, DataGroup,
+    EncryptionMilestone, EncryptionStage, Fingerprint, FreshKey, GroupState, GroupTables, JobPhase, KeyLock,
+    KeyRow, KeyRows, KeyState, LockStatistics, LockTable, LogEncryption, MilestoneReached, OperationHistory,
+    OperationRecord, OperationResult, Ownership, PlacementSettings, PlannedAction, PreparedTransaction,
+    RangeDescriptor, RangeMove, RangeRecordKey, Rejection, Replica, ReplicaState, RequestTable,
+    RequiredKeyState, RestoreError, RestoreParameters, RewriteJob, RunningOperation, Segment,
+    StateRecordError, StateRecordKey, TransactionOutcome, TransactionRecord, Transfer, WriteRejection,
+    WriterRegistry,
 };

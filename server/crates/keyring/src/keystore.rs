@@ -39,6 +39,8 @@ pub struct Keystore {
     exhausted: ExhaustedEpochPolicy,
     random: SharedRandom,
     published: ArcSwap<Keyring>,
+    /// The index of the sidecar when this process started.
+    version_at_start: Option<LogIndex>,
     state: Mutex<KeystoreState>,
     /// Notifies subscribers when a key is recorded, published or unwrapped.
     changes: watch::Sender<u64>,
@@ -61,6 +63,7 @@ struct KeystoreState {
 struct ReplicatedKeys {
     /// Whether the store has published its key table yet. Until then, the table in the sidecar is used.
     store_reported: bool,
+    version: Option<LogIndex>,
     keys: BTreeMap<KeyId, ReplicatedKey>,
     retired: BTreeMap<KeyId, Purpose>,
     rows_sealed: bool,
@@ -116,16 +119,33 @@ impl Keystore {
         random: SharedRandom,
         recorded: Option<DurableSidecar>,
     ) -> Arc<Self> {
+        let version_at_start = recorded.as_ref().map(|recorded| recorded.sidecar().applied);
         let state = KeystoreState { recorded, ..KeystoreState::default() };
         let published = ArcSwap::from_pointee(state.keyring());
         let node = file.owner().node.full_id().short();
         let (changes, _) = watch::channel(0);
         let (state, failures) = (Mutex::new(state), DecryptionFailureCounters::default());
-        Arc::new(Self { file, node, load, exhausted, random, published, state, changes, failures })
+        Arc::new(Self {
+            file,
+            node,
+            load,
+            exhausted,
+            random,
+            published,
+            version_at_start,
+            state,
+            changes,
+            failures,
+        })
     }
 
     pub fn keyring(&self) -> Guard<Arc<Keyring>> {
         self.published.load()
+    }
+
+    /// Whether an earlier process knew a newer key table than the published one, for example before a rebuild.
+    pub fn is_behind_sidecar(&self) -> bool {
+        self.published.load().version < self.version_at_start
     }
 
     /// Returns the names of the sidecar backups. A backup may still contain keys that are now retired.
@@ -197,9 +217,13 @@ impl Keystore {
     }
 
     /// Publishes a table without writing the sidecar. Use this if only registrations have changed, because the sidecar
-    /// does not store them.
+    /// does not store them. Ignores a table that is older than the published table, which came from a snapshot.
     pub fn publish_table(&self, table: &KeyTable) {
-        self.publish(UnpublishedKeyTable::of(table));
+        let mut state = self.state.lock();
+        if state.replicated.version <= Some(table.index) {
+            state.replicated = UnpublishedKeyTable::of(table).0;
+            self.publish_keyring(&mut state);
+        }
     }
 
     /// Tells readers that the store has no keys. Either the store is new, or it is being rebuilt and has not applied
@@ -381,7 +405,8 @@ impl UnpublishedKeyTable {
         });
         let rows_sealed = table.storage_cutover.is_some();
         let retired = table.retired.clone();
-        Self(ReplicatedKeys { store_reported: true, keys: keys.collect(), retired, rows_sealed })
+        let version = Some(table.index);
+        Self(ReplicatedKeys { store_reported: true, version, keys: keys.collect(), retired, rows_sealed })
     }
 }
 
@@ -407,8 +432,8 @@ impl KeystoreState {
     }
 
     fn keyring(&self) -> Keyring {
-        let seals_rows = self.seals_rows();
-        Keyring { storage: self.ring(&self.storage), raft: self.ring(&self.raft), seals_rows }
+        let (seals_rows, version) = (self.seals_rows(), self.replicated.version);
+        Keyring { storage: self.ring(&self.storage), raft: self.ring(&self.raft), seals_rows, version }
     }
 
     /// The answer comes from the store. Until the store has published its key table, it comes from the sidecar.

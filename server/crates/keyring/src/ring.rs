@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use elastickv_crypto::{Dek, NonceSource, Raft, Storage, Usage};
-use elastickv_types::{KeyId, LocalEpoch, Purpose};
+use elastickv_types::{KeyId, LocalEpoch, LogIndex, Purpose};
 
 use crate::error::KeyLookupError;
 use crate::table::KeyState;
@@ -56,6 +56,7 @@ pub struct Keyring {
     pub(crate) storage: PurposeKeyring<Storage>,
     pub(crate) raft: PurposeKeyring<Raft>,
     pub(crate) seals_rows: bool,
+    pub(crate) version: Option<LogIndex>,
 }
 
 /// Maps each key purpose to its part of the keyring.
@@ -77,6 +78,11 @@ impl KeyringUsage for Raft {
 }
 
 impl Keyring {
+    /// The index of the last change of keys or stage that this keyring reflects.
+    pub fn version(&self) -> Option<LogIndex> {
+        self.version
+    }
+
     /// Looks up a key by the id in an envelope header. Decryption never tries any other key.
     pub fn key<U: KeyringUsage>(&self, key: KeyId) -> Result<&Arc<Dek<U>>, KeyLookupError> {
         let (purpose, ring) = (U::PURPOSE, U::ring(self));

@@ -12,8 +12,11 @@
 //! evaluates the reports together ([`preflight::judge`]). If the checks pass, the result is a [`preflight::GateProof`].
 //! The step cannot be created without this proof. If the checks fail, the result lists everything that blocks the step.
 //!
-//! This crate accesses the cluster through two traits: [`ClusterGroups`] for its groups, and [`ClusterMembers`] for its
-//! members. It knows no wire format and does not use the Raft library.
+//! Operations propose only to the control group. The leaders of data groups follow its state by themselves, and an
+//! operation waits until the members report that they have done so (ADR 50).
+//!
+//! This crate accesses the cluster through two traits: [`ClusterGroups`] for the control group, and [`ClusterMembers`]
+//! for its members. It knows no wire format and does not use the Raft library.
 
 mod admission;
 mod keks;
@@ -31,7 +34,7 @@ pub use admission::AdmitError;
 pub use keks::{KEK_TIMEOUT, Keks, UsedKek};
 pub use member_report::{
     DiskHeadroom, JobPart, KekProbeResult, MemberCapabilities, MemberKey, MemberReport, MemberRowCount,
-    NoAnswer,
+    NoAnswer, ReplicaReport,
 };
 pub use metrics::{EncryptionMetrics, KekCall, KekOperation, KekOutcome};
 pub use operations::{
@@ -39,11 +42,10 @@ pub use operations::{
     Operations, OperationsParts, SuppliedError, SuppliedKey, SuppliedProposer, SuppliedValues,
     SuppliedWriter, WaitReason, new_operation_id,
 };
-pub use ports::{
-    CapabilityRequest, ClusterGroups, ClusterMembers, ClusterView, GroupEncryptionState, KekProbe,
-};
+pub use ports::{CapabilityRequest, ClusterGroups, ClusterMembers, ClusterView, KekProbe, has_placement};
 pub use preflight::{
-    Gate, GateBlockers, GateCheck, GateFinding, GateProblem, GateVerdict, JudgedMember, Judgement,
+    Gate, GateBlockers, GateCheck, GateFinding, GateProblem, GateVerdict, GroupRanges, JudgedMember,
+    Judgement,
 };
 pub use registration::{RegisterError, RegistrationOutcome, RequestedRegistration};
-pub use rewrite::{ClientLatencySource, LocalRewriter, RowCount, RowCountError, RowCounter};
+pub use rewrite::{ClientLatencySource, LocalRewriter, NodeRewrite, RowCount, RowCountError, RowCounter};

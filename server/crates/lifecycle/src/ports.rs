@@ -1,25 +1,15 @@
-//! The traits through which this crate accesses the groups and the members of the cluster.
+//! The traits through which this crate accesses the control group and the members of the cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use elastickv_consensus::{Member, Membership, ProposalAnswer, ProposeError};
-use elastickv_fsm::{Command, ControlState};
+use elastickv_fsm::{Catalog, Command, ControlState, LogEncryption};
 use elastickv_kek::WrappedDataKey;
 use elastickv_types::{ClusterId, Commitment, FullNodeId, GroupId, KeyId, LogId, LogIndex, Purpose};
 use futures_util::future::BoxFuture;
 
 use crate::member_report::{MemberCapabilities, NoAnswer};
-
-/// The state of a group, as applied by its leader.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct GroupEncryptionState {
-    pub group: GroupId,
-    pub cutover: Option<LogIndex>,
-    /// The raft keys that the group no longer accepts. Each value is the log index at which the rejections begin.
-    pub floor: BTreeMap<KeyId, LogIndex>,
-    pub membership: Option<LogId>,
-}
 
 /// The state of the cluster, as the leader of the control group knows it.
 #[derive(Clone, Debug)]
@@ -35,13 +25,24 @@ pub struct ClusterView {
     pub changing: bool,
     /// All nodes that are or were members.
     pub admitted: BTreeSet<FullNodeId>,
-    pub groups: Vec<GroupEncryptionState>,
+    /// The log encryption of the control group. The members report that of the data groups.
+    pub raft: Arc<LogEncryption>,
+    pub catalog: Arc<Catalog>,
+}
+
+/// Whether data groups exist, or may appear at any time.
+pub fn has_placement(catalog: &Catalog) -> bool {
+    catalog.placement.is_some() || !catalog.groups.is_empty()
 }
 
 impl ClusterView {
-    /// Finds a group that still allows this raft key for new log entries.
-    pub(crate) fn group_accepting(&self, key: KeyId) -> Option<GroupId> {
-        self.groups.iter().find(|state| !state.floor.contains_key(&key)).map(|state| state.group)
+    pub fn has_placement(&self) -> bool {
+        has_placement(&self.catalog)
+    }
+
+    /// The data groups, except those that the balancer has given up.
+    pub fn data_groups(&self) -> impl Iterator<Item = GroupId> {
+        self.catalog.groups.iter().filter(|(_, group)| !group.replicas.is_empty()).map(|(id, _)| *id)
     }
 }
 
@@ -52,13 +53,6 @@ pub trait ClusterGroups: Send + Sync + std::fmt::Debug + 'static {
 
     /// Proposes a command to the control group. Returns once this node has applied the command.
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<ProposalAnswer, ProposeError>>;
-
-    /// Proposes a command to one group. The command changes that group's own state, such as its raft cutover.
-    fn propose_to(
-        &self,
-        group: GroupId,
-        command: Command,
-    ) -> BoxFuture<'_, Result<ProposalAnswer, ProposeError>>;
 }
 
 /// A wrapped key that a member must unwrap, to prove that the member has the KEK.

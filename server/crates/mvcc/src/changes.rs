@@ -18,9 +18,11 @@ use std::ops::{Bound, RangeBounds};
 
 use bytes::Bytes;
 use elastickv_engine::{Batch, BatchOp, Direction, KeyRange, KeyspaceName};
-use elastickv_types::Timestamp;
+use elastickv_types::{Span, Timestamp};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
+use crate::feed_position::FeedPosition;
 use crate::history::KeyVersion;
 use crate::row_reader::RowReader;
 use crate::rowkey::{RowKey, TOO_SHORT};
@@ -70,6 +72,13 @@ impl AddedRows {
         added.sort_by_key(|(commit_ts, _)| *commit_ts);
         Self(added)
     }
+
+    /// Removes the rows of the keys in `start..end`.
+    pub fn remove(&mut self, start: &[u8], end: &[u8]) {
+        let KeyRange { start, end } = RowKey::range(start, end);
+        self.0
+            .retain(|(_, row_key)| !RangeBounds::<Bytes>::contains(&(start.as_ref(), end.as_ref()), row_key));
+    }
 }
 
 impl RecentChanges {
@@ -82,7 +91,16 @@ impl RecentChanges {
     pub fn record(&self, added: AddedRows) {
         let mut index = self.index.lock();
         index.bytes += added.0.iter().map(memory_of).sum::<usize>();
-        index.rows.extend(added.0);
+        for row in added.0 {
+            // A transaction across groups can commit below the newest timestamp.
+            match index.rows.back().is_none_or(|(last, _)| *last <= row.0) {
+                true => index.rows.push_back(row),
+                false => {
+                    let position = index.rows.partition_point(|(commit_ts, _)| *commit_ts <= row.0);
+                    index.rows.insert(position, row);
+                }
+            }
+        }
         while index.bytes > self.max_bytes
             && let Some(oldest) = index.rows.pop_front()
         {
@@ -91,9 +109,19 @@ impl RecentChanges {
         }
     }
 
-    /// Call this after a snapshot was installed. Records that the index lacks the changes up to `last_commit_ts`.
+    /// Call this after a snapshot was installed, or after keys were adopted. Records that the index lacks the
+    /// changes up to `last_commit_ts`.
     pub fn skip_to(&self, last_commit_ts: Timestamp) {
         self.index.lock().complete_after = last_commit_ts;
+    }
+
+    /// The user keys that have changed after a timestamp. Returns `None` if they are unknown or exceed `limit`.
+    pub fn keys_after(&self, after: Timestamp, limit: usize) -> Option<Vec<Bytes>> {
+        let index = self.index.lock();
+        let newer = index.rows.range(index.rows.partition_point(|(commit_ts, _)| *commit_ts <= after)..);
+        let is_known = index.complete_after <= after && newer.len() <= limit;
+        is_known
+            .then(|| newer.filter_map(|(_, row_key)| Some(RowKey::decode(row_key).ok()?.user_key)).collect())
     }
 
     /// The changes in `range` after a timestamp. Returns `None` if the index no longer contains all of them.
@@ -128,45 +156,68 @@ impl Default for FeedLimits {
 }
 
 /// A new version of a key.
-#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug, Serialize, Deserialize)]
 #[debug("ChangedVersion({version:?})")]
 pub struct ChangedVersion {
     pub key: Bytes,
     pub version: KeyVersion,
 }
 
-/// Returns each change of a range once, sorted by commit timestamp and then by key.
+impl ChangedVersion {
+    /// The position of a feed that has just returned this change.
+    pub fn position(&self) -> FeedPosition {
+        FeedPosition::after_key(self.version.commit_ts, self.key.clone())
+    }
+}
+
+/// Returns each change of some spans once, sorted by commit timestamp and then by key.
 #[derive(derive_more::Debug)]
-#[debug("ChangeFeed(resolved {resolved}, window ends at {window_end})")]
+#[debug("ChangeFeed(at {position:?}, window ends at {window_end})")]
 pub struct ChangeFeed {
-    range: KeyRange,
+    /// Sorted, and without overlaps.
+    ranges: Vec<KeyRange>,
     limits: FeedLimits,
-    resolved: Timestamp,
-    /// The window contains the changes after `resolved`, up to and including this timestamp.
+    position: FeedPosition,
+    /// The window contains the changes after `position`, up to and including this timestamp.
     window_end: Timestamp,
     window: BTreeSet<ChangedRow>,
     window_bytes: usize,
     /// The rows that must still be scanned before the window is complete.
-    unscanned: Option<KeyRange>,
+    unscanned: VecDeque<KeyRange>,
 }
 
 impl ChangeFeed {
     /// Creates a feed of the changes to `start..end` after a timestamp. An empty `end` means no upper bound.
     pub fn new(start: &[u8], end: &[u8], after: Timestamp, limits: FeedLimits) -> Self {
+        let span = Span { start: Bytes::copy_from_slice(start), end: Bytes::copy_from_slice(end) };
+        Self::of_spans(&[span], FeedPosition::after(after), limits)
+    }
+
+    /// Creates a feed that continues at a position. The spans must be sorted and must not overlap.
+    pub fn of_spans(spans: &[Span], position: FeedPosition, limits: FeedLimits) -> Self {
         Self {
-            range: RowKey::range(start, end),
+            ranges: spans.iter().map(|span| RowKey::range(&span.start, &span.end)).collect(),
             limits,
-            resolved: after,
-            window_end: after,
+            window_end: position.resolved(),
+            position,
             window: BTreeSet::new(),
             window_bytes: 0,
-            unscanned: None,
+            unscanned: VecDeque::new(),
         }
     }
 
     /// All changes up to this timestamp have been returned.
     pub fn resolved(&self) -> Timestamp {
-        self.resolved
+        self.position.resolved()
+    }
+
+    pub fn position(&self) -> &FeedPosition {
+        &self.position
+    }
+
+    /// Whether the feed has collected changes that it has not returned yet, or is still collecting them.
+    pub fn has_open_window(&self) -> bool {
+        self.resolved() < self.window_end
     }
 
     /// Does a bounded amount of work and returns the next changes, which may be an empty list. `rows` must
@@ -177,37 +228,56 @@ impl ChangeFeed {
         recent: &RecentChanges,
         settled: Timestamp,
     ) -> Result<Vec<ChangedVersion>> {
-        rows.check_retained(self.resolved)?;
-        if self.resolved == self.window_end && self.resolved < settled {
+        rows.check_retained(self.resolved())?;
+        if !self.has_open_window() && self.resolved() < settled {
             self.window_end = settled;
-            match recent.after(self.resolved, &self.range) {
-                Some(changed) => changed.into_iter().for_each(|row| self.add(row)),
-                None => self.unscanned = Some(self.range.clone()),
+            match recent.after(self.resolved(), &self.outer_range()) {
+                Some(mut changed) => {
+                    changed.retain(|(_, row_key)| self.covers(row_key));
+                    changed.into_iter().for_each(|row| self.add(row));
+                }
+                None => self.unscanned = self.ranges.clone().into(),
             }
         }
         self.scan(rows)?;
-        match self.unscanned {
-            Some(_) => Ok(Vec::new()),
-            None => self.read_page(rows),
-        }
+        if self.unscanned.is_empty() { self.read_page(rows) } else { Ok(Vec::new()) }
+    }
+
+    /// The smallest range that contains all ranges of the feed.
+    fn outer_range(&self) -> KeyRange {
+        let bounds = self.ranges.first().zip(self.ranges.last());
+        bounds.map_or(KeyRange::ALL, |(first, last)| KeyRange {
+            start: first.start.clone(),
+            end: last.end.clone(),
+        })
+    }
+
+    fn covers(&self, row_key: &Bytes) -> bool {
+        let ends_before = |range: &KeyRange| matches!(&range.end, Bound::Excluded(end) if end <= row_key);
+        let range = self.ranges.get(self.ranges.partition_point(ends_before));
+        range.is_some_and(|range| matches!(&range.start, Bound::Included(start) if start <= row_key))
     }
 
     fn scan(&mut self, rows: &RowReader<'_>) -> Result<()> {
-        let Some(range) = self.unscanned.clone() else { return Ok(()) };
-        for (visited, row) in rows.view.range(rows.keyspace, range.clone(), Direction::Forward)?.enumerate() {
-            let (row_key, _) = row?;
-            if visited >= self.limits.scanned_rows {
-                let start = Bound::Included(Bytes::copy_from_slice(&row_key));
-                self.unscanned = Some(KeyRange { start, ..range });
-                return Ok(());
+        let mut visited = 0;
+        while let Some(range) = self.unscanned.front().cloned() {
+            for row in rows.view.range(rows.keyspace, range, Direction::Forward)? {
+                let (row_key, _) = row?;
+                if visited >= self.limits.scanned_rows
+                    && let Some(rest) = self.unscanned.front_mut()
+                {
+                    rest.start = Bound::Included(Bytes::copy_from_slice(&row_key));
+                    return Ok(());
+                }
+                visited += 1;
+                let commit_ts = RowKey::commit_ts_of(&row_key).ok_or_else(|| rows.not_a_key(TOO_SHORT))?;
+                if self.resolved() < commit_ts && commit_ts <= self.window_end {
+                    // Without a copy, the key would keep a whole block of the store in memory.
+                    self.add((commit_ts, Bytes::copy_from_slice(&row_key)));
+                }
             }
-            let commit_ts = RowKey::commit_ts_of(&row_key).ok_or_else(|| rows.not_a_key(TOO_SHORT))?;
-            if self.resolved < commit_ts && commit_ts <= self.window_end {
-                // Without a copy, the key would keep a whole block of the store in memory.
-                self.add((commit_ts, Bytes::copy_from_slice(&row_key)));
-            }
+            self.unscanned.pop_front();
         }
-        self.unscanned = None;
         Ok(())
     }
 
@@ -215,7 +285,7 @@ impl ChangeFeed {
     /// next window.
     fn add(&mut self, row: ChangedRow) {
         let memory = memory_of(&row);
-        if row.0 > self.window_end || !self.window.insert(row) {
+        if row.0 > self.window_end || self.position.has_passed(row.0, &row.1) || !self.window.insert(row) {
             return;
         }
         self.window_bytes += memory;
@@ -247,7 +317,12 @@ impl ChangeFeed {
             self.window_bytes -= memory_of(row);
             self.window.pop_first();
         }
-        self.resolved = self.window.first().map_or(self.window_end, |(next, _)| before(*next));
+        let reached = match (self.window.first(), changes.last()) {
+            (Some((next, _)), Some(last)) if *next == last.version.commit_ts => last.position(),
+            (Some((next, _)), _) => FeedPosition::after(next.previous()),
+            (None, _) => FeedPosition::after(self.window_end),
+        };
+        self.position = reached.max(self.position.clone());
         Ok(changes)
     }
 }

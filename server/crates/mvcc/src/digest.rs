@@ -8,13 +8,13 @@
 //!   or after the oldest readable timestamp. Garbage collection never removes these versions.
 
 use bytes::Bytes;
-use elastickv_engine::{Direction, KeyRange};
-use elastickv_types::Timestamp;
+use elastickv_engine::Direction;
+use elastickv_types::{Span, SpanSet, Timestamp};
 use sha2::{Digest as _, Sha256};
 
-use crate::Result;
 use crate::key_iter::RawRow;
 use crate::row_reader::{RowReader, hides};
+use crate::{Result, RowKey};
 
 /// The hash, and the numbers of rows and distinct keys that it covers.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,13 +26,20 @@ pub struct RowsDigest {
 
 impl RowReader<'_> {
     pub fn digest(&self, up_to: Timestamp) -> Result<RowsDigest> {
+        self.digest_of(&SpanSet::all(), up_to)
+    }
+
+    pub fn digest_of(&self, spans: &SpanSet, up_to: Timestamp) -> Result<RowsDigest> {
         self.check_retained(up_to)?;
         let (mut hash, mut rows, mut keys) = (Sha256::new(), 0, 0);
         let mut last_key: Option<Bytes> = None;
         // After a version at or below `oldest`, the remaining versions of the same key are garbage. This variable holds
         // that key.
         let mut resolved_key: Option<Bytes> = None;
-        for pair in self.view.range(self.keyspace, KeyRange::ALL, Direction::Forward)? {
+        let rows_of = |span: &Span| {
+            self.view.range(self.keyspace, RowKey::range(&span.start, &span.end), Direction::Forward)
+        };
+        for pair in spans.iter().map(rows_of).collect::<Result<Vec<_>, _>>()?.into_iter().flatten() {
             let (raw_key, value) = pair?;
             let row = RawRow::new(self, raw_key, value)?;
             if row.commit_ts > up_to || resolved_key.as_ref() == Some(&row.head) {

@@ -10,7 +10,7 @@ use crate::rowkey::RowKey;
 use crate::scan::PageLimit;
 use crate::sealer::OpenedRow;
 
-#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug, serde::Serialize, serde::Deserialize)]
 #[debug(
     "KeyVersion({} of {} bytes at {commit_ts})",
     if *tombstone { "tombstone" } else { "value" },

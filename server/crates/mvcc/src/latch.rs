@@ -10,6 +10,8 @@
 //! write. [`RowLatchGuard::replace`] then checks that each row still has the value that was read.
 //! [`RowLatchGuard::replace_since`] skips this check if no other task has taken the latch since the read.
 //!
+//! The log itself removes rows only after a range has moved away. Such an entry is applied with this latch too.
+//!
 //! A delete-range request needs no latch, because it only adds tombstones through the log.
 
 use bytes::Bytes;

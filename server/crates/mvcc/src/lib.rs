@@ -6,7 +6,8 @@
 //!
 //! - **Visibility.** [`RowReader`] reads single keys, ranges and the history of a key. It decrypts and
 //!   authenticates a version before it decides whether the version is visible.
-//! - **Changes.** A [`ChangeFeed`] returns the new versions of a range in commit order.
+//! - **Changes.** A [`ChangeFeed`] returns the new versions of a range in commit order. A [`VersionExport`] returns
+//!   all readable versions of a range in key order.
 //! - **Encryption.** A [`Sealer`] encrypts and decrypts rows. [`rewrite`] re-encrypts old rows that are in
 //!   plaintext or encrypted with a replaced key.
 //! - **Garbage collection.** [`gc`] removes versions that are visible only below a watermark. Long-running
@@ -20,6 +21,8 @@ mod checksum_frame;
 mod delete_range;
 mod digest;
 pub mod expiry;
+mod export;
+mod feed_position;
 pub mod gc;
 mod history;
 mod key_iter;
@@ -36,6 +39,7 @@ mod rowkey;
 mod scan;
 mod scan_token;
 mod sealer;
+mod sizes;
 
 #[cfg(test)]
 mod tests;
@@ -47,6 +51,8 @@ use elastickv_types::Timestamp;
 pub use changes::{AddedRows, ChangeFeed, ChangedVersion, FeedLimits, RecentChanges};
 pub use delete_range::{DeletableKeys, DeleteRangeLimit};
 pub use digest::RowsDigest;
+pub use export::VersionExport;
+pub use feed_position::FeedPosition;
 pub use history::{KeyHistory, KeyVersion};
 pub use latch::{LatchVersion, ReplaceResult, RowLatch, RowLatchGuard, RowReplacement};
 pub use lockkey::LockKey;

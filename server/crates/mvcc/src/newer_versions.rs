@@ -50,6 +50,7 @@ pub fn first_newer_version(
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 // User keys may be confidential.
 #[debug("ValueExpiry(at {at})")]
+#[derive(serde::Serialize, serde::Deserialize)]
 pub struct ValueExpiry {
     pub key: Bytes,
     /// Unix time in milliseconds.

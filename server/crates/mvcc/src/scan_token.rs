@@ -56,7 +56,7 @@ impl ScanToken {
         &self.position
     }
 
-    pub(crate) fn new(request: &ScanRequest, position: Bytes) -> Self {
+    pub fn new(request: &ScanRequest, position: Bytes) -> Self {
         Self { direction: request.direction, at: request.at, range: fingerprint(request), position }
     }
 

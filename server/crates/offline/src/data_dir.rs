@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use elastickv_datadir::{Identity, IdentityError, LockError, log_dir, log_load_mark_path};
+use elastickv_datadir::{GROUPS_DIR, Identity, IdentityError, LockError, log_dir, log_load_mark_path};
 use elastickv_keyring::{LoadMarkFile, SidecarFile, SidecarOwner};
 use elastickv_log::{Log, LogError, LogOptions};
 use elastickv_sys::files::{FileLock, SharedFiles};
@@ -76,11 +76,23 @@ impl DataDir {
     }
 
     pub(crate) fn control_dir(&self) -> PathBuf {
-        elastickv_datadir::group_dir(&self.dir, GroupId::CONTROL)
+        self.group_dir(GroupId::CONTROL)
     }
 
-    pub(crate) fn open_log(&self) -> Result<Log, LogError> {
-        Log::open(self.files.clone(), &log_dir(&self.control_dir()), GroupId::CONTROL, LogOptions::default())
+    pub(crate) fn group_dir(&self, group: GroupId) -> PathBuf {
+        elastickv_datadir::group_dir(&self.dir, group)
+    }
+
+    /// The data groups of which this node has a replica.
+    pub(crate) fn data_groups(&self) -> io::Result<Vec<GroupId>> {
+        let dir = self.dir.join(GROUPS_DIR);
+        let names = if self.files.exists(&dir)? { self.files.list(&dir)? } else { Vec::new() };
+        let groups = names.iter().filter_map(|name| GroupId::from_u64(name.parse().ok()?));
+        Ok(groups.filter(|group| *group != GroupId::CONTROL).collect())
+    }
+
+    pub(crate) fn open_log(&self, group: GroupId) -> Result<Log, LogError> {
+        Log::open(self.files.clone(), &log_dir(&self.group_dir(group)), group, LogOptions::default())
     }
 
     pub(crate) fn log_load_mark(&self) -> LoadMarkFile {

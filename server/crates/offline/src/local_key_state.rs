@@ -55,6 +55,8 @@ pub struct LocalKeyState {
     pub(crate) used_epochs: UsedEpochs,
     /// Describes how the store contradicts the rest of the directory. The server does not start if this is set.
     pub contradiction: Option<String>,
+    /// The data groups whose stores cannot be read.
+    pub data_group_problems: BTreeMap<GroupId, StoreProblem>,
 }
 
 /// Why a store does not provide keys.
@@ -106,11 +108,40 @@ impl LocalKeyStateError {
 impl LocalKeyState {
     /// Reads the state. A store that cannot be opened is not an error, because the server rebuilds it at startup.
     pub(crate) fn read(dir: &DataDir) -> Result<Self, LocalKeyStateError> {
+        let mut state = Self::read_control_group(dir)?;
+        for group in dir.data_groups()? {
+            state.used_epochs.scan_log(dir, group)?;
+            let problem = state.read_data_group(dir, group)?;
+            state.data_group_problems.extend(problem.map(|problem| (group, problem)));
+        }
+        Ok(state)
+    }
+
+    fn read_data_group(
+        &mut self,
+        dir: &DataDir,
+        group: GroupId,
+    ) -> Result<Option<StoreProblem>, LocalKeyStateError> {
+        let engine = match open_store(dir, group)? {
+            Ok(engine) => engine,
+            Err(problem) => return Ok(Some(problem)),
+        };
+        let applied = match StoredGroup::read(group, &engine, &dir.files, &dir.group_dir(group)) {
+            Ok(stored) => stored.applied,
+            Err(error @ PerformError::Engine(_)) => return Err(error.into()),
+            Err(error) => return Ok(Some(StoreProblem::Unreadable(error))),
+        };
+        self.used_epochs.scan_rows(&engine, group, applied.generation)?;
+        Ok(None)
+    }
+
+    fn read_control_group(dir: &DataDir) -> Result<Self, LocalKeyStateError> {
         let without_store = |engine, problem| {
             let (store_problem, used_epochs) = (Some(problem), UsedEpochs::read(dir, None)?);
-            Ok(Self { engine, replicated: None, store_problem, used_epochs, contradiction: None })
+            let (replicated, contradiction, data_group_problems) = Default::default();
+            Ok(Self { engine, replicated, store_problem, used_epochs, contradiction, data_group_problems })
         };
-        let engine = match open_store(dir)? {
+        let engine = match open_store(dir, GroupId::CONTROL)? {
             Ok(engine) => engine,
             Err(problem) => return without_store(None, problem),
         };
@@ -127,8 +158,15 @@ impl LocalKeyState {
         };
         let store_problem = replicated.is_none().then_some(StoreProblem::NoKeys);
         let used_epochs = UsedEpochs::read(dir, Some((&engine, stored.applied.generation)))?;
-        let contradiction = contradiction(dir, &stored);
-        Ok(Self { engine: Some(engine), replicated, store_problem, used_epochs, contradiction })
+        let (contradiction, data_group_problems) = (contradiction(dir, &stored), BTreeMap::new());
+        Ok(Self {
+            engine: Some(engine),
+            replicated,
+            store_problem,
+            used_epochs,
+            contradiction,
+            data_group_problems,
+        })
     }
 
     pub fn key_table(&self) -> Option<&(ReplicatedKeyTable, KeyTableSource)> {
@@ -146,9 +184,12 @@ fn contradiction(dir: &DataDir, stored: &StoredGroup) -> Option<String> {
     }
 }
 
-/// Opens the store, or returns the reason why it is not available.
-pub(crate) fn open_store(dir: &DataDir) -> Result<Result<SharedEngine, StoreProblem>, LocalKeyStateError> {
-    let state = elastickv_datadir::state_dir(&dir.control_dir());
+/// Opens the store of a group, or returns the reason why it is not available.
+pub(crate) fn open_store(
+    dir: &DataDir,
+    group: GroupId,
+) -> Result<Result<SharedEngine, StoreProblem>, LocalKeyStateError> {
+    let state = elastickv_datadir::state_dir(&dir.group_dir(group));
     if !dir.files.exists(&state)? {
         return Ok(Err(StoreProblem::Missing { dir: state }));
     }

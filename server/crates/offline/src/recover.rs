@@ -11,6 +11,8 @@
 //! sidecar). So no nonce repeats, even if the survivor starts again or is used for a second recovery. Nothing else in
 //! the survivor's directory changes.
 //!
+//! The control group must own all keys. If data groups own keys, one member has only a part of the data.
+//!
 //! Each recovery generates a new cluster id. The new cluster therefore cannot communicate with members of the
 //! lost cluster, or with the clusters of other recoveries.
 
@@ -70,13 +72,22 @@ pub enum RecoverError {
     /// The sidecar is outdated, so a recovery would reuse an epoch.
     #[error("the log or the last snapshot contains a later start than the sidecar: {0}")]
     LaterStart(Rejection),
+    #[error(
+        "the data of this cluster is distributed over several Raft groups, and a recovery can use only the control \
+         group"
+    )]
+    Distributed,
     #[error(transparent)]
     Rekey(#[from] RekeyError),
 }
 
 impl From<BackupError> for RecoverError {
     fn from(error: BackupError) -> Self {
-        RekeyError::from(error).into()
+        match error {
+            // The log has moved ranges out of the control group.
+            BackupError::RangesMissing { .. } => Self::Distributed,
+            error => RekeyError::from(error).into(),
+        }
     }
 }
 
@@ -112,7 +123,11 @@ impl Survivor {
         let engine = require_store(&dir)?;
         let stored = StoredGroup::read(GroupId::CONTROL, &engine, &dir.files, &dir.control_dir())?;
         drop(engine);
-        let log = dir.open_log()?;
+        // Keys never return to the control group. The end of the log is checked after it has been applied.
+        if !stored.applied.state.ownership.owned.is_all() {
+            return Err(RecoverError::Distributed);
+        }
+        let log = dir.open_log(GroupId::CONTROL)?;
         let (applied, last_write) = (stored.applied.last, stored.applied.state.last_commit_ts);
         let snapshot = stored.snapshot.as_ref().and_then(|head| head.applied.last);
         // If the log contradicts a received snapshot, ignore the log. A recovery would discard its entries.
@@ -170,9 +185,15 @@ impl Survivor {
     fn plan(&self, taken_at: String) -> BackupPlan {
         let (cluster_id, cluster_name) = (self.dir.cluster(), self.dir.cluster_name().clone());
         // The snapshot is not transferred, so no checksum is needed.
-        let part = BackupPart { group_id: GroupId::CONTROL.get(), snapshot_id: [0; 16], bytes: 0, crc32c: 0 };
+        let part = BackupPart {
+            group_id: GroupId::CONTROL,
+            snapshot_id: [0; 16],
+            bytes: 0,
+            crc32c: 0,
+            node_name: None,
+        };
         let node_name = self.dir.identity().node.clone();
-        BackupPlan { cluster_id, cluster_name, node_name, taken_at, parts: vec![part] }
+        BackupPlan { cluster_id, cluster_name, node_name, taken_at, read_ts: None, parts: vec![part] }
     }
 
     /// Copies the files that this member would use at startup.
@@ -226,7 +247,8 @@ impl Survivor {
 }
 
 fn require_store(dir: &DataDir) -> Result<SharedEngine, RecoverError> {
-    open_store(dir)?.map_err(|problem| RecoverError::Store { dir: dir.path().to_owned(), problem })
+    open_store(dir, GroupId::CONTROL)?
+        .map_err(|problem| RecoverError::Store { dir: dir.path().to_owned(), problem })
 }
 
 fn open_replay(
@@ -256,7 +278,7 @@ async fn replayed_state(
         );
     }
     let stored = StoredGroup::read(GroupId::CONTROL, engine, &dir.files, &dir.control_dir())?;
-    let log = dir.open_log()?;
+    let log = dir.open_log(GroupId::CONTROL)?;
     let replayed = stored.replay_log(&log, &open)?;
     log.close()?;
     Ok(replayed)

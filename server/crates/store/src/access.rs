@@ -113,6 +113,10 @@ impl AuditLine<'_> {
 }
 
 impl<'a> Requester<'a> {
+    /// The server itself. It has already checked the role of the client, if there is one.
+    pub const INTERNAL: Self =
+        Self { identity: &Identity::Anonymous, origin: CallOrigin::Local, request_id: "" };
+
     pub(crate) fn via(self, leader: Member) -> Destination<'a> {
         Destination { member: leader, request_id: self.request_id }
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use elastickv_consensus::GroupError;
 use elastickv_mvcc::RowError;
 use elastickv_txn::{LimitError, ReadFailure, WriteError};
+use elastickv_types::FullNodeId;
 
 use crate::{Identity, Role, StepRejection};
 
@@ -56,6 +57,8 @@ pub enum StoreError {
     TooManyCalls,
     #[error("another member runs an older release without {0:?}; upgrade all members")]
     UnknownProcedure(String),
+    #[error("a member does not answer")]
+    Unreachable,
     #[error("cannot decode a message from another member")]
     MalformedMessage,
     #[error(transparent)]
@@ -100,12 +103,45 @@ impl StoreError {
             | Self::ReadInterrupted(_)
             | Self::Stopping
             | Self::Lagging
+            | Self::Unreachable
             | Self::UnknownProcedure(_) => ErrorKind::Unavailable,
             Self::WriteInterrupted(_) => ErrorKind::OutcomeUnknown,
             Self::TooManyCalls => ErrorKind::Busy,
             Self::MalformedMessage => ErrorKind::Damaged,
             Self::Remote(error) => error.kind,
         }
+    }
+
+    /// Whether nothing was done, because a group does not serve a key of the request.
+    pub fn is_moved(&self) -> bool {
+        match self {
+            Self::Read(failure) => matches!(**failure, ReadFailure::NotOwner),
+            Self::Write(error) => *error == WriteError::NotOwner,
+            _ => self.has_remote_reason("RangeMoved"),
+        }
+    }
+
+    /// Whether nothing was done, because the node that was asked has no quorum.
+    pub(crate) fn lacks_quorum(&self) -> bool {
+        match self {
+            Self::Read(failure) => matches!(**failure, ReadFailure::Group(_)),
+            Self::Write(error) => *error == WriteError::Group(GroupError::NoQuorum),
+            _ => self.has_remote_reason("NoQuorum"),
+        }
+    }
+
+    pub(crate) fn is_changed_read(&self) -> bool {
+        matches!(self, Self::Write(WriteError::Conflict { .. })) || self.has_remote_reason("Conflict")
+    }
+
+    fn has_remote_reason(&self, reason: &str) -> bool {
+        matches!(self, Self::Remote(error) if error.reason == reason)
+    }
+
+    /// The leader that another member has named in its refusal.
+    pub(crate) fn named_leader(&self) -> Option<FullNodeId> {
+        let Self::Remote(error) = self else { return None };
+        error.facts.get("leader").map(|name| FullNodeId::of_name(name))
     }
 
     /// Whether nothing was proposed, and the request may succeed on the leader.
@@ -121,7 +157,7 @@ impl StoreError {
 
 fn read_kind(failure: &ReadFailure) -> ErrorKind {
     match failure {
-        ReadFailure::Group(_) => ErrorKind::Unavailable,
+        ReadFailure::Group(_) | ReadFailure::NotOwner => ErrorKind::Unavailable,
         ReadFailure::Rows(error) if error.waits_for().is_some() => ErrorKind::Unavailable,
         ReadFailure::Rows(RowError::ReadTimestampCompacted { .. }) => ErrorKind::Conflict,
         ReadFailure::Rows(RowError::MalformedToken { .. } | RowError::ForeignToken { .. })
@@ -138,8 +174,8 @@ fn write_kind(error: &WriteError) -> ErrorKind {
         WriteError::Group(GroupError::Stopped(_))
         | WriteError::OutcomeUnknown
         | WriteError::RequestExpired { .. } => ErrorKind::OutcomeUnknown,
-        WriteError::Group(_) | WriteError::NoKey(_) => ErrorKind::Unavailable,
-        WriteError::Busy => ErrorKind::Busy,
+        WriteError::Group(_) | WriteError::NoKey(_) | WriteError::NotOwner => ErrorKind::Unavailable,
+        WriteError::Busy | WriteError::Prepared(_) => ErrorKind::Busy,
         WriteError::StorageFull => ErrorKind::StorageFull,
         WriteError::Conflict { .. }
         | WriteError::ConditionFailed { .. }

@@ -1,57 +1,144 @@
-//! The table of the Raft groups of a node. So far, the control group is the only group, and it stores all keys.
+//! The table of the Raft groups that this node hosts.
 
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
 use elastickv_consensus::GroupHandle;
+use elastickv_fsm::{Catalog, Mutations};
+use elastickv_sys::random;
 use elastickv_txn::Coordinator;
-use elastickv_types::GroupId;
+use elastickv_types::{GroupId, ReplicaId, StoreId, TransactionId};
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
+/// On average, one of this many served keys becomes a [`Sample`].
+pub const SAMPLE_EVERY: u64 = 64;
+/// Limits for the samples that wait to be taken. Longer keys are truncated.
+const MAX_SAMPLES: usize = 8192;
+const MAX_SAMPLE_KEY_BYTES: usize = 256;
+
 #[derive(Debug)]
 pub struct Groups {
-    pub(crate) control: Group,
+    pub(crate) control: Arc<Group>,
+    data: RwLock<BTreeMap<GroupId, Arc<Group>>>,
 }
 
+/// The replica of a group on this node.
 #[derive(derive_more::Debug)]
 #[debug("{:?}", coordinator.group())]
-pub(crate) struct Group {
-    pub coordinator: Coordinator,
+pub struct Group {
+    coordinator: Coordinator,
     quorum: watch::Receiver<bool>,
+    samples: Mutex<Vec<Sample>>,
+    /// The transactions whose records are no longer needed.
+    pub(crate) settled: Mutex<Vec<TransactionId>>,
+    pub(crate) coordinated: AtomicU64,
+}
+
+/// A key that was read or written.
+#[derive(Clone, derive_more::Debug)]
+#[debug("Sample({written_bytes} bytes written)")]
+pub struct Sample {
+    pub key: Bytes,
+    pub written_bytes: usize,
+}
+
+/// The store id of a replica in the membership of a data group. A node may leave a group and join it again. Its new
+/// replica has forgotten all votes and entries, so it must not answer messages for the old one.
+pub fn replica_store_id(group: GroupId, replica: ReplicaId) -> StoreId {
+    StoreId::from_bytes((u128::from(group.get()) << 64 | u128::from(replica.get())).to_be_bytes())
 }
 
 impl Groups {
     pub fn start(control: Coordinator) -> Self {
-        let quorum = watch_quorum(control.group().clone());
-        Self { control: Group { coordinator: control, quorum } }
+        Self { control: Group::start(control), data: RwLock::default() }
     }
 
-    /// The group that stores the membership and the encryption state of the cluster.
-    pub fn control(&self) -> &Coordinator {
-        &self.control.coordinator
-    }
-
-    pub fn by_id(&self, id: GroupId) -> Option<&Coordinator> {
-        (id == GroupId::CONTROL).then(|| self.control())
-    }
-
-    /// The id of the group that stores a key.
-    pub fn id_of_key(&self, key: &[u8]) -> GroupId {
-        self.of_key(key).handle().group()
-    }
-
-    /// An operation on several keys uses the group of its first key.
-    pub(crate) fn of_key(&self, _key: &[u8]) -> &Group {
+    /// The group that stores the membership, the encryption state and the catalog of the cluster.
+    pub fn control(&self) -> &Arc<Group> {
         &self.control
+    }
+
+    pub fn by_id(&self, id: GroupId) -> Option<Arc<Group>> {
+        if id == GroupId::CONTROL { Some(self.control.clone()) } else { self.data.read().get(&id).cloned() }
+    }
+
+    /// The control group first, then the data groups.
+    pub fn all(&self) -> Vec<Arc<Group>> {
+        [&self.control].into_iter().chain(self.data.read().values()).cloned().collect()
+    }
+
+    pub fn insert(&self, data_group: Coordinator) -> Arc<Group> {
+        let group = Group::start(data_group);
+        self.data.write().insert(group.id(), group.clone());
+        group
+    }
+
+    pub fn remove(&self, id: GroupId) -> Option<Arc<Group>> {
+        self.data.write().remove(&id)
+    }
+
+    /// The catalog as far as this node has applied it. It may be outdated.
+    pub fn catalog(&self) -> Arc<Catalog> {
+        self.control.group().with_state(|state| state.catalog.clone())
+    }
+}
+
+impl Deref for Group {
+    type Target = Coordinator;
+
+    fn deref(&self) -> &Coordinator {
+        &self.coordinator
     }
 }
 
 impl Group {
-    pub fn handle(&self) -> &GroupHandle {
-        self.coordinator.group()
+    fn start(coordinator: Coordinator) -> Arc<Self> {
+        let quorum = watch_quorum(coordinator.group().clone());
+        Arc::new(Self {
+            coordinator,
+            quorum,
+            samples: Mutex::default(),
+            settled: Mutex::default(),
+            coordinated: AtomicU64::new(0),
+        })
+    }
+
+    pub fn id(&self) -> GroupId {
+        self.group().group()
+    }
+
+    /// The number of transactions across groups that this replica has committed as their coordinator.
+    pub fn cross_group_commits(&self) -> u64 {
+        self.coordinated.load(Ordering::Relaxed)
+    }
+
+    /// The samples since the last call.
+    pub fn take_samples(&self) -> Vec<Sample> {
+        std::mem::take(&mut self.samples.lock())
+    }
+
+    pub(crate) fn sample_writes(&self, mutations: &Mutations) {
+        mutations.iter().for_each(|mutation| self.sample(mutation.key(), mutation.bytes()));
+    }
+
+    pub(crate) fn sample(&self, key: &[u8], written_bytes: usize) {
+        if random::fast_u64().is_multiple_of(SAMPLE_EVERY) {
+            let mut samples = self.samples.lock();
+            if samples.len() < MAX_SAMPLES {
+                let key = Bytes::copy_from_slice(key.get(..MAX_SAMPLE_KEY_BYTES).unwrap_or(key));
+                samples.push(Sample { key, written_bytes });
+            }
+        }
     }
 
     /// Waits until the group loses its quorum. A quorum that is already lost does not count, because the group itself
     /// then rejects the request.
-    pub async fn quorum_lost(&self) {
+    pub(crate) async fn quorum_lost(&self) {
         let mut quorum = self.quorum.clone();
         quorum.mark_unchanged();
         while quorum.changed().await.is_ok() {

@@ -4,11 +4,18 @@
 //! safe. It also checks the roles of callers. This crate knows no client protocol and no RPC message.
 
 mod access;
+mod across_groups;
+mod cluster_clock;
 mod error;
 mod groups;
+mod internal_calls;
+mod leaders;
 mod procedure;
 mod reads;
 mod routing;
+mod scans;
+mod sealing;
+mod snapshot;
 mod transaction;
 mod transport;
 mod two_phase;
@@ -36,7 +43,8 @@ pub use access::{
     Requester, Role, Roles,
 };
 pub use error::{ErrorKind, RemoteError, StoreError};
-pub use groups::Groups;
+pub use groups::{Group, Groups, SAMPLE_EVERY, Sample, replica_store_id};
+pub use internal_calls::{GroupProcedure, MemberProcedure};
 pub use procedure::{CallKind, EncodedCall, Procedure};
 pub use routing::{CallOrigin, REPEAT_WINDOW};
 pub use transaction::{Freshness, PendingTransaction, Row, RowPage, Transaction, WriteSize};
@@ -69,6 +77,9 @@ pub struct StoreParts {
 pub struct Store {
     parts: Arc<StoreParts>,
     procedures: Arc<procedure::Procedures>,
+    leader_hints: Arc<leaders::LeaderHints>,
+    cluster_clock: Arc<cluster_clock::ClusterClock>,
+    read_changes: Arc<watch::ReadChanges>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -81,7 +92,16 @@ pub struct MemberInfo {
 
 impl Store {
     pub fn new(parts: StoreParts) -> Self {
-        Self { parts: Arc::new(parts), procedures: Arc::default() }
+        let (procedures, leader_hints, cluster_clock, read_changes) = Default::default();
+        let store = Self { parts: Arc::new(parts), procedures, leader_hints, cluster_clock, read_changes };
+        store.register_leader_calls();
+        store.register_clock_calls();
+        store.register_for_groups(Arc::new(scans::Hold));
+        store.register_for_groups(Arc::new(two_phase::RollBack));
+        store.register_for_groups(Arc::new(writes::CommitTransaction));
+        store.register_for_groups(store.read_changes.clone());
+        store.start_transactions();
+        store
     }
 
     pub fn groups(&self) -> &Groups {
@@ -94,6 +114,11 @@ impl Store {
 
     pub fn cluster_name(&self) -> Option<String> {
         self.parts.node.cluster_name()
+    }
+
+    /// Whether keys may be stored in data groups.
+    pub fn is_distributed(&self) -> bool {
+        self.groups().catalog().is_distributed()
     }
 
     pub fn is_stopping(&self) -> bool {

@@ -15,8 +15,8 @@ use futures_util::future::{BoxFuture, FutureExt};
 use parking_lot::{Mutex, RwLock};
 use prost::Message;
 
-use crate::routing::{RequestKind, Route};
-use crate::{CallOrigin, Store, StoreError, TransportError};
+use crate::routing::RequestKind;
+use crate::{CallOrigin, Requester, Store, StoreError, TransportError};
 
 /// How long [`Store::call_members`] waits for a member.
 const MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -64,12 +64,26 @@ pub(crate) struct Procedures {
     silent_members: Mutex<HashSet<FullNodeId>>,
 }
 
-trait EncodedProcedure: Send + Sync {
-    fn execute_encoded(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, StoreError>>;
+impl Procedures {
+    pub fn insert(&self, name: &'static str, procedure: Arc<dyn EncodedProcedure>) {
+        self.by_name.write().insert(name, procedure);
+    }
+}
+
+pub(crate) trait EncodedProcedure: Send + Sync {
+    fn execute_encoded<'a>(
+        &'a self,
+        store: &'a Store,
+        request: Bytes,
+    ) -> BoxFuture<'a, Result<Bytes, StoreError>>;
 }
 
 impl<P: Procedure> EncodedProcedure for P {
-    fn execute_encoded(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, StoreError>> {
+    fn execute_encoded<'a>(
+        &'a self,
+        _: &'a Store,
+        request: Bytes,
+    ) -> BoxFuture<'a, Result<Bytes, StoreError>> {
         Box::pin(async move {
             let response = self.execute(Arc::new(decode(request)?), CallOrigin::Forwarded).await?;
             Ok(response.encode_to_vec().into())
@@ -90,7 +104,7 @@ fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, StoreError> {
 impl Store {
     /// Makes a procedure callable by other members.
     pub fn register<P: Procedure>(&self, procedure: Arc<P>) {
-        self.procedures.by_name.write().insert(P::NAME, procedure);
+        self.procedures.insert(P::NAME, procedure);
     }
 
     /// Executes a procedure on the leader of the control group.
@@ -104,7 +118,7 @@ impl Store {
         kind: CallKind,
     ) -> Result<P::Response, StoreError> {
         let request = &request;
-        let local = |origin| async move {
+        let local = |_, origin| async move {
             self.leading_term().ok_or(StoreError::NoLeader)?;
             procedure.execute(request.clone(), origin).await
         };
@@ -112,8 +126,7 @@ impl Store {
             let response = self.parts.transport.serve_call(leader, EncodedCall::new::<P>(request, true));
             response.map(|response| decode(response?).map_err(|_| TransportError::ConnectionLost)).boxed()
         };
-        let (group, kind) = (&self.groups().control, RequestKind::Procedure(kind));
-        Route::new(group, kind, CallOrigin::Local, self.request_timeout()).run(local, remote).await
+        self.route_to_control(Requester::INTERNAL, RequestKind::Procedure(kind)).run(local, remote).await
     }
 
     /// Executes a procedure on all other members in parallel, and returns the responses that arrive in time.
@@ -126,7 +139,7 @@ impl Store {
         {
             let is_silent = self.procedures.silent_members.lock().contains(&id);
             let (name, response) =
-                (member.name.clone(), task::spawn(self.clone().call_member(member, call.clone())));
+                (member.name.clone(), task::spawn(self.clone().call_with_timeout(member, call.clone())));
             calls.extend((!is_silent).then_some((name, response)));
         }
         let mut responses = Vec::new();
@@ -137,7 +150,7 @@ impl Store {
         responses
     }
 
-    async fn call_member(self, member: Member, call: EncodedCall) -> Option<Bytes> {
+    async fn call_with_timeout(self, member: Member, call: EncodedCall) -> Option<Bytes> {
         let (id, silent_members) = (member.id(), &self.procedures.silent_members);
         let Ok(response) =
             tokio::time::timeout(MEMBER_TIMEOUT, self.parts.transport.serve_call(member, call)).await
@@ -155,12 +168,12 @@ impl Store {
         let procedure = self.procedures.by_name.read().get(call.procedure.as_str()).cloned();
         let procedure = procedure.ok_or(StoreError::UnknownProcedure(call.procedure))?;
         if !call.needs_leader {
-            return procedure.execute_encoded(call.request).await;
+            return procedure.execute_encoded(self, call.request).await;
         }
         self.leading_term().ok_or(StoreError::NoLeader)?;
         tokio::select! {
             biased;
-            response = procedure.execute_encoded(call.request) => response,
+            response = procedure.execute_encoded(self, call.request) => response,
             () = self.groups().control.quorum_lost() => Err(StoreError::WriteInterrupted("the quorum was lost")),
         }
     }

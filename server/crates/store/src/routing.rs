@@ -3,12 +3,18 @@
 //! The node first tries to execute the request itself. If the node is not the leader, it forwards the request. The
 //! receiver never forwards the request again. The node retries if nothing was proposed to Raft. If the outcome of an
 //! attempt is unknown, the node retries only if the request cannot take effect twice.
+//!
+//! The catalog of this node may be outdated, and a range is unavailable for a moment while it moves. So a request that
+//! was routed by its keys starts again when the catalog changes.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_consensus::Member;
-use elastickv_txn::Coordinator;
+use elastickv_consensus::{GroupError, Member};
+use elastickv_fsm::Catalog;
+use elastickv_txn::{Consistency, ReadFailure, WriteError};
+use elastickv_types::{GroupId, LogIndex};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::groups::Group;
@@ -18,6 +24,8 @@ use crate::{CallKind, ErrorKind, Requester, Role, Store, StoreError, TransportEr
 pub const REPEAT_WINDOW: Duration = Duration::from_secs(30);
 /// The delay before a retry during an election.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// The delay before a retry that is likely to succeed.
+const SHORT_RETRY_DELAY: Duration = Duration::from_millis(2);
 /// If a procedure fails after it has run for this time, the search for a leader gets a new deadline.
 const LONG_ATTEMPT: Duration = Duration::from_secs(1);
 
@@ -31,6 +39,8 @@ pub enum CallOrigin {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum RequestKind {
     Read,
+    /// Any replica may answer.
+    StaleRead,
     /// Never repeated after an unknown outcome.
     Write,
     /// The timeout applies only to the search for a leader, not to the execution.
@@ -40,16 +50,25 @@ pub(crate) enum RequestKind {
 /// Why an attempt has no result.
 enum Failure {
     /// Nothing was proposed.
-    Refused,
+    Refused(StoreError),
     Unreachable,
     /// The attempt may have taken effect.
     Unanswered(StoreError),
     Final(StoreError),
 }
 
-/// The state of one request across its attempts.
+impl RequestKind {
+    pub fn read(consistency: Consistency) -> Self {
+        if consistency == Consistency::Stale { Self::StaleRead } else { Self::Read }
+    }
+}
+
+/// The state of one request to a group, across its attempts.
 pub(crate) struct Route<'a> {
-    group: &'a Group,
+    store: &'a Store,
+    id: GroupId,
+    /// The version of the catalog in which the group was found. `None` if the caller has named the group.
+    catalog_version: Option<LogIndex>,
     kind: RequestKind,
     origin: CallOrigin,
     timeout: Duration,
@@ -59,52 +78,103 @@ pub(crate) struct Route<'a> {
     in_doubt_since: Option<Instant>,
 }
 
+pub(crate) fn not_leader(group: &Group) -> StoreError {
+    ReadFailure::from(GroupError::NotLeader { leader: group.group().leader() }).into()
+}
+
 impl Store {
-    /// Checks that the client may read or write, and finds the group of the key.
-    pub(crate) fn route(
+    /// Checks the role of the client, and runs its request. If a range has moved, the request runs again with the
+    /// current catalog.
+    pub(crate) async fn with_catalog<T, F>(
         &self,
         requester: Requester<'_>,
         needs: Role,
-        key: &[u8],
-    ) -> Result<(Route<'_>, &Coordinator), StoreError> {
+        request: impl Fn(Arc<Catalog>) -> F,
+    ) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, StoreError>>,
+    {
         requester.identity.require(needs, requester.origin)?;
-        let kind = if needs == Role::Read { RequestKind::Read } else { RequestKind::Write };
-        let group = self.groups().of_key(key);
-        Ok((Route::new(group, kind, requester.origin, self.request_timeout()), &group.coordinator))
+        // A route gives up shortly before the timeout. It must not start again with a new timeout then.
+        let deadline = Instant::now() + self.request_timeout().saturating_sub(RETRY_DELAY);
+        loop {
+            match request(self.groups().catalog()).await {
+                Err(error)
+                    if error.is_moved()
+                        && requester.origin == CallOrigin::Local
+                        && Instant::now() < deadline => {}
+                result => return result,
+            }
+            sleep(SHORT_RETRY_DELAY).await;
+        }
     }
-}
 
-impl<'a> Route<'a> {
-    pub fn new(group: &'a Group, kind: RequestKind, origin: CallOrigin, timeout: Duration) -> Self {
-        let deadline = (!matches!(kind, RequestKind::Procedure(_))).then(|| Instant::now() + timeout);
-        Self { group, kind, origin, timeout, deadline, in_doubt_since: None }
+    /// The route to a group that was found in `catalog`.
+    pub(crate) fn route(
+        &self,
+        requester: Requester<'_>,
+        catalog: &Catalog,
+        id: GroupId,
+        kind: RequestKind,
+    ) -> Route<'_> {
+        let route = Route::new(self, id, kind, requester.origin, self.request_timeout());
+        Route { catalog_version: Some(catalog.version), ..route }
     }
 
-    /// Calls `local` on this node, and `remote` if another member is the leader.
-    pub async fn run<T, L>(
-        mut self,
-        local: impl Fn(CallOrigin) -> L,
+    /// Runs a request in the group of a key.
+    pub(crate) async fn run_at_key<T, L>(
+        &self,
+        requester: Requester<'_>,
+        key: &[u8],
+        kind: RequestKind,
+        local: impl Fn(Arc<Group>, CallOrigin) -> L,
         remote: impl Fn(Member) -> TransportFuture<T>,
     ) -> Result<T, StoreError>
     where
         L: Future<Output = Result<T, StoreError>>,
     {
+        let needs = if kind == RequestKind::Write { Role::Write } else { Role::Read };
+        let run = |catalog: Arc<Catalog>| {
+            self.route(requester, &catalog, catalog.range_of(key).group, kind).run(&local, &remote)
+        };
+        self.with_catalog(requester, needs, run).await
+    }
+}
+
+impl<'a> Route<'a> {
+    pub fn new(
+        store: &'a Store,
+        id: GroupId,
+        kind: RequestKind,
+        origin: CallOrigin,
+        timeout: Duration,
+    ) -> Self {
+        let deadline =
+            Instant::now().checked_add(timeout).filter(|_| !matches!(kind, RequestKind::Procedure(_)));
+        Self { store, id, catalog_version: None, kind, origin, timeout, deadline, in_doubt_since: None }
+    }
+
+    /// Calls `local` on this node, and `remote` if another member is the leader.
+    pub async fn run<T, L>(
+        mut self,
+        local: impl Fn(Arc<Group>, CallOrigin) -> L,
+        remote: impl Fn(Member) -> TransportFuture<T>,
+    ) -> Result<T, StoreError>
+    where
+        L: Future<Output = Result<T, StoreError>>,
+    {
+        // The first refusal from a data group usually names its leader.
+        let mut delay = if self.id == GroupId::CONTROL { RETRY_DELAY } else { SHORT_RETRY_DELAY };
         loop {
             let began = Instant::now();
             let origin = if self.in_doubt_since.is_some() { CallOrigin::Forwarded } else { self.origin };
-            let attempt = tokio::select! {
-                biased;
-                result = local(origin) => result,
-                () = self.group.quorum_lost() => Err(self.interrupted("the quorum was lost")),
-                () = self.time_limit() => Err(self.interrupted("the deadline passed")),
-            };
-            let refusal = match attempt {
+            let mut refusal = match self.attempt_locally(|group| local(group, origin)).await {
                 Ok(done) => return Ok(done),
                 Err(error) if self.origin == CallOrigin::Forwarded => return Err(error),
                 Err(error) => error,
             };
             let mut failure = self.classify(refusal.clone(), origin);
-            if matches!(failure, Failure::Refused)
+            if matches!(failure, Failure::Refused(_))
                 && let Some(leader) = self.other_leader()
             {
                 // This future is large. Without the box, requests that are not forwarded would also have to copy it.
@@ -113,6 +183,12 @@ impl<'a> Route<'a> {
                     Err(remote_failure) => failure = remote_failure,
                 }
             }
+            match &failure {
+                Failure::Refused(error) if error.is_moved() => refusal = error.clone(),
+                // A client cannot act on the name of a data group's leader.
+                _ if self.id != GroupId::CONTROL => refusal = StoreError::NoLeader,
+                _ => {}
+            }
             if let Err(error) = self.prepare_retry(failure, began, refusal) {
                 return Err(if self.in_doubt_since.is_some() {
                     StoreError::outcome_unknown()
@@ -120,7 +196,28 @@ impl<'a> Route<'a> {
                     error
                 });
             }
-            sleep(RETRY_DELAY).await;
+            sleep(delay).await;
+            delay = RETRY_DELAY.min(delay * 2);
+            if self.catalog_version.is_some_and(|version| version != self.store.groups().catalog().version) {
+                return Err(WriteError::NotOwner.into());
+            }
+        }
+    }
+
+    pub async fn attempt_locally<T, L>(&self, local: impl FnOnce(Arc<Group>) -> L) -> Result<T, StoreError>
+    where
+        L: Future<Output = Result<T, StoreError>>,
+    {
+        let group = self.store.groups().by_id(self.id).ok_or(StoreError::NoLeader)?;
+        // The replica of a data group may be about to be deleted. It would report that as a fault.
+        if self.id != GroupId::CONTROL && self.kind != RequestKind::StaleRead && !group.group().is_leader() {
+            return Err(not_leader(&group));
+        }
+        tokio::select! {
+            biased;
+            result = local(group.clone()) => result,
+            () = group.quorum_lost() => Err(self.interrupted("the quorum was lost")),
+            () = self.time_limit() => Err(self.interrupted("the deadline passed")),
         }
     }
 
@@ -129,34 +226,48 @@ impl<'a> Route<'a> {
         leader: Member,
         remote: &impl Fn(Member) -> TransportFuture<T>,
     ) -> Result<T, Failure> {
-        let id = leader.id();
-        let why = tokio::select! {
+        let asked = leader.id();
+        let unanswered = |why| {
+            tracing::debug!(why, "a forwarded request got no answer");
+            Failure::Unanswered(self.interrupted(why))
+        };
+        let failure = tokio::select! {
             biased;
             answer = remote(leader) => match answer {
                 Ok(done) => return Ok(done),
-                Err(TransportError::NotSent) => return Err(Failure::Unreachable),
-                Err(TransportError::Failed(error)) => return Err(self.classify(error, CallOrigin::Forwarded)),
-                Err(TransportError::ConnectionLost) => "the connection to the leader was lost",
+                Err(TransportError::NotSent) => Failure::Unreachable,
+                Err(TransportError::Failed(error)) => self.classify(error, CallOrigin::Forwarded),
+                Err(TransportError::ConnectionLost) => unanswered("the connection to the leader was lost"),
             },
-            // The old leader may have failed without closing the connection.
-            () = self.group.handle().wait_for_leader_change(id) => "the leader changed",
-            () = self.group.quorum_lost(), if self.is_procedure() => "the quorum was lost",
-            () = self.time_limit() => "the leader did not answer in time",
+            () = self.store.leader_replaced(self.id, asked) => unanswered("the leader changed"),
+            () = self.store.groups().control().quorum_lost(), if self.is_procedure() => unanswered("the quorum was lost"),
+            () = self.time_limit() => unanswered("the leader did not answer in time"),
         };
-        tracing::debug!(why, "a forwarded request got no answer");
-        Err(Failure::Unanswered(self.interrupted(why)))
+        match &failure {
+            _ if self.id == GroupId::CONTROL => {}
+            Failure::Refused(error) => self.store.note_wrong_leader(self.id, asked, error.named_leader()),
+            Failure::Unreachable | Failure::Unanswered(_) => {
+                self.store.note_wrong_leader(self.id, asked, None)
+            }
+            Failure::Final(_) => {}
+        }
+        Err(failure)
     }
 
     fn classify(&self, error: StoreError, origin: CallOrigin) -> Failure {
         let is_repeatable = self.is_procedure() && origin == CallOrigin::Forwarded;
         match error.kind() {
-            _ if error.needs_leader() => Failure::Refused,
+            _ if error.needs_leader() || (error.is_moved() && self.catalog_version.is_some()) => {
+                Failure::Refused(error)
+            }
+            // The other replicas of a data group may have a quorum without the node that was asked.
+            _ if self.id != GroupId::CONTROL && error.lacks_quorum() => Failure::Refused(error),
             ErrorKind::OutcomeUnknown if is_repeatable => Failure::Unanswered(error),
             _ => Failure::Final(error),
         }
     }
 
-    /// Fails if the request must not be tried again. `refusal` is the error of the local attempt.
+    /// Fails if the request must not be tried again. `refusal` is the error to report at the deadline.
     fn prepare_retry(
         &mut self,
         failure: Failure,
@@ -173,9 +284,9 @@ impl<'a> Route<'a> {
             Failure::Unanswered(_) if !self.is_read() => {
                 self.in_doubt_since = self.in_doubt_since.or(Some(began))
             }
-            Failure::Unanswered(_) | Failure::Refused | Failure::Unreachable => {}
+            Failure::Unanswered(_) | Failure::Refused(_) | Failure::Unreachable => {}
         }
-        let mut deadline = *self.deadline.get_or_insert(now + self.timeout);
+        let mut deadline = *self.deadline.get_or_insert_with(|| now + self.timeout);
         if let (RequestKind::Procedure(CallKind::Write), Some(sent)) = (self.kind, self.in_doubt_since) {
             deadline = deadline.min(sent + REPEAT_WINDOW);
         }
@@ -183,7 +294,10 @@ impl<'a> Route<'a> {
     }
 
     fn other_leader(&self) -> Option<Member> {
-        let group = self.group.handle();
+        let group = self.store.groups().control().group();
+        if self.id != GroupId::CONTROL {
+            return group.member(self.store.likely_leader(self.id).filter(|leader| *leader != group.me())?);
+        }
         // A procedure has no time limit. So it must not wait for a leader that this node no longer hears from.
         let may_wait = !self.is_procedure() || group.has_quorum();
         group.member(group.leader().filter(|leader| may_wait && *leader != group.me())?)
@@ -202,7 +316,10 @@ impl<'a> Route<'a> {
     }
 
     fn is_read(&self) -> bool {
-        matches!(self.kind, RequestKind::Read | RequestKind::Procedure(CallKind::Read))
+        matches!(
+            self.kind,
+            RequestKind::Read | RequestKind::StaleRead | RequestKind::Procedure(CallKind::Read)
+        )
     }
 
     fn is_procedure(&self) -> bool {

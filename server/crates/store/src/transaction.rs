@@ -1,4 +1,5 @@
-//! Optimistic transactions that run on the leader and read directly from its local store.
+//! Optimistic transactions that run on the leader of the control group. They read directly from its local store, or
+//! from the leaders of data groups.
 //!
 //! A transaction reads from a snapshot and buffers its writes. It records which keys it has read. The commit fails with
 //! a conflict if one of these keys has changed since the snapshot.
@@ -16,14 +17,16 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use elastickv_consensus::GroupError;
-use elastickv_engine::Direction;
-use elastickv_fsm::{KeySpan, Mutation, Mutations, ReadSet};
-use elastickv_mvcc::{PageLimit, RowError, ScanRequest, ValueExpiry, expiry, newer_version};
+use elastickv_fsm::{KeySet, KeySpan, Mutation, Mutations, ReadSet};
+use elastickv_mvcc::{ValueExpiry, expiry};
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_txn::{Consistency, LimitError, Limits, ReadFailure, ReadPoint, TimestampedView, WriteError};
+use elastickv_txn::{Consistency, LimitError, Limits, ReadFailure, ReadPoint, WriteError, WriteRequest};
 use elastickv_types::Timestamp;
 
-use crate::{Store, StoreError};
+use crate::across_groups::first_key;
+use crate::snapshot::{ClusterSnapshot, Snapshot};
+use crate::writes::{CommitTransaction, ReadSummary};
+use crate::{Requester, Role, Store, StoreError};
 
 /// The maximum number of rows that the open savepoints may change together.
 const MAX_SAVEPOINT_ROWS: usize = 250_000;
@@ -35,7 +38,7 @@ const CACHE_ENTRY_BYTES: usize = 128;
 /// Which writes a new transaction sees.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Freshness {
-    /// The writes that this node has applied. Works on any node.
+    /// Recent writes may be missing. Works on any node.
     Stale,
     /// All acknowledged writes. See also [`Transaction::needs_settled_snapshot`].
     Acknowledged,
@@ -90,9 +93,9 @@ struct RecordedReads {
 
 /// All methods may wait for the disk, so they must not run on the threads of the async runtime.
 #[derive(derive_more::Debug)]
-#[debug("Transaction(at {})", view.settled)]
+#[debug("Transaction(at {})", view.timestamp())]
 pub struct Transaction {
-    view: TimestampedView,
+    view: Snapshot,
     limits: Limits,
     /// If false, the transaction does not record the keys that it reads.
     may_commit: bool,
@@ -103,15 +106,28 @@ pub struct Transaction {
 /// A transaction whose timestamp is chosen, but whose snapshot is not open yet.
 #[derive(Debug)]
 pub struct PendingTransaction {
-    point: ReadPoint,
+    source: Source,
     limits: Limits,
+}
+
+#[derive(Debug)]
+enum Source {
+    Local(ReadPoint),
+    Cluster(Store, Timestamp),
 }
 
 impl PendingTransaction {
     /// Opens the snapshot. May block the thread.
     pub fn open(self) -> Result<Transaction, StoreError> {
         let layers = RefCell::new(vec![WriteLayer::default()]);
-        let (view, limits) = (self.point.open()?, self.limits);
+        let (view, limits) = match self.source {
+            Source::Local(point) => {
+                let view = point.open()?;
+                view.check_owner(KeySet::Span(KeySpan { start: &[], end: &[] }))?;
+                (Snapshot::Local(view), self.limits)
+            }
+            Source::Cluster(store, at) => (Snapshot::Cluster(ClusterSnapshot::new(store, at)), self.limits),
+        };
         Ok(Transaction { view, limits, may_commit: true, layers, reads: RefCell::default() })
     }
 }
@@ -120,12 +136,17 @@ impl Store {
     /// Begins a transaction on this node. Unless it is stale, this node must be the leader.
     pub async fn begin_local(&self, freshness: Freshness) -> Result<PendingTransaction, StoreError> {
         let coordinator = self.groups().control();
-        let point = match freshness {
-            Freshness::Stale => coordinator.read_point(Consistency::Stale).await?,
-            Freshness::Acknowledged => coordinator.read_point(Consistency::Linearizable).await?,
-            Freshness::Settled => coordinator.settled_read_point().await?,
+        let cluster = |at| Source::Cluster(self.clone(), at);
+        let source = match freshness {
+            Freshness::Stale if self.is_distributed() => cluster(coordinator.clock().now()),
+            _ if self.is_distributed() => cluster(self.cluster_timestamp().await?),
+            Freshness::Stale => Source::Local(coordinator.read_point(Consistency::Stale).await?),
+            Freshness::Acknowledged => {
+                Source::Local(coordinator.read_point(Consistency::Linearizable).await?)
+            }
+            Freshness::Settled => Source::Local(coordinator.settled_read_point().await?),
         };
-        Ok(PendingTransaction { point, limits: *coordinator.limits() })
+        Ok(PendingTransaction { source, limits: *coordinator.limits() })
     }
 
     /// Runs a short, linearizable, read-only transaction on this node, which must be the leader.
@@ -135,14 +156,18 @@ impl Store {
     ) -> Result<T, StoreError> {
         let attempt = async |freshness| {
             let (pending, read) = (self.begin_local(freshness).await?, read.clone());
-            let output = self.groups().control().read_pool().run(move || {
+            let is_local = matches!(pending.source, Source::Local(_));
+            let run = move || {
                 let transaction = Transaction { may_commit: false, ..pending.open()? };
                 let output = read(&transaction);
                 Ok::<_, StoreError>((output, transaction.needs_settled_snapshot()))
-            });
-            output
-                .await
-                .ok_or_else(|| ReadFailure::from(GroupError::Stopped("a read panicked".to_owned())))?
+            };
+            // A thread of the pool must not wait for another lookup, which may need a thread of the pool too.
+            let output = match is_local {
+                true => self.groups().control().read_pool().run(run).await,
+                false => elastickv_sys::task::blocking(run).await.ok(),
+            };
+            output.ok_or_else(|| ReadFailure::from(GroupError::Stopped("a read panicked".to_owned())))?
         };
         match attempt(Freshness::Acknowledged).await? {
             (output, false) => Ok(output),
@@ -152,25 +177,38 @@ impl Store {
 
     /// Commits a transaction, and waits until a majority has stored it. A transaction without writes needs no commit.
     pub async fn commit_local(&self, transaction: Transaction) -> Result<(), StoreError> {
+        transaction.view.check_reads()?;
         let (reads, first_expiry, mutations) = transaction.into_write()?;
         if mutations.is_empty() {
             return Ok(());
         }
-        let write = self.groups().control().write_summarized(reads, first_expiry, mutations);
-        let written = tokio::time::timeout(self.request_timeout(), write).await;
-        Ok(written.unwrap_or(Err(WriteError::OutcomeUnknown)).map(drop)?)
+        let write =
+            &(WriteRequest { reads, mutations, ..WriteRequest::default() }, ReadSummary::Known(first_expiry));
+        let commit = self.with_catalog(Requester::INTERNAL, Role::Write, |catalog| async move {
+            match catalog.is_distributed() {
+                true => {
+                    let group = catalog.range_of(first_key(&write.0)).group;
+                    self.call_group(&CommitTransaction, group, write, self.request_timeout()).await
+                }
+                false => {
+                    self.write_on_leader(self.groups().control(), write.0.clone(), write.1.clone()).await
+                }
+            }
+        });
+        let written = tokio::time::timeout(self.request_timeout(), commit).await;
+        written.unwrap_or(Err(StoreError::outcome_unknown())).map(drop)
     }
 }
 
 impl Transaction {
     /// The leader's time at the start of the transaction, in Unix milliseconds.
     pub fn now_ms(&self) -> u64 {
-        self.view.at.unix_ms()
+        self.view.now().unix_ms()
     }
 
     /// The timestamp of the snapshot.
     pub fn timestamp(&self) -> Timestamp {
-        self.view.settled
+        self.view.timestamp()
     }
 
     pub fn get(&self, key: &Bytes) -> Result<Option<Row>, StoreError> {
@@ -203,7 +241,7 @@ impl Transaction {
             return Ok(row.clone());
         }
         self.limits.check_key(key)?;
-        let stored = self.view.rows().get(key, self.view.settled).map_err(unreadable)?;
+        let stored = self.view.get(key)?;
         let row = stored.and_then(|stored| self.visible(stored.value, stored.expire_at));
         self.reads.borrow_mut().cache_row(key, row.clone());
         Ok(row)
@@ -213,9 +251,7 @@ impl Transaction {
     pub fn changed_after(&self, key: &Bytes, timestamp: Timestamp) -> Result<bool, StoreError> {
         self.limits.check_key(key)?;
         self.reads.borrow_mut().keys.entry(key.clone()).or_default();
-        let rows = self.view.rows();
-        let newer = newer_version(rows.view, rows.keyspace, key, timestamp).map_err(unreadable)?;
-        Ok(newer.is_some() || self.written(key).is_some())
+        Ok(self.view.changed_after(key, timestamp)? || self.written(key).is_some())
     }
 
     /// Reads the first rows of `start..end`, in the order of their keys. `limit` does not apply to buffered writes.
@@ -248,10 +284,7 @@ impl Transaction {
         if start >= end {
             return Ok(RowPage { rows: Vec::new(), next: None });
         }
-        let (at, direction) = (self.view.settled, Direction::Forward);
-        let request = ScanRequest { start: start.clone(), end: end.clone(), at, direction, keys_only: false };
-        let limit = PageLimit { pairs: limit, bytes: self.limits.page_bytes, visited: PageLimit::VISITED };
-        let page = self.view.rows().scan(&request, None, limit).map_err(unreadable)?;
+        let page = self.view.scan(start, end, limit, self.limits.page_bytes)?;
         let next = page.next.map(|token| token.position().clone());
         let end = next.as_ref().unwrap_or(end);
         let stored = page.pairs.into_iter().map(|pair| (pair.key, self.visible(pair.value, pair.expire_at)));
@@ -354,7 +387,7 @@ impl Transaction {
             return Ok((None, None, mutations));
         }
         let zero = || WriteError::Damaged("timestamp zero cannot be read".to_owned());
-        let mut reads = ReadSet::builder(self.view.settled).ok_or_else(zero)?;
+        let mut reads = ReadSet::builder(self.view.timestamp()).ok_or_else(zero)?;
         recorded.keys.keys().try_for_each(|key| reads.key(key)).map_err(LimitError::from)?;
         reads.spans(recorded.ranges.iter().map(|(start, end)| KeySpan { start, end }).collect());
         let (reads, Limits { validated_rows, page_bytes, .. }) = (reads.build(), self.limits);
@@ -363,10 +396,6 @@ impl Transaction {
         }
         Ok((Some(reads), recorded.first_expiry, mutations))
     }
-}
-
-fn unreadable(error: RowError) -> StoreError {
-    ReadFailure::from(error).into()
 }
 
 fn size_of_row(key: &Bytes, row: Option<&Row>) -> usize {

@@ -1,18 +1,26 @@
 //! The steps of two-phase transactions (ADR 26). Each step is idempotent.
+//!
+//! The locks of a transaction can be in any group, and a client does not have to name them when it ends the
+//! transaction. So the leader of the control group ends it, and includes all data groups.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_fsm::{KeyList, LockRejection, WriteRejection};
-use elastickv_txn::TransactionStepError;
-use elastickv_types::Timestamp;
-use futures_util::TryFutureExt;
+use elastickv_fsm::{Catalog, CommittedWrite, KeyList, LockRejection, Mutations, WriteRejection};
+use elastickv_txn::{LimitError, TransactionStepError, WriteRequest};
+use elastickv_types::{GroupId, Timestamp};
+use futures_util::future::join_all;
 
-use crate::{CommittedWrite, LimitError, Mutations, Requester, Role, Store, StoreError};
+use crate::across_groups::{Plan, Share, first_key, split_write};
+use crate::routing::RequestKind;
+use crate::{CallOrigin, Group, GroupProcedure, Requester, Role, Store, StoreError};
 
 /// Why a step had no effect. Fields that do not apply are empty or zero.
 #[derive(Clone, Default, derive_more::Debug)]
 #[debug("StepRejection({reason})")]
+#[derive(serde::Serialize, serde::Deserialize)]
 pub struct StepRejection {
     /// The stable name of the cause, such as "KeyLocked".
     pub reason: String,
@@ -26,9 +34,22 @@ pub struct StepRejection {
     pub until_ms: u64,
 }
 
+/// Releases the locks of a transaction that the control group has rolled back.
+pub(crate) struct RollBack;
+
+impl GroupProcedure for RollBack {
+    const NAME: &'static str = "locks.roll-back";
+    type Request = Timestamp;
+    type Response = ();
+
+    async fn execute(&self, _: &Store, group: &Arc<Group>, start_ts: &Timestamp) -> Result<(), StoreError> {
+        Ok(group.roll_back(*start_ts).await?)
+    }
+}
+
 impl Store {
     /// Locks keys and stores their new values, which must have no expiry time. Repeating the call extends the lifetime
-    /// of the locks.
+    /// of the locks. If the keys belong to several groups, a failed call may have locked some of them.
     pub async fn prewrite(
         &self,
         requester: Requester<'_>,
@@ -36,11 +57,37 @@ impl Store {
         ttl: Option<Duration>,
         mutations: &Mutations,
     ) -> Result<(), StoreError> {
-        let first_key = mutations.iter().next().map_or(&[][..], |mutation| mutation.key());
-        let (route, group) = self.route(requester, Role::Write, first_key)?;
-        group.check_prewrite(mutations, ttl)?;
-        let remote = |leader| self.parts.transport.prewrite(requester.via(leader), start_ts, ttl, mutations);
-        route.run(|_| group.prewrite(start_ts, ttl, mutations.clone()).err_into(), remote).await
+        self.with_catalog(requester, Role::Write, |catalog| async move {
+            self.groups().control().check_prewrite(mutations, ttl)?;
+            let request = WriteRequest { mutations: mutations.clone(), ..WriteRequest::default() };
+            let parts = match requester.origin {
+                CallOrigin::Local if catalog.is_distributed() => split_write(&catalog, &request)?,
+                _ => BTreeMap::from([(catalog.range_of(first_key(&request)).group, request)]),
+            };
+            let lock = |(id, part): (GroupId, WriteRequest)| {
+                let route = self.route(requester, &catalog, id, RequestKind::Write);
+                async move {
+                    let mutations = &part.mutations;
+                    let local = |group: Arc<Group>, _| async move {
+                        group.sample_writes(mutations);
+                        Ok(group.prewrite(start_ts, ttl, mutations.clone()).await?)
+                    };
+                    let remote = |leader| {
+                        self.parts.transport.prewrite(requester.via(leader), start_ts, ttl, mutations)
+                    };
+                    route.run(local, remote).await
+                }
+            };
+            let mut rejections = Vec::new();
+            for result in join_all(parts.into_iter().map(lock)).await {
+                match result {
+                    Err(StoreError::Rejected(rejected)) => rejections.extend(rejected),
+                    other => other?,
+                }
+            }
+            if rejections.is_empty() { Ok(()) } else { Err(StoreError::Rejected(rejections)) }
+        })
+        .await
     }
 
     /// Commits all changes of a transaction. Fails if the transaction does not hold a lock on each key in `keys`.
@@ -50,19 +97,51 @@ impl Store {
         start_ts: Timestamp,
         keys: &[Bytes],
     ) -> Result<CommittedWrite, StoreError> {
-        let (route, group) = self.route(requester, Role::Write, keys.first().map_or(&[], |key| key))?;
-        group.check_commit(keys)?;
-        let list = KeyList::of(keys.iter().map(|key| &key[..])).map_err(LimitError::from)?;
+        requester.identity.require(Role::Write, requester.origin)?;
+        self.groups().control().check_commit(keys)?;
+        let list = &KeyList::of(keys.iter().map(|key| &key[..])).map_err(LimitError::from)?;
+        let local = |control: Arc<Group>, _| async move {
+            // Only a leader knows all groups in which the client may hold locks.
+            control.wait_for_leadership().await?;
+            let catalog = self.groups().catalog();
+            if catalog.is_distributed() && !control.has_ended(start_ts)? {
+                let result =
+                    self.commit_across_groups(control.clone(), lock_plan(&catalog, start_ts, keys)?).await;
+                if !matches!(result, Err(StoreError::Rejected(_))) || !control.has_ended(start_ts)? {
+                    return result;
+                }
+            }
+            Ok(control.commit(start_ts, list.clone()).await?)
+        };
         let remote = |leader| self.parts.transport.commit(requester.via(leader), start_ts, keys);
-        route.run(|_| group.commit(start_ts, list.clone()).err_into(), remote).await
+        self.route_to_control(requester, RequestKind::Write).run(local, remote).await
     }
 
     /// Later steps of the transaction are rejected.
     pub async fn roll_back(&self, requester: Requester<'_>, start_ts: Timestamp) -> Result<(), StoreError> {
-        let (route, group) = self.route(requester, Role::Write, &[])?;
+        requester.identity.require(Role::Write, requester.origin)?;
+        let local = |control: Arc<Group>, _| async move {
+            control.roll_back(start_ts).await?;
+            // The transaction can no longer commit. If a group misses the call, its locks expire.
+            let (catalog, timeout) = (self.groups().catalog(), self.request_timeout() / 2);
+            join_all(catalog.groups_in_use().map(|id| self.call_group(&RollBack, id, &start_ts, timeout)))
+                .await;
+            Ok(())
+        };
         let remote = |leader| self.parts.transport.roll_back(requester.via(leader), start_ts);
-        route.run(|_| group.roll_back(start_ts).err_into(), remote).await
+        self.route_to_control(requester, RequestKind::Write).run(local, remote).await
     }
+}
+
+/// Includes groups that have no ranges. Such a group may have rolled back expired locks before its ranges moved away.
+fn lock_plan(catalog: &Catalog, start_ts: Timestamp, keys: &[Bytes]) -> Result<Plan, LimitError> {
+    let share = |id: GroupId| {
+        let own_keys = keys.iter().filter(|key| catalog.range_of(key).group == id);
+        Ok::<_, LimitError>(Share::Locks { start_ts, keys: KeyList::of(own_keys.map(|key| &key[..]))? })
+    };
+    let hosted = catalog.groups.iter().filter(|(_, group)| !group.replicas.is_empty());
+    let others = hosted.map(|(id, _)| Ok((*id, share(*id)?))).collect::<Result<_, LimitError>>()?;
+    Ok(Plan { own: share(GroupId::CONTROL)?, others, first_expiry: None })
 }
 
 impl From<TransactionStepError> for StoreError {
@@ -94,11 +173,13 @@ impl From<&LockRejection> for StepRejection {
             LockRejection::Write(WriteRejection::ReadTimestampCompacted { .. }) => {
                 error("ReadTimestampCompacted", true)
             }
-            // Two-phase transactions are never rejected for these reasons. Only normal writes are.
+            // These reasons apply only to normal writes, or the coordinator has already handled them.
             LockRejection::Write(
                 WriteRejection::StaleTimestamp { .. }
                 | WriteRejection::RequestExpired { .. }
-                | WriteRejection::RequestAhead { .. },
+                | WriteRejection::RequestAhead { .. }
+                | WriteRejection::NotOwner
+                | WriteRejection::Prepared(_),
             ) => error("Busy", true),
             LockRejection::TooManyLocks => error("TooManyLocks", true),
             LockRejection::AlreadyEnded { committed: None, .. } => error("TransactionRolledBack", true),

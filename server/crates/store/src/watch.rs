@@ -1,34 +1,36 @@
-//! Watches. A watch streams the changes of a range from the data of this node.
+//! Watches. A watch streams the changes of a span of keys, in the order of their timestamps.
 //!
-//! All replicas apply the same changes in the order of their timestamps, so a follower can serve a watch. The follower
-//! contacts the leader when the watch starts. While nothing changes, it also contacts the leader for each heartbeat.
+//! Each group that stores a part of the span is a *source* of changes. A change is passed on when all sources have
+//! reached its timestamp. If a range moves, the watch continues at the same position with the new sources, because the
+//! new group has the same versions.
 //!
 //! The *resolved timestamp* tells the client that it has received all changes up to that time. The client resumes a
 //! broken watch from this timestamp. Each heartbeat advances the timestamp to the current time. Without heartbeats, the
 //! timestamp of an idle watch would become too old to resume from, because of garbage collection.
 //!
-//! If this node cannot reach the leader, the stream ends, and the client can continue on another node.
+//! If this node cannot reach a leader, the stream ends, and the client can continue on another node.
 //!
-//! The watch reads more changes only after its consumer has taken the previous ones (backpressure).
+//! The watch reads more changes only after its consumer has taken the previous ones (backpressure). It keeps at most
+//! one page per source.
 
+mod source;
+
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use elastickv_mvcc::{ChangeFeed, FeedLimits};
-use elastickv_txn::ReadFailure;
-use elastickv_types::{LogIndex, Timestamp};
-use futures_util::TryFutureExt;
-use futures_util::future::join;
+use elastickv_mvcc::{FeedLimits, FeedPosition};
+use elastickv_types::{GroupId, KeySpan, Span, Timestamp};
+use futures_util::future::{select_all, try_join_all};
 use futures_util::stream::{self, BoxStream, StreamExt};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep};
 
-use crate::routing::{RequestKind, Route};
-use crate::{
-    CallOrigin, ChangedVersion, Consistency, Destination, ReadAt, Requester, Role, Store, StoreError,
-};
+use crate::{ChangedVersion, ReadAt, Requester, Role, Store, StoreError};
+pub(crate) use source::ReadChanges;
+use source::Source;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// The minimum pause between reads. Without this pause, the watch would read again after every write to any key.
-const MIN_IDLE_TIME: Duration = Duration::from_millis(10);
+/// The delay before a retry while a range is moving.
+const MOVE_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The next changes of a watch. A heartbeat has no changes.
 #[derive(Debug)]
@@ -47,68 +49,141 @@ impl Store {
         after: ReadAt,
     ) -> Result<BoxStream<'static, Result<ChangeBatch, StoreError>>, StoreError> {
         requester.identity.require(Role::Read, requester.origin)?;
-        let settled = self.catch_up(start, requester.request_id, after).await?;
-        let feed = ChangeFeed::new(start, end, settled, FeedLimits::default());
-        let (store, start, request_id) = (self.clone(), start.to_vec(), requester.request_id.to_owned());
-        let mut watch = Watch { store, start, request_id, feed, settled };
-        let (first, _) = watch.step().await?;
+        let (span, request_id) = (KeySpan { start, end }.to_span(), requester.request_id.to_owned());
+        let (after, closed) = match self.spans_by_group(&span).keys().eq([&GroupId::CONTROL]) {
+            true => self.catch_up(&request_id, after).await.map(|at| (at, at))?,
+            false => (self.fixed_timestamp(requester, after).await?, Timestamp::ZERO),
+        };
+        let (store, delivered) = (self.clone(), FeedPosition::after(after));
+        let (sources, pending) = Default::default();
+        let mut watch =
+            Watch { store, span, request_id, sources, pending, delivered, wanted: after, is_started: false };
+        watch.choose_sources(closed);
+        watch.fetch_despite_moves().await?;
+        let first = watch.take_batch();
         let rest = stream::try_unfold(watch, |mut watch| async { Ok(Some((watch.next().await?, watch))) });
         Ok(stream::once(async { Ok(first) }).chain(rest).boxed())
     }
 
-    /// Waits until the group of `key` on this node has applied all changes up to a timestamp. Returns that timestamp.
-    async fn catch_up(&self, key: &[u8], request_id: &str, at: ReadAt) -> Result<Timestamp, StoreError> {
-        let group = self.groups().of_key(key);
-        let local = |_| group.coordinator.get_many(&[], at, Consistency::Linearizable).err_into();
-        let remote = |member| self.parts.transport.get_many(Destination { member, request_id }, &[], at);
-        let route = Route::new(group, RequestKind::Read, CallOrigin::Local, self.request_timeout());
-        let read = route.run(local, remote).await?;
-        let applied = timeout(self.request_timeout(), group.handle().wait_applied(read.index)).await;
-        applied.map_err(|_| StoreError::Lagging)?.map_err(ReadFailure::from)?;
-        Ok(read.at)
+    /// The result is never empty, because even a watch of no keys needs heartbeats.
+    fn spans_by_group(&self, span: &Span) -> BTreeMap<GroupId, Vec<Span>> {
+        let mut spans = BTreeMap::<_, Vec<Span>>::new();
+        for segment in self.groups().catalog().segments(span.keys()) {
+            spans.entry(segment.group).or_default().push(segment.span);
+        }
+        if spans.is_empty() { [(GroupId::CONTROL, Vec::new())].into() } else { spans }
+    }
+
+    fn next_heartbeat(&self) -> Instant {
+        Instant::now() + HEARTBEAT_INTERVAL.min(self.parts.retention / 4)
     }
 }
 
 struct Watch {
     store: Store,
-    start: Vec<u8>,
+    span: Span,
     request_id: String,
-    feed: ChangeFeed,
-    /// This node has applied all changes up to this timestamp.
-    settled: Timestamp,
+    sources: Vec<Source>,
+    /// The changes that the sources have returned and the client has not received, in order.
+    pending: VecDeque<ChangedVersion>,
+    delivered: FeedPosition,
+    /// All sources must reach this timestamp before the watch waits for new changes.
+    wanted: Timestamp,
+    /// Whether all sources have confirmed that their new commits will be above the start of the watch.
+    is_started: bool,
 }
 
 impl Watch {
     /// Waits for changes, or returns a heartbeat.
     async fn next(&mut self) -> Result<ChangeBatch, StoreError> {
-        let heartbeat = Instant::now() + HEARTBEAT_INTERVAL.min(self.store.parts.retention / 4);
-        while Instant::now() < heartbeat {
-            let (batch, applied) = self.step().await?;
-            if !batch.changes.is_empty() {
+        let heartbeat = self.store.next_heartbeat();
+        loop {
+            let batch = self.take_batch();
+            if !batch.changes.is_empty() || Instant::now() >= heartbeat {
                 return Ok(batch);
             }
-            if self.feed.resolved() < self.settled {
-                tokio::task::yield_now().await;
-                continue;
-            }
-            let next_entry = self.store.groups().of_key(&self.start).handle().wait_applied(applied.next());
-            if let Ok((applied, ())) = timeout_at(heartbeat, join(next_entry, sleep(MIN_IDLE_TIME))).await {
-                applied.map_err(ReadFailure::from)?;
-            }
+            self.fetch_despite_moves().await?;
         }
-        let now = self.store.catch_up(&self.start, &self.request_id, ReadAt::Newest).await?;
-        self.settled = self.settled.max(now);
-        Ok(self.step().await?.0)
     }
 
-    /// Returns the next changes, possibly none, and the log index at which they were read.
-    async fn step(&mut self) -> Result<(ChangeBatch, LogIndex), StoreError> {
+    /// This node must have applied the entries of the control group up to the timestamp `closed`.
+    fn choose_sources(&mut self, closed: Timestamp) {
+        let source = |(group, spans)| Source::new(group, spans, self.delivered.clone(), closed);
+        self.sources = self.store.spans_by_group(&self.span).into_iter().map(source).collect();
+        self.pending.clear();
+    }
+
+    async fn fetch_despite_moves(&mut self) -> Result<(), StoreError> {
+        let deadline = Instant::now() + self.store.request_timeout();
+        loop {
+            match self.fetch().await {
+                Err(error) if error.is_moved() && Instant::now() < deadline => sleep(MOVE_RETRY_DELAY).await,
+                result => return result,
+            }
+            self.choose_sources(Timestamp::ZERO);
+        }
+    }
+
+    /// Reads from the sources that delay the next change. If there is no such change, waits for one first.
+    async fn fetch(&mut self) -> Result<(), StoreError> {
         if self.store.is_stopping() {
             return Err(StoreError::Stopping);
         }
-        let group = self.store.groups().of_key(&self.start);
-        let read = group.coordinator.changes(&mut self.feed, self.settled).await?;
-        self.settled = read.at;
-        Ok((ChangeBatch { changes: read.found, resolved: self.feed.resolved() }, read.index))
+        if self.is_started && self.pending.is_empty() && self.frontier().resolved() >= self.wanted {
+            self.wait_for_any_source().await?;
+        }
+        let needed = self.pending.front().map_or(FeedPosition::after(self.wanted), ChangedVersion::position);
+        let behind = self.sources.iter_mut().filter(|source| !self.is_started || *source.position() < needed);
+        let reads = behind.map(|source| source.read(&self.store, &self.request_id, Some(self.wanted)));
+        let pages = try_join_all(reads).await?;
+        self.add_pending(pages.into_iter().flatten());
+        self.is_started = true;
+        Ok(())
+    }
+
+    async fn wait_for_any_source(&mut self) -> Result<(), StoreError> {
+        let reads =
+            self.sources.iter_mut().map(|source| Box::pin(source.read(&self.store, &self.request_id, None)));
+        let (page, index, others) = select_all(reads).await;
+        drop(others);
+        self.add_pending(page?);
+        // After a heartbeat of one source, the other sources advance to its time.
+        if let Some(source) = self.sources.get(index).filter(|_| self.pending.is_empty()) {
+            self.wanted = self.wanted.max(source.position().resolved());
+        }
+        Ok(())
+    }
+
+    fn add_pending(&mut self, changes: impl IntoIterator<Item = ChangedVersion>) {
+        self.pending.extend(changes);
+        let order = |a: &ChangedVersion, b: &ChangedVersion| {
+            (a.version.commit_ts, &a.key).cmp(&(b.version.commit_ts, &b.key))
+        };
+        self.pending.make_contiguous().sort_by(order);
+        self.wanted = self.pending.back().map_or(self.wanted, |last| self.wanted.max(last.version.commit_ts));
+    }
+
+    /// The position up to which all sources have returned their changes.
+    fn frontier(&self) -> &FeedPosition {
+        self.sources.iter().map(Source::position).min().unwrap_or(&self.delivered)
+    }
+
+    fn take_batch(&mut self) -> ChangeBatch {
+        let (frontier, limits) = (self.frontier().clone(), FeedLimits::default());
+        let (mut changes, mut bytes) = (Vec::<ChangedVersion>::new(), 0);
+        self.delivered = loop {
+            let Some(next) = self.pending.front().filter(|next| next.position() <= frontier) else {
+                break frontier;
+            };
+            match changes.last().filter(|last| last.version.commit_ts == next.version.commit_ts) {
+                Some(last) if bytes >= limits.max_page_bytes => break last.position(),
+                None if bytes >= limits.page_bytes => {
+                    break FeedPosition::after(next.version.commit_ts.previous());
+                }
+                _ => bytes += size_of::<ChangedVersion>() + next.key.len() + next.version.value.len(),
+            }
+            changes.extend(self.pending.pop_front());
+        };
+        ChangeBatch { changes, resolved: self.delivered.resolved() }
     }
 }

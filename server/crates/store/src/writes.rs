@@ -1,18 +1,19 @@
 //! Atomic writes. If the outcome of a write is unknown, the store does not repeat it. The client can repeat a write
 //! safely if the write has a request id.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_mvcc::expiry;
-use elastickv_txn::{Coordinator, WriteRequest};
+use elastickv_fsm::{CommittedWrite, KeySet, KeySpan, Mutation, Mutations, ReadSet};
+use elastickv_mvcc::{ValueExpiry, expiry};
+use elastickv_sys::pause_point;
+use elastickv_txn::{Coordinator, DeleteRangeResult, KeyCondition, LimitError, WriteError, WriteRequest};
 use elastickv_types::RequestId;
-use futures_util::TryFutureExt;
 
-use crate::{
-    CommittedWrite, DeleteRangeResult, KeyCondition, LimitError, Mutation, Mutations, ReadSet, Requester,
-    Role, Store, StoreError,
-};
+use crate::across_groups::{Plan, Share, first_key, split_write};
+use crate::routing::RequestKind;
+use crate::{CallOrigin, ErrorKind, Group, GroupProcedure, Requester, Role, Store, StoreError};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Expiry {
@@ -73,6 +74,34 @@ impl Write<'_> {
     }
 }
 
+/// What is known about the values in the read set of a write.
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+pub(crate) enum ReadSummary {
+    Unknown,
+    /// The earliest expiry that matters. The caller has also checked all limits.
+    Known(Option<ValueExpiry>),
+}
+
+/// Commits a [`Transaction`](crate::Transaction) that has read from several nodes.
+pub(crate) struct CommitTransaction;
+
+impl GroupProcedure for CommitTransaction {
+    const NAME: &'static str = "transaction.commit";
+    const IS_IDEMPOTENT: bool = false;
+    type Request = (WriteRequest, ReadSummary);
+    type Response = CommittedWrite;
+
+    async fn execute(
+        &self,
+        store: &Store,
+        group: &Arc<Group>,
+        write: &Self::Request,
+    ) -> Result<CommittedWrite, StoreError> {
+        let (request, summary) = write.clone();
+        store.write_on_leader(group, request, summary).await
+    }
+}
+
 impl Store {
     /// Returns after a majority has stored the write and the leader has applied it.
     pub async fn write(
@@ -80,25 +109,73 @@ impl Store {
         requester: Requester<'_>,
         write: &Write<'_>,
     ) -> Result<CommittedWrite, StoreError> {
-        let first_key = write.changes.first().map_or(&[][..], |change| change.key());
-        let (route, group) = self.route(requester, Role::Write, first_key)?;
-        let request = write.request(group)?;
-        group.check_limits(&request)?;
-        let local = |_| async {
+        requester.identity.require(Role::Write, requester.origin)?;
+        let request = &write.request(self.groups().control())?;
+        self.groups().control().check_limits(request)?;
+        let local = |group: Arc<Group>, _| async move {
             let request = match write.changes.iter().any(Change::has_ttl) {
                 true => {
                     // The clock of a new leader can be seconds behind until it is ready. Values would expire too early.
                     group.wait_for_leadership().await?;
-                    write.request(group)?
+                    write.request(&group)?
                 }
                 false => request.clone(),
             };
-            Ok(group.write(request).await?)
+            self.write_on_leader(&group, request, ReadSummary::Unknown).await
         };
-        route.run(local, |leader| self.parts.transport.write(requester.via(leader), write)).await
+        let remote = |leader| self.parts.transport.write(requester.via(leader), write);
+        self.run_at_key(requester, first_key(request), RequestKind::Write, local, remote).await
     }
 
-    /// Deletes the first keys of a range, at most as many as one write can contain.
+    /// Commits a write whose first key belongs to `group`.
+    pub(crate) async fn write_on_leader(
+        &self,
+        group: &Arc<Group>,
+        request: WriteRequest,
+        summary: ReadSummary,
+    ) -> Result<CommittedWrite, StoreError> {
+        if !Self::serves_alone(group, &request) {
+            return Box::pin(self.write_across_groups(group, request, summary)).await;
+        }
+        pause_point!(WriteRouted);
+        let mutations = request.mutations.clone();
+        let done = match summary {
+            ReadSummary::Unknown => group.write(request).await?,
+            ReadSummary::Known(expiry) => {
+                group.write_summarized(request.reads, expiry, request.mutations).await?
+            }
+        };
+        group.sample_writes(&mutations);
+        Ok(done)
+    }
+
+    async fn write_across_groups(
+        &self,
+        group: &Arc<Group>,
+        request: WriteRequest,
+        summary: ReadSummary,
+    ) -> Result<CommittedWrite, StoreError> {
+        group.wait_for_leadership().await?;
+        let catalog = self.groups().catalog();
+        let mut parts = split_write(&catalog, &request)?;
+        let is_coordinator = catalog.range_of(first_key(&request)).group == group.id() && parts.len() > 1;
+        let own = parts.remove(&group.id()).filter(|_| is_coordinator).ok_or(WriteError::NotOwner)?;
+        let (is_summarized, first_expiry) = match summary {
+            ReadSummary::Unknown => (false, None),
+            ReadSummary::Known(first_expiry) => (true, first_expiry),
+        };
+        let share = |request| Share::Write { request, is_summarized };
+        let others = parts.into_iter().map(|(id, part)| (id, share(part))).collect();
+        match self.commit_across_groups(group.clone(), Plan { own: share(own), others, first_expiry }).await {
+            // An earlier attempt of the request may have caused the error.
+            Err(error) if request.request_id.is_some() && error.kind() != ErrorKind::OutcomeUnknown => {
+                group.look_up_result(request.request_id, KeySet::Key(first_key(&request))).await?.ok_or(error)
+            }
+            result => result,
+        }
+    }
+
+    /// Deletes the first keys of a range, at most as many as one write of one group can contain.
     pub async fn delete_range(
         &self,
         requester: Requester<'_>,
@@ -106,9 +183,19 @@ impl Store {
         start: &Bytes,
         end: &Bytes,
     ) -> Result<DeleteRangeResult, StoreError> {
-        let (route, group) = self.route(requester, Role::Write, start)?;
-        let remote =
-            |leader| self.parts.transport.delete_range(requester.via(leader), request_id, start, end);
-        route.run(|_| group.delete_range(request_id, start, end).err_into(), remote).await
+        self.with_catalog(requester, Role::Write, |catalog| async move {
+            let id = catalog.range_of(start).group;
+            let is_divisible = catalog.is_distributed() && requester.origin == CallOrigin::Local;
+            let mut ranges = catalog.ranges_in(KeySpan { start, end }).take_while(|_| is_divisible);
+            let boundary = ranges.find(|range| range.group != id).map(|range| &range.span.start);
+            let end = boundary.unwrap_or(end);
+            let local =
+                |group: Arc<Group>, _| async move { Ok(group.delete_range(request_id, start, end).await?) };
+            let remote =
+                |leader| self.parts.transport.delete_range(requester.via(leader), request_id, start, end);
+            let deleted = self.route(requester, &catalog, id, RequestKind::Write).run(local, remote).await?;
+            Ok(DeleteRangeResult { next: deleted.next.or(boundary.cloned()), ..deleted })
+        })
+        .await
     }
 }

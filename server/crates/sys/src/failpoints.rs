@@ -164,6 +164,14 @@ named_enum! {
     MemberAdmitted "member-admitted",
     /// The Redis writer has executed a command, but has not committed its writes yet.
     RedisCommandExecuted "redis-command-executed",
+    /// All participants of a transaction across groups have prepared. The coordinator has not decided yet.
+    ParticipantsPrepared "participants-prepared",
+    /// A transaction across groups is committed. The participants do not know the outcome yet.
+    OutcomeRecorded "outcome-recorded",
+    /// The leader of a group has received a write, and has not proposed it yet.
+    WriteRouted "write-routed",
+    /// The source of a range move has stopped serving the range. The target does not serve it yet.
+    RangeFrozen "range-frozen",
 }
 
 /// What happens at the failpoints of a process.

@@ -37,6 +37,10 @@ pub enum SafetyRule {
     LocalReadSets,
     /// The leader returns the stored response if it gets a forwarded Redis request again.
     StoredResponses,
+    /// A group rejects reads and writes of keys that it does not serve.
+    RangeOwnership,
+    /// If a participant of a transaction has missed the outcome, it gets the outcome from the transaction record.
+    TransactionRecord,
 }
 
 #[cfg(feature = "testing")]

@@ -12,8 +12,9 @@ use elastickv_types::{Term, Timestamp};
 /// How far a new ceiling is ahead of the current time. After a leader change, the clock may jump by this
 /// much.
 const WINDOW_MS: u64 = 10_000;
-/// The ceiling is raised when a timestamp comes this close to the ceiling.
-const RENEWAL_MARGIN_MS: u64 = 5_000;
+/// The window in a cluster with several groups. There, leaders change more often, and a jump of one clock spreads to
+/// all nodes.
+const SHORT_WINDOW_MS: u64 = 1_000;
 
 /// The ceiling that the leader of a term may use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -22,6 +23,7 @@ pub struct Ceiling {
     /// The last ceiling that this leader has committed, or at first the inherited ceiling. The inherited ceiling allows
     /// only reads. Before the leader can assign a new timestamp, it has to raise the ceiling.
     limit: Timestamp,
+    has_short_window: bool,
 }
 
 impl Ceiling {
@@ -30,7 +32,7 @@ impl Ceiling {
     pub fn start_term(&mut self, term: Term, inherited: Timestamp) -> bool {
         let is_new = term > self.term;
         if is_new {
-            *self = Self { term, limit: inherited };
+            *self = Self { term, limit: inherited, ..*self };
         }
         is_new
     }
@@ -44,6 +46,10 @@ impl Ceiling {
         rises
     }
 
+    pub fn use_short_window(&mut self) {
+        self.has_short_window = true;
+    }
+
     pub fn term(self) -> Term {
         self.term
     }
@@ -52,9 +58,10 @@ impl Ceiling {
         self.limit
     }
 
-    /// If `at` is too close to the current ceiling, this method returns the new ceiling to propose.
+    /// If `at` is within half a window of the ceiling, this method returns the new ceiling to propose.
     pub fn renewal(self, at: Timestamp) -> Option<Timestamp> {
-        (at.saturating_add_ms(RENEWAL_MARGIN_MS) > self.limit).then(|| at.saturating_add_ms(WINDOW_MS))
+        let window = if self.has_short_window { SHORT_WINDOW_MS } else { WINDOW_MS };
+        (at.saturating_add_ms(window / 2) > self.limit).then(|| at.saturating_add_ms(window))
     }
 }
 

@@ -14,6 +14,10 @@ use elastickv_types::Timestamp;
 use crate::reads::ReadFailure;
 use crate::write::{KeyCondition, WriteError};
 
+pub fn keys(conditions: &[KeyCondition]) -> Vec<bytes::Bytes> {
+    conditions.iter().map(|condition| condition.key.clone()).collect()
+}
+
 pub fn check(
     rows: &RowReader<'_>,
     at: Timestamp,

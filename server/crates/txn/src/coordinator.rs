@@ -1,5 +1,7 @@
 //! Serves the read and write requests of clients for one group.
 
+mod across_groups;
+mod changes;
 mod local_transactions;
 mod two_phase;
 
@@ -10,12 +12,12 @@ use bytes::Bytes;
 use elastickv_consensus::{GroupError, GroupHandle};
 use elastickv_engine::Direction;
 use elastickv_fsm::{
-    CommitPosition, CommittedWrite, LockStatistics, Mutation, Mutations, ReadSet, check_request_age,
-    request_created_at,
+    Command, CommandAnswer, CommitPosition, CommittedWrite, KeySet, KeySpan, LockStatistics, Mutation,
+    Mutations, ReadSet, check_request_age, request_created_at,
 };
 use elastickv_mvcc::{
-    ChangeFeed, ChangedVersion, DeleteRangeLimit, KeyHistory, PageLimit, ReadPins, ReadSummary, ReadValue,
-    RowError, ScanRequest, ScanToken, ScannedPair, ValueExpiry, expiry, summarize_reads,
+    DeleteRangeLimit, KeyHistory, PageLimit, ReadPins, ReadSummary, ReadValue, RowError, ScanRequest,
+    ScanToken, ScannedPair, ValueExpiry, expiry, summarize_reads,
 };
 use elastickv_sys::task;
 use elastickv_types::{LogIndex, RequestId, Timestamp};
@@ -32,7 +34,11 @@ use crate::reads::{Consistency, ReadAt, ReadCoordinator, ReadFailure, ReadPoint,
 use crate::safety_rules::ReadSafetyRules;
 use crate::timestamp_oracle::TimestampOracle;
 use crate::write::{AdmissionError, DiskUse, WriteError, WriteRequest};
+use crate::write_queue::{MAX_ATTEMPTS, WRITE_OVERHEAD_BYTES};
 use crate::{conditions, lock_cleanup};
+
+pub use across_groups::{RunningTransaction, TransactionStatus, ValidatedPart};
+pub use changes::below_prepared;
 
 /// The maximum number of rows that one page may visit.
 const MAX_VISITED_ROWS: usize = 10 * PageLimit::VISITED;
@@ -119,6 +125,7 @@ pub struct Coordinator {
     pins: ReadPins,
     holds: Holds,
     collector: GarbageCollector,
+    running: across_groups::RunningTransactions,
     _lock_cleaner: BackgroundTask,
 }
 
@@ -151,6 +158,7 @@ impl Coordinator {
             pins,
             holds,
             collector,
+            running: Default::default(),
             _lock_cleaner,
         }
     }
@@ -181,6 +189,14 @@ impl Coordinator {
 
     pub fn hold_stats(&self) -> HoldStats {
         self.holds.stats()
+    }
+
+    /// Creates or renews a lease that keeps a timestamp readable, or releases the lease.
+    pub fn hold(&self, id: HoldId, at: Option<Timestamp>) -> Option<Timestamp> {
+        if at.is_none() {
+            self.holds.release(id);
+        }
+        self.holds.acquire(id, at?)
     }
 
     /// Checks whether the node currently accepts writes with this effect on disk space.
@@ -217,8 +233,12 @@ impl Coordinator {
         consistency: Consistency,
     ) -> Result<ReadOutput<Option<ReadValue>>, ReadFailure> {
         self.limits.check_key(&key)?;
-        let point = self.reads.single_read_point(at, consistency).await?;
-        self.look_up(point, move |read| read.rows().get(&key, read.at)).await
+        let point = self.reads.single_read_point(KeySet::Key(&key), at, consistency).await?;
+        self.look_up(point, move |read| {
+            read.check_owner(KeySet::Key(&key))?;
+            Ok(read.rows().get(&key, read.at)?)
+        })
+        .await
     }
 
     /// Reads several keys at one timestamp, in the given order. Stops when a page is full, but returns at
@@ -230,8 +250,9 @@ impl Coordinator {
         consistency: Consistency,
     ) -> Result<ReadOutput<Vec<Option<ReadValue>>>, ReadFailure> {
         self.limits.check_keys(keys)?;
-        let (keys, page_bytes) = (keys.to_vec(), self.limits.page_bytes);
+        let (key_set, keys, page_bytes) = (KeySet::Keys(keys), keys.to_vec(), self.limits.page_bytes);
         let read_page = move |read: &TimestampedView| {
+            read.check_owner(KeySet::Keys(&keys))?;
             let (mut found, mut bytes, mut has_expired) = (Vec::with_capacity(keys.len()), 0, false);
             for key in &keys {
                 let value = read.rows().get(key, read.settled)?;
@@ -245,12 +266,12 @@ impl Coordinator {
             }
             Ok((found, has_expired))
         };
-        let point = self.reads.single_read_point(at, consistency).await?;
+        let point = self.reads.single_read_point(key_set, at, consistency).await?;
         let mut output = self.look_up(point, read_page.clone()).await?;
         if output.found.1 {
             // The result contains a value that has just expired. Other readers may already have seen the value as
             // expired. So wait for pending writes and read again at a later timestamp.
-            let point = self.reads.repeatable_read_point(at, consistency).await?;
+            let point = self.reads.repeatable_read_point(key_set, at, consistency).await?;
             output = self.look_up(point, read_page).await?;
         }
         let ReadOutput { index, at, found: (found, _) } = output;
@@ -260,7 +281,7 @@ impl Coordinator {
     async fn look_up<T: Send + 'static>(
         &self,
         point: ReadPoint,
-        lookup: impl FnOnce(&TimestampedView) -> Result<T, RowError> + Send + 'static,
+        lookup: impl FnOnce(&TimestampedView) -> Result<T, ReadFailure> + Send + 'static,
     ) -> Result<ReadOutput<T>, ReadFailure> {
         let output = self.read_pool.run(move || read_output(point.open()?, lookup)).await;
         output.ok_or_else(|| GroupError::Stopped("a row lookup panicked".to_owned()))?
@@ -272,16 +293,17 @@ impl Coordinator {
         consistency: Consistency,
     ) -> Result<ReadOutput<ScanPage>, ReadFailure> {
         let at = scan.page_at(consistency);
-        let mut read = self.reads.repeatable_read(at, consistency).await?;
+        let keys = KeySet::Span(scan.remaining());
+        let mut read = self.reads.repeatable_read(keys, at, consistency).await?;
         if scan.token.is_some() && read.settled < read.at {
             // This replica has applied fewer entries than the replica that returned the previous pages.
-            read = self.reads.repeatable_read(at, Consistency::Linearizable).await?;
+            read = self.reads.repeatable_read(keys, at, Consistency::Linearizable).await?;
         }
         let max_pairs = scan.limit.unwrap_or(usize::MAX);
         let pairs = NonZeroUsize::new(max_pairs.min(self.limits.page_pairs));
         let limit =
             pairs.map(|pairs| PageLimit { pairs, bytes: self.limits.page_bytes, visited: MAX_VISITED_ROWS });
-        let mut output = task::in_place(|| read_output(read, |read| scan.page(read, max_pairs, limit)))?;
+        let mut output = task::in_place(|| read_output(read, |read| Ok(scan.page(read, max_pairs, limit)?)))?;
         let page = &mut output.found;
         if page.truncated && !scan.resumes {
             return Err(ReadFailure::ScanTooLarge { pairs: page.pairs.len() });
@@ -306,25 +328,11 @@ impl Coordinator {
         consistency: Consistency,
     ) -> Result<ReadOutput<KeyHistory>, ReadFailure> {
         self.limits.check_key(key)?;
-        let read = self.reads.single_read(from, consistency).await?;
+        let read = self.reads.single_read(KeySet::Key(key), from, consistency).await?;
         let pairs = limit.unwrap_or(usize::MAX).min(self.limits.page_pairs);
         let pairs = NonZeroUsize::new(pairs).unwrap_or(NonZeroUsize::MIN);
         let limit = PageLimit { pairs, bytes: self.limits.page_bytes, visited: MAX_VISITED_ROWS };
-        task::in_place(|| read_output(read, |read| read.rows().history(key, read.at, limit)))
-    }
-
-    /// Advances a change feed, using the data of this node. The node does not have to be the leader. The
-    /// caller guarantees that the node has applied all changes up to `settled`. The result contains the
-    /// highest timestamp that the feed can reach now.
-    pub async fn changes(
-        &self,
-        feed: &mut ChangeFeed,
-        settled: Timestamp,
-    ) -> Result<ReadOutput<Vec<ChangedVersion>>, ReadFailure> {
-        let read = self.reads.repeatable_read(ReadAt::Newest, Consistency::Stale).await?;
-        let at = settled.max(read.settled);
-        let found = task::in_place(|| feed.step(&read.rows(), self.group.recent_changes(), at))?;
-        Ok(ReadOutput { index: read.index(), at, found })
+        task::in_place(|| read_output(read, |read| Ok(read.rows().history(key, read.at, limit)?)))
     }
 
     /// Allocates timestamps for clients. The new timestamps are above all previously assigned timestamps and below all
@@ -369,7 +377,7 @@ impl Coordinator {
             // set with too many rows. A request that was already applied still gets its original result.
             if summary.rows >= limit {
                 return self
-                    .look_up_result(request.request_id)
+                    .look_up_result(request.request_id, KeySet::Writes(&request.mutations))
                     .await?
                     .ok_or(WriteError::TooMuchRead { limit });
             }
@@ -391,25 +399,71 @@ impl Coordinator {
         (reads, first_expiry): (Option<ReadSet>, Option<ValueExpiry>),
         mutations: Mutations,
     ) -> Result<CommittedWrite, WriteError> {
-        let done = self.proposer.write(request_id, (reads, first_expiry.clone()), mutations).await;
+        let done = self.propose_write(request_id, (reads, first_expiry.clone()), mutations.clone()).await;
         let now = self.oracle.clock().now();
         if !matches!(done, Err(WriteError::Conflict { .. }))
             || !first_expiry.is_some_and(|first_expiry| expiry::is_expired(first_expiry.at, now))
         {
             return done;
         }
-        self.look_up_result(request_id).await?.map_or(done, Ok)
+        self.look_up_result(request_id, KeySet::Writes(&mutations)).await?.map_or(done, Ok)
     }
 
-    async fn look_up_result(&self, request: Option<RequestId>) -> Result<Option<CommittedWrite>, WriteError> {
-        let read = self.reads.single_read(ReadAt::Newest, Consistency::Linearizable).await?;
+    /// Proposes a write. If a prepared transaction protects one of its keys, the write waits and is proposed again.
+    async fn propose_write(
+        &self,
+        request_id: Option<RequestId>,
+        basis: (Option<ReadSet>, Option<ValueExpiry>),
+        mutations: Mutations,
+    ) -> Result<CommittedWrite, WriteError> {
+        loop {
+            match self.proposer.write(request_id, basis.clone(), mutations.clone()).await {
+                Err(WriteError::Prepared(id)) => self.reads.wait_until_settled(&[id]).await?,
+                result => return result,
+            }
+        }
+    }
+
+    /// Proposes a command that needs no timestamp, and waits until it is applied.
+    pub async fn propose(&self, command: &Command) -> Result<CommandAnswer, WriteError> {
+        let bytes = match command {
+            Command::Ownership(elastickv_fsm::OwnershipCommand::Import { writes, .. }) => {
+                self.check_admission(DiskUse::Grows)?;
+                writes.encoded_len()
+            }
+            _ => 0,
+        };
+        for _ in 0..MAX_ATTEMPTS {
+            let term = self.reads.wait_for_leadership().await?;
+            if !self.group.has_log_space_for(bytes + WRITE_OVERHEAD_BYTES) {
+                return Err(WriteError::StorageFull);
+            }
+            let (sender, answer) = tokio::sync::oneshot::channel();
+            self.group.propose(term, command, Box::new(move |result| drop(sender.send(result)))).await;
+            match answer.await.map_err(|_| WriteError::OutcomeUnknown)??.result {
+                CommandAnswer::WrongForm(_) => {}
+                answer => return Ok(answer),
+            }
+        }
+        Err(WriteError::Busy)
+    }
+
+    /// The result of an earlier attempt of a request. If the group no longer serves `keys`, another group may have
+    /// committed that attempt.
+    pub async fn look_up_result(
+        &self,
+        request: Option<RequestId>,
+        keys: KeySet<'_>,
+    ) -> Result<Option<CommittedWrite>, WriteError> {
+        let read = self.reads.single_read(KeySet::NONE, ReadAt::Newest, Consistency::Linearizable).await?;
+        read.check_owner(keys)?;
         self.earlier_result(&read, request)
     }
 
     /// Summarizes the read set of a write, and ensures that the write gets a higher timestamp than its reads.
     async fn summarize_read_set(&self, reads: &ReadSet) -> Result<ReadSummary, ReadFailure> {
         self.reads.order_writes_after(reads.at()).await?;
-        let read = self.reads.single_read(ReadAt::Newest, Consistency::Stale).await?;
+        let read = self.reads.single_read(KeySet::Reads(reads), ReadAt::Newest, Consistency::Stale).await?;
         let (spans, limit) = (reads.spans().map(|span| (span.start, span.end)), self.limits.validated_rows);
         Ok(task::in_place(|| summarize_reads(&read.rows(), spans, reads.keys(), reads.at(), limit))?)
     }
@@ -422,9 +476,10 @@ impl Coordinator {
     ) -> Result<CommittedWrite, WriteError> {
         let WriteRequest { request_id, reads, conditions, mutations } = request;
         let at = reads.as_ref().map_or(ReadAt::Newest, |reads| ReadAt::Timestamp(reads.at()));
-        let mut checks = 0;
+        let (keys, mut checks) = (conditions::keys(&conditions), 0);
         loop {
-            let read = self.reads.repeatable_read(at, Consistency::Linearizable).await?;
+            let read = self.reads.repeatable_read(KeySet::Keys(&keys), at, Consistency::Linearizable).await?;
+            read.check_owner(KeySet::Writes(&mutations))?;
             // Look for an earlier attempt first. Its changes may have made the conditions false.
             if let Some(done) = self.earlier_result(&read, request_id)? {
                 return Ok(done);
@@ -466,7 +521,10 @@ impl Coordinator {
         end: &[u8],
     ) -> Result<DeleteRangeResult, WriteError> {
         self.check_admission(DiskUse::Frees)?;
-        let read = self.reads.single_read(ReadAt::Newest, Consistency::Linearizable).await?;
+        let read = self
+            .reads
+            .single_read(KeySet::Span(KeySpan { start, end }), ReadAt::Newest, Consistency::Linearizable)
+            .await?;
         if let Some(done) = self.earlier_result(&read, request_id)? {
             return Ok(DeleteRangeResult::repeated(start, done));
         }
@@ -480,7 +538,7 @@ impl Coordinator {
         }
         let deletions = Mutations::of(page.keys.iter().map(|key| Mutation::Delete { key }));
         let deletions = deletions.map_err(|error| WriteError::Damaged(error.to_string()))?;
-        let done = self.proposer.write(request_id, (None, None), deletions).await?;
+        let done = self.propose_write(request_id, (None, None), deletions).await?;
         Ok(match done.repeated {
             true => DeleteRangeResult::repeated(start, done),
             false => DeleteRangeResult { keys: page.keys.len(), next: page.next, done: Some(done) },
@@ -497,6 +555,16 @@ impl DeleteRangeResult {
 }
 
 impl RangeScan {
+    /// The keys that the earlier pages have not covered.
+    pub fn remaining(&self) -> KeySpan<'_> {
+        let (start, end) = (&self.start[..], &self.end[..]);
+        match (self.token.as_ref().map(ScanToken::position), self.direction) {
+            (None, _) => KeySpan { start, end },
+            (Some(position), Direction::Forward) => KeySpan { start: position, end },
+            (Some(position), Direction::Backward) => KeySpan { start, end: position },
+        }
+    }
+
     /// Later pages use the timestamp of the first page. For stale reads, that timestamp may be lower than the
     /// requested timestamp.
     pub fn page_at(&self, consistency: Consistency) -> ReadAt {
@@ -529,7 +597,7 @@ impl RangeScan {
 
 fn read_output<T>(
     read: TimestampedView,
-    lookup: impl FnOnce(&TimestampedView) -> Result<T, RowError>,
+    lookup: impl FnOnce(&TimestampedView) -> Result<T, ReadFailure>,
 ) -> Result<ReadOutput<T>, ReadFailure> {
     let found = lookup(&read)?;
     Ok(ReadOutput { index: read.index(), at: read.settled, found })

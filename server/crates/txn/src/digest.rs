@@ -6,6 +6,7 @@
 //! same oldest readable timestamp.
 
 use elastickv_consensus::{GroupError, GroupHandle};
+use elastickv_fsm::KeySet;
 use elastickv_mvcc::{ReadPins, RowError, RowReader, RowsDigest};
 use elastickv_types::{LogIndex, Timestamp};
 
@@ -33,17 +34,20 @@ pub async fn compute(
     pins: &ReadPins,
     at: Option<DigestPosition>,
 ) -> Result<ReplicaDigest, ReadFailure> {
-    let first = reads.single_read(ReadAt::Newest, Consistency::Stale).await?;
+    let first = reads.single_read(KeySet::NONE, ReadAt::Newest, Consistency::Stale).await?;
     let Some(at) = at else {
         // In an idle group, the oldest readable timestamp can be higher than the last commit.
-        let (ts, oldest) = (first.applied().state.last_commit_ts.max(first.oldest()), first.oldest());
+        let (ts, oldest) = (first.applied().state.applied_up_to().max(first.oldest()), first.oldest());
         return digest(first, ts, oldest).await;
     };
     // Prevent garbage collection of versions that the first replica still had.
     let pin = at.oldest.map(|oldest| pins.pin(oldest)).transpose()?;
     group.wait_applied(at.index).await?;
-    let read = reads.single_read(ReadAt::Newest, Consistency::Stale).await?;
+    let read = reads.single_read(KeySet::NONE, ReadAt::Newest, Consistency::Stale).await?;
     drop(pin);
+    if read.applied().state.ownership.changed > at.index {
+        return Err(ReadFailure::NotOwner);
+    }
     let (requested, oldest) = (at.oldest.unwrap_or(read.oldest()), read.oldest());
     if requested < oldest && read.applied().generation != first.applied().generation {
         // A snapshot was installed in the meantime. Its sender may have garbage-collected versions that the
@@ -59,7 +63,8 @@ async fn digest(
     oldest: Timestamp,
 ) -> Result<ReplicaDigest, ReadFailure> {
     let index = read.index();
-    let hash = move || RowReader { oldest, ..read.rows() }.digest(ts);
+    let hash =
+        move || RowReader { oldest, ..read.rows() }.digest_of(&read.applied().state.ownership.owned, ts);
     let digest = elastickv_sys::task::blocking(hash)
         .await
         .map_err(|error| GroupError::Stopped(error.to_string()))??;

@@ -23,7 +23,7 @@ const MAX_HOLDS: usize = 64;
 /// A hold can extend the retention period by at most this duration.
 const MAX_EXTRA_AGE: Duration = Duration::from_secs(24 * 3600);
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, serde::Serialize, serde::Deserialize)]
 pub struct HoldId([u8; 16]);
 
 impl HoldId {

@@ -26,7 +26,10 @@ mod write_queue;
 pub use elastickv_fsm::CommittedWrite;
 
 pub use clock::{HybridClock, TimestampRange};
-pub use coordinator::{Coordinator, CoordinatorParts, DeleteRangeResult, RangeScan, ReadOutput, ScanPage};
+pub use coordinator::{
+    Coordinator, CoordinatorParts, DeleteRangeResult, RangeScan, ReadOutput, RunningTransaction, ScanPage,
+    TransactionStatus, ValidatedPart, below_prepared,
+};
 pub use digest::{DigestPosition, ReplicaDigest};
 pub use gc_scheduler::GcStats;
 pub use holds::{HoldId, HoldStats};

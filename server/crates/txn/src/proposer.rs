@@ -252,6 +252,9 @@ impl ProposerTask {
     async fn wait_for_leadership(&self) -> Result<Term, WriteError> {
         let term = self.group.wait_until_ready_to_lead().await?;
         self.oracle.start_term(term, self.group.timestamps().promised());
+        if self.group.with_state(|state| state.control.is_none() || state.catalog.is_distributed()) {
+            self.oracle.use_short_window();
+        }
         Ok(term)
     }
 
@@ -302,7 +305,10 @@ impl ProposerTask {
             Err(_) => return self.step_retries.send(queued),
         };
         let retries = self.step_retries.clone();
-        let command = queued.request.command(timestamps.range.first);
+        let command = match queued.request.command(term, timestamps.range.first) {
+            Ok(command) => command,
+            Err(error) => return queued.fail(error),
+        };
         let done = move |result| {
             drop(permit);
             // Release the timestamp before the caller is answered. The caller may read immediately, and that
@@ -353,7 +359,10 @@ impl ProposerTask {
         if !self.holds.knows_all(term) {
             return None;
         }
-        watermark::next(self.retention, now, self.group.timestamps(), self.pins.oldest_pinned())
+        // A prepared transaction must not commit below the watermark.
+        let prepared = self.group.with_state(|state| state.transactions.settled_up_to());
+        let pinned = self.pins.oldest_pinned().map_or(prepared, |pinned| pinned.min(prepared));
+        watermark::next(self.retention, now, self.group.timestamps(), Some(pinned))
     }
 }
 

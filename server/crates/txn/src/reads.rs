@@ -12,11 +12,15 @@
 //! A single read of the newest versions does not need to be repeatable, so it skips step 2. Its timestamp is the
 //! current time, so that expired values are hidden. If the current time is above the ceiling, the leader raises the
 //! ceiling. If that fails, for example on a full disk, the read uses the ceiling as its timestamp.
+//!
+//! A prepared transaction may already be committed in another group. So a read of the newest versions first waits for
+//! the prepared transactions that write its keys. After step 3, every read waits for those that were prepared up to its
+//! timestamp.
 
 use elastickv_consensus::{GroupError, GroupHandle, ReadView};
-use elastickv_fsm::{AppliedState, CommitPosition};
+use elastickv_fsm::{AppliedState, CommitPosition, KeySet};
 use elastickv_mvcc::{RowError, RowReader};
-use elastickv_types::{LogIndex, RequestId, Term, Timestamp};
+use elastickv_types::{LogIndex, RequestId, Term, Timestamp, TransactionId};
 
 use crate::ceiling::latest_readable;
 use crate::limits::LimitError;
@@ -51,12 +55,15 @@ pub enum ReadFailure {
     /// The client does not support scan tokens and would mistake the first page for the whole result.
     #[error("the result does not fit into one response, which would end after {pairs} pairs")]
     ScanTooLarge { pairs: usize },
+    #[error("a range of the request is moving to another group; try again")]
+    NotOwner,
 }
 
 impl From<ReadFailure> for WriteError {
     fn from(failure: ReadFailure) -> Self {
         match failure {
             ReadFailure::Group(error) => error.into(),
+            ReadFailure::NotOwner => WriteError::NotOwner,
             ReadFailure::Rows(RowError::ReadTimestampCompacted { asked, oldest }) => {
                 WriteError::ReadTimestampCompacted { asked, oldest }
             }
@@ -99,17 +106,20 @@ impl ReadPoint {
                 state.last_commit_ts.max(now.min(state.ceiling)).max(state.oldest)
             }
         };
-        // All writes that this node applies later have a timestamp above `applied`.
-        let applied = at.min(state.last_commit_ts.max(state.oldest));
         let settled = match self.at {
-            ReadTimestamp::Settled { settled, .. } => applied.max(settled),
-            ReadTimestamp::Exact(_) | ReadTimestamp::WithinCeiling(_) => applied,
+            // The reader has waited for the prepared transactions that write its keys. Other prepared transactions
+            // must not hide an applied commit from it.
+            ReadTimestamp::Settled { settled, .. } => {
+                at.min(state.last_commit_ts.max(state.oldest)).max(settled)
+            }
+            ReadTimestamp::Exact(_) | ReadTimestamp::WithinCeiling(_) => at.min(state.applied_up_to()),
         };
         Ok(TimestampedView { at, settled, view })
     }
 
-    fn open_in_place(self) -> Result<TimestampedView, ReadFailure> {
-        elastickv_sys::task::in_place(|| self.open())
+    fn open_in_place(self, keys: KeySet<'_>) -> Result<TimestampedView, ReadFailure> {
+        let view = elastickv_sys::task::in_place(|| self.open())?;
+        view.check_owner(keys).map(|()| view)
     }
 }
 
@@ -127,6 +137,11 @@ impl TimestampedView {
     pub fn rows(&self) -> RowReader<'_> {
         let ReadView { view, rows, sealer, applied, .. } = &self.view;
         RowReader { view: &**view, keyspace: rows, sealer: &**sealer, oldest: applied.state.oldest }
+    }
+
+    /// Fails unless the group serves the keys in this view. Every read must check this.
+    pub fn check_owner(&self, keys: KeySet<'_>) -> Result<(), ReadFailure> {
+        self.applied().state.ownership.serves(keys).then_some(()).ok_or(ReadFailure::NotOwner)
     }
 
     pub fn index(&self) -> LogIndex {
@@ -163,40 +178,44 @@ impl ReadCoordinator {
     /// Prepares a single read. A read of the newest versions is not repeatable.
     pub async fn single_read(
         &self,
+        keys: KeySet<'_>,
         at: ReadAt,
         consistency: Consistency,
     ) -> Result<TimestampedView, ReadFailure> {
-        self.single_read_point(at, consistency).await?.open_in_place()
+        self.single_read_point(keys, at, consistency).await?.open_in_place(keys)
     }
 
     pub async fn single_read_point(
         &self,
+        keys: KeySet<'_>,
         at: ReadAt,
         consistency: Consistency,
     ) -> Result<ReadPoint, ReadFailure> {
         match (self.effective_consistency(consistency), at) {
-            (Consistency::Linearizable, ReadAt::Newest) => Ok(self.read_point(self.newest().await?)),
-            _ => self.repeatable_read_point(at, consistency).await,
+            (Consistency::Linearizable, ReadAt::Newest) => Ok(self.read_point(self.newest(keys).await?)),
+            _ => self.repeatable_read_point(keys, at, consistency).await,
         }
     }
 
     /// Prepares a repeatable read: reading again at the same timestamp returns the same data.
     pub async fn repeatable_read(
         &self,
+        keys: KeySet<'_>,
         at: ReadAt,
         consistency: Consistency,
     ) -> Result<TimestampedView, ReadFailure> {
-        self.repeatable_read_point(at, consistency).await?.open_in_place()
+        self.repeatable_read_point(keys, at, consistency).await?.open_in_place(keys)
     }
 
     pub async fn repeatable_read_point(
         &self,
+        keys: KeySet<'_>,
         at: ReadAt,
         consistency: Consistency,
     ) -> Result<ReadPoint, ReadFailure> {
         Ok(self.read_point(match self.effective_consistency(consistency) {
             Consistency::Stale => self.stale(at)?,
-            Consistency::Linearizable => self.repeatable(at).await?,
+            Consistency::Linearizable => self.repeatable(keys, at).await?,
         }))
     }
 
@@ -216,10 +235,10 @@ impl ReadCoordinator {
 
     pub async fn begin(&self, at: ReadAt) -> Result<Timestamp, ReadFailure> {
         if !self.rules.fresh_reads {
-            return Ok(self.read_point(self.stale(at)?).open_in_place()?.at);
+            return Ok(self.read_point(self.stale(at)?).open_in_place(KeySet::NONE)?.at);
         }
         loop {
-            if let Some((term, at)) = self.close_timestamp(at).await?
+            if let Some((term, at)) = self.close_timestamp(KeySet::NONE, at).await?
                 && self.group.confirm_leadership().await?.term == term
             {
                 return self.check_retained(at);
@@ -266,13 +285,47 @@ impl ReadCoordinator {
         Ok(())
     }
 
-    async fn newest(&self) -> Result<ReadTimestamp, ReadFailure> {
+    /// The transactions that write one of the keys, and that were prepared up to a timestamp.
+    pub fn prepared_writers(&self, keys: KeySet<'_>, up_to: Timestamp) -> Vec<TransactionId> {
+        let transactions = self.group.with_state(|state| {
+            (!state.transactions.prepared.is_empty()).then(|| state.transactions.clone())
+        });
+        let prepared = transactions.iter().flat_map(|transactions| &transactions.prepared);
+        prepared.filter(|(_, other)| other.at <= up_to && other.writes_any(keys)).map(|(id, _)| *id).collect()
+    }
+
+    pub async fn wait_until_settled(&self, ids: &[TransactionId]) -> Result<(), GroupError> {
+        if ids.is_empty() {
+            return Ok(());
+        }
+        // The future is boxed to keep the futures of all reads and writes small.
+        let are_settled = |state: &elastickv_fsm::GroupState| {
+            ids.iter().all(|id| !state.transactions.prepared.contains_key(id))
+        };
+        Box::pin(self.group.wait_for_state(are_settled)).await
+    }
+
+    /// Waits until the clock of this node is at or above all acknowledged commits of the keys. Returns the term.
+    async fn lead_for(&self, keys: KeySet<'_>, at: ReadAt) -> Result<Term, ReadFailure> {
+        let term = self.wait_for_leadership().await?;
+        // The clock may be behind the versions of keys that the group has not adopted yet.
+        if !self.group.with_state(|state| state.ownership.serves(keys)) {
+            return Err(ReadFailure::NotOwner);
+        }
+        if at == ReadAt::Newest {
+            self.wait_until_settled(&self.prepared_writers(keys, Timestamp::MAX)).await?;
+        }
+        Ok(term)
+    }
+
+    async fn newest(&self, keys: KeySet<'_>) -> Result<ReadTimestamp, ReadFailure> {
         loop {
-            let term = self.wait_for_leadership().await?;
+            let term = self.lead_for(keys, ReadAt::Newest).await?;
             let now = self.oracle.clock().now();
             let covered = self.ensure_ceiling_above(now).await;
             let settled = self.oracle.settled_up_to(now);
             if self.group.wait_for_acknowledged_writes().await? == term {
+                self.wait_until_settled(&self.prepared_writers(keys, now)).await?;
                 return Ok(match covered {
                     true => ReadTimestamp::Settled { at: now, settled },
                     false => ReadTimestamp::WithinCeiling(now),
@@ -281,10 +334,11 @@ impl ReadCoordinator {
         }
     }
 
-    async fn repeatable(&self, at: ReadAt) -> Result<ReadTimestamp, ReadFailure> {
+    async fn repeatable(&self, keys: KeySet<'_>, at: ReadAt) -> Result<ReadTimestamp, ReadFailure> {
         loop {
-            let Some((term, at)) = self.close_timestamp(at).await? else { continue };
+            let Some((term, at)) = self.close_timestamp(keys, at).await? else { continue };
             if self.group.wait_for_acknowledged_writes().await? == term {
+                self.wait_until_settled(&self.prepared_writers(keys, at)).await?;
                 return Ok(ReadTimestamp::Settled { at, settled: at });
             }
         }
@@ -292,8 +346,12 @@ impl ReadCoordinator {
 
     /// Returns a timestamp for a repeatable read. All future writes get a higher timestamp, even from a later
     /// leader. Returns `None` if the term has ended.
-    async fn close_timestamp(&self, at: ReadAt) -> Result<Option<(Term, Timestamp)>, ReadFailure> {
-        let term = self.wait_for_leadership().await?;
+    async fn close_timestamp(
+        &self,
+        keys: KeySet<'_>,
+        at: ReadAt,
+    ) -> Result<Option<(Term, Timestamp)>, ReadFailure> {
+        let term = self.lead_for(keys, at).await?;
         let requested = match at {
             ReadAt::Newest => self.oracle.clock().now(),
             ReadAt::Timestamp(requested) => self.check_not_future(requested)?,

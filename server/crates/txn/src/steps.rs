@@ -8,21 +8,51 @@
 
 use std::time::Duration;
 
-use elastickv_consensus::{ProposalAnswer, ProposeError};
+use elastickv_consensus::{GroupError, ProposalAnswer, ProposeError};
 use elastickv_fsm::{
     Command, CommandAnswer, CommittedWrite, KeyList, LockRejection, Mutations, PreWriteCommand,
-    ResolveCommand, TransactionResolution, UnixMillis, WriteRejection,
+    ResolveCommand, TransactionCommand, TransactionPart, TransactionResolution, UnixMillis, WriteRejection,
 };
-use elastickv_types::{Timestamp, millis};
+use elastickv_mvcc::{ValueExpiry, expiry};
+use elastickv_types::{GroupId, Term, Timestamp, TransactionId, millis};
 
 use crate::write::{DiskUse, WriteError};
 use crate::write_queue::{Queued, RetryQueue};
 
 #[derive(Clone, Debug)]
 pub enum TransactionStep {
-    PreWrite { start_ts: Timestamp, ttl: Duration, mutations: Mutations },
-    Commit { start_ts: Timestamp, keys: KeyList },
-    RollBack { start_ts: Timestamp },
+    PreWrite {
+        start_ts: Timestamp,
+        ttl: Duration,
+        mutations: Mutations,
+    },
+    Commit {
+        start_ts: Timestamp,
+        keys: KeyList,
+    },
+    RollBack {
+        start_ts: Timestamp,
+    },
+    // The steps of a transaction across groups, see `TransactionCommand`.
+    Prepare {
+        id: TransactionId,
+        coordinator: GroupId,
+        part: TransactionPart,
+    },
+    Decide {
+        id: TransactionId,
+        term: Term,
+        participants: Vec<GroupId>,
+        part: TransactionPart,
+        first_expiry: Option<ValueExpiry>,
+    },
+    Settle {
+        id: TransactionId,
+        commit_ts: Option<Timestamp>,
+    },
+    Forget {
+        ids: Vec<TransactionId>,
+    },
 }
 
 /// The result of a step. It is `Some` only for a commit.
@@ -44,33 +74,76 @@ pub type StepRetryQueue = RetryQueue<TransactionStep, StepOutcome, TransactionSt
 
 impl TransactionStep {
     pub fn bytes(&self) -> usize {
+        use TransactionPart::{Locks, Write};
         match self {
-            TransactionStep::PreWrite { mutations, .. } => mutations.encoded_len(),
-            TransactionStep::Commit { keys, .. } => keys.iter().map(<[u8]>::len).sum(),
-            TransactionStep::RollBack { .. } => 0,
+            Self::PreWrite { mutations, .. } => mutations.encoded_len(),
+            Self::Prepare { part: Write { reads, mutations, .. }, .. }
+            | Self::Decide { part: Write { reads, mutations, .. }, .. } => {
+                mutations.encoded_len() + reads.as_ref().map_or(0, |reads| reads.encoded_len())
+            }
+            Self::Commit { keys, .. }
+            | Self::Prepare { part: Locks { keys, .. }, .. }
+            | Self::Decide { part: Locks { keys, .. }, .. } => keys.iter().map(<[u8]>::len).sum(),
+            Self::Forget { ids } => size_of_val(&ids[..]),
+            Self::RollBack { .. } | Self::Settle { .. } => 0,
         }
     }
 
     pub fn disk_use(&self) -> DiskUse {
         match self {
-            TransactionStep::PreWrite { mutations, .. } => DiskUse::of(mutations),
+            Self::PreWrite { mutations, .. }
+            | Self::Prepare { part: TransactionPart::Write { mutations, .. }, .. }
+            | Self::Decide { part: TransactionPart::Write { mutations, .. }, .. } => DiskUse::of(mutations),
             // A commit writes the locked values again. Their size is not known here.
-            TransactionStep::Commit { .. } => DiskUse::Grows,
-            TransactionStep::RollBack { .. } => DiskUse::Frees,
+            Self::Commit { .. } | Self::Prepare { .. } | Self::Decide { .. } => DiskUse::Grows,
+            // A transaction that is decided must be settled, even on a nearly full disk.
+            Self::RollBack { .. } | Self::Settle { .. } | Self::Forget { .. } => DiskUse::Frees,
         }
     }
 
-    pub fn command(&self, at: Timestamp) -> Command {
+    /// The start timestamp of the client's locks, if the step concerns such locks.
+    pub fn start_ts(&self) -> Option<Timestamp> {
+        match self {
+            Self::PreWrite { start_ts, .. }
+            | Self::Commit { start_ts, .. }
+            | Self::RollBack { start_ts }
+            | Self::Prepare { part: TransactionPart::Locks { start_ts, .. }, .. } => Some(*start_ts),
+            Self::Prepare { .. } | Self::Decide { .. } | Self::Settle { .. } | Self::Forget { .. } => None,
+        }
+    }
+
+    /// The command that the leader of `current_term` proposes with the timestamp `at`.
+    pub fn command(&self, current_term: Term, at: Timestamp) -> Result<Command, WriteError> {
         let resolve =
             |start_ts, commit, keys| Command::Resolve(ResolveCommand { at, start_ts, commit, keys });
-        match self.clone() {
-            TransactionStep::PreWrite { start_ts, ttl, mutations } => {
+        Ok(match self.clone() {
+            Self::PreWrite { start_ts, ttl, mutations } => {
                 let expires_at = UnixMillis::new(at.unix_ms()).saturating_add(millis(ttl));
                 Command::PreWrite(PreWriteCommand { at, start_ts, expires_at, mutations })
             }
-            TransactionStep::Commit { start_ts, keys } => resolve(start_ts, true, keys),
-            TransactionStep::RollBack { start_ts } => resolve(start_ts, false, KeyList::default()),
-        }
+            Self::Commit { start_ts, keys } => resolve(start_ts, true, keys),
+            Self::RollBack { start_ts } => resolve(start_ts, false, KeyList::default()),
+            Self::Prepare { id, coordinator, part } => {
+                Command::Transaction(TransactionCommand::Prepare { id, at, coordinator, part })
+            }
+            // Another leader may have told a participant that the transaction is aborted.
+            Self::Decide { term, .. } if term != current_term => {
+                return Err(GroupError::NotLeader { leader: None }.into());
+            }
+            Self::Decide { first_expiry: Some(first), .. } if expiry::is_expired(first.at, at) => {
+                return Err(WriteError::Conflict {
+                    key: first.key,
+                    commit_ts: Timestamp::from_unix_ms(first.at),
+                });
+            }
+            Self::Decide { id, participants, part, .. } => {
+                Command::Transaction(TransactionCommand::Commit { id, at, participants, part })
+            }
+            Self::Settle { id, commit_ts } => {
+                Command::Transaction(TransactionCommand::Settle { id, at, commit_ts })
+            }
+            Self::Forget { ids } => Command::Transaction(TransactionCommand::Forget { ids }),
+        })
     }
 }
 
@@ -86,13 +159,32 @@ impl QueuedStep {
             CommandAnswer::PreWritten(result) => result.map(|()| None),
             CommandAnswer::Resolved(Ok(TransactionResolution::RolledBack { .. })) => Ok(None),
             CommandAnswer::Resolved(Ok(TransactionResolution::Committed(written))) => Ok(Some(written)),
-            // The step had no effect. Its timestamp was too low, or its entry was not encrypted as required.
-            CommandAnswer::Resolved(Err(LockRejection::Write(WriteRejection::StaleTimestamp { .. })))
-            | CommandAnswer::WrongForm(_) => return retries.send(self),
-            CommandAnswer::Resolved(Err(rejection)) => Err(vec![rejection]),
+            CommandAnswer::Transaction(Ok(written)) => Ok(written),
+            CommandAnswer::Resolved(Err(rejection)) | CommandAnswer::Transaction(Err(rejection)) => {
+                Err(vec![rejection])
+            }
+            // The step had no effect, because its entry was not encrypted as required.
+            CommandAnswer::WrongForm(_) => return retries.send(self),
             // A step never gets these answers. Dropping `self` reports an unknown outcome to the caller.
             _ => return,
         };
-        self.answer(outcome.map_err(TransactionStepError::Rejected));
+        let is_write = matches!(
+            self.request,
+            TransactionStep::Prepare { part: TransactionPart::Write { .. }, .. }
+                | TransactionStep::Decide { part: TransactionPart::Write { .. }, .. }
+        );
+        use WriteRejection::{NotOwner, Prepared, StaleTimestamp};
+        match outcome.as_ref().map_err(Vec::as_slice) {
+            Err([LockRejection::Write(rejection)])
+                if is_write || matches!(rejection, StaleTimestamp { .. } | NotOwner | Prepared(_)) =>
+            {
+                match WriteError::from_rejection(rejection.clone()) {
+                    Some(error) => self.fail(error),
+                    None => retries.send(self),
+                }
+            }
+            Err([LockRejection::TooManyLocks]) if is_write => self.fail(WriteError::Busy),
+            _ => self.answer(outcome.map_err(TransactionStepError::Rejected)),
+        }
     }
 }

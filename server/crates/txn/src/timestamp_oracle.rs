@@ -73,6 +73,13 @@ impl TimestampOracle {
         });
     }
 
+    pub fn use_short_window(&self) {
+        self.state.send_if_modified(|state| {
+            state.ceiling.use_short_window();
+            false
+        });
+    }
+
     /// Assigns timestamps for a batch. Returns `None` if the clock has no timestamps left.
     pub fn assign(&self, term: Term, count: u64) -> Result<Option<BatchTimestamps>, TermChanged> {
         let mut timestamps = Err(TermChanged);

@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use elastickv_consensus::{GroupError, ProposeError};
 use elastickv_fsm::{Mutation, Mutations, ReadSet, UnixMillis, WriteRejection};
-use elastickv_types::{RequestId, Timestamp};
+use elastickv_types::{RequestId, Timestamp, TransactionId};
+use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct WriteRequest {
     /// Makes the write idempotent.
     pub request_id: Option<RequestId>,
@@ -21,12 +22,13 @@ pub struct WriteRequest {
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 // The debug output omits keys, because they are user data.
 #[debug("KeyCondition(key of {} bytes: {expected:?})", key.len())]
+#[derive(Serialize, Deserialize)]
 pub struct KeyCondition {
     pub key: Bytes,
     pub expected: ExpectedKeyState,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ExpectedKeyState {
     Absent,
     Exists,
@@ -114,6 +116,11 @@ pub enum WriteError {
     ReadInFuture { asked: Timestamp, now: Timestamp },
     #[error("cannot read a row that the write depends on: {0}")]
     Damaged(String),
+    #[error("a range of the request is moving to another group; try again")]
+    NotOwner,
+    /// The coordinator waits for the transaction and tries again. Callers get this error only to prevent a deadlock.
+    #[error("the unfinished transaction {0} uses a key of the request; try again")]
+    Prepared(TransactionId),
 }
 
 // The debug output omits keys, because they are user data.
@@ -136,6 +143,8 @@ impl WriteError {
     pub(crate) fn from_rejection(rejection: WriteRejection) -> Option<Self> {
         Some(match rejection {
             WriteRejection::StaleTimestamp { .. } => return None,
+            WriteRejection::NotOwner => Self::NotOwner,
+            WriteRejection::Prepared(id) => Self::Prepared(id),
             WriteRejection::Conflict { key, commit_ts } => Self::Conflict { key, commit_ts },
             WriteRejection::KeyLocked { key, expires_at, .. } => Self::KeyLocked { key, until: expires_at },
             WriteRejection::RequestExpired { created, horizon } => Self::RequestExpired { created, horizon },

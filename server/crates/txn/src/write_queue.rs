@@ -22,7 +22,7 @@ const MAX_ENTRY_BYTES: usize = 1 << 20;
 pub const WRITE_OVERHEAD_BYTES: usize = 128;
 /// The maximum number of attempts for a write. A write is retried if its timestamp is too low. This should happen only
 /// after a leader change, so a few attempts are enough.
-const MAX_ATTEMPTS: u8 = 5;
+pub const MAX_ATTEMPTS: u8 = 5;
 
 /// A queued request and the channel for its result.
 pub struct Queued<R, T, E> {

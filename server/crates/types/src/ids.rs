@@ -60,7 +60,19 @@ uuid_id!(
 );
 
 /// The FNV-1a-64 hash of the node's name. A hash of 0 is replaced by 1.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display, derive_more::Debug)]
+#[derive(
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    derive_more::Display,
+    derive_more::Debug,
+    serde::Serialize,
+    serde::Deserialize,
+)]
 #[display("{_0:#018x}")]
 #[debug("FullNodeId({self})")]
 pub struct FullNodeId(NonZeroU64);
@@ -103,7 +115,19 @@ impl ShortNodeId {
 }
 
 /// A Raft group. Group 1 is the control group; every node is a member of it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, derive_more::Display)]
+#[derive(
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Debug,
+    derive_more::Display,
+    serde::Serialize,
+    serde::Deserialize,
+)]
 pub struct GroupId(NonZeroU64);
 
 impl GroupId {
@@ -116,7 +140,48 @@ impl GroupId {
     pub fn get(self) -> u64 {
         self.0.get()
     }
+
+    pub fn next(self) -> Self {
+        Self(self.0.saturating_add(1))
+    }
 }
+
+macro_rules! number_id {
+    ($(#[$doc:meta])* $name:ident) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, derive_more::Display)]
+        #[derive(serde::Serialize, serde::Deserialize)]
+        pub struct $name(u64);
+
+        impl $name {
+            pub const fn new(raw: u64) -> Self {
+                Self(raw)
+            }
+
+            pub const fn get(self) -> u64 {
+                self.0
+            }
+        }
+    };
+}
+
+number_id!(
+    /// The id of a range in the catalog. It is never used again.
+    RangeId
+);
+number_id!(
+    /// The id of a move of ranges: the index of the entry in the control group that began the move.
+    MoveId
+);
+number_id!(
+    /// The id of a replica of a data group: the index of the entry in the control group that added the replica. If a
+    /// node leaves a group and joins it again, its new replica has a higher id.
+    ReplicaId
+);
+number_id!(
+    /// The random id of one attempt to commit a transaction in several groups.
+    TransactionId
+);
 
 #[cfg(test)]
 mod tests {

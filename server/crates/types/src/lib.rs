@@ -9,13 +9,18 @@ mod names;
 mod raft;
 mod rate;
 pub mod redis_layout;
+mod span;
 mod time;
 
-pub use ids::{ClusterId, FullNodeId, GroupId, OperationId, RequestId, ShortNodeId, StoreId};
+pub use ids::{
+    ClusterId, FullNodeId, GroupId, MoveId, OperationId, RangeId, ReplicaId, RequestId, ShortNodeId, StoreId,
+    TransactionId,
+};
 pub use keys::{
     Commitment, KekLabel, KeyId, LoadToken, LocalEpoch, LocalEpochOutOfRange, Purpose, WrappedKey,
 };
 pub use names::{ClusterName, NameError, NodeName, PeerAddress};
 pub use raft::{LogId, LogIndex, Term};
 pub use rate::ByteRate;
+pub use span::{KeySpan, Span, SpanSet};
 pub use time::{Timestamp, millis};

@@ -1,7 +1,20 @@
 //! Positions in a replicated log.
 
 /// A Raft term. Each term has at most one leader.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, derive_more::Display)]
+#[derive(
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Debug,
+    Default,
+    derive_more::Display,
+    serde::Serialize,
+    serde::Deserialize,
+)]
 pub struct Term(u64);
 
 impl Term {
@@ -15,7 +28,20 @@ impl Term {
 }
 
 /// The position of an entry in its group's log. The first entry, the initial membership, has index 0.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, derive_more::Display)]
+#[derive(
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Debug,
+    Default,
+    derive_more::Display,
+    serde::Serialize,
+    serde::Deserialize,
+)]
 pub struct LogIndex(u64);
 
 impl LogIndex {
@@ -45,6 +71,7 @@ impl LogIndex {
 /// Identifies an entry. If two logs contain the same log id, they are identical up to that entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, derive_more::Display)]
 #[display("{term}.{index}")]
+#[derive(serde::Serialize, serde::Deserialize)]
 pub struct LogId {
     pub term: Term,
     pub index: LogIndex,

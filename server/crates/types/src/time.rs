@@ -10,7 +10,20 @@ pub fn millis(duration: Duration) -> u64 {
 }
 
 /// A hybrid timestamp: Unix time in milliseconds (48 bits) and a logical counter (16 bits).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, derive_more::Display)]
+#[derive(
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Debug,
+    Default,
+    derive_more::Display,
+    serde::Serialize,
+    serde::Deserialize,
+)]
 pub struct Timestamp(u64);
 
 impl Timestamp {
@@ -40,6 +53,11 @@ impl Timestamp {
     /// The next timestamp; `None` if this is the highest timestamp.
     pub const fn next(self) -> Option<Self> {
         self.checked_add(1)
+    }
+
+    /// The previous timestamp. Saturates at zero.
+    pub const fn previous(self) -> Self {
+        Self(self.0.saturating_sub(1))
     }
 
     /// The timestamp `count` steps later; `None` on overflow.

@@ -10,6 +10,7 @@ mod modified_store;
 mod new_nodes;
 mod old_cluster;
 mod partitions;
+mod ranges;
 mod stopped_store;
 mod terminals;
 mod values;

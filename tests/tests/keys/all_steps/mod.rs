@@ -9,8 +9,6 @@
 //! `ELASTICKV_SCALE=full cargo test --release -p elastickv-tests --test keys all_steps` writes ten thousand
 //! canaries.
 
-pub mod canaries;
-
 use std::fs;
 use std::path::Path;
 
@@ -23,11 +21,11 @@ use elastickv_tests::summary::{RequiredMinimums, RunSummary};
 use elastickv_tests::verify::verify;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::workload::{WorkloadWriters, WriteHistory, WriteOperation, WriterConfig};
+use elastickv_tests::written_canaries::WrittenCanaries;
 use elastickv_tests::{scale, test_slots};
 
 use crate::admin::{CONFIRM_FLAGS, admin, check_stage, encryption};
 use crate::common::{all_clients, leader_client, rolling_restart, set_keks, stop_all};
-use canaries::WrittenCanaries;
 
 /// The number of writing and of reading clients.
 const CLIENTS: usize = 32;

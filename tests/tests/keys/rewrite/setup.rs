@@ -7,11 +7,11 @@ use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::verify::verify;
 use elastickv_tests::wait::TIMEOUT;
 use elastickv_tests::workload::{WriteHistory, WriteOperation, WriterConfig};
+use elastickv_tests::written_canaries::WrittenCanaries;
 use serde_json::Value;
 
 use super::rows;
 use crate::admin::{CONFIRM_FLAGS, encryption, only_key};
-use crate::all_steps::canaries::WrittenCanaries;
 use crate::common::all_clients;
 
 pub const LOAD: WriterConfig = WriterConfig {

@@ -1,5 +1,6 @@
 //! Snapshots for backups.
 
+use elastickv_fsm::SnapshotHead;
 use elastickv_types::LogId;
 
 use super::GroupHandle;
@@ -7,12 +8,15 @@ use crate::group::TakeSnapshotError;
 use crate::snapshots::{SnapshotBytes, SnapshotId, SnapshotsError};
 
 /// A snapshot that can be downloaded until a newer snapshot is taken.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub struct SnapshotForBackup {
     pub id: SnapshotId,
     pub bytes: u64,
     pub crc32c: u32,
     pub last: LogId,
+    pub head: SnapshotHead,
+    /// The open file. It stays readable after a newer snapshot is taken.
+    pub content: SnapshotBytes,
 }
 
 impl GroupHandle {
@@ -29,9 +33,16 @@ impl GroupHandle {
             let verified = verified?;
             // `None` means that the snapshot was damaged and has been replaced. The loop then verifies the new
             // snapshot.
-            if let Some((file, _, crc32c)) = verified {
+            if let Some((file, content, crc32c)) = verified {
                 let last = file.last().ok_or(SnapshotsError::Nothing)?;
-                return Ok(SnapshotForBackup { id: file.id, bytes: file.bytes, crc32c, last });
+                return Ok(SnapshotForBackup {
+                    id: file.id,
+                    bytes: file.bytes,
+                    crc32c,
+                    last,
+                    head: file.head,
+                    content,
+                });
             }
         }
     }

@@ -186,7 +186,7 @@ impl GroupHandle {
             files.sync_dir(dir).map_err(failed)?;
             removed.push(name);
         }
-        if let Some(keys) = self.inner.replica.keys.store() {
+        if let Some(keys) = self.inner.replica.keys.store().filter(|_| !self.inner.replica.is_data_group()) {
             removed.extend(keys.remove_asides()?);
         }
         Ok(removed)
@@ -202,7 +202,12 @@ impl GroupHandle {
     pub fn leftovers(&self) -> Vec<String> {
         let failed = |error: &dyn std::fmt::Display| vec![error.to_string()];
         let stores = self.set_aside_stores().unwrap_or_else(|error| failed(&error));
-        let snapshots = self.inner.snapshots.leftovers().unwrap_or_else(|error| failed(&error));
+        let mut snapshots = self.inner.snapshots.leftovers().unwrap_or_else(|error| failed(&error));
+        if self.inner.replica.is_data_group() {
+            // Transfers are routine here, and `snapshot_key_version` covers them. The control group reports sidecars.
+            snapshots.retain(|name| !crate::snapshots::is_incoming(name));
+            return [stores, snapshots].concat();
+        }
         let sidecars = self.inner.replica.keys.store().map_or_else(|| Ok(Vec::new()), |keys| keys.asides());
         let sidecars = sidecars.unwrap_or_else(|error| failed(&error));
         [stores, snapshots, sidecars].concat()

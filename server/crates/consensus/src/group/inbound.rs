@@ -36,9 +36,7 @@ pub enum InboundError {
     #[error("no free disk space for the entries")]
     Full,
     /// The call had no effect. It may be retried after this node has installed a snapshot that includes index `least`.
-    #[error(
-        "this node has joined an encrypted group, and must start with a snapshot up to index {least} or later"
-    )]
+    #[error("this node is a new member, and must start with a snapshot up to index {least} or later")]
     BeforeSnapshot { least: LogIndex },
     /// The call had no effect and may be retried later.
     #[error("cannot encrypt the rows of the snapshot yet: {0}")]
@@ -193,7 +191,7 @@ impl GroupHandle {
             }
             replica.adopt_keys(&head.applied.state).map_err(SnapshotsError::from)?;
         }
-        replica.keys.can_seal_rows().map_err(|error| match error.waits_for() {
+        replica.can_write_rows(head.keyring_version).map_err(|error| match error.waits_for() {
             Some(key) => InboundError::NoKey(key),
             None => SnapshotsError::from(error).into(),
         })

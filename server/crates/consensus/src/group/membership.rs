@@ -213,6 +213,10 @@ impl GroupHandle {
         loop {
             let since = started.elapsed();
             match reconfiguration::check(change, membership, &self.answered_within(since)) {
+                // Only a leader gets answers.
+                Err(error) if error.lacks_responses() && !self.is_leader() => {
+                    return Err(GroupError::NotLeader { leader: self.leader() }.into());
+                }
                 Err(error) if error.lacks_responses() && since < timeout => {
                     drop(tokio::time::timeout(timeout - since, metrics.changed()).await);
                 }

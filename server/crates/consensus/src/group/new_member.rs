@@ -1,8 +1,11 @@
-//! A new member of an encrypted group starts with a snapshot.
+//! A new member of an encrypted group or of a data group starts with a snapshot.
 //!
 //! The log may still contain plaintext entries from the time before encryption was enabled, and a new member must not
 //! store them. So the new member accepts no entries until it has installed a snapshot. The leader tells the member the
 //! minimum index of that snapshot. The leader encrypts the rows of the snapshot.
+//!
+//! A node can leave a data group and join it again. The old entries then list this node as a voter, perhaps as the only
+//! one. With such a membership, the node could elect itself. So its first snapshot must list its new replica.
 //!
 //! The leader takes a new snapshot in two cases: the new member rejects entries, or the current snapshot is older than
 //! the member's admission. The leader then purges its log up to the new snapshot. This forces the Raft library to send

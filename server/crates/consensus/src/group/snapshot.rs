@@ -73,6 +73,11 @@ impl GroupHandle {
         self.inner.snapshots.building()
     }
 
+    /// For a data group: the lowest key version of its snapshots, including unfinished ones. Reads files.
+    pub fn snapshot_key_version(&self) -> Option<LogIndex> {
+        self.inner.snapshots.oldest_key_version()
+    }
+
     /// The index of the oldest snapshot that is being sent to another member or into a backup.
     pub fn oldest_sent_snapshot(&self) -> Option<LogIndex> {
         self.inner.snapshots.oldest_sent()

@@ -98,6 +98,9 @@ impl Replica {
         let latch = self.latch.hold();
         // The latch also prevents a change of the generation.
         let applied = self.applied();
+        if is_importing(&applied.state) {
+            return Ok(GcStepResult::default());
+        }
         let mut progress = self.gc_progress.lock();
         if progress.generation != applied.generation {
             *progress = GcProgress::new(applied.generation);
@@ -119,8 +122,15 @@ impl Replica {
         let applied = self.applied();
         let progress = self.gc_progress.lock();
         let other_generation = progress.generation != applied.generation;
-        other_generation || progress.next(pins.raise(applied.state.oldest)).is_some()
+        let has_garbage = other_generation || progress.next(pins.raise(applied.state.oldest)).is_some();
+        has_garbage && !is_importing(&applied.state)
     }
+}
+
+/// The versions of a key may arrive in several entries. If a tombstone were collected between them, the older versions
+/// would become visible again.
+fn is_importing(state: &elastickv_fsm::GroupState) -> bool {
+    state.ownership.import.is_some()
 }
 
 #[cfg(test)]

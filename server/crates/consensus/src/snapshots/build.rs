@@ -1,13 +1,16 @@
 //! Builds a snapshot from a read view, without blocking writes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_crypto::Storage;
 use elastickv_engine::{Direction, KeyRange};
 use elastickv_fsm::{SnapshotHead, SnapshotWriter, StoredRequests, StoredTransactions};
+use elastickv_keyring::KeyState;
 use elastickv_mvcc::rewrite::sealing_key;
 use elastickv_sys::pause_point;
-use elastickv_types::LogIndex;
+use elastickv_types::KeyId;
 
 use super::{BUILDING, SnapshotFile, SnapshotId, Snapshots, SnapshotsError};
 use crate::replica::{ReadView, Replica};
@@ -56,7 +59,7 @@ impl Snapshots {
         let name = format!("{id}{BUILDING}");
         let building = self.dir.join(&name);
         // This index is read before the view is opened, so the snapshot has at least this index.
-        let min_index = LogIndex::of(replica.applied().last);
+        let min_index = replica.control_position();
         *self.in_progress.lock() = Some((name, min_index));
         let _guard = BuildGuard(self);
         // After a crash, the store must not be older than the snapshot. Otherwise, the node would install the snapshot
@@ -90,7 +93,16 @@ impl Snapshots {
         if read.applied.last.is_none() {
             return Err(SnapshotsError::Nothing);
         }
-        let keyring_version = read.applied.state.keyring_version();
+        // The receiver knows the keys in the snapshot. For a data group, it waits for the keys that this node uses now.
+        let keyring = replica.keys.store().map(|store| Arc::clone(&store.keyring()));
+        let control = read.applied.state.control.as_deref();
+        let keyring_version =
+            control.map_or_else(|| keyring.as_ref()?.version(), |state| state.keyring_version);
+        let is_known = |key| match (control, &keyring) {
+            (Some(control), _) => control.keys.get(key).is_some(),
+            (None, Some(keyring)) => keyring.state::<Storage>(key) > Some(KeyState::Installed),
+            (None, None) => false,
+        };
         let (keyspaces, generation) = (&replica.keyspaces, read.applied.generation);
         let head =
             SnapshotHead { group: self.group, applied: read.applied.clone(), membership, keyring_version };
@@ -106,12 +118,12 @@ impl Snapshots {
         let locks = keyspaces.locks(generation);
         for pair in read.view.range(&locks, KeyRange::ALL, Direction::Forward)? {
             let (key, value) = pair?;
-            writer.lock(&key, &row_for_snapshot(&read, &key, value)?)?;
+            writer.lock(&key, &row_for_snapshot(&read, &key, value, is_known)?)?;
         }
         let mut checked = 0;
         for pair in read.view.range(&read.rows, KeyRange::ALL, Direction::Forward)? {
             let (key, value) = pair?;
-            writer.row(&key, &row_for_snapshot(&read, &key, value)?)?;
+            writer.row(&key, &row_for_snapshot(&read, &key, value, is_known)?)?;
             if writer.bytes() >= checked + CHECK_BYTES {
                 checked = writer.bytes();
                 self.check_free_space(0, reserve)?;
@@ -123,14 +135,16 @@ impl Snapshots {
 }
 
 /// Returns the bytes of a row for the snapshot. A plaintext row may have to be encrypted first, with the latest key.
-/// The receiver knows only the keys that the snapshot contains. So this function fails if the latest key is missing in
-/// the snapshot.
-fn row_for_snapshot(read: &ReadView, row_key: &[u8], value: Bytes) -> Result<Bytes, SnapshotsError> {
+/// Fails if the receiver may not know that key.
+fn row_for_snapshot(
+    read: &ReadView,
+    row_key: &[u8],
+    value: Bytes,
+    is_known: impl Fn(KeyId) -> bool,
+) -> Result<Bytes, SnapshotsError> {
     let value = read.sealer.prepare_outgoing(row_key, value)?;
-    let control = read.applied.state.control.as_deref();
-    let unknown = |key| control.is_some_and(|control| control.keys.get(key).is_none());
     match sealing_key(&value)? {
-        Some(key) if unknown(key) => Err(SnapshotsError::NewerKey { key }),
+        Some(key) if !is_known(key) => Err(SnapshotsError::NewerKey { key }),
         _ => Ok(value),
     }
 }

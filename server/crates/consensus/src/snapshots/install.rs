@@ -27,6 +27,11 @@ impl Snapshots {
         wait_for_space(replica, || replica.engine.persist())?;
         replica.adopt_keys(&file.head.applied.state)?;
         failpoint!(SnapshotKeysAdopted);
+        if replica.is_data_group() {
+            let lacks_key = || replica.can_write_rows(file.head.keyring_version).err()?.waits_for();
+            wait_for_key(replica, || lacks_key().map_or(Ok(()), |key| Err(key.into())))?;
+        }
+        let key_version = replica.node_key_version();
         let next = replica.applied().generation.next();
         let (rows, locks) = (replica.keyspaces.rows(next), replica.keyspaces.locks(next));
         wait_for_space(replica, || replica.drop_other_generations())?;
@@ -65,6 +70,7 @@ impl Snapshots {
         // Garbage collection and rewrites must not run during the switch.
         let latch = replica.latch.hold();
         wait_for_space(replica, || replica.switch(applied.clone(), head.membership.clone(), tables.clone()))?;
+        replica.begin_generation(key_version);
         failpoint!(SnapshotSwitched);
         wait_for_space(replica, || replica.engine.persist())?;
         failpoint!(SnapshotDurable);

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use elastickv_sys::files::{File, OpenMode};
 use elastickv_types::LogIndex;
 
+use super::key_version::control_position;
 use super::{CHUNK_BYTES, SnapshotFile, SnapshotId, Snapshots, SnapshotsError};
 
 #[derive(Clone, Debug)]
@@ -71,7 +72,7 @@ impl Snapshots {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file.map_err(|error| self.dir_error(error))?,
         };
-        self.track(LogIndex::of(found.last()), &file);
+        self.track(control_position(&found.head), &file);
         // Check again, after `track`, that this snapshot is still current. Otherwise the transfer of an old snapshot
         // could start just after a caller of `oldest_sent` has seen no such transfer.
         let still_current = self.current().as_ref().is_some_and(is_current);
@@ -84,7 +85,7 @@ impl Snapshots {
         sent.push((index, Arc::downgrade(file)));
     }
 
-    /// The index of the oldest snapshot that is being sent.
+    /// The lowest [`control_position`] of the snapshots that are being sent.
     pub fn oldest_sent(&self) -> Option<LogIndex> {
         let sent = self.transfers.lock();
         sent.iter().filter(|(_, file)| file.strong_count() > 0).map(|(index, _)| *index).min()

@@ -119,14 +119,14 @@ fn a_transfer_continues_after_a_newer_snapshot_has_replaced_its_file() {
     let (dir, local) = temp_snapshots();
     let older = built(&local, 10);
     let bytes = local.bytes_of(older.id).unwrap().unwrap();
-    let newer = built(&local, 20);
+    let newer = built_of(&sealing_replica("n1"), &local, 20);
     assert_eq!(single_file(dir.path()), newer.path);
     assert!(local.bytes_of(older.id).unwrap().is_none());
     let _others = local.bytes_of(newer.id).unwrap().unwrap();
-    assert_eq!(local.oldest_sent(), Some(LogIndex::new(10)));
+    assert_eq!(local.oldest_sent(), Some(LogIndex::new(0)), "the older snapshot was built without keys");
     assert_eq!(bytes.read_chunk(0).unwrap().len() as u64, older.bytes);
     drop(bytes);
-    assert_eq!(local.oldest_sent(), Some(LogIndex::new(20)));
+    assert_eq!(local.oldest_sent(), Some(newer.head.keyring_version.unwrap()));
 }
 
 #[test]

@@ -73,6 +73,14 @@ impl CompactionControl {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("the compaction was cancelled")]
+struct Cancelled;
+
+pub(super) fn is_cancellation(error: &lsm_tree::Error) -> bool {
+    matches!(error, lsm_tree::Error::Io(system) if system.get_ref().is_some_and(|cause| cause.is::<Cancelled>()))
+}
+
 pub(super) fn mark_thread_as_erasing() {
     THREAD_ERASES.set(true);
 }
@@ -109,7 +117,7 @@ struct ControlFilter {
 impl ControlFilter {
     fn check_cancelled(&self) -> lsm_tree::Result<()> {
         match self.control.is_cancelled(self.erases) || self.dropped.load(Ordering::Acquire) {
-            true => Err(lsm_tree::Error::Io(io::Error::other("the compaction was cancelled"))),
+            true => Err(lsm_tree::Error::Io(io::Error::other(Cancelled))),
             false => Ok(()),
         }
     }

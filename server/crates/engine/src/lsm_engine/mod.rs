@@ -30,13 +30,15 @@ mod tree;
 mod upgrade;
 mod view;
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_sys::files::Files;
 use elastickv_sys::task;
 
-pub use options::{BlockCache, LsmOptions};
+pub use options::{LsmOptions, StoreCaches};
 
 use erase::SpacePolicy;
 use store::LsmStore;
@@ -57,6 +59,12 @@ impl LsmEngine {
     /// Opens the store in a directory. Creates the directory and the store if necessary.
     pub fn open(dir: &Path, options: LsmOptions) -> Result<Self> {
         Ok(Self { store: Arc::new(LsmStore::open(dir, options)?) })
+    }
+
+    /// Whether an engine or one of its views still uses the store in `dir`. They may delete files by name at any time.
+    pub fn is_in_use(files: &dyn Files, dir: &Path) -> io::Result<bool> {
+        let path = dir.join(store::LOCK_FILE);
+        Ok(files.exists(&path)? && files.lock(&path)?.is_none())
     }
 }
 

@@ -6,16 +6,22 @@ use std::time::Duration;
 use elastickv_sys::clock::{SharedClock, SystemClock};
 use elastickv_sys::files::{SharedFiles, SystemFiles};
 
+use super::row_cache::{self, SharedPairs};
+
 const MIB: u64 = 1024 * 1024;
 
-/// A cache for the blocks of tables. All clones share the same memory.
+/// The caches for the blocks of tables and for the results of recent lookups. All clones share the same memory.
 #[derive(Clone, derive_more::Debug)]
-#[debug("BlockCache({} bytes)", _0.capacity())]
-pub struct BlockCache(pub(super) Arc<lsm_tree::Cache>);
+#[debug("StoreCaches({} bytes of blocks, {} bytes of rows)", blocks.capacity(), rows.capacity())]
+pub struct StoreCaches {
+    pub(super) blocks: Arc<lsm_tree::Cache>,
+    pub(super) rows: SharedPairs,
+}
 
-impl BlockCache {
-    pub fn new(bytes: u64) -> Self {
-        Self(Arc::new(lsm_tree::Cache::with_capacity_bytes(bytes)))
+impl StoreCaches {
+    pub fn new(block_bytes: u64, row_bytes: u64) -> Self {
+        let blocks = Arc::new(lsm_tree::Cache::with_capacity_bytes(block_bytes));
+        Self { blocks, rows: row_cache::shared_pairs(row_bytes) }
     }
 }
 
@@ -28,9 +34,7 @@ pub struct LsmOptions {
     /// value. All members receive the same writes, so with equal values they would all flush and slow down at the same
     /// time.
     pub first_flush_early: u64,
-    pub cache: BlockCache,
-    /// The memory for the results of recent lookups.
-    pub row_cache_bytes: u64,
+    pub caches: StoreCaches,
     /// The number of table files that each keyspace keeps open.
     pub open_files: usize,
     /// Background flushes stop if less disk space is free. The remaining space is for compactions and for `persist`.
@@ -47,8 +51,7 @@ impl Default for LsmOptions {
         Self {
             memtable_bytes: 16 * MIB,
             first_flush_early: 0,
-            cache: BlockCache::new(32 * MIB),
-            row_cache_bytes: 32 * MIB,
+            caches: StoreCaches::new(32 * MIB, 32 * MIB),
             open_files: 256,
             reserve_bytes: 128 * MIB,
             erase_deadline: Duration::from_secs(600),

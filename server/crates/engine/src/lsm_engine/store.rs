@@ -23,7 +23,7 @@ use super::view::OpenViews;
 use super::{POLL_INTERVAL, manifest, upgrade};
 use crate::{Batch, BatchOp, EngineError, KeyspaceName, Result};
 
-const LOCK_FILE: &str = "lock";
+pub(super) const LOCK_FILE: &str = "lock";
 const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 /// The memory that a change needs in addition to its key and value.
 const OP_BYTES: u64 = 80;
@@ -67,7 +67,7 @@ impl LsmStore {
             dir: dir.to_owned(),
             disk_reserve: DiskReserve::new(dir.to_owned(), context.clone(), &options),
             background: BackgroundWork::new(&options),
-            row_cache: RowCache::new(options.row_cache_bytes),
+            row_cache: RowCache::new(options.caches.rows.clone()),
             // lsm-tree gives the sequence number zero a special meaning.
             sequence: SequenceNumberCounter::new(1),
             control: Arc::default(),

@@ -11,9 +11,29 @@ use elastickv_sys::files::{Files, OpenMode};
 use lsm_tree::{AbstractTree, AnyTree};
 use xxhash_rust::xxh3::Xxh3Default;
 
+use super::compaction_filter::is_cancellation;
+use super::store::LsmStore;
+use crate::EngineError;
+
 const BUFFER_BYTES: usize = 1 << 20;
 /// Tables up to this size are always verified. Only tables with rows can be larger.
 const ALWAYS_VERIFIED_BYTES: u64 = 1 << 20;
+
+impl LsmStore {
+    /// Converts an error of a read or a compaction. If a table is damaged, the error names its file.
+    pub(super) fn table_error(&self, tree: &AnyTree, error: &lsm_tree::Error) -> EngineError {
+        let converted = self.context.runtime_error(error);
+        if is_cancellation(error) || matches!(converted, EngineError::Full { .. }) {
+            return converted;
+        }
+        let mut budget = u64::MAX;
+        match first_damaged(&*self.options.files, tree, &mut budget) {
+            Ok(Some(damage)) => self.context.fault(format!("{error}: {damage}")),
+            Ok(None) => converted,
+            Err(cause) => self.context.fault(format!("{error}, and its tables cannot be read: {cause}")),
+        }
+    }
+}
 
 /// Verifies tables until `budget` bytes are read, and describes the first damaged table.
 pub(super) fn first_damaged(

@@ -79,7 +79,7 @@ impl LsmStore {
         let lsm = lsm_tree::Config::new(&dir, self.sequence.clone(), SequenceNumberCounter::default())
             .data_block_compression_policy(CompressionPolicy::disabled())
             .filter_policy(FilterPolicy::new(blooms.map(FilterPolicyEntry::Bloom)))
-            .use_cache(self.options.cache.0.clone())
+            .use_cache(self.options.caches.blocks.clone())
             .use_descriptor_table(Some(Arc::new(DescriptorTable::new(self.options.open_files))))
             .with_compaction_filter_factory(Some(Arc::new(filter)))
             .open()?;

@@ -6,14 +6,11 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use lsm_tree::{AbstractTree, AnyTree, Guard, SeqNo};
+use lsm_tree::{AbstractTree, Guard, SeqNo};
 
 use super::store::LsmStore;
-use super::table_checksums;
 use super::tree::{KeyspaceTree, TreesByName};
-use crate::{
-    Direction, EngineError, KeyRange, KeyValue, KeyValueIter, KeyspaceName, MAX_KEY_BYTES, Result, View,
-};
+use crate::{Direction, KeyRange, KeyValue, KeyValueIter, KeyspaceName, MAX_KEY_BYTES, Result, View};
 
 /// The number of open views at each sequence number.
 #[derive(Default)]
@@ -49,18 +46,6 @@ impl LsmView {
     fn tree(&self, name: &KeyspaceName) -> Result<&Arc<KeyspaceTree>> {
         self.trees.get(name).ok_or_else(|| self.store.context.no_keyspace(name))
     }
-
-    /// Turns a read error into a fault that names the damaged file.
-    fn fault(&self, tree: &AnyTree, error: &lsm_tree::Error) -> EngineError {
-        let mut budget = u64::MAX;
-        self.store.context.fault(
-            match table_checksums::first_damaged(&*self.store.options.files, tree, &mut budget) {
-                Ok(Some(damage)) => format!("{error}: {damage}"),
-                Ok(None) => error.to_string(),
-                Err(read_error) => format!("{error}, and its tables cannot be read: {read_error}"),
-            },
-        )
-    }
 }
 
 impl Drop for LsmView {
@@ -81,7 +66,7 @@ impl View for LsmView {
             return Ok(None);
         }
         self.store.context.guard(|| {
-            let value = tree.get(key, self.sequence).map_err(|error| self.fault(tree, &error))?;
+            let value = tree.get(key, self.sequence).map_err(|error| self.store.table_error(tree, &error))?;
             Ok(value.map(Bytes::from))
         })
     }
@@ -119,7 +104,7 @@ impl View for LsmView {
                     Direction::Backward => pairs.next_back(),
                 };
                 let Some(next) = next else { return Ok(None) };
-                let (key, value) = next.into_inner().map_err(|error| self.fault(tree, &error))?;
+                let (key, value) = next.into_inner().map_err(|error| self.store.table_error(tree, &error))?;
                 Ok(Some((Bytes::from(key), Bytes::from(value))))
             });
             ended = !matches!(next, Ok(Some(_)));

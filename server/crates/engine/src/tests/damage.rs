@@ -129,3 +129,34 @@ fn a_damaged_file_never_gives_wrong_rows() {
         }
     }
 }
+
+/// Opens a store with one table, and damages the rows in that table. Returns the path of the table.
+fn open_and_damage(dir: &Path) -> (LsmEngine, String) {
+    let engine = open_with(dir, LsmOptions { reserve_bytes: 0, ..LsmOptions::default() }, &["rows"]);
+    put(&engine, "rows", "key", [1; 1000]);
+    engine.persist().unwrap();
+    engine.wait_for_background_work();
+    let table = fs::read_dir(dir.join("keyspaces/1/tables")).unwrap().next().unwrap().unwrap().path();
+    File::options().write(true).open(&table).unwrap().write_all_at(&[0; 100], 500).unwrap();
+    (engine, table.display().to_string())
+}
+
+#[test]
+fn every_reader_of_a_damaged_table_names_its_file() {
+    type Reader = fn(&LsmEngine) -> Result<()>;
+    let get: Reader = |engine| engine.view()?.get(&name("rows"), b"key").map(drop);
+    let background_compaction: Reader = |engine| {
+        (0..20).try_for_each(|_| {
+            let mut batch = Batch::default();
+            batch.put(&name("rows"), "key", "newer");
+            engine.write(batch)?;
+            engine.persist().map(|()| engine.wait_for_background_work())
+        })
+    };
+    for reader in [get, LsmEngine::erase, background_compaction] {
+        let dir = temp_dir();
+        let (engine, table) = open_and_damage(dir.path());
+        let error = reader(&engine).unwrap_err().to_string();
+        assert!(error.contains(&table), "{error}");
+    }
+}

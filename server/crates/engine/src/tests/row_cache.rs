@@ -65,3 +65,17 @@ fn the_cache_returns_no_value_from_before_a_rewrite() {
     engine.rewrite_values(&|| Cancellation::NotRequested, Arc::new(ConstantRewriter)).unwrap();
     assert_eq!(read(), "new");
 }
+
+#[test]
+fn stores_that_share_a_cache_do_not_see_each_others_rows() {
+    let options = small_options();
+    let subjects = ["first", "second"].map(|value| (value, TempLsmEngine::with(options.clone())));
+    for (value, subject) in &subjects {
+        create(subject.engine(), &["rows"]);
+        put(subject.engine(), "rows", versioned(1, 0), value);
+    }
+    for (value, subject) in &subjects {
+        let found = subject.engine().view().unwrap().first_with_prefix(&name("rows"), &[1]).unwrap();
+        assert_eq!(found.unwrap().1, *value);
+    }
+}

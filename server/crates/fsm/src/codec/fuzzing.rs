@@ -28,7 +28,8 @@ fn mutate(bytes: &mut Vec<u8>, rng: &SharedRandom) {
 
 #[test]
 fn decoding_mutated_payloads_does_not_panic() {
-    let seeds: Vec<Bytes> = samples().iter().map(|(_, command)| encode_payload(command)).collect();
+    let samples = samples().into_iter().chain(crate::tests::ranges::samples());
+    let seeds: Vec<Bytes> = samples.map(|(_, command)| encode_payload(&command)).collect();
     let mut decoded = 0;
     for round in 0..60_000 {
         let rng = SeededRandom::shared(round);

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! payload   format u8 = 01 ‖ kind u8 ‖ body      kind 00 cleartext: a command · 01 encrypted: its envelope
-//! command   opcode u8 ‖ version u8 = 01 ‖ protobuf message
+//! command   opcode u8 ‖ version u8 = 01 ‖ message     protobuf, or postcard from opcode 20 on
 //! ```
 //!
 //! Decoding is strict, because all replicas have to read the same command from an entry. An unknown format,
@@ -19,9 +19,12 @@ pub(crate) mod wire;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::command::{Command, PreWriteCommand, ResolveCommand, TimestampBounds, WriteBatch};
 use crate::decode_fields::{self, DecodeError};
+use crate::serialized;
 
 const FORMAT: u8 = 0x01;
 const KIND_CLEAR: u8 = 0x00;
@@ -39,10 +42,13 @@ enum Opcode {
     PreWrite = 0x10,
     Resolve = 0x11,
     Job = 0x12,
+    Catalog = 0x20,
+    Ownership = 0x21,
+    Transaction = 0x22,
 }
 
 impl Opcode {
-    const ALL: [Opcode; 8] = [
+    const ALL: [Opcode; 11] = [
         Self::WriteBatch,
         Self::Ceiling,
         Self::RegisterWriter,
@@ -51,6 +57,9 @@ impl Opcode {
         Self::PreWrite,
         Self::Resolve,
         Self::Job,
+        Self::Catalog,
+        Self::Ownership,
+        Self::Transaction,
     ];
 }
 
@@ -151,6 +160,11 @@ fn put_command(command: &Command, out: &mut BytesMut) {
         Command::Group(command) => put(Opcode::KeyChange, &encryption::group_to_wire(command), out),
         Command::Operation(command) => put(Opcode::KeyChange, &encryption::operation_to_wire(command), out),
         Command::Job(command) => put(Opcode::Job, &job::to_wire(command), out),
+        Command::Catalog(command) => after_head(Opcode::Catalog, out).put(serialized::encode(command)),
+        Command::Ownership(command) => after_head(Opcode::Ownership, out).put(serialized::encode(command)),
+        Command::Transaction(command) => {
+            after_head(Opcode::Transaction, out).put(serialized::encode(command))
+        }
     }
 }
 
@@ -200,7 +214,15 @@ fn read(opcode: Opcode, message: Bytes) -> Result<Command, DecodeError> {
         Opcode::Bootstrap => Command::Step(encryption::bootstrap_from_wire(decode_fields::read(message)?)?),
         Opcode::KeyChange => encryption::key_change_from_wire(decode_fields::read(message)?)?,
         Opcode::Job => Command::Job(job::from_wire(decode_fields::read(message)?)?),
+        Opcode::Catalog => Command::Catalog(read_serialized(&message)?),
+        Opcode::Ownership => Command::Ownership(read_serialized(&message)?),
+        Opcode::Transaction => Command::Transaction(read_serialized(&message)?),
     })
+}
+
+fn read_serialized<T: Serialize + DeserializeOwned>(message: &[u8]) -> Result<T, DecodeError> {
+    let command = serialized::decode(message).filter(|command| serialized::encode(command) == message);
+    command.ok_or(DecodeError::Unknown)
 }
 
 fn take(payload: &mut Bytes, what: &'static str) -> Result<u8, CodecError> {

@@ -87,6 +87,8 @@ impl ResolveCommand {
 #[debug("KeyList({})", self.iter().count())]
 pub struct KeyList(Bytes);
 
+crate::serialized::encoded_list!(KeyList, read_set::check_keys);
+
 impl KeyList {
     pub fn of<'a>(keys: impl IntoIterator<Item = &'a [u8]>) -> Result<Self, EmptyKey> {
         let mut list = BytesMut::new();

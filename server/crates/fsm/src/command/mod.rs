@@ -10,6 +10,9 @@
 //! Group             changes the encryption of the group's log               any group
 //! Operation         an operation begins or ends                             control group
 //! Job               a job on all rows begins, changes or ends               control group
+//! Catalog           changes ranges, replicas or placement settings          control group
+//! Ownership         one step of a move of keys between groups               any group
+//! Transaction       one step of a transaction across groups                 any group
 //! ```
 //!
 //! The types enforce the same size limits as the decoder. So a proposer cannot build a command that is too large to
@@ -19,17 +22,22 @@
 mod bounded;
 mod group;
 mod job;
+mod key_set;
 mod lock;
 mod mutation;
 mod operation;
+mod ranges;
 mod read_set;
 mod registration;
 mod step;
+mod transaction;
 mod write;
 
 pub use bounded::{BoundedList, BoundedText, KeyIdSet};
+pub use elastickv_types::KeySpan;
 pub use group::{GroupChange, GroupCommand};
 pub use job::{JobChange, JobCommand};
+pub use key_set::KeySet;
 pub use lock::{KeyList, PreWriteCommand, ResolveCommand};
 pub use mutation::{EmptyKey, Mutation, Mutations, MutationsBuilder};
 use operation::uuid_created_at;
@@ -37,12 +45,14 @@ pub use operation::{
     ActorName, CommandOrigin, OperationCommand, OperationEnd, OperationKind, OperationPhase, ReasonText,
     RefusalName, StepKind, UnixMillis, operation_created_at,
 };
-pub use read_set::{KeySpan, ReadSet, ReadSetBuilder};
+pub use ranges::{CatalogCommand, OwnershipCommand};
+pub use read_set::{ReadSet, ReadSetBuilder};
 pub use registration::{Cohort, EncryptionWriter, WriterRegistryRow};
 pub use step::{
     BootstrapStep, InstallStep, KeyWrapping, MAX_KEY_CREATION_TIME, MAX_KEYS, NewKey, OperationStep,
     RetireStep, RewrappedKey, StepCommand, StepId,
 };
+pub use transaction::{TransactionCommand, TransactionPart};
 pub use write::{TimestampBounds, Write, WriteBatch, Writes, request_created_at};
 
 /// A command in a log entry. A node never skips an entry with an unknown opcode. It stops instead.
@@ -57,6 +67,9 @@ pub enum Command {
     Group(GroupCommand),
     Operation(OperationCommand),
     Job(JobCommand),
+    Catalog(CatalogCommand),
+    Ownership(OwnershipCommand),
+    Transaction(TransactionCommand),
 }
 
 impl Command {

@@ -99,6 +99,8 @@ impl<'a> Mutation<'a> {
 #[debug("{:?}", self.iter().collect::<Vec<_>>())]
 pub struct Mutations(pub(super) Bytes);
 
+crate::serialized::encoded_list!(Mutations, Mutations::check);
+
 impl Mutations {
     pub fn of<'a>(mutations: impl IntoIterator<Item = Mutation<'a>>) -> Result<Self, EmptyKey> {
         let mutations = Vec::from_iter(mutations);

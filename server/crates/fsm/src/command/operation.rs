@@ -8,7 +8,20 @@ use elastickv_types::{LogId, LogIndex, OperationId, Purpose};
 use super::BoundedText;
 
 /// Unix time in milliseconds, according to the proposer's clock.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, derive_more::Display)]
+#[derive(
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Debug,
+    Default,
+    derive_more::Display,
+    serde::Serialize,
+    serde::Deserialize,
+)]
 pub struct UnixMillis(u64);
 
 impl UnixMillis {

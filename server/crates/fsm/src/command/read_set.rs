@@ -6,7 +6,8 @@
 //! ```
 
 use bytes::{Bytes, BytesMut};
-use elastickv_types::Timestamp;
+use elastickv_types::{KeySpan, Timestamp};
+use serde::{Deserialize, Serialize};
 
 use super::EmptyKey;
 use crate::decode_fields::{DecodeError, FieldReader};
@@ -16,35 +17,34 @@ use crate::encode_fields::{optional_part_len, put_head, put_optional_part, put_p
 pub(super) const KEYS: u8 = 4;
 pub(super) const SPANS: u8 = 5;
 
-/// The half-open range of keys from `start` to `end`; an empty `end` means unbounded.
-#[derive(Clone, Copy, PartialEq, Eq, derive_more::Debug)]
-// The debug output omits keys, because they are user data.
-#[debug("KeySpan({} to {} bytes)", start.len(), end.len())]
-pub struct KeySpan<'a> {
-    pub start: &'a [u8],
-    pub end: &'a [u8],
-}
-
-impl<'a> KeySpan<'a> {
-    pub fn contains(&self, key: &[u8]) -> bool {
-        key >= self.start && (self.end.is_empty() || key < self.end)
-    }
-
-    pub(super) fn read(raw: &'a [u8]) -> Result<Self, DecodeError> {
-        let mut fields = FieldReader::new(raw);
-        let (start, end) = (fields.optional_part(1)?, fields.optional_part(2)?);
-        fields.end()?;
-        Ok(KeySpan { start, end })
-    }
+pub(super) fn read_span(raw: &[u8]) -> Result<KeySpan<'_>, DecodeError> {
+    let mut fields = FieldReader::new(raw);
+    let (start, end) = (fields.optional_part(1)?, fields.optional_part(2)?);
+    fields.end()?;
+    Ok(KeySpan { start, end })
 }
 
 /// Keys and ranges that were read at a timestamp, in encoded form.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 #[debug("ReadSet({} keys and {} ranges at {at})", self.keys().count(), self.spans().count())]
+#[derive(Serialize, Deserialize)]
+#[serde(try_from = "(Timestamp, Bytes, Bytes)")]
 pub struct ReadSet {
     pub(super) at: Timestamp,
     pub(super) keys: Bytes,
     pub(super) spans: Bytes,
+}
+
+impl TryFrom<(Timestamp, Bytes, Bytes)> for ReadSet {
+    type Error = &'static str;
+
+    fn try_from((at, keys, spans): (Timestamp, Bytes, Bytes)) -> Result<Self, Self::Error> {
+        let is_valid =
+            check_keys(&keys).is_ok() && FieldReader::new(&spans).check_list(SPANS, read_span).is_ok();
+        (is_valid && at > Timestamp::ZERO)
+            .then_some(Self { at, keys, spans })
+            .ok_or("the read set is invalid")
+    }
 }
 
 impl ReadSet {
@@ -63,7 +63,7 @@ impl ReadSet {
 
     pub fn spans(&self) -> impl Iterator<Item = KeySpan<'_>> {
         let parts = FieldReader::new(&self.spans).parts(SPANS);
-        parts.map(|part| KeySpan::read(part).expect("the list was checked"))
+        parts.map(|part| read_span(part).expect("the list was checked"))
     }
 
     pub fn encoded_len(&self) -> usize {

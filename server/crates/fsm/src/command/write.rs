@@ -13,7 +13,7 @@
 use bytes::{Bytes, BytesMut};
 use elastickv_types::{RequestId, Timestamp};
 
-use super::{KeySpan, Mutations, ReadSet, UnixMillis, read_set, uuid_created_at};
+use super::{Mutations, ReadSet, UnixMillis, read_set, uuid_created_at};
 use crate::decode_fields::{DecodeError, FieldReader};
 use crate::encode_fields::{fixed64_len, part_len, put_fixed64, put_head, put_part};
 
@@ -71,7 +71,7 @@ impl WriteBatch {
     pub(crate) fn read(raw: &Bytes) -> Result<Self, DecodeError> {
         let mut fields = FieldReader::new(raw);
         let bounds = TimestampBounds::take(&mut fields)?;
-        fields.check_list(FIELD, |write| EncodedWrite::split(write)?.check())?;
+        Writes::check(fields.rest())?;
         Ok(Self { bounds, writes: Writes(raw.slice_ref(fields.rest())) })
     }
 }
@@ -114,7 +114,17 @@ impl Write {
 #[debug("{:?}", self.iter().collect::<Vec<_>>())]
 pub struct Writes(Bytes);
 
+crate::serialized::encoded_list!(Writes, Writes::check);
+
 impl Writes {
+    pub fn encoded_len(&self) -> usize {
+        self.0.len()
+    }
+
+    fn check(list: &[u8]) -> Result<(), DecodeError> {
+        FieldReader::new(list).check_list(FIELD, |write| EncodedWrite::split(write)?.check())
+    }
+
     pub fn of(writes: &[Write]) -> Self {
         let len = writes.iter().map(|write| part_len(write.encoded_len())).sum();
         let mut out = BytesMut::with_capacity(len);
@@ -154,7 +164,7 @@ impl<'a> EncodedWrite<'a> {
             return Err(DecodeError::Invalid("a read set has no timestamp"));
         }
         read_set::check_keys(self.keys)?;
-        FieldReader::new(self.spans).check_list(read_set::SPANS, KeySpan::read)?;
+        FieldReader::new(self.spans).check_list(read_set::SPANS, read_set::read_span)?;
         Mutations::check(self.mutations)
     }
 

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use elastickv_engine::{Batch, BatchOp, Engine, KeyspaceName, View};
+use elastickv_engine::{Batch, BatchOp, Direction, Engine, KeyspaceName, View};
 use elastickv_mvcc::{
     LockKey, OpenedRow, RowDraft, RowError, RowKey, Sealer, first_newer_version, newer_version,
 };
-use elastickv_types::{LogId, RequestId, Timestamp};
+use elastickv_types::{LogId, RequestId, Span, Timestamp};
 
 use super::locks::StoredTransactions;
 use super::requests::StoredRequests;
@@ -18,8 +18,8 @@ use crate::command::{KeySpan, Mutation, Mutations, request_created_at};
 use crate::keyspaces::GroupKeyspaces;
 use crate::plan::{ChangedKey, CommittedData, UnwrittenVersions, smaller_key};
 use crate::state::{
-    CommitPosition, GroupState, GroupTables, KeyLock, LockTable, PlannedAction, StateRecordKey,
-    TransactionOutcome,
+    CommitPosition, GroupState, GroupTables, KeyLock, LockTable, PlannedAction, RangeRecordKey,
+    StateRecordKey, TransactionOutcome,
 };
 
 /// Says how the node must update its encryption keys for a batch. An entry that changes the keys must be the last entry
@@ -117,6 +117,12 @@ impl<'a> ApplyBatch<'a> {
         &self.applied.state
     }
 
+    /// Whether the batch changes the ownership of keys. Such a batch must be written before the next entry is planned,
+    /// and while the row latch is held.
+    pub fn changes_ownership(&self) -> bool {
+        self.touched.contains(&StateRecordKey::Ranges(RangeRecordKey::Ownership))
+    }
+
     pub fn keyring_updates(&self) -> KeyringUpdates {
         self.keyring_updates
     }
@@ -139,6 +145,8 @@ impl<'a> ApplyBatch<'a> {
                 PlannedAction::EndTransaction { start_ts, outcome } => {
                     self.end_transaction(start_ts, outcome)?
                 }
+                PlannedAction::ReleaseLocks { owner, commit_ts } => self.release_locks(owner, commit_ts)?,
+                PlannedAction::DeleteRows(span) => self.delete_rows(&span)?,
                 PlannedAction::WriteSidecar => self.keyring_updates.sidecar = true,
                 PlannedAction::PublishKeyring => self.keyring_updates.keyring = true,
                 // The other actions change only the state.
@@ -190,8 +198,8 @@ impl<'a> ApplyBatch<'a> {
     /// loaded the encryption key of a lock yet. The caller then waits for the key and tries again.
     pub fn open_locks(&mut self, actions: &[PlannedAction]) -> Result<(), PerformError> {
         for action in actions {
-            let PlannedAction::EndTransaction { start_ts, outcome: TransactionOutcome::Committed(_) } =
-                action
+            let (PlannedAction::EndTransaction { start_ts, outcome: TransactionOutcome::Committed(_) }
+            | PlannedAction::ReleaseLocks { owner: start_ts, commit_ts: Some(_) }) = action
             else {
                 continue;
             };
@@ -205,15 +213,12 @@ impl<'a> ApplyBatch<'a> {
         Ok(())
     }
 
-    fn end_transaction(
-        &mut self,
-        start_ts: Timestamp,
-        outcome: TransactionOutcome,
-    ) -> Result<(), PerformError> {
-        for (key, lock) in self.tables.locks.take(start_ts) {
+    /// Removes the locks of an owner. With a commit timestamp, their values become rows.
+    fn release_locks(&mut self, owner: Timestamp, commit_ts: Option<Timestamp>) -> Result<(), PerformError> {
+        for (key, lock) in self.tables.locks.take(owner) {
             let lock_key = lock_key(&key, lock);
             let prewritten = self.prewritten.remove(&lock_key);
-            if let TransactionOutcome::Committed(CommitPosition { commit_ts, .. }) = outcome {
+            if let Some(commit_ts) = commit_ts {
                 let row = prewritten.map_or_else(|| self.stored_lock(&lock_key), Ok)?;
                 self.put_row(&key, commit_ts, row.draft())?;
                 if let Some(pending_view) = self.pending_view.get_mut() {
@@ -222,6 +227,28 @@ impl<'a> ApplyBatch<'a> {
             }
             self.batch.delete(&self.locks, lock_key);
         }
+        Ok(())
+    }
+
+    /// The rows are in the store already, because each change of the ownership ends its batch.
+    fn delete_rows(&mut self, span: &Span) -> Result<(), PerformError> {
+        let view = self.store.engine.view()?;
+        for row in view.range(&self.rows, RowKey::range(&span.start, &span.end), Direction::Forward)? {
+            self.batch.delete(&self.rows, Bytes::copy_from_slice(&row?.0));
+        }
+        Ok(())
+    }
+
+    fn end_transaction(
+        &mut self,
+        start_ts: Timestamp,
+        outcome: TransactionOutcome,
+    ) -> Result<(), PerformError> {
+        let commit_ts = match outcome {
+            TransactionOutcome::Committed(position) => Some(position.commit_ts),
+            TransactionOutcome::RolledBack => None,
+        };
+        self.release_locks(start_ts, commit_ts)?;
         let transactions =
             StoredTransactions { keyspaces: self.store.keyspaces, generation: self.applied.generation };
         transactions.put(&mut self.batch, start_ts, outcome);

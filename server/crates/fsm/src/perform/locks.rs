@@ -35,6 +35,17 @@ impl StoredTransactions<'_> {
         batch.delete(self.keyspaces.meta(), self.key(start_ts));
     }
 
+    /// How a transaction has ended, if that is still stored.
+    pub fn get(
+        self,
+        view: &dyn View,
+        start_ts: Timestamp,
+    ) -> Result<Option<TransactionOutcome>, PerformError> {
+        Ok(view
+            .get(self.keyspaces.meta(), &self.key(start_ts))?
+            .and_then(|raw| TransactionOutcome::from_bytes(&raw)))
+    }
+
     fn key(self, start_ts: Timestamp) -> Bytes {
         TRANSACTIONS.key(self.generation, &start_ts.get().to_be_bytes())
     }

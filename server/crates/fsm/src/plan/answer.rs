@@ -2,12 +2,12 @@
 
 use elastickv_types::{KeyId, LogIndex, Timestamp};
 
-use super::{LockRejection, WrongEntryForm};
+use super::{LockRejection, RangeChange, RangeRejection, WrongEntryForm};
 use crate::command::TimestampBounds;
 use crate::state::{ChangeResult, EncryptionStage, PlannedAction, Rejection, WriteRejection};
 
 /// A write that took effect.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
 pub struct CommittedWrite {
     pub commit_ts: Timestamp,
     /// The index of the entry that committed the write.
@@ -48,6 +48,9 @@ pub enum CommandAnswer {
     Resolved(Result<TransactionResolution, LockRejection>),
     Registered(Result<RegistryUpdate, Rejection>),
     Done(Result<ChangeResult, Rejection>),
+    Ranges(Result<RangeChange, RangeRejection>),
+    /// The result of a step of a transaction across groups. Only its commit has a value.
+    Transaction(Result<Option<CommittedWrite>, LockRejection>),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -65,10 +68,10 @@ impl Decision {
     /// Whether performing the decision writes rows. If storage encryption is enabled, writing rows needs an
     /// encryption key.
     pub fn writes_rows(&self) -> bool {
-        use PlannedAction::{EndTransaction, PutLocks, PutRows};
-        self.actions
-            .iter()
-            .any(|action| matches!(action, PutRows { .. } | PutLocks { .. } | EndTransaction { .. }))
+        use PlannedAction::{EndTransaction, PutLocks, PutRows, ReleaseLocks};
+        self.actions.iter().any(|action| {
+            matches!(action, PutRows { .. } | PutLocks { .. } | EndTransaction { .. } | ReleaseLocks { .. })
+        })
     }
 
     pub(super) fn answer_only(answer: CommandAnswer) -> Self {

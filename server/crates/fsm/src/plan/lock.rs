@@ -14,8 +14,9 @@ use elastickv_types::{LogIndex, Timestamp};
 
 use super::committed_data::CommittedData;
 use super::rules::{PlanningRule, PlanningRules};
+use super::transaction::{check_access, check_not_prepared};
 use super::{CommandAnswer, CommittedWrite, Decision, LockRejection, TransactionResolution};
-use crate::command::{Mutations, PreWriteCommand, ResolveCommand, UnixMillis};
+use crate::command::{KeySet, Mutations, PreWriteCommand, ResolveCommand, UnixMillis};
 use crate::state::{
     CommitPosition, GroupState, KeyLock, LockTable, PlannedAction, TransactionOutcome, WriteRejection,
 };
@@ -31,6 +32,9 @@ pub fn plan_prewrite(
     let locks = data.locks();
     if let Err(rejection) = may_lock(state, locks, start_ts, at) {
         return reject(vec![rejection]);
+    }
+    if let Err(rejection) = check_access(state, None, &mutations).and(check_not_prepared(state, start_ts)) {
+        return reject(vec![rejection.into()]);
     }
     let (mut expired, mut conflicts) = (Vec::new(), Vec::new());
     for key in mutations.iter().map(|mutation| mutation.key()) {
@@ -56,7 +60,7 @@ pub fn plan_prewrite(
 }
 
 /// Whether the new locks would exceed a limit. Renewing an existing lock does not count as a new lock.
-fn exceeds_limits(locks: &LockTable, start_ts: Timestamp, mutations: &Mutations) -> bool {
+pub(super) fn exceeds_limits(locks: &LockTable, start_ts: Timestamp, mutations: &Mutations) -> bool {
     let is_new = |key: &&[u8]| locks.get(key).is_none_or(|lock| lock.start_ts != start_ts);
     let new_keys = || mutations.iter().map(|mutation| mutation.key()).filter(is_new);
     locks.len() + new_keys().count() > LockTable::MAX_LOCKS
@@ -111,18 +115,35 @@ pub fn plan_resolve(
     index: LogIndex,
     command: &ResolveCommand,
 ) -> Result<Decision, LockRejection> {
+    let (actions, resolution) = resolve(state, locks, rules, index, command, true)?;
+    Ok(Decision { actions, answer: CommandAnswer::Resolved(Ok(resolution)) })
+}
+
+/// `needs_locks` is false if the transaction may have all its locks in other groups.
+pub(super) fn resolve(
+    state: &GroupState,
+    locks: &LockTable,
+    rules: PlanningRules,
+    index: LogIndex,
+    command: &ResolveCommand,
+    needs_locks: bool,
+) -> Result<(Vec<PlannedAction>, TransactionResolution), LockRejection> {
     let ResolveCommand { start_ts, at, commit, .. } = *command;
     check_start(state, locks, start_ts, at)?;
+    check_not_prepared(state, start_ts)?;
     let committed = |CommitPosition { commit_ts, index }, repeated| {
         TransactionResolution::Committed(CommittedWrite { commit_ts, index, repeated })
     };
     let rolled_back = |changed| TransactionResolution::RolledBack { changed };
-    let (actions, resolution) = match (commit, locks.outcome(start_ts)) {
+    Ok(match (commit, locks.outcome(start_ts)) {
         (true, Some(TransactionOutcome::Committed(first))) => (Vec::new(), committed(first, true)),
         (false, Some(TransactionOutcome::RolledBack)) => (Vec::new(), rolled_back(false)),
         (_, Some(opposite)) => return Err(ended_error(start_ts, opposite)),
         (true, None) => {
             check_commit(state, locks, rules, command)?;
+            if needs_locks && !locks.has_locks_of(start_ts) {
+                return Err(LockRejection::NotUnderWay { start_ts });
+            }
             let position = CommitPosition { commit_ts: at, index };
             let end =
                 PlannedAction::EndTransaction { start_ts, outcome: TransactionOutcome::Committed(position) };
@@ -130,8 +151,7 @@ pub fn plan_resolve(
         }
         // Record the rollback even for an unknown transaction, so that a delayed prewrite is rejected.
         (false, None) => (vec![roll_back(start_ts)], rolled_back(locks.has_locks_of(start_ts))),
-    };
-    Ok(Decision { actions, answer: CommandAnswer::Resolved(Ok(resolution)) })
+    })
 }
 
 fn check_commit(
@@ -150,10 +170,11 @@ fn check_commit(
     {
         return Err(LockRejection::NotLocked { key: command.keys.part(key) });
     }
-    if !locks.has_locks_of(command.start_ts) {
-        return Err(LockRejection::NotUnderWay { start_ts: command.start_ts });
-    }
-    Ok(())
+    // Locks do not block reads, so a transaction may have been prepared after it read one of these keys.
+    let reader = state
+        .transactions
+        .find(|prepared| locks.held_by(command.start_ts).any(|(key, _)| prepared.uses_any(KeySet::Key(key))));
+    reader.map_or(Ok(()), |id| Err(WriteRejection::Prepared(id).into()))
 }
 
 /// Checks whether a transaction other than `own` has locked the key. Fails if that lock is still valid at `at`. If the

@@ -15,6 +15,7 @@
 //! The result is a list of [`PlannedAction`]s in the order in which they have to be performed.
 
 mod answer;
+mod catalog;
 mod ceiling;
 mod checks;
 mod committed_data;
@@ -24,11 +25,14 @@ mod keys;
 mod lock;
 mod lock_rejection;
 mod operation;
+mod ownership;
 mod raise_floor;
+mod range_answer;
 mod register_writer;
 mod rules;
 mod stage;
 mod step;
+mod transaction;
 mod write_batch;
 
 use elastickv_mvcc::RowError;
@@ -42,6 +46,7 @@ pub use committed_data::{ChangedKey, CommittedData, NoCommittedData};
 pub(crate) use committed_data::{UnwrittenVersions, smaller_key};
 pub use entry_form::{WrongEntryForm, check_entry_header, is_always_clear};
 pub use lock_rejection::LockRejection;
+pub use range_answer::{RangeChange, RangeRejection};
 pub use rules::{PlanningRule, PlanningRules};
 pub use write_batch::check_request_age;
 
@@ -92,6 +97,13 @@ pub fn plan(
         }
         Command::Operation(command) => into_decision(operation::plan(state, header.index, &command)),
         Command::Job(command) => into_decision(job::plan(state, header.index, &command)),
+        Command::Catalog(command) => {
+            range_answer::decision(header.index, catalog::plan(state, header.index, command))
+        }
+        Command::Ownership(command) => {
+            range_answer::decision(header.index, ownership::plan(state, header.index, command))
+        }
+        Command::Transaction(command) => transaction::plan(state, data, rules, header.index, command)?,
     };
     decision.actions.extend(entry_form::record_key(header));
     Ok(decision.with_keyring_updates())

@@ -3,10 +3,11 @@
 //! The checks run in this order:
 //!
 //! 1. A request that already took effect returns its first result.
-//! 2. A very old request is rejected. It may already have taken effect, and its result may have been deleted.
-//! 3. The commit timestamp has to be higher than the timestamp of the last write.
-//! 4. The read set must not have changed. This is optimistic concurrency control.
-//! 5. A write is rejected if a transaction has locked one of its keys.
+//! 2. The group must serve all keys, and no prepared transaction may protect them.
+//! 3. A very old request is rejected. It may already have taken effect, and its result may have been deleted.
+//! 4. The commit timestamp has to be higher than the timestamp of the last write.
+//! 5. The read set must not have changed. This is optimistic concurrency control.
+//! 6. A write is rejected if a transaction has locked one of its keys.
 //!
 //! A rejected write changes nothing. If the write is retried, all checks run again.
 
@@ -20,8 +21,8 @@ use elastickv_types::{LogIndex, RequestId, Timestamp};
 
 use super::committed_data::{CommittedData, UnwrittenVersions};
 use super::rules::{PlanningRule, PlanningRules};
-use super::{CommandAnswer, CommittedWrite, Decision, ceiling, lock};
-use crate::command::{UnixMillis, Write, WriteBatch, request_created_at};
+use super::{CommandAnswer, CommittedWrite, Decision, ceiling, lock, transaction};
+use crate::command::{TimestampBounds, Write, WriteBatch, request_created_at};
 use crate::state::{CommitPosition, GroupState, PlannedAction, WriteRejection};
 
 pub use repeated_request::check_request_age;
@@ -33,34 +34,30 @@ pub fn plan(
     at: LogIndex,
     batch: &WriteBatch,
 ) -> Result<Decision, RowError> {
-    let mut planner = BatchPlanner {
-        data,
-        rules,
-        at,
-        last: state.last_commit_ts,
-        oldest: state.oldest.max(batch.bounds.oldest),
-        horizon: state.horizon,
-        actions: ceiling::raised(state, batch.bounds),
-        committed_requests: BTreeMap::new(),
-        unwritten: None,
-        rolled_back: Vec::new(),
-    };
+    let mut planner = BatchPlanner::new(state, data, rules, at, batch.bounds);
     let answers = batch.writes.iter().map(|write| planner.plan_write(write)).collect::<Result<_, _>>()?;
-    let BatchPlanner { last, mut actions, .. } = planner;
-    if last > state.last_commit_ts {
-        actions.push(PlannedAction::AdvanceTimestamp { to: last });
-    }
-    Ok(Decision { actions, answer: CommandAnswer::Writes(answers) })
+    Ok(Decision { actions: planner.finish(), answer: CommandAnswer::Writes(answers) })
+}
+
+pub(super) fn plan_single(
+    state: &GroupState,
+    data: &dyn CommittedData,
+    rules: PlanningRules,
+    at: LogIndex,
+    write: Write,
+) -> Result<Result<(Vec<PlannedAction>, CommittedWrite), WriteRejection>, RowError> {
+    let mut planner = BatchPlanner::new(state, data, rules, at, TimestampBounds::default());
+    Ok(planner.plan_write(write)?.map(|done| (planner.finish(), done)))
 }
 
 /// Tracks the effects of the earlier writes in the batch.
 struct BatchPlanner<'a> {
+    state: &'a GroupState,
     data: &'a dyn CommittedData,
     rules: PlanningRules,
     at: LogIndex,
     last: Timestamp,
     oldest: Timestamp,
-    horizon: Option<UnixMillis>,
     actions: Vec<PlannedAction>,
     committed_requests: BTreeMap<RequestId, CommitPosition>,
     /// The rows that this entry writes. The map is created when the first read set is checked.
@@ -69,7 +66,35 @@ struct BatchPlanner<'a> {
     rolled_back: Vec<Timestamp>,
 }
 
-impl BatchPlanner<'_> {
+impl<'a> BatchPlanner<'a> {
+    fn new(
+        state: &'a GroupState,
+        data: &'a dyn CommittedData,
+        rules: PlanningRules,
+        at: LogIndex,
+        bounds: TimestampBounds,
+    ) -> Self {
+        Self {
+            state,
+            data,
+            rules,
+            at,
+            last: state.last_commit_ts,
+            oldest: state.oldest.max(bounds.oldest),
+            actions: ceiling::raised(state, bounds),
+            committed_requests: BTreeMap::new(),
+            unwritten: None,
+            rolled_back: Vec::new(),
+        }
+    }
+
+    fn finish(mut self) -> Vec<PlannedAction> {
+        if self.last > self.state.last_commit_ts {
+            self.actions.push(PlannedAction::AdvanceTimestamp { to: self.last });
+        }
+        self.actions
+    }
+
     fn plan_write(&mut self, write: Write) -> Result<Result<CommittedWrite, WriteRejection>, RowError> {
         let is_idempotent = self.rules.is_enabled(PlanningRule::Idempotency);
         let request = write.request_id.filter(|id| is_idempotent && request_created_at(id).is_some());
@@ -100,9 +125,13 @@ impl BatchPlanner<'_> {
         write: &Write,
         request: Option<RequestId>,
     ) -> Result<Result<(), WriteRejection>, RowError> {
+        if let Err(rejection) = transaction::check_access(self.state, write.reads.as_ref(), &write.mutations)
+        {
+            return Ok(Err(rejection));
+        }
         let commit_ts = write.commit_ts;
         if let Some(created) = request.as_ref().and_then(request_created_at)
-            && let Err(rejection) = check_request_age(created, self.horizon, commit_ts)
+            && let Err(rejection) = check_request_age(created, self.state.horizon, commit_ts)
         {
             return Ok(Err(rejection));
         }

@@ -109,7 +109,8 @@ fn cut_over() -> SnapshotHead {
     let mut head = head();
     head.group = GroupId::from_u64(2).unwrap();
     let raft = LogEncryption { cutover: Some(at(0x305)), ..LogEncryption::default() };
-    head.applied.state = GroupState { raft: raft.into(), control: None, ..head.applied.state };
+    let ownership = crate::Ownership::initial(head.group).into();
+    head.applied.state = GroupState { raft: raft.into(), control: None, ownership, ..head.applied.state };
     head.keyring_version = Some(at(77));
     head
 }

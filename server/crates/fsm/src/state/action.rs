@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use elastickv_types::{KeyId, LogIndex, RequestId, Timestamp};
+use elastickv_types::{KeyId, LogIndex, RequestId, Span, Timestamp, TransactionId};
 
 use super::{
-    CommitPosition, ControlState, EncryptionStage, GroupState, KeyLock, KeyRow, LogEncryption,
-    OperationRecord, RewriteJob, RunningOperation, StateRecordKey, TransactionOutcome,
+    CatalogChange, CommitPosition, ControlState, EncryptionStage, GroupState, KeyLock, KeyRow, LogEncryption,
+    OperationRecord, Ownership, PreparedTransaction, RangeRecordKey, RewriteJob, RunningOperation,
+    StateRecordKey, TransactionOutcome, TransactionRecord, put_or_remove,
 };
-use crate::command::{Mutations, WriterRegistryRow};
+use crate::command::{Mutations, UnixMillis, WriterRegistryRow};
 
 /// A planned change of the state or the store.
 ///
@@ -28,37 +29,68 @@ pub enum PlannedAction {
     WriteSidecar,
 
     #[debug("PutRows({mutations:?} at {commit_ts})")]
-    PutRows { commit_ts: Timestamp, mutations: Mutations },
+    PutRows {
+        commit_ts: Timestamp,
+        mutations: Mutations,
+    },
     /// Stores the result of a request. If the table is full, the oldest result is removed.
     #[debug("RememberRequest({request} at {}, {})", first.index, first.commit_ts)]
-    RememberRequest { request: RequestId, first: CommitPosition },
+    RememberRequest {
+        request: RequestId,
+        first: CommitPosition,
+    },
     #[debug("PutLocks({mutations:?} by {} until {})", lock.start_ts, lock.expires_at)]
-    PutLocks { lock: KeyLock, mutations: Mutations },
+    PutLocks {
+        lock: KeyLock,
+        mutations: Mutations,
+    },
     /// Commits or removes the transaction's locks, and stores how it ended.
     #[debug("EndTransaction({start_ts} {outcome})")]
-    EndTransaction { start_ts: Timestamp, outcome: TransactionOutcome },
+    EndTransaction {
+        start_ts: Timestamp,
+        outcome: TransactionOutcome,
+    },
     #[debug("AdvanceTimestamp({to})")]
-    AdvanceTimestamp { to: Timestamp },
+    AdvanceTimestamp {
+        to: Timestamp,
+    },
     #[debug("RaiseCeiling({to})")]
-    RaiseCeiling { to: Timestamp },
+    RaiseCeiling {
+        to: Timestamp,
+    },
     #[debug("RaiseOldest({to})")]
-    RaiseOldest { to: Timestamp },
+    RaiseOldest {
+        to: Timestamp,
+    },
 
     #[debug("NoteSealed(key {key} at {at})")]
-    NoteSealed { key: KeyId, at: LogIndex },
+    NoteSealed {
+        key: KeyId,
+        at: LogIndex,
+    },
     #[debug("CutOver(at {at})")]
-    CutOver { at: LogIndex },
+    CutOver {
+        at: LogIndex,
+    },
     #[debug("RaiseFloor(key {key} at {at})")]
-    RaiseFloor { key: KeyId, at: LogIndex },
+    RaiseFloor {
+        key: KeyId,
+        at: LogIndex,
+    },
 
     #[debug("SetStage({})", _0.as_str())]
     SetStage(EncryptionStage),
     #[debug("PutKey({key} {} {})", row.purpose, row.state)]
-    PutKey { key: KeyId, row: KeyRow },
+    PutKey {
+        key: KeyId,
+        row: KeyRow,
+    },
     #[debug("PutWriter(key {} node {} epoch {})", _0.key, _0.writer.node.short(), _0.writer.epoch)]
     PutWriter(WriterRegistryRow),
     #[debug("DropWriters(key {key})")]
-    DropWriters { key: KeyId },
+    DropWriters {
+        key: KeyId,
+    },
     #[debug(
         "SetRunning({})",
         _0.as_ref().map_or("none".to_owned(), |to| format!("{} after {} steps", to.kind, to.steps.len()))
@@ -67,14 +99,37 @@ pub enum PlannedAction {
     #[debug("SetJob({:?} at {})", _0.phase, _0.rate.map_or("no limit".to_owned(), |rate| rate.to_string()))]
     SetJob(Box<RewriteJob>),
     #[debug("Remember({} {} at {at})", record.kind, if record.outcome.is_ok() { "done" } else { "refused" })]
-    Remember { at: LogIndex, record: Box<OperationRecord> },
+    Remember {
+        at: LogIndex,
+        record: Box<OperationRecord>,
+    },
     #[debug("Forget(record of {at})")]
-    Forget { at: LogIndex },
+    Forget {
+        at: LogIndex,
+    },
     #[debug("MoveControlIndex({at})")]
-    MoveControlIndex { at: LogIndex },
+    MoveControlIndex {
+        at: LogIndex,
+    },
     #[debug("MoveKeyringVersion({at})")]
-    MoveKeyringVersion { at: LogIndex },
+    MoveKeyringVersion {
+        at: LogIndex,
+    },
 
+    /// Like `EndTransaction`, for the locks of a prepared transaction. No outcome is stored.
+    ReleaseLocks {
+        owner: Timestamp,
+        commit_ts: Option<Timestamp>,
+    },
+    SetPrepared(TransactionId, Option<Arc<PreparedTransaction>>),
+    SetRecord(TransactionId, Option<Arc<TransactionRecord>>),
+    SetOwnership(Arc<Ownership>),
+    /// Removes all versions of these keys.
+    DeleteRows(Span),
+    RaiseHorizon {
+        to: UnixMillis,
+    },
+    ChangeCatalog(CatalogChange),
     /// Switches the node to the new encryption keys.
     PublishKeyring,
 }
@@ -87,7 +142,30 @@ impl GroupState {
             PlannedAction::PutRows { .. }
             | PlannedAction::RememberRequest { .. }
             | PlannedAction::PutLocks { .. }
-            | PlannedAction::EndTransaction { .. } => {}
+            | PlannedAction::EndTransaction { .. }
+            | PlannedAction::ReleaseLocks { .. }
+            | PlannedAction::DeleteRows(_) => {}
+            PlannedAction::RaiseHorizon { to } => self.horizon = Some(*to),
+            PlannedAction::SetPrepared(id, prepared) => {
+                put_or_remove(&mut Arc::make_mut(&mut self.transactions).prepared, *id, prepared.clone());
+                touched.insert(StateRecordKey::Ranges(RangeRecordKey::Prepared(*id)));
+            }
+            PlannedAction::SetRecord(id, record) => {
+                put_or_remove(&mut Arc::make_mut(&mut self.transactions).records, *id, record.clone());
+                touched.insert(StateRecordKey::Ranges(RangeRecordKey::Transaction(*id)));
+            }
+            PlannedAction::SetOwnership(ownership) => {
+                self.ownership = ownership.clone();
+                touched.insert(StateRecordKey::Ranges(RangeRecordKey::Ownership));
+            }
+            PlannedAction::ChangeCatalog(change) => {
+                Arc::make_mut(&mut self.catalog).apply(change);
+                touched.insert(StateRecordKey::Ranges(match change {
+                    CatalogChange::PutRange(range) => RangeRecordKey::Range(range.id),
+                    CatalogChange::RemoveRange(id) => RangeRecordKey::Range(*id),
+                    _ => RangeRecordKey::Catalog,
+                }));
+            }
             PlannedAction::WriteSidecar | PlannedAction::PublishKeyring => {}
             PlannedAction::AdvanceTimestamp { to } => self.last_commit_ts = *to,
             PlannedAction::RaiseCeiling { to } => self.ceiling = *to,

@@ -6,6 +6,7 @@
 //! States are cheap to clone, since large parts are shared until they change.
 
 mod action;
+mod catalog;
 mod control;
 mod fingerprint;
 mod history;
@@ -14,13 +15,16 @@ mod keys;
 mod locks;
 mod log_encryption;
 mod operation;
+mod ownership;
 mod records;
 mod registry;
 mod rejection;
 mod request_table;
 mod restored;
 mod stage;
+mod transactions;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use elastickv_types::{GroupId, LogId, LogIndex, Timestamp};
@@ -28,6 +32,10 @@ use elastickv_types::{GroupId, LogId, LogIndex, Timestamp};
 use crate::command::UnixMillis;
 
 pub use action::PlannedAction;
+pub use catalog::{
+    Catalog, CatalogChange, DataGroup, PlacementSettings, RangeDescriptor, RangeMove, Replica, ReplicaState,
+    Segment,
+};
 pub use control::ControlState;
 pub use fingerprint::Fingerprint;
 pub use history::{OperationHistory, OperationRecord, OperationResult};
@@ -36,12 +44,14 @@ pub use keys::{KeyRow, KeyRows, KeyState};
 pub use locks::{KeyLock, LockStatistics, LockTable, TransactionOutcome};
 pub use log_encryption::LogEncryption;
 pub use operation::{ChangeResult, CompletedSteps, RunningOperation};
-pub use records::{StateRecordError, StateRecordKey};
+pub use ownership::{Ownership, Transfer};
+pub use records::{RangeRecordKey, StateRecordError, StateRecordKey};
 pub use registry::WriterRegistry;
 pub use rejection::{Rejection, RequiredKeyState, WriteRejection};
 pub use request_table::{CommitPosition, RequestTable};
 pub use restored::{FreshKey, RestoreError, RestoreParameters};
 pub use stage::{EncryptionMilestone, EncryptionStage, MilestoneReached};
+pub use transactions::{CrossGroupTransactions, PreparedTransaction, TransactionRecord};
 
 /// The tables that planning reads. They are not part of [`GroupState`], because they are too large to copy
 /// for every batch.
@@ -71,11 +81,21 @@ pub struct GroupState {
     pub raft: Arc<LogEncryption>,
     /// The state that only the control group has. It is `None` in all other groups.
     pub control: Option<Arc<ControlState>>,
+    /// Only the catalog of the control group is used. In other groups, it keeps its initial value.
+    pub catalog: Arc<Catalog>,
+    pub ownership: Arc<Ownership>,
+    pub transactions: Arc<CrossGroupTransactions>,
 }
 
 impl GroupState {
     pub fn new(group: GroupId) -> Self {
-        Self { control: (group == GroupId::CONTROL).then(Arc::default), ..Self::default() }
+        let control = (group == GroupId::CONTROL).then(Arc::default);
+        Self { control, ownership: Arc::new(Ownership::initial(group)), ..Self::default() }
+    }
+
+    /// All changes up to this timestamp have been applied. Later entries commit only above it.
+    pub fn applied_up_to(&self) -> Timestamp {
+        self.last_commit_ts.max(self.oldest).min(self.transactions.settled_up_to())
     }
 
     /// Whether any user data is encrypted, in rows or in log entries.
@@ -88,4 +108,11 @@ impl GroupState {
     pub fn keyring_version(&self) -> Option<LogIndex> {
         self.control.as_deref()?.keyring_version
     }
+}
+
+fn put_or_remove<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
+    match value {
+        Some(value) => map.insert(key, value),
+        None => map.remove(&key),
+    };
 }

@@ -1,7 +1,9 @@
 //! Reasons for rejecting a command. They are the same on every replica.
 
 use bytes::Bytes;
-use elastickv_types::{FullNodeId, KeyId, LocalEpoch, LogId, LogIndex, OperationId, Purpose, Timestamp};
+use elastickv_types::{
+    FullNodeId, KeyId, LocalEpoch, LogId, LogIndex, OperationId, Purpose, Timestamp, TransactionId,
+};
 
 use crate::command::{MAX_KEYS, OperationKind, ReasonText, RefusalName, UnixMillis};
 use crate::state::KeyState;
@@ -32,6 +34,11 @@ pub enum WriteRejection {
     /// Another transaction has locked the key. The write can be tried again later.
     #[error("a key is locked until {} by the transaction that started at {start_ts}", .expires_at.utc())]
     KeyLocked { key: Bytes, start_ts: Timestamp, expires_at: UnixMillis },
+    #[error("the group does not serve a key of the request")]
+    NotOwner,
+    /// The write can be tried again after this transaction is settled.
+    #[error("the prepared transaction {0} uses a key of the request")]
+    Prepared(TransactionId),
 }
 
 // The debug output omits keys, because they are user data.

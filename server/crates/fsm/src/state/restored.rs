@@ -49,6 +49,8 @@ impl GroupState {
     pub fn restored(mut self, restoring: &RestoreParameters) -> Result<Self, RestoreError> {
         let RestoreParameters { last, fresh, .. } = restoring;
         self.membership = Some(*last);
+        self.catalog = Arc::new(self.catalog.restored());
+        (self.ownership, self.transactions) = Default::default();
         let mut control = self.control.as_deref().cloned().unwrap_or_default();
         control.running = None;
         // The job refers to members that do not exist in the new cluster.

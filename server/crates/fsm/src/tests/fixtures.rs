@@ -6,11 +6,12 @@ use elastickv_types::*;
 
 use crate::*;
 
-const PAGES: [&str; 6] = [
+const PAGES: [&str; 7] = [
     include_str!("../../../../../docs/formats/log-entry.md"),
     include_str!("../../../../../docs/formats/encryption-commands.md"),
     include_str!("../../../../../docs/formats/encryption-state.md"),
     include_str!("../../../../../docs/formats/jobs.md"),
+    include_str!("../../../../../docs/formats/ranges.md"),
     include_str!("../../../../../docs/formats/snapshot.md"),
     include_str!("../../../../../docs/formats/state.md"),
 ];

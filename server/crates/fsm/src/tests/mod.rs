@@ -1,4 +1,5 @@
 pub(crate) mod fixtures;
 mod locks;
+pub(crate) mod ranges;
 mod replica;
 mod validation;

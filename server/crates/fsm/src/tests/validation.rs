@@ -188,7 +188,7 @@ impl Stats {
 /// Runs one seed. Returns the first entry whose answer differs from the answer of the model.
 fn run<S: TestEngine>(seed: u64, rules: PlanningRules, stats: &mut Stats) -> Result<(), String> {
     let mut generator = WriteGenerator { rng: SeededRandom::shared(seed), now: 1, requests: 0 };
-    let new_replica = || Replica::<S>::new(GroupId::from_u64(2).unwrap(), rules);
+    let new_replica = || Replica::<S>::new(GroupId::CONTROL, rules);
     let (mut model, mut batched, mut other) = (Model::default(), new_replica(), new_replica());
     let entries: Vec<_> = (0..ENTRIES).map(|_| generator.entry()).collect();
     let commands: Vec<_> = entries.iter().cloned().map(Command::WriteBatch).collect();

@@ -58,6 +58,7 @@ pub fn wrapping(by: &str) -> KeyWrapping {
 
 /// An entry of the log with its answer.
 #[derive(Clone)]
+#[expect(clippy::large_enum_variant, reason = "almost all entries are commands")]
 pub enum Logged {
     Membership,
     /// Adds records of past operations to the history, one second apart. Each record uses one log index.

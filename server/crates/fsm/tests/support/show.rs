@@ -113,6 +113,7 @@ pub fn answer(answer: &CommandAnswer) -> String {
             format!("{how}, first at {}{key}", done.first)
         }
         CommandAnswer::Done(Err(rejection)) => rejected(rejection),
+        CommandAnswer::Ranges(_) | CommandAnswer::Transaction(_) => format!("{answer:?}"),
     }
 }
 

@@ -373,11 +373,13 @@ fn rows_are_plaintext_while_a_rebuilt_store_has_no_keys_yet() {
     let restarted = node.start().unwrap();
     assert!(restarted.seals_rows(), "the sidecar decides until the store has reported");
     restarted.publish_no_keys();
-    assert!(!restarted.seals_rows());
+    assert!(!restarted.seals_rows() && restarted.is_behind_sidecar());
     assert_eq!(sealing_under(&restarted), None);
     assert_eq!(restarted.recorded().unwrap().sidecar().applied, index(20));
     adopt(&restarted, &cut_over);
     assert!(restarted.seals_rows() && sealing_under(&restarted) == Some(1));
+    restarted.publish_table(&KeyTable { storage_cutover: None, ..cut_over.at(10) });
+    assert!(restarted.seals_rows() && !restarted.is_behind_sidecar(), "an older table is ignored");
 }
 
 #[test]

@@ -156,8 +156,8 @@ fn lagging(report: &MemberReport, first: LogIndex, now_ms: u64) -> Option<WaitRe
     let member = report.member.name.clone();
     match &report.answer {
         Err(no_answer) => Some(WaitReason::of_member(member, "Unreachable", no_answer, now_ms)),
-        Ok(facts) if facts.applied < first => {
-            let text = format!("it has applied index {}, but must reach {first}", facts.applied);
+        Ok(facts) if facts.control.applied < first => {
+            let text = format!("it has applied index {}, but must reach {first}", facts.control.applied);
             Some(WaitReason::of_member(member, "NotApplied", text, now_ms))
         }
         Ok(_) => None,

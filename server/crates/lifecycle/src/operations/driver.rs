@@ -15,10 +15,11 @@ use elastickv_fsm::{
 use elastickv_sys::clock::{MonotonicTime, SharedClock};
 use elastickv_sys::failpoint;
 use elastickv_sys::random::SharedRandom;
-use elastickv_types::{GroupId, KeyId, OperationId, Purpose};
+use elastickv_types::{KeyId, OperationId, Purpose};
 use tokio::sync::{Notify, watch};
 
 use super::activation::{UnreachableMembers, members_without_key};
+use super::data_groups::DataGroupGoal;
 use super::key_usage::{RotationDue, rotation_due};
 use super::keys::{self, DekError, DekGenerator};
 use super::recent::RecentOperations;
@@ -199,19 +200,18 @@ impl Operations {
             NextStep::SealStorage => {
                 let proof = self.pass_gate(Gate::EnableStorage, &mut gate).await?;
                 self.set_phase("apply");
-                self.propose_step(steps::enable_storage(proof, origin())).await
+                // Placement may have been enabled during the preflight checks.
+                let last = !self.cluster_view().await?.has_placement();
+                self.propose_step(steps::enable_storage(proof, origin(), last)).await
             }
-            NextStep::CutOver(group) => {
+            NextStep::CutOver => {
                 let proof = self.pass_gate(Gate::EnableRaft, &mut gate).await?;
                 self.set_phase("marker");
-                // The proof has only the control group's membership. For other groups, read it from the view.
-                let state = view.groups.iter().find(|state| state.group == group);
-                let membership = match group == GroupId::CONTROL {
-                    true => Some(proof.membership()),
-                    false => state.and_then(|state| state.membership),
-                };
-                let membership = membership.ok_or(Halt::Retry(Vec::new()))?;
-                self.propose_to_group(group, steps::enable_raft(&proof, origin(), membership)).await
+                self.propose_log_change(steps::enable_raft(proof, origin())).await
+            }
+            NextStep::EndAfter(goal, end) => {
+                self.wait_for_data_groups(view, goal).await?;
+                self.propose_step(steps::end(origin(), end)).await
             }
             NextStep::Install { purpose, replaces } => {
                 let proof = self.pass_gate(Gate::Rotate(purpose), &mut gate).await?;
@@ -243,12 +243,15 @@ impl Operations {
                 self.set_phase("close");
                 self.propose_step(steps::close(proof, origin(), key)).await
             }
-            NextStep::RaiseFloor { group, key } => {
+            NextStep::RaiseFloor { key } => {
                 self.set_phase("floor");
                 let Some(floor) = steps::raise_floor(origin(), key) else { return Err(Halt::NotLeading) };
-                self.propose_to_group(group, floor).await
+                self.propose_log_change(floor).await
             }
             NextStep::Retire { key, closed } => {
+                if view.raft.cutover.is_some() && view.raft.floor.contains_key(&key) {
+                    self.wait_for_data_groups(view, DataGroupGoal::Floor(key)).await?;
+                }
                 let proof = self.pass_gate(Gate::Retire(key), &mut gate).await?;
                 self.set_phase("retire");
                 self.propose_step(steps::retire(proof, origin(), key, closed)).await
@@ -297,7 +300,13 @@ impl Operations {
     ) -> Result<(Arc<Judgement>, Vec<MemberReport>), DekError> {
         let request = self.probe_request(view).await?;
         let reports = self.ask_each(view.membership.members.values(), &request).await;
-        let judgement = judge(gate, view, &reports, self.now_ms());
+        let mut judgement = judge(gate, view, &reports, self.now_ms());
+        if matches!(gate, Gate::Retire(_)) && view.has_placement() && judgement.passed() {
+            judgement = match self.confirm_reports(view, &request, &reports).await {
+                Some(second) => judge(gate, view, &second, self.now_ms()),
+                None => judge(gate, &ClusterView { changing: true, ..view.clone() }, &reports, self.now_ms()),
+            };
+        }
         Ok((Arc::new(judgement), reports))
     }
 
@@ -311,10 +320,19 @@ impl Operations {
         Ok(CapabilityRequest { probe })
     }
 
-    /// Proposes a command to the given group, which does not have to be the control group.
-    async fn propose_to_group(&self, group: GroupId, command: Command) -> Result<(), Halt> {
+    async fn wait_for_data_groups(&self, view: &ClusterView, goal: DataGroupGoal) -> Result<(), Halt> {
+        let waiting = self.obstacles(view, goal).await;
+        if waiting.is_empty() {
+            return Ok(());
+        }
+        self.set_phase("groups");
+        Err(Halt::Retry(waiting))
+    }
+
+    /// Proposes a cutover or a key floor.
+    async fn propose_log_change(&self, command: Command) -> Result<(), Halt> {
         failpoint!(StepDue);
-        let answer = self.parts.cluster.propose_to(group, command).await?;
+        let answer = self.parts.cluster.propose(command).await?;
         failpoint!(StepAnswered);
         // If the group rejects the command, the operation would keep running. So end the operation explicitly.
         let refused = |rejection: Rejection| Halt::Refuse(steps::refusal(rejection.name(), &rejection));

@@ -2,6 +2,7 @@
 
 pub(crate) mod activation;
 mod begin;
+pub(crate) mod data_groups;
 mod driver;
 mod fanout;
 pub(crate) mod key_usage;

@@ -5,8 +5,9 @@
 use elastickv_fsm::{
     EncryptionMilestone, KeyState, MilestoneReached, OperationEnd, OperationKind, RunningOperation, StepKind,
 };
-use elastickv_types::{GroupId, KeyId, LogIndex, Purpose};
+use elastickv_types::{KeyId, LogIndex, Purpose};
 
+use super::data_groups::DataGroupGoal;
 use super::{SuppliedValues, steps};
 use crate::ports::ClusterView;
 
@@ -17,8 +18,10 @@ pub enum NextStep {
         last: bool,
     },
     SealStorage,
-    /// Propose the raft cutover of this group. All later log entries of the group are encrypted.
-    CutOver(GroupId),
+    /// Propose the raft cutover of the control group. All its later log entries are encrypted.
+    CutOver,
+    /// End the operation once the data groups have followed the control group.
+    EndAfter(DataGroupGoal, OperationEnd),
     /// Create the key that will replace the active one.
     Install {
         purpose: Purpose,
@@ -33,9 +36,8 @@ pub enum NextStep {
     Close {
         key: KeyId,
     },
-    /// Make this group reject new entries that are encrypted with the key.
+    /// Make the control group reject new entries that are encrypted with the key.
     RaiseFloor {
-        group: GroupId,
         key: KeyId,
     },
     Retire {
@@ -53,10 +55,7 @@ pub fn next_step(
 ) -> NextStep {
     match running.kind {
         OperationKind::Bootstrap => bootstrap(view, supplied),
-        OperationKind::EnableStorage => match view.control.stage.bootstrap() {
-            None => NextStep::Bootstrap { last: false },
-            Some(_) => NextStep::SealStorage,
-        },
+        OperationKind::EnableStorage => enable_storage(view, running),
         OperationKind::EnableRaft => enable_raft(view, running),
         OperationKind::Rotate => rotate(view, running),
         OperationKind::Rewrap => NextStep::Rewrap,
@@ -80,18 +79,29 @@ fn bootstrap(view: &ClusterView, supplied: Option<&SuppliedValues>) -> NextStep 
     }
 }
 
-/// Turns on log encryption for each group in turn. The operation reports the cutover index of the control group.
-fn enable_raft(view: &ClusterView, running: &RunningOperation) -> NextStep {
-    if let Some(pending) = view.groups.iter().find(|group| group.cutover.is_none()) {
-        return NextStep::CutOver(pending.group);
+fn enable_storage(view: &ClusterView, running: &RunningOperation) -> NextStep {
+    match (view.control.stage.bootstrap(), view.control.stage.storage()) {
+        (None, _) => NextStep::Bootstrap { last: false },
+        (Some(_), Some(first)) if view.has_placement() => {
+            NextStep::EndAfter(DataGroupGoal::KeyVersion(first), done(running, first))
+        }
+        (Some(_), _) => NextStep::SealStorage,
     }
+}
+
+/// The operation reports the cutover index of the control group.
+fn enable_raft(view: &ClusterView, running: &RunningOperation) -> NextStep {
     match view.control.stage.reach(EncryptionMilestone::SealRaft, LogIndex::default()) {
         Ok(MilestoneReached::Before(first)) => {
-            NextStep::End(OperationEnd::Done { changed: first > running.begun, first })
+            NextStep::EndAfter(DataGroupGoal::Cutover, done(running, first))
         }
-        Ok(MilestoneReached::Now(_)) => NextStep::CutOver(GroupId::CONTROL),
+        Ok(MilestoneReached::Now(_)) => NextStep::CutOver,
         Err(_) => refused("NotBootstrapped", "encryption is not bootstrapped"),
     }
+}
+
+fn done(running: &RunningOperation, first: LogIndex) -> OperationEnd {
+    OperationEnd::Done { changed: first > running.begun, first }
 }
 
 /// Installs a new key and then activates it. If an earlier operation left an installed key, that key is used.
@@ -123,8 +133,8 @@ fn retire(view: &ClusterView, running: &RunningOperation, requested: Option<KeyI
     // If the key is unknown or not closed, still return `Retire`. Its preflight checks will report the problem.
     let blocked_by_gate = NextStep::Retire { key, closed: LogIndex::default() };
     let Some(row) = view.control.keys.get(key) else { return blocked_by_gate };
-    match (row.purpose, row.state, view.group_accepting(key)) {
-        (Purpose::Raft, KeyState::Closed { .. }, Some(group)) => NextStep::RaiseFloor { group, key },
+    match (row.purpose, row.state, view.raft.floor.contains_key(&key)) {
+        (Purpose::Raft, KeyState::Closed { .. }, false) => NextStep::RaiseFloor { key },
         (_, KeyState::Closed { at }, _) => NextStep::Retire { key, closed: at },
         (_, KeyState::Retired { at, .. }, _) => {
             NextStep::End(OperationEnd::Done { changed: false, first: at })

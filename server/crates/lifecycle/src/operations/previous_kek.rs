@@ -64,15 +64,16 @@ fn needs_previous_kek(report: &MemberReport, at: LogIndex, now_ms: u64) -> Optio
         }
         KekProbeResult::NoKek => wait("NoKek", "it has no KEK"),
         // The member may still store keys that are wrapped by the previous KEK.
-        KekProbeResult::Opened if facts.control_index < Some(at) => {
-            wait("NotApplied", &format!("it has applied index {}, but must reach {at}", facts.applied))
-        }
-        KekProbeResult::Opened if facts.snapshot.is_some_and(|snapshot| snapshot < at) => {
+        KekProbeResult::Opened if facts.control_index < Some(at) => wait(
+            "NotApplied",
+            &format!("it has applied index {}, but must reach {at}", facts.control.applied),
+        ),
+        KekProbeResult::Opened if facts.control.snapshot.is_some_and(|snapshot| snapshot < at) => {
             wait("SnapshotBefore", &format!("its snapshot is older than index {at}"))
         }
-        KekProbeResult::Opened if facts.first_log <= at => wait(
+        KekProbeResult::Opened if facts.control.first_log <= at => wait(
             "LogBefore",
-            &format!("its log starts at index {}, but must start after {at}", facts.first_log),
+            &format!("its log starts at index {}, but must start after {at}", facts.control.first_log),
         ),
         KekProbeResult::Opened => None,
     }

@@ -27,7 +27,7 @@ pub struct OperationProgress {
 impl WaitReason {
     pub fn of_finding(finding: &GateFinding, since_ms: u64) -> Option<Self> {
         let problem = finding.problem.as_ref()?;
-        let (name, text) = (problem.name(), problem.to_string());
+        let (name, text) = (problem.name(), finding.message());
         Some(Self { member: finding.member.clone(), group: None, name, text, since_ms })
     }
 

@@ -6,7 +6,7 @@ use elastickv_fsm::{
     MAX_KEYS, NewKey, OperationCommand, OperationEnd, OperationPhase, OperationStep, ReasonText, RefusalName,
     RetireStep, RewrappedKey, StepCommand,
 };
-use elastickv_types::{KeyId, LogId, LogIndex, Purpose};
+use elastickv_types::{KeyId, LogIndex, Purpose};
 
 use crate::preflight::{
     ForBootstrap, ForClosing, ForRaft, ForRetirement, ForRewrap, ForRotation, ForStorage, GateProof,
@@ -27,12 +27,13 @@ pub fn bootstrap(
     step(origin, last, OperationStep::Bootstrap(Box::new(bootstrap)))
 }
 
-pub fn enable_storage(proof: GateProof<ForStorage>, origin: CommandOrigin) -> Command {
-    step(origin, true, OperationStep::EnableStorage { membership: proof.membership() })
+pub fn enable_storage(proof: GateProof<ForStorage>, origin: CommandOrigin, last: bool) -> Command {
+    step(origin, last, OperationStep::EnableStorage { membership: proof.membership() })
 }
 
-/// Creates the entry after which a group encrypts its log. `membership` is the membership of that group.
-pub fn enable_raft(_proof: &GateProof<ForRaft>, origin: CommandOrigin, membership: LogId) -> Command {
+/// Creates the entry after which the control group encrypts its log.
+pub fn enable_raft(proof: GateProof<ForRaft>, origin: CommandOrigin) -> Command {
+    let membership = proof.membership();
     Command::Group(GroupCommand { origin, change: GroupChange::EnableRaft { membership } })
 }
 

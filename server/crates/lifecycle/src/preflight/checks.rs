@@ -4,12 +4,15 @@
 //! A missing or invalid answer never counts as success. If a check fails, the checks that depend on it are
 //! skipped.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use elastickv_fsm::EncryptionWriter;
-use elastickv_types::{FullNodeId, KeyId, LoadToken, LocalEpoch, LogIndex, Purpose, millis};
+use elastickv_types::{FullNodeId, GroupId, KeyId, LoadToken, LocalEpoch, LogIndex, Purpose, millis};
 
-use super::{Gate, GateCheck, GateFinding, GateProblem, GateVerdict, JudgedMember, Judgement, retirement};
+use super::{
+    Gate, GateCheck, GateFinding, GateProblem, GateVerdict, GroupRanges, JudgedMember, Judgement, retirement,
+};
 use crate::member_report::{KekProbeResult, MemberCapabilities, MemberReport};
 use crate::ports::ClusterView;
 
@@ -31,9 +34,10 @@ pub fn judge(gate: Gate, view: &ClusterView, reports: &[MemberReport], unix_ms: 
         gate,
         view,
         probed: has_probe(view, &reports),
-        last_sealed: gate.key().and_then(|key| retirement::last_sealed(&reports, key)),
+        last_sealed: gate.key().map(|key| retirement::last_sealed(&reports, key)).unwrap_or_default(),
     };
-    let members: Vec<_> = reports.iter().map(|report| MemberChecks::judge(&context, report)).collect();
+    let members: Vec<_> =
+        reports.iter().map(|report| MemberChecks::judge(&context, report).with_groups(view)).collect();
     let changing = view.changing.then_some(GateProblem::MembershipChanging);
     let mut findings = vec![cluster_finding(GateCheck::Membership, changing), quorum(view, &members)];
     findings.extend(gate.key().map(|key| key_state(gate, view, key)));
@@ -54,7 +58,7 @@ pub fn check_candidate<'a>(
     view: &ClusterView,
     report: &'a MemberReport,
 ) -> Result<(&'a MemberCapabilities, LoadToken), Vec<GateFinding>> {
-    let context = CheckContext { gate: Gate::Bootstrap, view, probed: true, last_sealed: None };
+    let context = CheckContext { gate: Gate::Bootstrap, view, probed: true, last_sealed: BTreeMap::new() };
     let checks = MemberChecks::judge(&context, report);
     let writer = checks.writer();
     let applies = |check| !matches!(check, GateCheck::State | GateCheck::Keys | GateCheck::Epochs);
@@ -97,7 +101,7 @@ fn key_state(gate: Gate, view: &ClusterView, key: KeyId) -> GateFinding {
 
 fn cluster_finding(check: GateCheck, problem: Option<GateProblem>) -> GateFinding {
     let verdict = if problem.is_some() { GateVerdict::Blocks } else { GateVerdict::Passes };
-    GateFinding { check, member: None, verdict, problem }
+    GateFinding { check, member: None, verdict, problem, groups: Vec::new() }
 }
 
 /// The input that is the same for all members.
@@ -106,8 +110,8 @@ struct CheckContext<'a> {
     view: &'a ClusterView,
     /// The members were asked to unwrap a probe.
     probed: bool,
-    /// If a key is being closed or retired: the last log index at which any member has seen that key.
-    last_sealed: Option<LogIndex>,
+    /// If a key is being closed or retired: for each group, the last entry that any member has seen under that key.
+    last_sealed: BTreeMap<GroupId, LogIndex>,
 }
 
 /// The findings about one member, in the order of the checks.
@@ -168,14 +172,33 @@ impl<'a> MemberChecks<'a> {
     }
 
     fn check_key(&mut self, context: &CheckContext<'_>, facts: &MemberCapabilities) {
-        let found = match context.gate {
-            Gate::Close(key) => vec![(GateCheck::SealKey, retirement::seals_under(facts, key))],
-            Gate::Retire(key) => retirement::member_problems(context.view, facts, key, context.last_sealed),
-            _ => Vec::new(),
-        };
-        for (check, problem) in found {
-            self.record(check, problem.and_then(blocks));
+        let CheckContext { gate, view, last_sealed, .. } = context;
+        let Some(key) = gate.key() else { return };
+        self.record(GateCheck::SealKey, retirement::seals_under(facts, key).and_then(blocks));
+        if matches!(gate, Gate::Close(_)) {
+            return;
         }
+        for (check, found) in retirement::member_problems(view, facts, key, last_sealed) {
+            let (group, problem) = found.unzip();
+            self.record(check, problem.and_then(blocks));
+            if let Some(finding) = self.findings.last_mut().filter(|_| view.has_placement()) {
+                finding.groups.extend(group.flatten().map(|group| GroupRanges::of(&view.catalog, group)));
+            }
+        }
+    }
+
+    /// Names the groups of the member in each problem of the whole member.
+    fn with_groups(mut self, view: &ClusterView) -> Self {
+        let id = self.id();
+        let hosted = view.catalog.groups.iter().filter(|(_, group)| group.replicas.contains_key(&id));
+        let groups = std::iter::once(GroupId::CONTROL).chain(hosted.map(|(group, _)| *group));
+        let groups =
+            groups.filter(|_| view.has_placement()).map(|group| GroupRanges::of(&view.catalog, group));
+        let concerns_member = |finding: &&mut GateFinding| finding.check <= GateCheck::SealKey;
+        for finding in self.findings.iter_mut().filter(concerns_member).filter(|it| it.problem.is_some()) {
+            finding.groups = groups.clone().filter(|group| !group.ranges.is_empty()).collect();
+        }
+        self
     }
 
     /// Records the result of a check. Returns `false` if the result blocks the operation.
@@ -183,13 +206,14 @@ impl<'a> MemberChecks<'a> {
         let (verdict, problem) = outcome.unzip();
         let verdict = verdict.unwrap_or(GateVerdict::Passes);
         let member = Some(self.report.member.name.clone());
-        self.findings.push(GateFinding { check, member, verdict, problem });
+        self.findings.push(GateFinding { check, member, verdict, problem, groups: Vec::new() });
         verdict != GateVerdict::Blocks
     }
 
     fn skip(&mut self, check: GateCheck) {
         let member = Some(self.report.member.name.clone());
-        self.findings.push(GateFinding { check, member, verdict: GateVerdict::NotAsked, problem: None });
+        let verdict = GateVerdict::NotAsked;
+        self.findings.push(GateFinding { check, member, verdict, problem: None, groups: Vec::new() });
     }
 
     fn skip_from(mut self, from: GateCheck) -> Self {
@@ -291,7 +315,7 @@ fn state(gate: Gate, view: &ClusterView, facts: &MemberCapabilities) -> Outcome 
         return if same { None } else { blocks(GateProblem::StateDiffers { at: own.unwrap_or_default() }) };
     }
     let problem = match own {
-        Some(wanted) if theirs < own => GateProblem::StateBehind { applied: facts.applied, wanted },
+        Some(wanted) if theirs < own => GateProblem::StateBehind { applied: facts.control.applied, wanted },
         _ => GateProblem::StateAhead,
     };
     if gate.requires_all_members() { blocks(problem) } else { warns(problem) }

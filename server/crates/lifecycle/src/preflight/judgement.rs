@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use elastickv_fsm::EncryptionWriter;
-use elastickv_types::{FullNodeId, LogId, NodeName, PeerAddress};
+use elastickv_fsm::{Catalog, EncryptionWriter};
+use elastickv_types::{FullNodeId, GroupId, LogId, NodeName, PeerAddress, RangeId};
 
 use super::{Gate, GateCheck, GateProblem};
 
@@ -23,6 +23,48 @@ pub struct GateFinding {
     pub member: Option<NodeName>,
     pub verdict: GateVerdict,
     pub problem: Option<GateProblem>,
+    /// The groups that the problem affects. Empty if the cluster has no placement.
+    pub groups: Vec<GroupRanges>,
+}
+
+impl GateFinding {
+    /// The problem and the affected ranges. Empty if there is no problem.
+    pub fn message(&self) -> String {
+        let problem = self.problem.as_ref().map(ToString::to_string).unwrap_or_default();
+        let groups: Vec<_> = self.groups.iter().map(ToString::to_string).collect();
+        if groups.is_empty() { problem } else { format!("{problem} ({})", groups.join("; ")) }
+    }
+}
+
+/// A group and its ranges, for messages.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct GroupRanges {
+    pub group: GroupId,
+    /// The first few ranges.
+    pub ranges: Vec<RangeId>,
+    omitted: usize,
+}
+
+impl GroupRanges {
+    const MAX_LISTED: usize = 8;
+
+    pub fn of(catalog: &Catalog, group: GroupId) -> Self {
+        let mut all = catalog.ranges().filter(|range| range.group == group).map(|range| range.id);
+        Self { group, ranges: all.by_ref().take(Self::MAX_LISTED).collect(), omitted: all.count() }
+    }
+}
+
+impl std::fmt::Display for GroupRanges {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (group, ranges) =
+            (self.group, Vec::from_iter(self.ranges.iter().map(ToString::to_string)).join(", "));
+        match (self.ranges.len(), self.omitted) {
+            (0, _) => write!(f, "group {group}"),
+            (1, _) => write!(f, "group {group} with range {ranges}"),
+            (_, 0) => write!(f, "group {group} with ranges {ranges}"),
+            (_, more) => write!(f, "group {group} with ranges {ranges} and {more} more"),
+        }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -58,7 +100,7 @@ impl std::fmt::Display for GateBlockers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         for (position, finding) in self.0.iter().enumerate() {
             let separator = if position == 0 { "" } else { "; " };
-            let problem = finding.problem.as_ref().map(ToString::to_string).unwrap_or_default();
+            let problem = finding.message();
             match &finding.member {
                 Some(member) => write!(f, "{separator}{member}: {problem}")?,
                 None => write!(f, "{separator}{problem}")?,

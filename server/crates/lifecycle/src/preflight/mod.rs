@@ -9,7 +9,7 @@ mod retirement;
 use elastickv_types::{KeyId, Purpose};
 
 pub use checks::{REQUIRED_FORMATS, check_candidate, judge};
-pub use judgement::{GateBlockers, GateFinding, GateVerdict, JudgedMember, Judgement};
+pub use judgement::{GateBlockers, GateFinding, GateVerdict, GroupRanges, JudgedMember, Judgement};
 pub use problem::{GateCheck, GateProblem};
 pub use proof::{
     ForBootstrap, ForClosing, ForRaft, ForRetirement, ForRewrap, ForRotation, ForStorage, GateProof, GateType,

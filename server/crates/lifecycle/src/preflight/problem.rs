@@ -180,6 +180,10 @@ pub enum GateProblem {
     BeforeFloor { applied: LogIndex, floor: LogIndex },
     #[error("its log starts at index {first}, but must start after {last}, the last entry under the key")]
     LogFromBefore { first: LogIndex, last: LogIndex },
+    #[error("it has a snapshot from key version {version}, but the key was closed at {closed}")]
+    SnapshotKeyVersion { version: LogIndex, closed: LogIndex },
+    #[error("replicas that are not running may contain old values: {names}")]
+    ClosedReplicas { names: String },
     #[error("leftover files may contain old values or keys: {names}")]
     Leftovers { names: String },
     #[error("its disk has {free} free bytes, which is hardly above the reserve of {reserve}")]
@@ -225,9 +229,11 @@ impl GateProblem {
             GateProblem::SnapshotUnderWay { .. } => "SnapshotUnderWay",
             GateProblem::BeforeFloor { .. } => "BeforeKeyFloor",
             GateProblem::RewriteAtWork { .. } => "RewriteAtWork",
-            GateProblem::SnapshotFromBefore { .. } => "SnapshotFromBefore",
+            GateProblem::SnapshotFromBefore { .. } | GateProblem::SnapshotKeyVersion { .. } => {
+                "SnapshotFromBefore"
+            }
             GateProblem::LogFromBefore { .. } => "LogFromBefore",
-            GateProblem::Leftovers { .. } => "Leftovers",
+            GateProblem::Leftovers { .. } | GateProblem::ClosedReplicas { .. } => "Leftovers",
         }
     }
 
@@ -244,6 +250,9 @@ impl GateProblem {
                 | GateProblem::SnapshotUnderWay { .. }
                 | GateProblem::BeforeFloor { .. }
                 | GateProblem::SealsUnder { .. }
+                | GateProblem::NotInFloor { .. }
+                | GateProblem::SnapshotKeyVersion { .. }
+                | GateProblem::ClosedReplicas { .. }
         )
     }
 }

@@ -19,12 +19,18 @@
 //! - on every member, the log and the snapshot begin after the last entry that is encrypted with the key
 //!
 //! Both kinds of key have two more conditions. No member encrypts with the key, and no member has leftover files.
+//!
+//! These conditions apply to every replica of a member. A data group proves "after the key was closed" with key
+//! versions (ADR 50). Its replica needs no count if all its rows were written after the key was closed. So a replica
+//! that is added during a retirement does not block it.
+
+use std::collections::BTreeMap;
 
 use elastickv_fsm::{ControlState, KeyState};
 use elastickv_types::{GroupId, KeyId, LogIndex, Purpose};
 
 use super::{GateCheck, GateProblem};
-use crate::member_report::{MemberCapabilities, MemberReport};
+use crate::member_report::{MemberCapabilities, MemberReport, ReplicaReport};
 use crate::ports::ClusterView;
 
 /// Checks the state of the key itself, independently of the members.
@@ -34,41 +40,64 @@ pub(super) fn key_problem(view: &ClusterView, key: KeyId) -> Option<GateProblem>
         KeyState::Installed | KeyState::Active => Some(GateProblem::KeyInUse { key, state: row.state }),
         KeyState::Retiring => Some(GateProblem::NotClosed { key }),
         KeyState::Closed { .. } | KeyState::Retired { .. } => {
-            let group = view.group_accepting(key).filter(|_| row.purpose == Purpose::Raft)?;
-            Some(GateProblem::NotInFloor { key, group })
+            let is_accepted = row.purpose == Purpose::Raft && !view.raft.floor.contains_key(&key);
+            is_accepted.then_some(GateProblem::NotInFloor { key, group: GroupId::CONTROL })
         }
     }
 }
 
-/// Returns the index of the last entry that is encrypted with a raft key. A lagging member may not have seen that entry
-/// yet, so this function takes the maximum over all members.
-pub(super) fn last_sealed(reports: &[&MemberReport], key: KeyId) -> Option<LogIndex> {
-    let facts = reports.iter().filter_map(|report| report.answer.as_ref().ok());
-    facts.filter_map(|facts| facts.last_sealed.get(&key)).max().copied()
+/// Returns for each group the index of the last entry that is encrypted with a raft key. A lagging member may not have
+/// seen that entry yet, so this function takes the maximum over all members.
+pub(super) fn last_sealed(reports: &[&MemberReport], key: KeyId) -> BTreeMap<GroupId, LogIndex> {
+    let answers = reports.iter().filter_map(|report| report.answer.as_ref().ok());
+    let replicas = answers.flat_map(MemberCapabilities::replicas);
+    let mut found: Vec<_> = replicas.filter_map(|it| Some((it.group, *it.last_sealed.get(&key)?))).collect();
+    // The map keeps the last value of each group.
+    found.sort_unstable();
+    found.into_iter().collect()
 }
 
-/// Runs the checks for one member. `last` is the result of [`last_sealed`].
+/// A problem, and the group whose replica has it.
+type ReplicaProblem = (Option<GroupId>, GateProblem);
+
+/// Runs the checks for one member, and returns one problem per check. A lasting problem has priority, because it
+/// decides whether waiting makes sense. `last` is the result of [`last_sealed`].
 pub(super) fn member_problems(
     view: &ClusterView,
     facts: &MemberCapabilities,
     key: KeyId,
-    last: Option<LogIndex>,
-) -> Vec<(GateCheck, Option<GateProblem>)> {
-    let control = &*view.control;
-    let raft = control.keys.get(key).is_some_and(|row| row.purpose == Purpose::Raft);
-    let closed = closed_at(control, key);
-    let mut found = vec![(GateCheck::SealKey, seals_under(facts, key))];
-    match raft {
-        true => found.push((GateCheck::Log, before_floor(view, facts, key).or_else(|| log(facts, last)))),
-        false => {
-            found.push((GateCheck::Rows, rows(facts, key, closed)));
-            found.push((GateCheck::Reads, reads(facts)));
-            found.push((GateCheck::Rewrite, rewrite(facts)));
-            found.push((GateCheck::Snapshot, snapshot(facts, closed)));
-        }
-    }
-    found.push((GateCheck::Leftovers, leftovers(facts)));
+    last: &BTreeMap<GroupId, LogIndex>,
+) -> Vec<(GateCheck, Option<ReplicaProblem>)> {
+    let worst = |check: &dyn Fn(&ReplicaReport) -> Option<GateProblem>| {
+        let problems = facts.replicas().filter_map(|replica| Some((Some(replica.group), check(replica)?)));
+        problems.min_by_key(|(_, problem)| problem.is_transient())
+    };
+    let mut found = if view.control.keys.get(key).is_some_and(|row| row.purpose == Purpose::Raft) {
+        let entries = |it: &ReplicaReport| {
+            before_floor(view, it, key).or_else(|| log(it, last.get(&it.group).copied()))
+        };
+        vec![(GateCheck::Log, worst(&|it| entries(it).filter(|_| !it.is_empty)))]
+    } else {
+        let closed = closed_at(&view.control, key);
+        vec![
+            (GateCheck::Rows, worst(&|it| rows(it, key, closed))),
+            (GateCheck::Reads, worst(&reads)),
+            (GateCheck::Rewrite, worst(&|it| rewrite(it).filter(|_| may_have_rows(it, closed)))),
+            (GateCheck::Snapshot, worst(&|it| snapshot(it, closed))),
+        ]
+    };
+    found.push((GateCheck::Leftovers, worst(&leftovers).or_else(|| Some((None, closed_replicas(facts)?)))));
     found
+}
+
+/// Whether the replica may ever have had rows that use the key.
+fn may_have_rows(facts: &ReplicaReport, closed: Option<LogIndex>) -> bool {
+    !facts.is_empty && closed.is_none_or(|closed| facts.rows_key_version < closed)
+}
+
+fn closed_replicas(facts: &MemberCapabilities) -> Option<GateProblem> {
+    let names = &facts.closed_replicas;
+    (!names.is_empty()).then(|| GateProblem::ClosedReplicas { names: names.join(", ") })
 }
 
 fn closed_at(control: &ControlState, key: KeyId) -> Option<LogIndex> {
@@ -84,10 +113,13 @@ pub(super) fn seals_under(facts: &MemberCapabilities, key: KeyId) -> Option<Gate
     seals.then_some(GateProblem::SealsUnder { key })
 }
 
-fn rows(facts: &MemberCapabilities, key: KeyId, closed: Option<LogIndex>) -> Option<GateProblem> {
-    let Some(count) = &facts.counted else { return Some(GateProblem::NotCounted) };
+fn rows(facts: &ReplicaReport, key: KeyId, closed: Option<LogIndex>) -> Option<GateProblem> {
+    let Some(count) = &facts.counted else {
+        return may_have_rows(facts, closed).then_some(GateProblem::NotCounted);
+    };
     if let Some(closed) = closed
         && count.begun < closed
+        && may_have_rows(facts, Some(closed))
     {
         return Some(GateProblem::CountedBefore { begun: count.begun, closed });
     }
@@ -100,20 +132,25 @@ fn rows(facts: &MemberCapabilities, key: KeyId, closed: Option<LogIndex>) -> Opt
 }
 
 /// A read that started before the count may still see a row encrypted with the key.
-fn reads(facts: &MemberCapabilities) -> Option<GateProblem> {
+fn reads(facts: &ReplicaReport) -> Option<GateProblem> {
     let reads = facts.older_reads;
     (reads > 0).then_some(GateProblem::OlderReads { reads })
 }
 
-fn rewrite(facts: &MemberCapabilities) -> Option<GateProblem> {
+fn rewrite(facts: &ReplicaReport) -> Option<GateProblem> {
     let part = facts.rewrite.as_ref().filter(|part| !part.done && part.activity != "cancelled")?;
     Some(GateProblem::RewriteAtWork { activity: part.activity.clone() })
 }
 
 /// Requires a snapshot from after the key was closed. A lost store is rebuilt from the snapshot and the log. With an
 /// older snapshot, the rebuilt store would contain rows that use the key.
-fn snapshot(facts: &MemberCapabilities, closed: Option<LogIndex>) -> Option<GateProblem> {
+fn snapshot(facts: &ReplicaReport, closed: Option<LogIndex>) -> Option<GateProblem> {
     let closed = closed?;
+    if facts.group != GroupId::CONTROL {
+        // Without a snapshot, the log is applied again. A data group then encrypts the rows with the current key.
+        let version = facts.snapshot_key_version.filter(|version| *version < closed)?;
+        return Some(GateProblem::SnapshotKeyVersion { version, closed });
+    }
     if let Some(begun) = facts.building.filter(|begun| *begun <= closed) {
         return Some(GateProblem::SnapshotUnderWay { begun, closed });
     }
@@ -122,14 +159,18 @@ fn snapshot(facts: &MemberCapabilities, closed: Option<LogIndex>) -> Option<Gate
 }
 
 /// Checks that the member has applied the key floor. Before that, it can still get entries that need the key.
-fn before_floor(view: &ClusterView, facts: &MemberCapabilities, key: KeyId) -> Option<GateProblem> {
-    let control = view.groups.iter().find(|group| group.group == GroupId::CONTROL)?;
-    let floor = *control.floor.get(&key)?;
+fn before_floor(view: &ClusterView, facts: &ReplicaReport, key: KeyId) -> Option<GateProblem> {
+    let (floor, group) = (*view.raft.floor.get(&key)?, facts.group);
+    if group != GroupId::CONTROL {
+        // Without the cutover of the control group, no data group encrypts its log.
+        let is_accepted = view.raft.cutover.is_some() && !facts.floor.contains(&key);
+        return is_accepted.then_some(GateProblem::NotInFloor { key, group });
+    }
     let applied = facts.applied;
     (applied < floor).then_some(GateProblem::BeforeFloor { applied, floor })
 }
 
-fn log(facts: &MemberCapabilities, last: Option<LogIndex>) -> Option<GateProblem> {
+fn log(facts: &ReplicaReport, last: Option<LogIndex>) -> Option<GateProblem> {
     let last = last?;
     if facts.first_log <= last {
         return Some(GateProblem::LogFromBefore { first: facts.first_log, last });
@@ -138,7 +179,7 @@ fn log(facts: &MemberCapabilities, last: Option<LogIndex>) -> Option<GateProblem
     (snapshot <= last).then_some(GateProblem::SnapshotFromBefore { snapshot, needed: last })
 }
 
-fn leftovers(facts: &MemberCapabilities) -> Option<GateProblem> {
+fn leftovers(facts: &ReplicaReport) -> Option<GateProblem> {
     let names = &facts.leftovers;
     (!names.is_empty()).then(|| GateProblem::Leftovers { names: names.join(", ") })
 }
@@ -159,8 +200,8 @@ mod tests {
 
     #[test]
     fn a_row_count_is_accepted_only_if_it_began_after_the_key_was_closed() {
-        let mut facts = facts::sample();
-        let check = |facts: &MemberCapabilities| rows(facts, key(7), Some(at(20)));
+        let mut facts = facts::replica(1);
+        let check = |facts: &ReplicaReport| rows(facts, key(7), Some(at(20)));
         assert_eq!(check(&facts), Some(GateProblem::NotCounted));
         let count = |begun, rows| facts::count(at(begun), [(key(7), rows)]);
         facts.counted = Some(count(19, 0));
@@ -175,7 +216,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_is_accepted_only_if_it_was_taken_after_the_key_was_closed() {
-        let mut facts = facts::sample();
+        let mut facts = facts::replica(1);
         facts.snapshot = Some(at(20));
         let needed = at(20);
         let too_old = GateProblem::SnapshotFromBefore { snapshot: at(20), needed };
@@ -194,7 +235,7 @@ mod tests {
 
     #[test]
     fn log_and_snapshot_must_begin_after_the_last_entry_that_uses_the_key() {
-        let mut facts = facts::sample();
+        let mut facts = facts::replica(1);
         assert_eq!(log(&facts, None), None, "nothing was encrypted under the key");
         let last = Some(at(30));
         facts.first_log = at(30);
@@ -212,24 +253,27 @@ mod tests {
     fn the_last_use_of_a_key_is_the_highest_index_that_any_member_reports() {
         let report = |sealed: Option<u64>| {
             let mut facts = facts::sample();
-            facts.last_sealed = sealed.into_iter().map(|index| (key(7), at(index))).collect();
+            facts.control.last_sealed = sealed.into_iter().map(|index| (key(7), at(index))).collect();
             facts::report(facts)
         };
         let reports = [report(Some(12)), report(None), report(Some(30)), report(Some(29))];
         let reports: Vec<_> = reports.iter().collect();
-        assert_eq!(last_sealed(&reports, key(7)), Some(at(30)));
-        assert_eq!(last_sealed(&reports, key(8)), None);
+        assert_eq!(last_sealed(&reports, key(7)), [(GroupId::CONTROL, at(30))].into());
+        assert_eq!(last_sealed(&reports, key(8)), [].into());
     }
 
     #[test]
     fn retirement_is_blocked_by_old_reads_leftover_files_or_a_key_in_use() {
         let mut facts = facts::sample();
-        assert_eq!((rewrite(&facts), leftovers(&facts), seals_under(&facts, key(7))), (None, None, None));
-        facts.leftovers = vec!["state.aside-1".to_owned()];
-        facts.older_reads = 2;
-        assert_eq!(reads(&facts), Some(GateProblem::OlderReads { reads: 2 }));
+        assert_eq!(
+            (rewrite(&facts.control), leftovers(&facts.control), seals_under(&facts, key(7))),
+            (None, None, None)
+        );
+        facts.control.leftovers = vec!["state.aside-1".to_owned()];
+        facts.control.older_reads = 2;
+        assert_eq!(reads(&facts.control), Some(GateProblem::OlderReads { reads: 2 }));
         facts.keys = vec![facts::held(key(7), true)];
-        assert!(leftovers(&facts).is_some() && seals_under(&facts, key(7)).is_some());
+        assert!(leftovers(&facts.control).is_some() && seals_under(&facts, key(7)).is_some());
         assert_eq!(seals_under(&facts, key(8)), None);
     }
 }

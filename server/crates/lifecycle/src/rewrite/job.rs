@@ -9,7 +9,7 @@ use elastickv_types::{KeyId, OperationId, Purpose};
 
 use crate::member_report::MemberReport;
 use crate::operations::{MAX_ATTEMPTS, OperationRequestError, Operations};
-use crate::ports::ClusterView;
+use crate::ports::{CapabilityRequest, ClusterView};
 
 impl Operations {
     /// The state of the cluster and the current reports of all members.
@@ -49,7 +49,14 @@ impl Operations {
         let Some(membership) = view.membership_id.filter(|_| !view.changing) else { return };
         let reports = self.ask_members(&view).await;
         let Some(under) = view.control.keys.active(Purpose::Storage) else { return };
-        let Some(log_sealed) = all_done(job.id(), under, &reports) else { return };
+        let Some(mut log_sealed) = all_done(job.id(), under, &reports) else { return };
+        if view.has_placement() {
+            let second = self.confirm_reports(&view, &CapabilityRequest::default(), &reports).await;
+            let Some(confirmed) = second.and_then(|second| all_done(job.id(), under, &second)) else {
+                return;
+            };
+            log_sealed &= confirmed;
+        }
         let actor = ActorName::truncated("elastickv");
         let reason = ReasonText::truncated("all members have completed their part");
         let change = JobChange::Finish { log_sealed, membership, under };
@@ -73,6 +80,7 @@ fn all_done(job: OperationId, active: KeyId, reports: &[MemberReport]) -> Option
 mod tests {
 
     use elastickv_mvcc::rewrite::RowAmount;
+    use elastickv_types::GroupId;
 
     use super::*;
     use crate::member_report::{JobPart, MemberCapabilities};
@@ -114,5 +122,17 @@ mod tests {
         assert_eq!(over([Some(done(3)), Some(done(1))]), None, "the key was rotated in the meantime");
         let other = JobPart { job: OperationId::from_bytes([8; 16]), ..done(3) };
         assert_eq!(over([Some(done(3)), Some(other)]), None);
+    }
+
+    #[test]
+    fn a_member_is_done_when_all_its_replicas_are_done() {
+        let over = |replica: JobPart| {
+            let mut member = done(3);
+            member.add(GroupId::CONTROL.next(), &replica);
+            all_done(job(), KeyId::from_u32(3).unwrap(), &[report(Some(member))])
+        };
+        assert_eq!(over(done(3)), Some(true));
+        assert_eq!(over(JobPart { log_sealed: false, ..done(3) }), Some(false));
+        assert_eq!((over(JobPart { done: false, ..done(3) }), over(done(1))), (None, None));
     }
 }

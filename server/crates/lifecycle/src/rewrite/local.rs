@@ -1,4 +1,4 @@
-//! The part of a rewrite job that this node does.
+//! The part of a rewrite job that one replica does.
 
 mod compaction;
 mod erasing;
@@ -76,17 +76,38 @@ impl JobPart {
     }
 }
 
+/// What the rewriters of one node share.
+#[derive(Debug)]
+pub struct NodeRewrite {
+    control: GroupHandle,
+    clock: SharedClock,
+    client_latency: Arc<dyn ClientLatencySource>,
+    /// Locked during each step, so that the replicas take turns.
+    throughput: tokio::sync::Mutex<Throughput>,
+}
+
+impl NodeRewrite {
+    pub fn new(
+        control: GroupHandle,
+        clock: SharedClock,
+        client_latency: Arc<dyn ClientLatencySource>,
+    ) -> Arc<Self> {
+        let now = clock.now();
+        let throughput = Throughput { throttle: Throttle::new(now), measured: (now, 0) }.into();
+        Arc::new(Self { control, clock, client_latency, throughput })
+    }
+}
+
 #[derive(Debug)]
 pub struct LocalRewriter {
     group: GroupHandle,
-    clock: SharedClock,
-    client_latency: Arc<dyn ClientLatencySource>,
+    node: Arc<NodeRewrite>,
     status: Mutex<RewriteStatus>,
 }
 
 /// State that is kept between steps, but not across restarts.
+#[derive(Default)]
 struct RewriteMemory {
-    throughput: Throughput,
     counting: Option<(OperationId, KeyScan)>,
     /// The result of the compaction. A new row count resets it to `None`.
     compacted: Option<Compacted>,
@@ -94,23 +115,20 @@ struct RewriteMemory {
 }
 
 /// Limits and measures the speed of the work.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 struct Throughput {
     throttle: Throttle,
     measured: (MonotonicTime, u64),
 }
 
 impl LocalRewriter {
-    pub fn new(group: GroupHandle, clock: SharedClock, client_latency: Arc<dyn ClientLatencySource>) -> Self {
-        Self { group, clock, client_latency, status: Mutex::default() }
+    pub fn new(group: GroupHandle, node: Arc<NodeRewrite>) -> Self {
+        Self { group, node, status: Mutex::default() }
     }
 
     /// Works on jobs until the node stops.
     pub async fn run(self: Arc<Self>) {
-        let now = self.now();
-        let throughput = Throughput { throttle: Throttle::new(now), measured: (now, 0) };
-        let mut memory =
-            RewriteMemory { throughput, counting: None, compacted: None, erasing: Erasing::default() };
+        let mut memory = RewriteMemory::default();
         loop {
             let job = self.job();
             let pause = self.run_step(&mut memory).await;
@@ -131,14 +149,14 @@ impl LocalRewriter {
     }
 
     fn now(&self) -> MonotonicTime {
-        self.clock.now()
+        self.node.clock.now()
     }
 
     fn job(&self) -> Option<RewriteJob> {
-        job_of(&self.group)
+        job_of(&self.node.control)
     }
 
-    /// The progress of this node.
+    /// The progress of this replica.
     pub fn part(&self) -> Option<JobPart> {
         let job = self.job()?;
         let mut at = self.rewrite_progress(&job);
@@ -165,14 +183,17 @@ impl LocalRewriter {
 
     async fn run_step(self: &Arc<Self>, memory: &mut RewriteMemory) -> Duration {
         let Some(job) = self.job().filter(has_work) else { return POLL_INTERVAL };
-        memory.throughput.throttle.set_rate(job.rate);
+        if let Some((name, text)) = self.obstacle() {
+            self.set_waiting(&job, name, text);
+            return POLL_INTERVAL;
+        }
         let Some(at) = self.rewrite_progress(&job) else { return self.count(&job, memory).await };
         match at.phase {
             RewritePhase::Rows if memory.compacted.is_none() && self.uses_compaction(&job, &at) => {
                 self.compact(&job, at, memory).await
             }
-            RewritePhase::Rows => self.seal(&job, at, "rows", memory).await,
-            RewritePhase::Locks => self.seal(&job, at, "locks", memory).await,
+            RewritePhase::Rows => self.seal(&job, at, "rows").await,
+            RewritePhase::Locks => self.seal(&job, at, "locks").await,
             RewritePhase::Erasing => {
                 if memory.compacted.is_some_and(|compacted| compacted.rewrote_all(&at)) {
                     memory.erasing.store_is_erased((&at).into());
@@ -186,11 +207,33 @@ impl LocalRewriter {
         }
     }
 
+    /// Why a data group cannot work on the job yet.
+    fn obstacle(&self) -> Option<(&'static str, &'static str)> {
+        let (own, control) = (self.group.applied(), self.node.control.applied());
+        if own.state.control.is_some() {
+            None
+        } else if own.last.is_none() {
+            Some(("NoData", "the replica has not received its data yet"))
+        } else if own.state.raft.cutover.is_none() && control.state.raft.cutover.is_some() {
+            Some(("NoCutover", "its log is not encrypted yet"))
+        } else {
+            (!self.group.replica().follows_node_keys()).then_some(("NoSealKey", NO_SEAL_KEY))
+        }
+    }
+
+    /// Waits until no other replica of this node runs a step.
+    async fn take_turn(&self) -> tokio::sync::MutexGuard<'_, Throughput> {
+        let mut throughput = self.node.throughput.lock().await;
+        throughput.throttle.set_rate(self.job().and_then(|job| job.rate));
+        throughput
+    }
+
     /// Counts the rows, to know the total amount of work.
     async fn count(&self, job: &RewriteJob, memory: &mut RewriteMemory) -> Duration {
         if self.group.replica().rewrite_key().is_none() {
             return self.wait(job, "NoSealKey", NO_SEAL_KEY);
         }
+        let mut throughput = self.take_turn().await;
         let counting = memory.counting.take().filter(|(of, _)| *of == job.id());
         let (group, began) = (self.group.clone(), self.now());
         let counted = elastickv_sys::task::blocking(move || {
@@ -214,29 +257,24 @@ impl LocalRewriter {
                     (memory.compacted, memory.erasing) = (None, Erasing::default());
                 }
                 memory.counting = counting;
-                self.after_step(job, "counting", &mut memory.throughput, (0, began))
+                self.after_step(job, "counting", &mut throughput, (0, began))
             }
             Err(error) => self.handle_error(job, &error),
         }
     }
 
-    async fn seal(
-        &self,
-        job: &RewriteJob,
-        at: RewriteProgress,
-        activity: &'static str,
-        memory: &mut RewriteMemory,
-    ) -> Duration {
+    async fn seal(&self, job: &RewriteJob, at: RewriteProgress, activity: &'static str) -> Duration {
         if self.group.replica().rewrite_key().is_none() {
             return self.wait(job, "NoSealKey", NO_SEAL_KEY);
         }
-        let budget = RewriteBudget { rows: ROWS_PER_STEP, bytes: memory.throughput.throttle.step_bytes() };
+        let mut throughput = self.take_turn().await;
+        let budget = RewriteBudget { rows: ROWS_PER_STEP, bytes: throughput.throttle.step_bytes() };
         let (group, began) = (self.group.clone(), self.now());
         let done = elastickv_sys::task::blocking(move || group.replica().rewrite_step(at, budget));
         match done.await {
             Err(error) => self.wait(job, "Fault", error),
             Ok(Err(error)) => self.handle_error(job, &error),
-            Ok(Ok(step)) => self.after_step(job, activity, &mut memory.throughput, (step.done.bytes, began)),
+            Ok(Ok(step)) => self.after_step(job, activity, &mut throughput, (step.done.bytes, began)),
         }
     }
 
@@ -254,7 +292,10 @@ impl LocalRewriter {
             status.activity = activity;
             status.speed = speed.unwrap_or(status.speed);
         });
-        match (throughput.throttle.adjust(&*self.client_latency, now), throughput.throttle.is_throttled()) {
+        match (
+            throughput.throttle.adjust(&*self.node.client_latency, now),
+            throughput.throttle.is_throttled(),
+        ) {
             (Some(p99), true) => {
                 let text = format!("throttled: clients wait up to {} ms", p99.as_millis());
                 self.set_waiting(job, THROTTLED, text);
@@ -286,7 +327,7 @@ impl LocalRewriter {
     }
 
     fn set_waiting(&self, job: &RewriteJob, name: &'static str, text: impl ToString) {
-        let now = self.clock.unix_ms();
+        let now = self.node.clock.unix_ms();
         self.update_status(job, |status| {
             let since = status.waiting.as_ref().filter(|before| before.name == name);
             let since = since.map_or(now, |before| before.since_ms);
@@ -309,8 +350,8 @@ impl LocalRewriter {
     }
 }
 
-fn job_of(group: &GroupHandle) -> Option<RewriteJob> {
-    group.applied().state.control?.job.clone()
+fn job_of(control: &GroupHandle) -> Option<RewriteJob> {
+    control.applied().state.control?.job.clone()
 }
 
 /// A finished job may still have work: a member may join later, or receive a snapshot with old rows.
@@ -318,8 +359,8 @@ fn has_work(job: &RewriteJob) -> bool {
     matches!(job.phase, JobPhase::Running | JobPhase::Finished { .. })
 }
 
-fn should_continue(group: &GroupHandle, job: OperationId) -> bool {
-    job_of(group).is_some_and(|found| found.id() == job && has_work(&found))
+fn should_continue(control: &GroupHandle, job: OperationId) -> bool {
+    job_of(control).is_some_and(|found| found.id() == job && has_work(&found))
 }
 
 impl Throughput {

@@ -13,13 +13,14 @@
 //! Most rows are encrypted during compaction, which also erases their old copies ([`local::compaction`]). The remaining
 //! rows are encrypted in small steps. Very long jobs use only small steps.
 //!
-//! The job stays within the configured rate, and slows down if client latency rises ([`throttle`]).
+//! Each replica of a member does this work separately. Together, they stay within the configured rate. The job slows
+//! down if client latency rises ([`throttle`]).
 
 mod job;
 mod local;
 mod row_count;
 mod throttle;
 
-pub use local::LocalRewriter;
+pub use local::{LocalRewriter, NodeRewrite};
 pub use row_count::{RowCount, RowCountError, RowCounter};
 pub use throttle::ClientLatencySource;

@@ -1,4 +1,4 @@
-//! Counts the rows of this node, grouped by the key that encrypts them. Each row is read.
+//! Counts the rows of one replica, grouped by the key that encrypts them. Each row is read.
 //!
 //! The last count is kept, because a key can be retired only if a recent count found no rows that use it. A count
 //! becomes invalid when a snapshot replaces the rows.
@@ -20,13 +20,26 @@ const ROWS_PER_STEP: NonZeroUsize = NonZeroUsize::new(20_000).unwrap();
 pub struct RowCount {
     /// The generation of the counted rows. It changes when a snapshot replaces all rows.
     pub generation: u64,
-    /// The applied index when the count began.
+    /// The index of the control group when the count began. For a data group, it is a key version.
     pub begun: LogIndex,
     /// Whether a rewrite had encrypted all plaintext rows before the count began.
     pub sealed_only: bool,
     pub tally: RowsByKey,
     pub rows: u64,
     pub took: Duration,
+}
+
+impl RowCount {
+    /// Adds the count of a data group to the count of the control group.
+    pub fn merge(mut self, other: RowCount) -> Self {
+        self.sealed_only &= other.sealed_only;
+        self.tally.clear.add(other.tally.clear);
+        self.tally.malformed += other.tally.malformed;
+        for (key, amount) in other.tally.keys {
+            self.tally.keys.entry(key).or_default().add(amount);
+        }
+        Self { rows: self.rows + other.rows, took: self.took + other.took, ..self }
+    }
 }
 
 #[derive(Debug, thiserror::Error)]

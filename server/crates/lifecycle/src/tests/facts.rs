@@ -2,7 +2,7 @@
 
 use elastickv_consensus::Member;
 use elastickv_fsm::Fingerprint;
-use elastickv_types::{KeyId, LocalEpoch, LogIndex, Purpose, StoreId};
+use elastickv_types::{GroupId, KeyId, LocalEpoch, LogIndex, Purpose, StoreId};
 
 use super::*;
 
@@ -16,23 +16,39 @@ pub fn sample() -> MemberCapabilities {
         encryption: true,
         kek: None,
         probe: KekProbeResult::NotAsked,
-        applied: LogIndex::new(9),
         control_index: None,
+        key_version: LogIndex::default(),
         fingerprint: Fingerprint::new([0; 32]),
         load: None,
         keys: Vec::new(),
         unix_ms: 0,
         disk: DiskHeadroom { free: 100, reserve: 10 },
         syncs_directories: true,
+        sidecar: true,
+        rewrite: None,
+        control: replica(1),
+        data: Vec::new(),
+        closed_replicas: Vec::new(),
+    }
+}
+
+pub fn replica(group: u64) -> ReplicaReport {
+    ReplicaReport {
+        group: GroupId::from_u64(group).unwrap(),
+        applied: LogIndex::new(9),
         first_log: LogIndex::new(1),
         snapshot: None,
-        sidecar: true,
+        cutover: None,
+        floor: Default::default(),
         rewrite: None,
         counted: None,
         older_reads: 0,
-        building: None,
         last_sealed: Default::default(),
         leftovers: Vec::new(),
+        building: None,
+        is_empty: false,
+        snapshot_key_version: None,
+        rows_key_version: LogIndex::default(),
     }
 }
 

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a wrong assumption fails the test")]
 
+mod data_groups;
 pub mod facts;
 mod gates;
 mod interrupted;

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Returns an encrypted cluster in which the first key of this purpose was replaced.
-async fn replaced(purpose: Purpose) -> (Sim, KeyId) {
+pub async fn replaced(purpose: Purpose) -> (Sim, KeyId) {
     let sim = Sim::after(OperationKind::EnableStorage, 3).await;
     sim.done(OperationKind::EnableRaft, 2).await;
     let old = sim.active(purpose);
@@ -11,12 +11,12 @@ async fn replaced(purpose: Purpose) -> (Sim, KeyId) {
     (sim, old)
 }
 
-fn retirement(sim: &Sim, key: KeyId, seed: u8) -> OperationRequest {
+pub fn retirement(sim: &Sim, key: KeyId, seed: u8) -> OperationRequest {
     let supplied = SuppliedValues { retires: Some(key), ..SuppliedValues::default() };
     OperationRequest { supplied, ..sim.request(OperationKind::Retire, seed) }
 }
 
-async fn refusal(sim: &Sim, key: KeyId, seed: u8) -> String {
+pub async fn refusal(sim: &Sim, key: KeyId, seed: u8) -> String {
     let (name, text) = sim.refusal(retirement(sim, key, seed)).await;
     assert_eq!(name, "GateRefused", "{text}");
     text
@@ -27,7 +27,7 @@ fn state(sim: &Sim, key: KeyId) -> KeyState {
 }
 
 /// Simulates that all members have counted their rows and taken a snapshot after the key was closed.
-fn counts(sim: &Sim, key: KeyId, rows: u64) {
+pub fn counts(sim: &Sim, key: KeyId, rows: u64) {
     let KeyState::Closed { at } = state(sim, key) else { panic!("{:?}", state(sim, key)) };
     sim.set_voters(|node| node.counted = Some(facts::count(at.next(), [(key, rows)])));
     sim.set_voters(|node| node.snapshot = Some(at.next()));

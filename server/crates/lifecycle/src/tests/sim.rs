@@ -123,6 +123,9 @@ pub struct SimNode {
     pub seals: u64,
     pub first_log: LogIndex,
     pub counted: Option<MemberRowCount>,
+    pub data: Vec<ReplicaReport>,
+    /// Replaces the key version in reports.
+    pub key_version: Option<LogIndex>,
     pub snapshot: Option<LogIndex>,
     /// The node was started with `--rotate-on-startup` at this time.
     pub rotate_older_than: Option<UnixMillis>,
@@ -136,7 +139,7 @@ pub struct SimState {
     /// The faults to inject, by the number of the proposal.
     pub faults: BTreeMap<usize, Fault>,
     proposals: usize,
-    /// The number of calls to `propose_to`.
+    /// The number of proposed cutovers and key floors.
     pub markers: usize,
 }
 
@@ -198,6 +201,8 @@ impl Sim {
             seals: 0,
             first_log: LogIndex::new(1),
             counted: None,
+            data: Vec::new(),
+            key_version: None,
             snapshot: None,
             rotate_older_than: None,
         };
@@ -356,7 +361,6 @@ impl SimState {
         if self.leader != me || *down {
             return Err(GroupError::NotLeader { leader: Some(node_id(self.leader)) }.into());
         }
-        let (cutover, floor, membership) = (state.raft.cutover, state.raft.floor.clone(), state.membership);
         let members: BTreeMap<_, _> = (0..self.nodes.len()).map(|at| (node_id(at), member(at))).collect();
         Ok(ClusterView {
             me: node_id(me),
@@ -365,9 +369,10 @@ impl SimState {
             applied: *applied,
             admitted: members.keys().copied().collect(),
             membership: Membership { voters: vec![(0..3).map(node_id).collect()], members },
-            membership_id: membership,
+            membership_id: state.membership,
             changing: false,
-            groups: vec![GroupEncryptionState { group: GroupId::CONTROL, cutover, floor, membership }],
+            raft: state.raft.clone(),
+            catalog: state.catalog.clone(),
         })
     }
 
@@ -416,17 +421,9 @@ impl ClusterGroups for NodeHandle {
         Box::pin(async move {
             // A proposal takes some time, so that concurrent requests can overlap.
             tokio::time::sleep(Duration::from_millis(1)).await;
+            self.sim.inner.lock().markers += usize::from(matches!(command, Command::Group(_)));
             self.sim.inner.lock().propose(self.me, command)
         })
-    }
-
-    fn propose_to(
-        &self,
-        _: GroupId,
-        command: Command,
-    ) -> BoxFuture<'_, Result<ProposalAnswer, ProposeError>> {
-        self.sim.inner.lock().markers += 1;
-        self.propose(command)
     }
 }
 
@@ -482,17 +479,22 @@ fn capabilities(node: &SimNode, probe: KekProbeResult, now_ms: u64) -> MemberCap
         encryption: node.keks.is_some(),
         kek: node.keks.as_ref().map(|keks| keks.current.label()),
         probe,
-        applied: node.applied,
         control_index: control.control_index,
+        key_version: node.key_version.or(control.control_index).unwrap_or_default(),
         fingerprint: control.fingerprint(),
         load: node.keks.is_some().then_some(node.token),
         keys: keys.collect(),
         unix_ms: now_ms.saturating_add_signed(node.skew_ms),
-        first_log: node.first_log,
-        snapshot: node.snapshot,
         sidecar: control.control_index.is_some(),
-        counted: node.counted.clone(),
-        last_sealed: node.state.raft.last_sealed.clone(),
+        control: ReplicaReport {
+            applied: node.applied,
+            first_log: node.first_log,
+            snapshot: node.snapshot,
+            counted: node.counted.clone(),
+            last_sealed: node.state.raft.last_sealed.clone(),
+            ..facts::replica(1)
+        },
+        data: node.data.clone(),
         ..facts::sample()
     }
 }

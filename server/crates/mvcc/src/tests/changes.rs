@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use elastickv_engine::{Batch, Engine};
+use elastickv_types::Span;
 use proptest::prelude::*;
 
 use super::support::*;
@@ -19,6 +20,8 @@ enum Event {
     Step,
     /// The client starts a new feed at the resolved timestamp.
     Resume,
+    /// A new feed starts at the position of the old one, which may be within a transaction.
+    Replace,
 }
 
 fn event() -> impl Strategy<Value = Event> {
@@ -28,6 +31,7 @@ fn event() -> impl Strategy<Value = Event> {
         1 => transaction().prop_map(Event::Snapshot),
         4 => Just(Event::Step),
         1 => Just(Event::Resume),
+        2 => Just(Event::Replace),
     ]
 }
 
@@ -65,8 +69,9 @@ proptest! {
         index_bytes in 0_usize..3000,
     ) {
         let (engine, recent) = (engine(), RecentChanges::new(ts(1), index_bytes));
-        let new_feed = |after| ChangeFeed::new(&[2], &[7], after, limits);
-        let (mut feed, mut now) = (new_feed(ts(1)), 1);
+        let spans = [(1, 3), (4, 7)].map(|(start, end)| Span { start: vec![start].into(), end: vec![end].into() });
+        let new_feed = |position| ChangeFeed::of_spans(&spans, position, limits);
+        let (mut feed, mut now) = (new_feed(FeedPosition::after(ts(1))), 1);
         let (mut committed, mut returned) = (Vec::<Change>::new(), Vec::<Change>::new());
         for event in events {
             match &event {
@@ -77,7 +82,8 @@ proptest! {
                         put(&engine, &[key], ts(now), value.as_ref().map(std::slice::from_ref), 0);
                         batch.put(&ROWS, RowKey::encode(&[key], ts(now)), "");
                     }
-                    committed.extend(transaction.range(2..7).map(|(&key, &value)| (now, key, value)));
+                    let watched = transaction.range(1..3).chain(transaction.range(4..7));
+                    committed.extend(watched.map(|(&key, &value)| (now, key, value)));
                     match event {
                         Event::Commit(_) => recent.record(AddedRows::of(&batch, &ROWS)),
                         _ => recent.skip_to(ts(now)),
@@ -86,8 +92,9 @@ proptest! {
                 Event::Step => returned.extend(step(&mut feed, &engine, &recent, 0, now).unwrap()),
                 Event::Resume => {
                     returned.retain(|change| change.0 <= feed.resolved().get());
-                    feed = new_feed(feed.resolved());
+                    feed = new_feed(FeedPosition::after(feed.resolved()));
                 }
+                Event::Replace => feed = new_feed(feed.position().clone()),
             }
             let resolved = committed.iter().filter(|change| change.0 <= feed.resolved().get()).count();
             prop_assert!(committed.starts_with(&returned) && returned.len() >= resolved);

@@ -3,6 +3,7 @@
 mod bounds;
 mod changes;
 mod delete_range;
+mod export;
 mod forged;
 mod format;
 mod garbage_collection;

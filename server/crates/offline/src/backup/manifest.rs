@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use elastickv_sys::files::Files;
-use elastickv_types::{ClusterId, ClusterName, NodeName};
+use elastickv_types::{ClusterId, ClusterName, GroupId, NodeName, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{BackupError, MAX_JSON_BYTES, io_at, unreadable};
 
-pub const MANIFEST_SCHEMA: &str = "elastickv.backup/v1";
+pub(super) const SINGLE_GROUP_SCHEMA: &str = "elastickv.backup/v1";
+pub(super) const DISTRIBUTED_SCHEMA: &str = "elastickv.backup/v2";
 pub(super) const FILE: &str = "MANIFEST.json";
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -18,11 +19,11 @@ pub struct Manifest {
     pub schema: String,
     pub cluster_id: ClusterId,
     pub cluster_name: ClusterName,
-    /// The node that sent the data.
+    /// The node that prepared the backup.
     pub node_name: NodeName,
-    /// The time of the backup in RFC 3339 format, according to the clock of the node that sent the data.
+    /// The time of the backup in RFC 3339 format, according to the clock of that node.
     pub taken_at: String,
-    /// The timestamp of the last write in the backup. It is a string, because a JSON number would lose precision.
+    /// The backup contains the writes up to this timestamp. It is a string, because a JSON number would lose precision.
     pub read_ts: String,
     /// The log index in the control group from which rows are encrypted.
     pub storage_envelope_cutover_index: Option<u64>,
@@ -39,7 +40,7 @@ pub struct Manifest {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GroupFacts {
-    pub group_id: u64,
+    pub group_id: GroupId,
     pub file: String,
     /// Term and index of the last log entry in the snapshot.
     pub term: u64,
@@ -48,6 +49,26 @@ pub struct GroupFacts {
     pub raft_envelope_cutover_index: Option<u64>,
     pub rows: u64,
     pub locks: u64,
+    /// The keys that this part provides. Only a distributed backup has this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spans: Option<Vec<SpanFacts>>,
+}
+
+/// The keys from `start` (inclusive) to `end` (exclusive), in hex. An empty `end` means no upper bound.
+#[derive(Clone, PartialEq, Eq, derive_more::Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[debug("SpanFacts")]
+pub struct SpanFacts {
+    pub start: String,
+    pub end: String,
+}
+
+impl SpanFacts {
+    /// The spans that one group provides.
+    pub(super) fn of(sources: &[(Span, GroupId)], group: GroupId) -> Vec<Self> {
+        let spans = sources.iter().filter(|(_, source)| *source == group);
+        spans.map(|(span, _)| Self { start: hex::encode(&span.start), end: hex::encode(&span.end) }).collect()
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -90,7 +111,7 @@ impl Manifest {
     pub(super) fn parse(path: &Path, text: &[u8]) -> Result<Self, BackupError> {
         let invalid = |error: serde_json::Error| unreadable(path, error);
         let SchemaField { schema } = serde_json::from_slice(text).map_err(invalid)?;
-        if schema != MANIFEST_SCHEMA {
+        if schema != SINGLE_GROUP_SCHEMA && schema != DISTRIBUTED_SCHEMA {
             return Err(BackupError::Schema { path: path.to_owned(), found: schema });
         }
         let manifest: Self = serde_json::from_slice(text).map_err(invalid)?;
@@ -102,6 +123,9 @@ impl Manifest {
         if !manifest.files.keys().all(plain) {
             return Err(unreadable(path, "it lists a file outside of the backup directory"));
         }
+        if manifest.read_ts.parse::<u64>().is_err() {
+            return Err(unreadable(path, "its read_ts is not a timestamp"));
+        }
         Ok(manifest)
     }
 
@@ -110,7 +134,12 @@ impl Manifest {
         Ok(format!("{:08x}", crc32c::crc32c(&serde_json::to_vec(&without_checksum)?)))
     }
 
-    pub fn group(&self, group_id: u64) -> Option<&GroupFacts> {
+    /// The timestamp of a distributed backup. `None` if the backup has only one part.
+    pub(super) fn distributed_at(&self) -> Option<Timestamp> {
+        self.read_ts.parse().ok().filter(|_| self.schema == DISTRIBUTED_SCHEMA).map(Timestamp::from_u64)
+    }
+
+    pub fn group(&self, group_id: GroupId) -> Option<&GroupFacts> {
         self.groups.iter().find(|group| group.group_id == group_id)
     }
 }

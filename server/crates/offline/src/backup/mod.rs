@@ -3,8 +3,12 @@
 //! ```text
 //! MANIFEST.json    list of files with sizes and checksums; written last
 //! keys.json        the wrapped DEKs of the cluster
-//! group-1.snap     the group's snapshot: its state and its rows, as stored
+//! group-1.snap     the control group's snapshot: its state and its rows, as stored
+//! group-2.snap …   the snapshots of data groups, if the backup is distributed
 //! ```
+//!
+//! Each snapshot is a *part*. If the control group owns all keys, its snapshot is the only part. Otherwise the backup
+//! is *distributed*: it consists of the versions up to one timestamp, and each part provides some spans of keys.
 //!
 //! A backup is protected in the same way as the disk of a node: encrypted values stay encrypted. Anyone who
 //! has both the backup and the KEK can read all data.
@@ -13,8 +17,10 @@ mod checksum;
 mod keys;
 mod lock;
 mod manifest;
+mod merge;
 mod rekey;
 mod restore;
+mod sources;
 #[cfg(test)]
 mod tests;
 mod unfinished;
@@ -29,10 +35,11 @@ use elastickv_log::LogError;
 use elastickv_types::KeyId;
 
 use crate::data_dir::DataDirError;
+use manifest::{DISTRIBUTED_SCHEMA, SINGLE_GROUP_SCHEMA};
 
 pub use keys::{BackupKey, BackupKeys};
 pub use lock::BackupLock;
-pub use manifest::{FileFacts, GroupFacts, KeyCount, MANIFEST_SCHEMA, Manifest};
+pub use manifest::{FileFacts, GroupFacts, KeyCount, Manifest, SpanFacts};
 pub(crate) use rekey::kek_deadline;
 pub use rekey::{KekProof, NewClusterKeys, RekeyError};
 pub use restore::{EmptyDir, RestoreSummary, RestoredNode};
@@ -49,10 +56,15 @@ pub enum BackupError {
     NoManifest { dir: PathBuf },
     #[error("{} is invalid: {reason}", path.display())]
     Unreadable { path: PathBuf, reason: String },
-    #[error("{} has schema {found}, but this build supports {MANIFEST_SCHEMA}", path.display())]
+    #[error(
+        "{} has schema {found}, but this build supports {SINGLE_GROUP_SCHEMA} and {DISTRIBUTED_SCHEMA}",
+        path.display()
+    )]
     Schema { path: PathBuf, found: String },
     #[error("{} is missing", path.display())]
     Missing { path: PathBuf },
+    #[error("the snapshots in {} do not contain all ranges", dir.display())]
+    RangesMissing { dir: PathBuf },
     /// The backup has encrypted values but no keys.
     #[error("{} is missing, but {rows} values are encrypted", path.display())]
     MissingSidecar { path: PathBuf, rows: u64 },

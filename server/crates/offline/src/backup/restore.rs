@@ -1,4 +1,5 @@
-//! Restores a backup into a new data directory. The result is a new cluster with one node.
+//! Restores a backup into a new data directory. The result is a new cluster with one node. The control group
+//! of this cluster owns all ranges.
 //!
 //! ```text
 //! LOCK · identity.json.restoring · groups/1/snapshots/…snap · groups/1/log/ · groups/1/log-load · encryption/keys.json
@@ -33,8 +34,9 @@ use elastickv_types::{
     ClusterId, ClusterName, GroupId, LoadToken, LocalEpoch, LogId, NodeName, PeerAddress, StoreId,
 };
 
+use super::merge::MergedParts;
 use super::rekey::NewClusterKeys;
-use super::verify::VerifiedBackup;
+use super::verify::{Backup, VerifiedBackup};
 use super::{BackupError, io_at, unreadable};
 use crate::data_dir::DataDirError;
 use crate::local_key_state::ReplicatedKeyTable;
@@ -150,7 +152,7 @@ impl EmptyDir {
         let store = StoreId::from_random(random.bytes16());
         let member = Member { name: node.name.clone(), address: node.address.clone(), store_id: store };
         let token = LoadToken::new(random.u64());
-        let head = new_head(verified, &rekeyed, node, &member, token)?;
+        let mut head = new_head(verified, &rekeyed, node, &member, token)?;
         let cluster = (rekeyed.cluster, node.cluster.clone());
         let identity = Identity { cluster: Some(cluster), ..Identity::new(node.name.clone(), store) };
         write_restoring_identity(&*self.files, &self.dir, &identity).map_err(DataDirError::from)?;
@@ -160,7 +162,7 @@ impl EmptyDir {
         let last = head.applied.last.unwrap_or(LogId::new(Default::default(), Default::default()));
         let group = group_dir(&self.dir, GroupId::CONTROL);
         let (rows, bytes) =
-            self.write_snapshot(verified, &head, &group, random, ReadMeter { limiter, progress })?;
+            self.write_snapshot(verified, &mut head, &group, random, ReadMeter { limiter, progress })?;
         seed_log(&self.files, &log_dir(&group), GroupId::CONTROL, &member, last)?;
         self.write_sidecar(&head, &rekeyed, node, token, random, &group)?;
         let parent = self.dir.parent().filter(|parent| !parent.as_os_str().is_empty());
@@ -181,27 +183,26 @@ impl EmptyDir {
         }
     }
 
-    /// Copies the snapshot of the backup, and replaces its header with `head`. The rows are not re-encrypted.
+    /// Writes the content of the backup into a snapshot with the header `head`. The rows are not re-encrypted.
     fn write_snapshot(
         &self,
         verified: &VerifiedBackup,
-        head: &SnapshotHead,
+        head: &mut SnapshotHead,
         group: &Path,
         random: &SharedRandom,
         mut meter: ReadMeter<'_>,
     ) -> Result<(u64, u64), BackupError> {
         let backup = &verified.backup;
-        let mut reader = SnapshotReader::open(&*backup.files, &backup.snapshot_path(), GroupId::CONTROL)?;
+        meter.progress.add_total(verified.bytes);
+        let merge = |read_ts| MergedParts::open(backup, read_ts, &mut head.applied.state, &mut meter);
+        let merged = backup.manifest.distributed_at().map(merge).transpose()?;
         let path = seed_snapshot_path(group, head, random);
         let dir = path.parent().unwrap_or(group);
         self.files.create_dir_all(dir).map_err(io_at(dir))?;
         let mut writer = SnapshotWriter::create(&*self.files, &path, head)?;
-        meter.progress.add_total(verified.bytes);
-        let mut before = 0;
-        while let Some(section) = reader.next_section()? {
-            copy_section(&mut writer, section)?;
-            meter.record(reader.offset() - before);
-            before = reader.offset();
+        match merged {
+            Some(merged) => merged.write(head, &mut writer, &mut meter)?,
+            None => copy_only_part(backup, &mut writer, &mut meter)?,
         }
         let summary = writer.finish()?;
         self.files.sync_dir(dir).map_err(io_at(dir))?;
@@ -233,6 +234,18 @@ impl EmptyDir {
         SidecarResync { file, store_and_log, random, table, cutovers, until, used, registered }.run()?;
         Ok(())
     }
+}
+
+fn copy_only_part(
+    backup: &Backup,
+    writer: &mut SnapshotWriter,
+    meter: &mut ReadMeter<'_>,
+) -> Result<(), SnapshotError> {
+    let mut reader = SnapshotReader::open(&*backup.files, &backup.snapshot_path(), GroupId::CONTROL)?;
+    while let Some(section) = meter.next_section(&mut reader)? {
+        copy_section(writer, section)?;
+    }
+    Ok(())
 }
 
 fn copy_section(writer: &mut SnapshotWriter, section: SnapshotSection) -> Result<(), SnapshotError> {

@@ -1,8 +1,8 @@
 //! Creates a backup, and resumes it after an interruption.
 //!
 //! The files are written to `DIR.partial`, together with a plan. The plan lists the *parts* of the backup: the
-//! snapshots that a member has offered to send. After an interruption, the received data can be reused if that member
-//! still has the same snapshot.
+//! snapshots that the members have offered to send. After an interruption, the received data can be reused if the
+//! members still have the snapshots that are incomplete.
 //!
 //! The manifest is written last. When all files are complete and synced, the directory is renamed to `DIR`.
 //! So a directory with the final name is always complete. The plan is removed only after the rename, so every
@@ -12,23 +12,24 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use elastickv_fsm::GroupState;
 use elastickv_sys::atomic_file;
 use elastickv_sys::files::{File, Files, OpenMode, SharedFiles};
-use elastickv_types::{ClusterId, ClusterName, FullNodeId, GroupId, LogIndex, NodeName};
+use elastickv_types::{ClusterId, ClusterName, FullNodeId, GroupId, LogIndex, NodeName, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::checksum::{bytes_facts, file_facts};
 use super::keys;
-use super::manifest::{self, GroupFacts, KeyCount, MANIFEST_SCHEMA, Manifest};
-use super::value_counts::count_values;
-use super::{BackupError, MAX_JSON_BYTES, ValueCounts, io_at, unreadable};
+use super::manifest::{self, DISTRIBUTED_SCHEMA, KeyCount, Manifest, SINGLE_GROUP_SCHEMA, SpanFacts};
+use super::sources::sources;
+use super::{BackupError, FileFacts, MAX_JSON_BYTES, ValueCounts, io_at, unreadable};
 use crate::local_key_state::ReplicatedKeyTable;
 use crate::rate_limiter::ReadMeter;
 use crate::{ProgressCounter, RateLimiter};
 
 const PLAN_FILE: &str = "PLAN.json";
 
-/// The parts of a backup that a member has offered to send.
+/// The parts of a backup that the members have offered to send.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BackupPlan {
@@ -36,17 +37,23 @@ pub struct BackupPlan {
     pub cluster_name: ClusterName,
     pub node_name: NodeName,
     pub taken_at: String,
+    /// The timestamp of a distributed backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_ts: Option<Timestamp>,
     pub parts: Vec<BackupPart>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BackupPart {
-    pub group_id: u64,
+    pub group_id: GroupId,
     #[serde(with = "hex")]
     pub snapshot_id: [u8; 16],
     pub bytes: u64,
     pub crc32c: u32,
+    /// The member that has the part. `None` stands for the node that prepared the backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_name: Option<NodeName>,
 }
 
 #[derive(Debug)]
@@ -69,7 +76,7 @@ fn partial_dir(target: &Path) -> PathBuf {
     target.with_added_extension("partial")
 }
 
-fn part_name(group_id: u64) -> String {
+fn part_name(group_id: GroupId) -> String {
     format!("group-{group_id}.snap")
 }
 
@@ -149,7 +156,7 @@ impl UnfinishedBackup {
 
     /// Moves a finished snapshot of the control group into the backup. Both must be on the same file system.
     pub(crate) fn adopt_snapshot(&self, snapshot: &Path) -> Result<(), BackupError> {
-        let path = self.dir.join(part_name(GroupId::CONTROL.get()));
+        let path = self.dir.join(part_name(GroupId::CONTROL));
         self.files.rename(snapshot, &path).map_err(io_at(&path))
     }
 
@@ -175,46 +182,60 @@ impl UnfinishedBackup {
 
     fn describe(&self, mut meter: ReadMeter<'_>) -> Result<(Manifest, ValueCounts), BackupError> {
         meter.progress.add_total(2 * self.plan.parts.iter().map(|part| part.bytes).sum::<u64>());
-        let (group, name) = (GroupId::CONTROL, part_name(GroupId::CONTROL.get()));
-        let path = self.dir.join(&name);
-        let facts = file_facts(&*self.files, &path, &mut meter)?;
-        let (head, counts) = count_values(&*self.files, &path, &mut meter)?;
-        let mut files = BTreeMap::from([(name.clone(), facts)]);
-        let (last, state) = (head.applied.last, &head.applied.state);
-        // A backup must not contain any node's nonce state. So ask for the table of a node that does not exist.
-        let replicated = ReplicatedKeyTable::of(state, self.plan.cluster_id, FullNodeId::of_name(""));
-        let replicated = replicated.map_err(|error| unreadable(&path, error))?;
-        if let Some(replicated) = &replicated {
-            let path = self.dir.join(keys::FILE);
-            let text = keys::text(replicated).map_err(|error| io_at(&path)(error.into()))?;
-            atomic_file::replace(&*self.files, &path, &text).map_err(io_at(&path))?;
-            files.insert(keys::FILE.to_owned(), bytes_facts(&text));
+        let (mut files, mut counts) = (BTreeMap::new(), ValueCounts::default());
+        let (mut heads, mut groups) = (Vec::new(), Vec::new());
+        for part in &self.plan.parts {
+            let name = part_name(part.group_id);
+            files.insert(name.clone(), file_facts(&*self.files, &self.dir.join(&name), &mut meter)?);
+            let (head, facts) =
+                counts.add_part(&*self.files, &self.dir, (part.group_id, &name), &mut meter)?;
+            heads.push(head);
+            groups.push(facts);
         }
-        let storage_cutover = replicated.and_then(|replicated| replicated.table.storage_cutover);
+        let (read_ts, sources) = (self.plan.read_ts, sources(&self.dir, &heads, self.plan.read_ts)?);
+        for group in &mut groups {
+            group.spans = read_ts.map(|_| SpanFacts::of(&sources, group.group_id));
+        }
+        let control = heads.iter().find(|head| head.group == GroupId::CONTROL);
+        let state = &control.ok_or_else(|| unreadable(&self.dir, "it has no control group"))?.applied.state;
+        let storage_cutover = self.write_keys(state, &counts, &mut files)?;
         let keys = counts.sealed.iter().map(|(id, sealed)| KeyCount { key_id: id.get(), rows: sealed.rows });
         let manifest = Manifest {
-            schema: MANIFEST_SCHEMA.to_owned(),
+            schema: read_ts.map_or(SINGLE_GROUP_SCHEMA, |_| DISTRIBUTED_SCHEMA).to_owned(),
             cluster_id: self.plan.cluster_id,
             cluster_name: self.plan.cluster_name.clone(),
             node_name: self.plan.node_name.clone(),
             taken_at: self.plan.taken_at.clone(),
-            read_ts: state.last_commit_ts.get().to_string(),
+            read_ts: read_ts.unwrap_or(state.last_commit_ts).get().to_string(),
             storage_envelope_cutover_index: storage_cutover.map(LogIndex::get),
-            groups: vec![GroupFacts {
-                group_id: group.get(),
-                file: name,
-                term: last.map_or(0, |last| last.term.get()),
-                applied_index: last.map_or(0, |last| last.index.get()),
-                raft_envelope_cutover_index: state.raft.cutover.map(LogIndex::get),
-                rows: counts.rows,
-                locks: counts.locks,
-            }],
+            groups,
             files,
             keys: keys.collect(),
             clear_rows: counts.clear,
             crc32c: String::new(),
         };
         Ok((manifest, counts))
+    }
+
+    /// Writes the key file if the cluster has keys, and adds it to `files`. Returns the storage cutover.
+    fn write_keys(
+        &self,
+        control: &GroupState,
+        counts: &ValueCounts,
+        files: &mut BTreeMap<String, FileFacts>,
+    ) -> Result<Option<LogIndex>, BackupError> {
+        let path = self.dir.join(keys::FILE);
+        // A backup must not contain any node's nonce state. So ask for the table of a node that does not exist.
+        let replicated = ReplicatedKeyTable::of(control, self.plan.cluster_id, FullNodeId::of_name(""));
+        let replicated = replicated.map_err(|error| unreadable(&path, error))?;
+        counts.require_keys(|key| {
+            replicated.as_ref().is_some_and(|found| found.table.keys.contains_key(key))
+        })?;
+        let Some(replicated) = replicated else { return Ok(None) };
+        let text = keys::text(&replicated).map_err(|error| io_at(&path)(error.into()))?;
+        atomic_file::replace(&*self.files, &path, &text).map_err(io_at(&path))?;
+        files.insert(keys::FILE.to_owned(), bytes_facts(&text));
+        Ok(replicated.table.storage_cutover)
     }
 }
 

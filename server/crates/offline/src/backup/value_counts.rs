@@ -1,4 +1,4 @@
-//! Reads a group's snapshot and counts how many values each DEK encrypts.
+//! Reads the snapshots of a backup and counts how many values each DEK encrypts.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,12 +8,12 @@ use elastickv_fsm::{SnapshotHead, SnapshotReader, SnapshotSection};
 use elastickv_mvcc::RowError;
 use elastickv_mvcc::rewrite::sealing_key;
 use elastickv_sys::files::Files;
-use elastickv_types::{GroupId, KeyId};
+use elastickv_types::{GroupId, KeyId, LogIndex};
 
-use super::BackupError;
+use super::{BackupError, GroupFacts};
 use crate::rate_limiter::ReadMeter;
 
-/// The number of rows and locks in a snapshot.
+/// The number of rows and locks in the snapshots of a backup.
 #[derive(Clone, Debug, Default)]
 pub struct ValueCounts {
     pub rows: u64,
@@ -35,6 +35,12 @@ impl ValueCounts {
         self.sealed.values().map(|sealed| sealed.rows).sum()
     }
 
+    /// Fails if a value is encrypted with a key that is not available.
+    pub(super) fn require_keys(&self, is_available: impl Fn(&KeyId) -> bool) -> Result<(), BackupError> {
+        let missing = self.sealed.iter().find(|(key, _)| !is_available(key));
+        missing.map_or(Ok(()), |(&key, sealed)| Err(BackupError::KeyMissing { key, rows: sealed.rows }))
+    }
+
     fn count_value(&mut self, key: Bytes, value: Bytes) -> Result<(), RowError> {
         match sealing_key(&value)? {
             None => self.clear += 1,
@@ -45,35 +51,40 @@ impl ValueCounts {
         }
         Ok(())
     }
-}
 
-/// Reads a whole snapshot of the control group. This also checks its sections, their order and their counts.
-pub fn count_values(
-    files: &dyn Files,
-    path: &Path,
-    meter: &mut ReadMeter<'_>,
-) -> Result<(SnapshotHead, ValueCounts), BackupError> {
-    let mut reader = SnapshotReader::open(files, path, GroupId::CONTROL)?;
-    let mut counts = ValueCounts::default();
-    let mut before = 0;
-    while let Some(section) = reader.next_section()? {
-        match section {
-            SnapshotSection::Requests(_) | SnapshotSection::Transactions(_) => {}
-            SnapshotSection::Locks(locks) => {
-                for (key, value) in locks {
-                    counts.locks += 1;
-                    counts.count_value(key, value)?;
-                }
-            }
-            SnapshotSection::Rows(rows) => {
-                for (key, value) in rows {
-                    counts.rows += 1;
-                    counts.count_value(key, value)?;
-                }
+    /// Reads a whole snapshot and adds its values. This also checks its sections, their order and their counts.
+    pub(super) fn add_part(
+        &mut self,
+        files: &dyn Files,
+        dir: &Path,
+        (group, file): (GroupId, &str),
+        meter: &mut ReadMeter<'_>,
+    ) -> Result<(SnapshotHead, GroupFacts), BackupError> {
+        let mut reader = SnapshotReader::open(files, &dir.join(file), group)?;
+        let (mut rows, mut locks) = (0, 0);
+        while let Some(section) = meter.next_section(&mut reader)? {
+            let (count, pairs) = match section {
+                SnapshotSection::Requests(_) | SnapshotSection::Transactions(_) => continue,
+                SnapshotSection::Locks(pairs) => (&mut locks, pairs),
+                SnapshotSection::Rows(pairs) => (&mut rows, pairs),
+            };
+            for (key, value) in pairs {
+                *count += 1;
+                self.count_value(key, value)?;
             }
         }
-        meter.record(reader.offset() - before);
-        before = reader.offset();
+        (self.rows, self.locks) = (self.rows + rows, self.locks + locks);
+        let applied = &reader.head().applied;
+        let facts = GroupFacts {
+            group_id: group,
+            file: file.to_owned(),
+            term: applied.last.map_or(0, |last| last.term.get()),
+            applied_index: applied.last.map_or(0, |last| last.index.get()),
+            raft_envelope_cutover_index: applied.state.raft.cutover.map(LogIndex::get),
+            rows,
+            locks,
+            spans: None,
+        };
+        Ok((reader.head().clone(), facts))
     }
-    Ok((reader.head().clone(), counts))
 }

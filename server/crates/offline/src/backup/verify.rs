@@ -6,12 +6,13 @@ use elastickv_crypto::{Dek, KeyMaterial, RowContext, Storage};
 use elastickv_fsm::{KeyState, SnapshotHead, read_snapshot_head};
 use elastickv_mvcc::{ROW_HEADER_BYTES, RowHeader};
 use elastickv_sys::files::SharedFiles;
-use elastickv_types::{GroupId, KeyId};
+use elastickv_types::{GroupId, KeyId, Span};
 
 use super::checksum::file_facts;
 use super::keys::{self, BackupKey, BackupKeys};
-use super::manifest::{GroupFacts, Manifest};
-use super::value_counts::{ValueCounts, count_values};
+use super::manifest::{GroupFacts, Manifest, SpanFacts};
+use super::sources::sources;
+use super::value_counts::ValueCounts;
 use super::{BackupError, MAX_JSON_BYTES, io_at, unreadable};
 use crate::rate_limiter::ReadMeter;
 use crate::{ProgressCounter, RateLimiter};
@@ -53,18 +54,16 @@ impl Backup {
         Ok(Self { files, dir: dir.to_owned(), manifest, keys })
     }
 
-    /// Reads everything. Compares the files with the manifest, checks the snapshot, and checks that all
+    /// Reads everything. Compares the files with the manifest, checks the snapshots, and checks that all
     /// necessary keys exist.
     pub fn verify(
         self,
         limiter: RateLimiter,
         progress: &ProgressCounter,
     ) -> Result<VerifiedBackup, BackupError> {
-        let bytes = self.manifest.files.values().map(|file| file.bytes).sum();
+        let bytes: u64 = self.manifest.files.values().map(|file| file.bytes).sum();
         progress.add_total(2 * bytes);
         let mut meter = ReadMeter { limiter, progress };
-        let group = self.manifest.group(GroupId::CONTROL.get());
-        let group = group.ok_or_else(|| unreadable(&self.dir, "it has no control group"))?;
         for (name, expected) in &self.manifest.files {
             let path = self.dir.join(name);
             if !self.files.exists(&path).map_err(io_at(&path))? {
@@ -85,17 +84,11 @@ impl Backup {
                 return Err(BackupError::ChecksumMismatch { path });
             }
         }
-        let path = self.dir.join(&group.file);
-        if !self.manifest.files.contains_key(&group.file) {
-            return Err(BackupError::Missing { path });
-        }
-        let (head, counts) = count_values(&*self.files, &path, &mut meter)?;
-        self.check_group(&path, group, &head, &counts)?;
-        self.check_keys(&head, &counts)?;
-        Ok(VerifiedBackup { backup: self, head, counts, bytes })
+        let counts = self.check_parts(&mut meter)?;
+        self.assume_verified(counts)
     }
 
-    /// Skips the verification of the data. Use this only after `UnfinishedBackup::finish`, which has verified it.
+    /// Checks only the keys. The data must have been verified before, for example by `UnfinishedBackup::finish`.
     pub(crate) fn assume_verified(self, counts: ValueCounts) -> Result<VerifiedBackup, BackupError> {
         let head = read_snapshot_head(&*self.files, &self.snapshot_path(), GroupId::CONTROL)?;
         self.check_keys(&head, &counts)?;
@@ -105,25 +98,43 @@ impl Backup {
 
     /// The snapshot of the control group.
     pub(super) fn snapshot_path(&self) -> PathBuf {
-        self.dir.join(self.manifest.group(GroupId::CONTROL.get()).map_or("", |group| &group.file))
+        self.dir.join(self.manifest.group(GroupId::CONTROL).map_or("", |group| &group.file))
     }
 
-    fn check_group(
-        &self,
-        path: &Path,
-        group: &GroupFacts,
-        head: &SnapshotHead,
-        counts: &ValueCounts,
-    ) -> Result<(), BackupError> {
-        let foreign = |what: &str| BackupError::OtherBackup { path: path.to_owned(), what: what.to_owned() };
-        let last = head.applied.last.map(|last| (last.term.get(), last.index.get()));
-        if last != Some((group.term, group.applied_index)) {
-            return Err(foreign("its last log entry is not the one in the manifest"));
+    /// Spans that cover all keys, in key order, each with the group of the part that provides it.
+    pub(super) fn sources(&self) -> Result<Vec<(Span, GroupId)>, BackupError> {
+        let head =
+            |part: &GroupFacts| read_snapshot_head(&*self.files, &self.dir.join(&part.file), part.group_id);
+        let heads = self.manifest.groups.iter().map(head).collect::<Result<Vec<_>, _>>()?;
+        sources(&self.dir, &heads, self.manifest.distributed_at())
+    }
+
+    /// Reads all snapshots and compares them with the manifest.
+    fn check_parts(&self, meter: &mut ReadMeter<'_>) -> Result<ValueCounts, BackupError> {
+        let Self { files, dir, manifest, .. } = self;
+        manifest.group(GroupId::CONTROL).ok_or_else(|| unreadable(dir, "it has no control group"))?;
+        if let Some(part) = manifest.groups.iter().find(|part| !manifest.files.contains_key(&part.file)) {
+            return Err(BackupError::Missing { path: dir.join(&part.file) });
         }
-        if (counts.rows, counts.locks, counts.clear) != (group.rows, group.locks, self.manifest.clear_rows) {
-            return Err(foreign("its number of rows differs from the manifest"));
+        let foreign = |path, what: &str| Err(BackupError::OtherBackup { path, what: what.to_owned() });
+        let (sources, mut counts) = (self.sources()?, ValueCounts::default());
+        for part in &manifest.groups {
+            let path = dir.join(&part.file);
+            let (_, found) = counts.add_part(&**files, dir, (part.group_id, &part.file), meter)?;
+            if (found.term, found.applied_index) != (part.term, part.applied_index) {
+                return foreign(path, "its last log entry is not the one in the manifest");
+            }
+            if (found.rows, found.locks) != (part.rows, part.locks) {
+                return foreign(path, "its number of rows differs from the manifest");
+            }
+            if part.spans != manifest.distributed_at().map(|_| SpanFacts::of(&sources, part.group_id)) {
+                return foreign(path, "its ranges differ from the manifest");
+            }
         }
-        Ok(())
+        match counts.clear == manifest.clear_rows {
+            true => Ok(counts),
+            false => foreign(self.snapshot_path(), "its number of rows differs from the manifest"),
+        }
     }
 
     /// Checks that the backup has the keys for all of its data. The keys must also match the key table in the snapshot.
@@ -139,9 +150,7 @@ impl Backup {
         if keys.cluster != self.manifest.cluster_id {
             return Err(foreign(format!("it contains the keys of cluster {}", keys.cluster)));
         }
-        if let Some((&key, sealed)) = counts.sealed.iter().find(|(key, _)| !keys.keys.contains_key(key)) {
-            return Err(BackupError::KeyMissing { key, rows: sealed.rows });
-        }
+        counts.require_keys(|key| keys.keys.contains_key(key))?;
         let control = head.applied.state.control.as_deref();
         for (id, row) in control.into_iter().flat_map(|control| control.keys.unretired()) {
             let stored = keys.keys.get(&id).ok_or(BackupError::KeyMissing { key: id, rows: 0 })?;

@@ -25,12 +25,12 @@ pub struct UsedEpochs {
     node: ShortNodeId,
     /// For each key, the highest epoch of this node that occurs in the node's files.
     pub epochs: BTreeMap<KeyId, LocalEpoch>,
-    /// The index of the last log entry.
+    /// The index of the last log entry of the control group.
     pub last: LogIndex,
 }
 
 impl UsedEpochs {
-    /// Reads the log, and the rows if the store is readable.
+    /// Reads the log of the control group, and its rows if the store is readable.
     pub fn read(
         dir: &DataDir,
         store: Option<(&SharedEngine, Generation)>,
@@ -41,14 +41,19 @@ impl UsedEpochs {
             last: LogIndex::default(),
         };
         if let Some((engine, generation)) = store {
-            used.scan_rows(engine, generation)?;
+            used.scan_rows(engine, GroupId::CONTROL, generation)?;
         }
-        used.scan_log(dir)?;
+        used.last = used.scan_log(dir, GroupId::CONTROL)?;
         Ok(used)
     }
 
-    fn scan_rows(&mut self, engine: &SharedEngine, generation: Generation) -> Result<(), LocalKeyStateError> {
-        let keyspaces = GroupKeyspaces::new(GroupId::CONTROL);
+    pub fn scan_rows(
+        &mut self,
+        engine: &SharedEngine,
+        group: GroupId,
+        generation: Generation,
+    ) -> Result<(), LocalKeyStateError> {
+        let keyspaces = GroupKeyspaces::new(group);
         let (view, existing) = (engine.view()?, engine.keyspaces()?);
         for keyspace in [keyspaces.rows(generation), keyspaces.locks(generation)] {
             if !existing.contains(&keyspace) {
@@ -64,12 +69,13 @@ impl UsedEpochs {
         Ok(())
     }
 
-    fn scan_log(&mut self, dir: &DataDir) -> Result<(), LogError> {
-        if !dir.files.exists(&elastickv_datadir::log_dir(&dir.control_dir())).unwrap_or(false) {
-            return Ok(());
+    /// Returns the index of the last entry.
+    pub fn scan_log(&mut self, dir: &DataDir, group: GroupId) -> Result<LogIndex, LogError> {
+        if !dir.files.exists(&elastickv_datadir::log_dir(&dir.group_dir(group))).unwrap_or(false) {
+            return Ok(LogIndex::default());
         }
-        let log = dir.open_log()?;
-        self.last = LogIndex::of(log.last_id());
+        let log = dir.open_log(group)?;
+        let last_index = LogIndex::of(log.last_id());
         let (mut next, end) = (log.first_index(), LogIndex::after(log.last_id()));
         while next < end {
             let entries = log.read(next, end, READ_BYTES)?;
@@ -81,7 +87,7 @@ impl UsedEpochs {
             }
             next = last.next();
         }
-        log.close()
+        log.close().map(|()| last_index)
     }
 
     /// Invalid envelopes are ignored.
@@ -109,12 +115,12 @@ mod tests {
     use super::*;
     use crate::data_dir_report::tests::StoppedNode;
 
-    fn sealed_by(node: &str) -> LogEntry {
+    fn sealed_by(node: &str, group: GroupId) -> LogEntry {
         let keystore = test_keys::keystore(node);
         test_keys::adopt(&keystore, &test_keys::table(keystore.load_token(), None));
         let keys =
             NodeKeys::held(keystore, FullNodeId::of_name(node), Arc::new(|| Some(test_keys::cluster())));
-        let payload = keys.payload(GroupId::CONTROL, &Command::Ceiling(TimestampBounds::default()), true);
+        let payload = keys.payload(group, &Command::Ceiling(TimestampBounds::default()), true);
         LogEntry::new(LogId::new(Term::new(1), LogIndex::default()), payload.unwrap())
     }
 
@@ -122,14 +128,17 @@ mod tests {
     #[test]
     fn an_encrypted_entry_reveals_the_epoch_of_its_node() {
         let raft_key = KeyId::from_u32(2).unwrap();
-        for (node, epochs) in [("n1", [(raft_key, LocalEpoch::ZERO)].into()), ("n2", BTreeMap::new())] {
-            let stopped = StoppedNode::new();
-            let dir = elastickv_datadir::log_dir(&stopped.group());
-            let log =
-                Log::open(SystemFiles::shared(), &dir, GroupId::CONTROL, LogOptions::default()).unwrap();
-            log.append(vec![sealed_by(node)], Box::new(drop)).unwrap();
-            log.close().unwrap();
-            assert_eq!(UsedEpochs::read(&stopped.lock(), None).unwrap().epochs, epochs, "sealed by {node}");
+        for group in [GroupId::CONTROL, GroupId::CONTROL.next()] {
+            for (node, epochs) in [("n1", [(raft_key, LocalEpoch::ZERO)].into()), ("n2", BTreeMap::new())] {
+                let stopped = StoppedNode::new();
+                let locked = stopped.lock();
+                let dir = elastickv_datadir::log_dir(&locked.group_dir(group));
+                let log = Log::open(SystemFiles::shared(), &dir, group, LogOptions::default()).unwrap();
+                log.append(vec![sealed_by(node, group)], Box::new(drop)).unwrap();
+                log.close().unwrap();
+                let found = locked.local_key_state().unwrap().used_epochs.epochs;
+                assert_eq!(found, epochs, "sealed by {node} in group {group}");
+            }
         }
     }
 }

@@ -14,6 +14,8 @@ use elastickv_sys::task::in_place;
 use super::layout::{CollectionId, InternalTable, RootValue, page_key};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after all owners were checked, if they are in a data group. There, a check wakes up an idle group.
+const REMOTE_PAUSE: Duration = Duration::from_secs(30);
 const OWNERS_PER_CHECK: NonZeroUsize = NonZeroUsize::new(256).unwrap();
 const PAGES_PER_COMMIT: NonZeroUsize = NonZeroUsize::new(512).unwrap();
 
@@ -25,18 +27,23 @@ pub async fn collect_orphans(store: Store) {
             Some(_) => check_next_owners(&store, &mut position).await,
             None => Ok(0),
         };
+        // A read from another node may have blocked until the runtime was shut down. A timer would then panic.
+        if store.is_stopping() {
+            return;
+        }
         if let Err(error) = &found {
             tracing::debug!(%error, "cannot delete unused pages of Redis collections yet");
         }
         if found.unwrap_or(0) == 0 {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            let is_costly = position.is_none() && store.is_distributed();
+            tokio::time::sleep(if is_costly { REMOTE_PAUSE } else { CHECK_INTERVAL }).await;
         }
     }
 }
 
 /// Returns the number of orphaned collections.
 async fn check_next_owners(store: &Store, position: &mut Option<Bytes>) -> Result<usize, StoreError> {
-    // A stale read is enough to find candidates. Unlike a linearizable read, it never writes to the Raft log.
+    // A stale read is enough to find candidates. In the control group, it never writes to the Raft log.
     let pending = store.begin_local(Freshness::Stale).await?;
     let candidates = in_place(|| {
         let (rows, owners) = (pending.open()?, InternalTable::Owners);

@@ -1,6 +1,6 @@
 //! Support for transactions that run in this process and read directly from a view of the store.
 
-use elastickv_fsm::{CommittedWrite, Mutations, ReadSet};
+use elastickv_fsm::{CommittedWrite, KeySet, Mutations, ReadSet};
 use elastickv_mvcc::ValueExpiry;
 
 use super::Coordinator;
@@ -11,12 +11,12 @@ use crate::write::{DiskUse, WriteError};
 impl Coordinator {
     /// Chooses a timestamp for a read of the newest versions. Does not wait for pending writes.
     pub async fn read_point(&self, consistency: Consistency) -> Result<ReadPoint, ReadFailure> {
-        self.reads.single_read_point(ReadAt::Newest, consistency).await
+        self.reads.single_read_point(KeySet::NONE, ReadAt::Newest, consistency).await
     }
 
     /// Chooses a timestamp for a linearizable read, and waits for all pending writes up to that timestamp.
     pub async fn settled_read_point(&self) -> Result<ReadPoint, ReadFailure> {
-        self.reads.repeatable_read_point(ReadAt::Newest, Consistency::Linearizable).await
+        self.reads.repeatable_read_point(KeySet::NONE, ReadAt::Newest, Consistency::Linearizable).await
     }
 
     pub fn read_pool(&self) -> &ReadPool {
@@ -35,6 +35,6 @@ impl Coordinator {
         if let Some(reads) = &reads {
             self.reads.order_writes_after(reads.at()).await?;
         }
-        self.proposer.write(None, (reads, first_expiry), mutations).await
+        self.propose_write(None, (reads, first_expiry), mutations).await
     }
 }

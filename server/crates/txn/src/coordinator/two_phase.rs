@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_fsm::{CommittedWrite, KeyList, Mutations};
-use elastickv_types::Timestamp;
+use elastickv_sys::task;
+use elastickv_types::{GroupId, Timestamp};
 
 use super::Coordinator;
 use crate::limits::LimitError;
@@ -53,11 +54,37 @@ impl Coordinator {
         self.step(TransactionStep::RollBack { start_ts }).await.map(|_| ())
     }
 
+    /// Whether the transaction has been committed or rolled back in this group, as far as this node has applied.
+    pub fn has_ended(&self, start_ts: Timestamp) -> Result<bool, WriteError> {
+        let read = self.group.stale_view()?;
+        let outcome = task::in_place(|| self.group.transaction_outcome(&read, start_ts));
+        Ok(outcome.map_err(|error| WriteError::Damaged(error.to_string()))?.is_some())
+    }
+
     async fn step(&self, step: TransactionStep) -> Result<StepOutcome, TransactionStepError> {
         self.check_admission(step.disk_use()).map_err(WriteError::from)?;
         self.reads.wait_for_leadership().await.map_err(WriteError::from)?;
         // The log entry of a step cannot raise the timestamp ceiling, so raise the ceiling separately.
         self.reads.ensure_ceiling_above(self.oracle.clock().now()).await;
+        loop {
+            match self.propose_step(step.clone()).await {
+                Err(TransactionStepError::Write(WriteError::Prepared(id))) => {
+                    self.reads.wait_until_settled(&[id]).await.map_err(WriteError::from)?;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    pub(super) async fn propose_step(
+        &self,
+        step: TransactionStep,
+    ) -> Result<StepOutcome, TransactionStepError> {
+        self.check_admission(step.disk_use()).map_err(WriteError::from)?;
+        if let Some(start_ts) = step.start_ts().filter(|_| self.group.group() != GroupId::CONTROL) {
+            // The start timestamp comes from another clock. If it is far ahead, the state machine rejects the step.
+            drop(self.reads.order_writes_after(start_ts).await);
+        }
         self.proposer.step(step).await
     }
 }

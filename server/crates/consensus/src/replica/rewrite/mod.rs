@@ -82,7 +82,7 @@ impl RewriteError {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeyScan {
     pub generation: Generation,
-    /// The applied index when the scan began. Rows that were written later may be missing in the result.
+    /// The index of the control group when the scan began. Rows that were written later may be missing in the result.
     pub begun: LogIndex,
     /// Whether a rewrite had encrypted all rows before the scan began.
     pub sealed_only: bool,
@@ -143,7 +143,7 @@ impl Replica {
         let applied = self.applied();
         KeyScan {
             generation: applied.generation,
-            begun: LogIndex::of(applied.last),
+            begun: self.control_position(),
             sealed_only: self.sealed_only.get(),
             tally: RowsByKey::default(),
             visited: 0,
@@ -199,7 +199,8 @@ impl Replica {
 
     /// Starts a job for the current generation of rows. `scan` provides the total amount of work.
     pub fn begin_rewrite(&self, job: OperationId, scan: &KeyScan) -> Result<(), RewriteError> {
-        let under = self.rewrite_key().ok_or(RewriteError::KeyChanged)?;
+        let under =
+            self.rewrite_key().filter(|_| self.follows_node_keys()).ok_or(RewriteError::KeyChanged)?;
         let latch = self.latch.hold();
         if self.applied().generation != scan.generation {
             return Err(RewriteError::GenerationChanged);

@@ -3,6 +3,8 @@
 use bytes::{Buf, Bytes};
 use elastickv_types::{KeyId, LogIndex, ShortNodeId};
 
+use super::RangeRecordKey;
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum StateRecordKey {
     Cutover,
@@ -13,6 +15,7 @@ pub enum StateRecordKey {
     Writer(KeyId, ShortNodeId),
     History(LogIndex),
     Job,
+    Ranges(RangeRecordKey),
 }
 
 const CUTOVER: &[u8] = b"e/cutover";
@@ -23,6 +26,7 @@ const KEY: &[u8] = b"e/key/";
 const WRITER: &[u8] = b"e/writer/";
 const HISTORY: &[u8] = b"e/history/";
 const JOB: &[u8] = b"e/job";
+const RANGES: &[u8] = b"e/x/";
 
 impl StateRecordKey {
     /// Common prefix of the keys of all records. No other key has this prefix.
@@ -40,6 +44,7 @@ impl StateRecordKey {
             Self::Sealed(key) => [SEALED, &id(key)].concat(),
             Self::Control => CONTROL.to_vec(),
             Self::Job => JOB.to_vec(),
+            Self::Ranges(key) => [RANGES, &key.encode()].concat(),
             Self::Key(key) => [KEY, &id(key)].concat(),
             Self::Writer(key, short) => [WRITER, &id(key), &short.get().to_be_bytes()].concat(),
             Self::History(index) => [HISTORY, &index.get().to_be_bytes()].concat(),
@@ -53,6 +58,9 @@ impl StateRecordKey {
             CONTROL => return Some(StateRecordKey::Control),
             JOB => return Some(StateRecordKey::Job),
             _ => {}
+        }
+        if let Some(rest) = raw.strip_prefix(RANGES) {
+            return RangeRecordKey::decode(rest).map(StateRecordKey::Ranges);
         }
         if let Some(index) = raw.strip_prefix(HISTORY) {
             return Some(StateRecordKey::History(LogIndex::new(u64::from_be_bytes(index.try_into().ok()?))));

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use elastickv_types::{FullNodeId, GroupId, LoadToken, LocalEpoch, LogIndex, Purpose};
 
-use super::{StateRecordError, StateRecordKey, message};
+use super::ranges::RangeLoader;
+use super::{RangeRecordKey, StateRecordError, StateRecordKey, message};
 use crate::codec::fields::FieldResult;
 use crate::command::{EncryptionWriter, MAX_KEY_CREATION_TIME, MAX_KEYS};
 use crate::state::{ControlState, GroupState, KeyState, LogEncryption};
@@ -39,6 +40,7 @@ struct StateLoader {
     control: ControlState,
     /// The content of the control record.
     head: Option<ControlState>,
+    ranges: RangeLoader,
 }
 
 impl StateLoader {
@@ -52,6 +54,7 @@ impl StateLoader {
                 self.raft.last_sealed.insert(key, index(&value)?);
             }
             StateRecordKey::Control => self.head = Some(message::read_control(value)?),
+            StateRecordKey::Ranges(key) => self.ranges.read_record(key, &value)?,
             StateRecordKey::Job => self.control.job = Some(message::read_job(value)?),
             StateRecordKey::Key(key) => self.control.keys.put(key, message::read_key_row(value)?),
             StateRecordKey::Writer(key, short) => {
@@ -73,10 +76,13 @@ impl StateLoader {
     }
 
     fn finish(self, group: GroupId) -> Result<GroupState, StateRecordError> {
-        let StateLoader { raft, mut control, head } = self;
+        let StateLoader { raft, mut control, head, ranges } = self;
         let at = |key: StateRecordKey, reason| StateRecordError::at(&key.encode(), reason);
         let mut state = GroupState::new(group);
         state.raft = Arc::new(raft);
+        ranges
+            .finish(&mut state)
+            .map_err(|reason| at(StateRecordKey::Ranges(RangeRecordKey::Catalog), reason))?;
         match head {
             None if control != ControlState::default() => {
                 return Err(at(StateRecordKey::Control, "is missing, although there are keys"));

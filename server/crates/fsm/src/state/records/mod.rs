@@ -13,11 +13,12 @@
 //! ```
 //!
 //! Each key, writer and operation has its own record, so only the changed records have to be written. The last five
-//! kinds of records in the table exist only in the control group.
+//! kinds of records in the table exist only in the control group. The records under `e/x/` are described in [`ranges`].
 
 mod key;
 mod load;
 mod message;
+mod ranges;
 mod rejection;
 mod wire;
 
@@ -27,6 +28,7 @@ use elastickv_types::LogIndex;
 use super::GroupState;
 use crate::command::EncryptionWriter;
 pub use key::StateRecordKey;
+pub use ranges::RangeRecordKey;
 
 /// A record that is invalid or contradicts another record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -67,6 +69,7 @@ impl GroupState {
             .chain(keys.map(|(key, _)| StateRecordKey::Key(key)))
             .chain(raft.last_sealed.keys().map(|key| StateRecordKey::Sealed(*key)))
             .chain(writers.map(|(key, row)| StateRecordKey::Writer(key, row.node.short())))
+            .chain(self.range_record_keys().map(StateRecordKey::Ranges))
     }
 
     pub fn record(&self, key: StateRecordKey) -> Option<Bytes> {
@@ -80,6 +83,7 @@ impl GroupState {
             StateRecordKey::Writer(key, short) => control?.writers.at(key, short).map(writer_bytes),
             StateRecordKey::History(index) => control?.history.at(index).map(message::record),
             StateRecordKey::Job => control?.job.as_ref().map(message::job),
+            StateRecordKey::Ranges(key) => self.range_record(key),
         }
     }
 }

@@ -48,18 +48,19 @@ impl LocalRewriter {
         memory: &mut RewriteMemory,
     ) -> Duration {
         self.set_activity(job, "rows");
-        let (throughput, sealed) = (memory.throughput.clone(), RowAmount::default());
+        let turn = self.take_turn().await;
+        let (throughput, sealed) = (turn.clone(), RowAmount::default());
         let throttle =
             Mutex::new(CompactionThrottle { throughput, began: self.now(), visited: 0, sealed, until: None });
         let pacer: CompactionPacer = Box::new({
             let local = Arc::clone(self);
             move |visited, sealed| throttle.lock().pause(&local, visited, sealed)
         });
-        let (group, id) = (self.group.clone(), job.id());
+        let (group, control, id) = (self.group.clone(), self.node.control.clone(), job.id());
         // If the job is paused, the compaction only waits. Stopping the compaction would lose its progress.
         let should_continue = move |job: RewriteJob| job.id() == id && job.phase != JobPhase::Cancelled;
         let rewrite =
-            move || group.rewrite_by_compaction(at, || job_of(&group).is_some_and(&should_continue), pacer);
+            move || group.rewrite_by_compaction(at, || job_of(&control).is_some_and(&should_continue), pacer);
         failpoint!(EraseDue);
         let rows = match elastickv_sys::task::blocking(rewrite).await {
             Ok(Ok(rewrite)) => rewrite.complete.then_some(rewrite.progress.done.rows),

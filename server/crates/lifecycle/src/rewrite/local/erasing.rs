@@ -9,7 +9,7 @@
 use std::future::Future;
 use std::time::Duration;
 
-use elastickv_consensus::{EraseError, GroupHandle, RewriteProgress};
+use elastickv_consensus::{EraseError, RewriteProgress};
 use elastickv_fsm::{Generation, RewriteJob};
 use elastickv_sys::failpoint;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -27,26 +27,26 @@ pub(super) trait ErasableData {
     fn should_continue(&self, job: OperationId) -> bool;
 }
 
-impl ErasableData for GroupHandle {
+impl ErasableData for LocalRewriter {
     async fn erase_store(&self, job: OperationId) -> Result<(), EraseError> {
-        let group = self.clone();
-        GroupHandle::erase_store(self, move || should_continue(&group, job)).await
+        let control = self.node.control.clone();
+        self.group.erase_store(move || should_continue(&control, job)).await
     }
 
     async fn erase_log(&self) -> Result<bool, EraseError> {
-        GroupHandle::erase_log(self).await
+        self.group.erase_log().await
     }
 
     async fn erase_leftovers(&self) -> Result<Vec<String>, EraseError> {
-        GroupHandle::erase_leftovers(self).await
+        self.group.erase_leftovers().await
     }
 
     fn is_cut_over(&self) -> bool {
-        self.applied().state.raft.cutover.is_some()
+        self.group.applied().state.raft.cutover.is_some()
     }
 
     fn should_continue(&self, job: OperationId) -> bool {
-        should_continue(self, job)
+        should_continue(&self.node.control, job)
     }
 }
 
@@ -136,16 +136,15 @@ impl LocalRewriter {
     ) -> Duration {
         let erased = match SafetyRule::EraseAfterRewrite.is_disabled() {
             true => Ok(Erased::Everything { log_sealed: true }),
-            false => {
-                erasing.erase(&self.group, (&at).into(), |activity| self.set_activity(job, activity)).await
-            }
+            false => erasing.erase(self, (&at).into(), |activity| self.set_activity(job, activity)).await,
         };
         let replica = self.group.replica();
         match erased {
             Ok(Erased::Everything { log_sealed }) => match replica.finish_rewrite(at, log_sealed) {
                 Ok(()) => {
                     tracing::info!(
-                        job = %job.id(), log_sealed,
+                        job = %job.id(),
+                        group = self.group.group().get(), log_sealed,
                         "this node has completed its part of the rewrite"
                     );
                     Duration::ZERO

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::backup::checksum::bytes_facts;
-use crate::backup::{KeyCount, Manifest, keys};
+use crate::backup::{GroupFacts, KeyCount, Manifest, keys};
 
 fn example(what: &str) -> &'static str {
     let page = include_str!("../../../../../../docs/formats/backup.md");
@@ -24,9 +24,16 @@ fn the_example_manifest_is_decoded_and_encoded() {
 }
 
 #[test]
+fn the_example_part_of_a_distributed_backup_is_decoded_and_encoded() {
+    let part: GroupFacts = serde_json::from_str(example("part")).unwrap();
+    assert_eq!(part.spans.as_ref().unwrap()[0].start, hex::encode("user/"));
+    assert_eq!(serde_json::to_string_pretty(&part).unwrap(), example("part").trim_end());
+}
+
+#[test]
 fn an_invalid_manifest_is_rejected_with_a_specific_error() {
     let text = example("manifest");
-    assert!(matches!(read(&text.replace("backup/v1", "backup/v2")), Err(BackupError::Schema { .. })));
+    assert!(matches!(read(&text.replace("backup/v1", "backup/v3")), Err(BackupError::Schema { .. })));
     let changed = text.replace("\"rows\": 41205", "\"rows\": 41206");
     assert!(matches!(read(&changed), Err(BackupError::ChecksumMismatch { .. })));
     assert!(matches!(read(&text.replace("clear_rows", "grey_rows")), Err(BackupError::Unreadable { .. })));

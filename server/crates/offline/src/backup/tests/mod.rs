@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, clippy::indexing_slicing, reason = "tests write files directly")]
 
 mod creating;
+mod distributed;
 mod format;
 mod restoring;
 
@@ -71,11 +72,13 @@ impl Source {
             cluster_name: "source".parse().unwrap(),
             node_name: "n1".parse().unwrap(),
             taken_at: "2026-11-21T10:00:00Z".to_owned(),
+            read_ts: None,
             parts: vec![BackupPart {
-                group_id: 1,
+                group_id: GroupId::CONTROL,
                 snapshot_id: [3; 16],
                 bytes: self.snapshot.len() as u64,
                 crc32c: crc32c::crc32c(&self.snapshot),
+                node_name: None,
             }],
         }
     }

@@ -7,7 +7,7 @@ use super::*;
 use crate::backup::{EmptyDir, RestoredNode};
 use crate::{DataDir, DataDirError};
 
-async fn restore(
+pub(super) async fn restore(
     files: SharedFiles,
     source: &Source,
     backup: &VerifiedBackup,

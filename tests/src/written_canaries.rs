@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_proto::v1;
-use elastickv_tests::canaries::{BYTES, Canary};
-use elastickv_tests::client::{CallResult, Client, KeyValue, request_id};
-use elastickv_tests::scale;
-use elastickv_tests::wait::{self, TIMEOUT};
 use futures_util::{StreamExt, TryStreamExt, stream};
+
+use crate::canaries::{BYTES, Canary};
+use crate::client::{CallResult, Client, KeyValue, request_id};
+use crate::scale;
+use crate::wait::{self, TIMEOUT};
 
 /// The size of a large value, in the short run and in the full run. The canary is in the middle of the value.
 const LARGE_VALUE_BYTES: (usize, usize) = (4 << 10, 16 << 10);
@@ -79,7 +80,7 @@ async fn write_one(
     canary: &Canary,
     number: usize,
 ) -> Result<(Bytes, Option<Bytes>)> {
-    let method = WRITE_METHODS[number % WRITE_METHODS.len()];
+    let method = *WRITE_METHODS.get(number % WRITE_METHODS.len()).context("there are no methods")?;
     let key = Bytes::from(format!("{prefix}/{method:?}/{number:06}"));
     let value = match method {
         WriteMethod::Large => large(canary),
@@ -134,7 +135,8 @@ async fn retry_until_acknowledged<T>(
 ) -> Result<()> {
     let attempt = AtomicUsize::new(0);
     wait::until("a canary to be written", TIMEOUT, || async {
-        let client = &clients[attempt.fetch_add(1, Ordering::Relaxed) % clients.len()];
+        let client =
+            clients.get(attempt.fetch_add(1, Ordering::Relaxed) % clients.len()).context("no clients")?;
         Ok(write(client).await.map(|_| ())?)
     })
     .await
@@ -143,7 +145,7 @@ async fn retry_until_acknowledged<T>(
 fn large(canary: &Canary) -> Bytes {
     let bytes = scale::pick(LARGE_VALUE_BYTES.0, LARGE_VALUE_BYTES.1);
     let mut value: Vec<u8> = (0..bytes).map(|_| rand::random()).collect();
-    value[bytes / 2..][..BYTES].copy_from_slice(canary);
+    value.splice(bytes / 2..bytes / 2 + BYTES, *canary);
     value.into()
 }
 

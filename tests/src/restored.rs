@@ -3,19 +3,20 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use elastickv_tests::client::Consistency::Linearizable;
-use elastickv_tests::client::{Client, KeyValue};
-use elastickv_tests::cluster::{Cluster, kek};
-use elastickv_tests::file_modes::ensure_private;
-use elastickv_tests::process::{Process, ProcessConfig};
-use elastickv_tests::wait::{self, TIMEOUT};
-use elastickv_tests::{nonces, ports};
 
+use crate::client::Consistency::Linearizable;
+use crate::client::{Client, KeyValue};
+use crate::cluster::{Cluster, kek};
+use crate::file_modes::ensure_private;
 use crate::operator::admin;
+use crate::process::{Process, ProcessConfig};
+use crate::wait::{self, TIMEOUT};
+use crate::{nonces, ports};
 
 /// A restored data directory and its process.
+#[derive(Debug)]
 pub struct RestoredCluster {
     pub data_dir: PathBuf,
     pub address: SocketAddr,
@@ -56,8 +57,8 @@ impl RestoredCluster {
         ];
         arguments.extend(kek::arguments(&cluster.kek_file()));
         let (name, log) = (label.to_owned(), data_dir.with_extension("log"));
-        let process =
-            Process::new(ProcessConfig { name, arguments, log, ..cluster.nodes()[0].process.config() });
+        let original = cluster.nodes().first().context("the cluster has no nodes")?;
+        let process = Process::new(ProcessConfig { name, arguments, log, ..original.process.config() });
         Ok(Self { data_dir, address, process, client: Client::new(&address.to_string())? })
     }
 

@@ -3,10 +3,11 @@
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
-use elastickv_tests::cluster::Cluster;
-use elastickv_tests::workspace;
 use serde_json::Value;
 use tokio::process::Command;
+
+use crate::cluster::Cluster;
+use crate::workspace;
 
 /// The exit status and the JSON document of a command.
 #[derive(Debug)]
@@ -25,7 +26,10 @@ impl AdminCommandResult {
     /// Check the exit status and the name of the error.
     pub fn expect_error(self, status: i32, name: &str) -> Result<Value> {
         let document = self.expect_status(status)?;
-        ensure!(document["error"]["name"] == name, "expected {name}: {}", document["error"]);
+        ensure!(
+            document.pointer("/error/name").is_some_and(|found| found == name),
+            "expected {name}: {document}"
+        );
         Ok(document)
     }
 }

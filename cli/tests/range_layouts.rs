@@ -1,0 +1,167 @@
+//! Compares the reports about ranges and their placement with the files in tests/golden.
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
+
+mod golden_files;
+#[expect(dead_code, reason = "layouts.rs uses the other samples")]
+mod samples;
+
+use elastickv_admin::model::doctor::{Examination, of_placement};
+use elastickv_admin::model::placement::{RebalanceReport, placement_warnings};
+use elastickv_admin::model::{
+    Decimal, RangeChangeReport, RangeListReport, RangeReport, RangeView, StatusReport,
+};
+use elastickv_admin::notation::Notation;
+use elastickv_proto::v1::{self, ActivityKind, GroupHealth, NodeState};
+
+use golden_files::{CLI, assert_ascii, check, check_report, finished};
+
+const MIB: u64 = 1 << 20;
+
+fn usage(mebibytes: u64) -> Option<v1::RangeUsage> {
+    Some(v1::RangeUsage { bytes: mebibytes * MIB, keys: mebibytes * 1000, requests_per_second: 120.4 })
+}
+
+/// Each replica is the name of a node and its problem.
+fn group(group_id: u64, health: GroupHealth, replicas: [(&str, &str); 3]) -> v1::GroupPlacement {
+    let replica = |(node, problem): (&str, &str)| v1::ReplicaPlacement {
+        node: node.to_owned(),
+        state: v1::ReplicaState::Active.into(),
+        voter: true,
+        problem: problem.to_owned(),
+    };
+    v1::GroupPlacement {
+        group_id,
+        leader: if health == GroupHealth::Unavailable { "" } else { replicas[0].0 }.to_owned(),
+        replicas: replicas.map(replica).into(),
+        health: health.into(),
+        ranges: 12,
+        usage: usage(700),
+    }
+}
+
+fn node(name: &str, zone: &str, state: NodeState, replicas: u64) -> v1::NodePlacement {
+    v1::NodePlacement {
+        node: name.to_owned(),
+        zone: zone.to_owned(),
+        state: state.into(),
+        bytes: replicas * 700 * MIB,
+        ranges: replicas * 12,
+        replicas,
+        leaders: (state == NodeState::Live && replicas > 1).into(),
+        ..Default::default()
+    }
+}
+
+fn activity(kind: ActivityKind, group_id: u64, done_mebibytes: u64) -> v1::Activity {
+    v1::Activity {
+        kind: kind.into(),
+        group_id,
+        to_group_id: 3,
+        range_id: 7,
+        ranges: 1,
+        from_nodes: vec!["n3".to_owned()],
+        to_nodes: vec!["n4".to_owned()],
+        total_bytes: 700 * MIB,
+        done_bytes: done_mebibytes * MIB,
+        running_ms: done_mebibytes * 100,
+        ..Default::default()
+    }
+}
+
+/// n3 is down, and n5 has lost a replica. One move makes progress, and one is stuck.
+fn troubled() -> v1::PlacementStatus {
+    let silent = ("n3", "no answer");
+    let stuck = v1::Activity {
+        stuck: true,
+        error: "the disk of n4 is full".to_owned(),
+        ..activity(ActivityKind::MoveRanges, 2, 70)
+    };
+    v1::PlacementStatus {
+        catalog_version: 91,
+        settings: Some(v1::PlacementSettings {
+            replicas: 3,
+            range_bytes: 64 * MIB,
+            dead_after_ms: 300_000,
+            paused: false,
+        }),
+        ranges: 36,
+        nodes: vec![
+            node("n1", "a", NodeState::Live, 3),
+            node("n2", "b", NodeState::Live, 2),
+            node("n3", "c", NodeState::Unreachable, 2),
+            node("n4", "c", NodeState::Live, 1),
+            node("n5", "b", NodeState::Draining, 1),
+        ],
+        groups: vec![
+            group(2, GroupHealth::UnderReplicated, [("n1", ""), ("n2", ""), silent]),
+            group(3, GroupHealth::Healthy, [("n2", ""), ("n1", ""), ("n4", "")]),
+            group(4, GroupHealth::Unavailable, [("n1", ""), silent, ("n5", "its directory is missing")]),
+        ],
+        running: vec![activity(ActivityKind::AddReplica, 2, 280), stuck],
+        planned: vec![v1::Activity {
+            reason: "drain".to_owned(),
+            ..activity(ActivityKind::AddReplica, 4, 0)
+        }],
+        bytes_to_move: 1750 * MIB,
+        ..Default::default()
+    }
+}
+
+fn ranges() -> Vec<RangeView> {
+    let range = |range_id, start: &[u8], end: &[u8], group_id| v1::RangeStatus {
+        range_id,
+        start: start.to_vec().into(),
+        end: end.to_vec().into(),
+        group_id,
+        usage: usage(41),
+        ..Default::default()
+    };
+    let long = b"user/with-a-rather-long-key/\x00\xff";
+    let ranges = [
+        range(1, b"", b"order/5000", 3),
+        v1::RangeStatus { moving_to_group_id: 3, move_stuck: true, ..range(7, b"order/5000", b"user/", 2) },
+        range(2, b"user/", long, 2),
+        v1::RangeStatus { usage: None, ..range(19, long, b"", 4) },
+    ];
+    ranges.iter().map(|range| RangeView::of(range, Notation::Text)).collect()
+}
+
+#[test]
+fn status_shows_the_data_of_each_node_and_the_moves() {
+    let placement = Some((&troubled()).into());
+    let report = StatusReport { placement, ..StatusReport::of(&samples::troubled(), samples::NOW) };
+    assert_ascii(&report);
+    check("status-placement", 0, &finished(None, placement_warnings(&troubled()), report));
+}
+
+#[test]
+fn rebalance_shows_the_next_moves() {
+    let status = v1::PlacementStatus { running: Vec::new(), ..troubled() };
+    let report =
+        RebalanceReport { cluster_name: "prod-tokyo".to_owned(), dry_run: true, placement: (&status).into() };
+    check_report("rebalance-dry-run", report);
+}
+
+#[test]
+fn doctor_explains_the_problems_of_ranges() {
+    let mut examination = Examination::default();
+    examination.examined("ranges", of_placement(&troubled()));
+    let report = examination.report("prod-tokyo", samples::NOW, CLI);
+    check("doctor-ranges", 9, &finished(report.problem(), Vec::new(), report));
+}
+
+#[test]
+fn ranges_and_their_changes() {
+    let (groups, catalog_version) = (troubled().groups, Decimal(91));
+    let list = RangeListReport {
+        cluster_name: "prod-tokyo".to_owned(),
+        catalog_version,
+        total_ranges: Decimal(36),
+        ranges: ranges(),
+        groups: groups.iter().map(Into::into).collect(),
+    };
+    check_report("range-list", list);
+    check_report("range-show", RangeReport { range: ranges().remove(1), group: (&groups[0]).into() });
+    let (summary, ranges) = ("created 2 ranges".to_owned(), ranges().split_off(2));
+    check_report("range-split", RangeChangeReport { summary, catalog_version, ranges, unchanged: false });
+}

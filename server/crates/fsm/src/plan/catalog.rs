@@ -1,0 +1,136 @@
+//! Changes of the catalog. A repeated command changes nothing, or is rejected.
+
+use elastickv_types::{FullNodeId, GroupId, LogIndex, MoveId, RangeId, ReplicaId, Span, Timestamp};
+
+use super::range_answer::RangeRejection;
+use crate::command::CatalogCommand;
+use crate::state::{
+    Catalog, CatalogChange, GroupState, PlannedAction, RangeDescriptor, RangeMove, Replica, ReplicaState,
+};
+
+type Changes = Result<Vec<CatalogChange>, RangeRejection>;
+
+pub fn plan(
+    state: &GroupState,
+    at: LogIndex,
+    command: CatalogCommand,
+) -> Result<Vec<PlannedAction>, RangeRejection> {
+    state.control.as_ref().ok_or(RangeRejection::NotControlGroup)?;
+    let catalog = &*state.catalog;
+    let mut changes = changes(catalog, at, command)?;
+    if changes.is_empty() {
+        return Ok(Vec::new());
+    }
+    if !catalog.is_changed() {
+        // The initial range has no record yet.
+        changes.insert(0, CatalogChange::PutRange(catalog.range_of(&[]).clone()));
+    }
+    changes.push(CatalogChange::Version(at));
+    Ok(changes.into_iter().map(PlannedAction::ChangeCatalog).collect())
+}
+
+fn changes(catalog: &Catalog, at: LogIndex, command: CatalogCommand) -> Changes {
+    let joining = Replica { id: ReplicaId::new(at.get()), state: ReplicaState::Joining };
+    let one_if = |is_needed: bool, change| Ok(is_needed.then_some(change).into_iter().collect());
+    match command {
+        CatalogCommand::Configure(settings) => {
+            one_if(catalog.placement != Some(settings), CatalogChange::Placement(settings))
+        }
+        CatalogCommand::Split { expected_version: Some(expected), .. } if expected != catalog.version => {
+            Err(RangeRejection::CatalogChanged { expected, found: catalog.version })
+        }
+        CatalogCommand::Split { key, at, .. } => split(catalog, key, at),
+        CatalogCommand::Merge { left, right } => merge(catalog, left, right),
+        CatalogCommand::CreateGroup { group, nodes }
+            if group == catalog.next_group() && !nodes.is_empty() =>
+        {
+            Ok(nodes.into_iter().map(|node| CatalogChange::Replica(group, node, Some(joining))).collect())
+        }
+        CatalogCommand::CreateGroup { group, .. } => Err(RangeRejection::InvalidNewGroup(group)),
+        CatalogCommand::AddReplica { group, node } => {
+            catalog.groups.get(&group).ok_or(RangeRejection::UnknownGroup(group))?;
+            one_if(catalog.replica(group, node).is_none(), CatalogChange::Replica(group, node, Some(joining)))
+        }
+        CatalogCommand::SetReplicaState { group, node, replica: id, state } => {
+            let found = replica(catalog, group, node, id).ok_or(RangeRejection::UnknownReplica(id))?;
+            // A node may create a joining replica. So a replica that has voted must never return to that state.
+            let is_needed = found.state != state && state != ReplicaState::Joining;
+            one_if(is_needed, CatalogChange::Replica(group, node, Some(Replica { id, state })))
+        }
+        CatalogCommand::RemoveReplica { group, node, replica: id } => {
+            one_if(replica(catalog, group, node, id).is_some(), CatalogChange::Replica(group, node, None))
+        }
+        CatalogCommand::BeginMove { span, to } => begin_move(catalog, MoveId::new(at.get()), span, to),
+        CatalogCommand::EndMove { id, moved } => Ok(end_move(catalog, id, moved)),
+    }
+}
+
+fn replica(catalog: &Catalog, group: GroupId, node: FullNodeId, id: ReplicaId) -> Option<Replica> {
+    catalog.replica(group, node).filter(|found| found.id == id)
+}
+
+fn check_not_moving(catalog: &Catalog, range: &RangeDescriptor) -> Result<(), RangeRejection> {
+    match catalog.moves.values().any(|running| running.span.keys().overlaps(range.span.keys())) {
+        true => Err(RangeRejection::RangeMoving(range.id)),
+        false => Ok(()),
+    }
+}
+
+fn split(catalog: &Catalog, key: bytes::Bytes, split_at: Timestamp) -> Changes {
+    let old = catalog.range_of(&key);
+    if old.span.start == key {
+        return Ok(Vec::new());
+    }
+    check_not_moving(catalog, old)?;
+    if !catalog.has_room_for(&key) {
+        return Err(RangeRejection::TooManyRanges);
+    }
+    let mut left = RangeDescriptor { generation: old.generation + 1, ..old.clone() };
+    let span = Span { start: key.clone(), end: std::mem::replace(&mut left.span.end, key) };
+    let right =
+        RangeDescriptor { id: catalog.next_range(), span, parent: Some(old.id), split_at, ..left.clone() };
+    Ok(vec![CatalogChange::PutRange(left), CatalogChange::PutRange(right)])
+}
+
+fn merge(catalog: &Catalog, left: RangeId, right: RangeId) -> Changes {
+    let find = |id| catalog.range(id).ok_or(RangeRejection::UnknownRange(id));
+    let (left, right) = (find(left)?, find(right)?);
+    if left.span.end.is_empty() || left.span.end != right.span.start {
+        return Err(RangeRejection::NotAdjacent { left: left.id, right: right.id });
+    }
+    check_not_moving(catalog, left)?;
+    check_not_moving(catalog, right)?;
+    if left.group != right.group {
+        return Err(RangeRejection::DifferentGroups { left: left.id, right: right.id });
+    }
+    let span = Span { start: left.span.start.clone(), end: right.span.end.clone() };
+    let merged =
+        RangeDescriptor { span, generation: left.generation.max(right.generation) + 1, ..left.clone() };
+    Ok(vec![CatalogChange::RemoveRange(right.id), CatalogChange::PutRange(merged)])
+}
+
+fn begin_move(catalog: &Catalog, id: MoveId, span: Span, to: GroupId) -> Changes {
+    catalog.groups.get(&to).ok_or(RangeRejection::UnknownGroup(to))?;
+    let from = catalog.range_of(&span.start).group;
+    let is_whole = |range: &RangeDescriptor| range.group == from && span.keys().covers(range.span.keys());
+    if span.keys().is_empty() || from == to || !catalog.ranges_in(span.keys()).all(is_whole) {
+        return Err(RangeRejection::InvalidMove);
+    }
+    match [from, to].into_iter().find(|group| catalog.is_moving(*group)) {
+        Some(busy) => Err(RangeRejection::GroupBusy(busy)),
+        None => Ok(vec![CatalogChange::Move(id, Some(RangeMove { span, from, to }))]),
+    }
+}
+
+fn end_move(catalog: &Catalog, id: MoveId, moved: bool) -> Vec<CatalogChange> {
+    let Some(RangeMove { span, to, .. }) = catalog.moves.get(&id) else { return Vec::new() };
+    let assign = |range: &RangeDescriptor| {
+        CatalogChange::PutRange(RangeDescriptor {
+            group: *to,
+            generation: range.generation + 1,
+            ..range.clone()
+        })
+    };
+    let ranges = catalog.ranges_in(span.keys()).filter(|_| moved);
+    ranges.map(assign).chain([CatalogChange::Move(id, None)]).collect()
+}

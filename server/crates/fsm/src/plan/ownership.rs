@@ -1,0 +1,95 @@
+//! The steps of a move, in the source group and in the target group.
+//!
+//! ```text
+//! target   BeginImport ── Import … ─────────── Import ── Adopt
+//! source                            Freeze ────────────────────── EndExport ── Clear …
+//! ```
+//!
+//! `Adopt` decides the move. `CancelImport` prevents it, or reports that it has happened. Only after one of these two
+//! commands may `EndExport` be proposed. So two groups never serve the same key.
+
+use elastickv_types::{LogIndex, MoveId, Span};
+
+use super::range_answer::RangeRejection;
+use crate::command::{KeySet, OwnershipCommand, Writes};
+use crate::state::{CommitPosition, GroupState, Ownership, PlannedAction, Transfer};
+
+pub fn plan(
+    state: &GroupState,
+    at: LogIndex,
+    command: OwnershipCommand,
+) -> Result<Vec<PlannedAction>, RangeRejection> {
+    let mut next = (*state.ownership).clone();
+    let mut actions = Vec::new();
+    match command {
+        OwnershipCommand::BeginImport { id, span } => {
+            require(!next.owned.overlaps(span.keys()), RangeRejection::WrongKeys)?;
+            require(!next.garbage.overlaps(span.keys()), RangeRejection::NotCleared)?;
+            next.import = Some(begin(&mut next, id, span)?);
+        }
+        OwnershipCommand::Import { id, writes } => return import(&imported(&next, id)?, at, &writes),
+        OwnershipCommand::Adopt { id, up_to, oldest, horizon } => {
+            let span = imported(&next, id)?;
+            next.owned.insert(&span);
+            (next.import, next.changed) = (None, at);
+            actions.push(PlannedAction::AdvanceTimestamp { to: state.last_commit_ts.max(up_to) });
+            actions.push(PlannedAction::RaiseOldest { to: state.oldest.max(oldest) });
+            actions.extend(horizon.max(state.horizon).map(|to| PlannedAction::RaiseHorizon { to }));
+        }
+        OwnershipCommand::CancelImport { id, span } => {
+            require(!next.owned.covers(span.keys()), RangeRejection::Adopted)?;
+            next.last_move = next.last_move.max(Some(id));
+            if let Some(cancelled) = next.import.take_if(|import| import.id == id) {
+                next.garbage.insert(&cancelled.span);
+            }
+        }
+        OwnershipCommand::Freeze { id, span } => {
+            require(next.owned.covers(span.keys()), RangeRejection::WrongKeys)?;
+            next.export = Some(begin(&mut next, id, span)?);
+        }
+        OwnershipCommand::EndExport { id, span, moved } => {
+            next.last_move = next.last_move.max(Some(id));
+            if next.export.take_if(|export| export.id == id && export.span == span).is_some() && moved {
+                next.owned.remove(&span);
+                next.garbage.insert(&span);
+                next.changed = at;
+            }
+        }
+        OwnershipCommand::Clear { span } => {
+            require(!span.keys().is_empty() && next.garbage.covers(span.keys()), RangeRejection::WrongKeys)?;
+            next.garbage.remove(&span);
+            actions.push(PlannedAction::DeleteRows(span));
+        }
+    }
+    actions.extend((next != *state.ownership).then(|| PlannedAction::SetOwnership(next.into())));
+    Ok(actions)
+}
+
+fn require(condition: bool, rejection: RangeRejection) -> Result<(), RangeRejection> {
+    if condition { Ok(()) } else { Err(rejection) }
+}
+
+fn begin(ownership: &mut Ownership, id: MoveId, span: Span) -> Result<Transfer, RangeRejection> {
+    let is_idle = ownership.import.is_none() && ownership.export.is_none();
+    require(is_idle && Some(id) > ownership.last_move, RangeRejection::MoveNotRunning(id))?;
+    ownership.last_move = Some(id);
+    Ok(Transfer { id, span })
+}
+
+fn imported(ownership: &Ownership, id: MoveId) -> Result<Span, RangeRejection> {
+    let running = ownership.import.as_ref().filter(|import| import.id == id);
+    Ok(running.ok_or(RangeRejection::MoveNotRunning(id))?.span.clone())
+}
+
+fn import(span: &Span, index: LogIndex, writes: &Writes) -> Result<Vec<PlannedAction>, RangeRejection> {
+    let mut actions = Vec::new();
+    for write in writes.iter() {
+        let is_outside = KeySet::Writes(&write.mutations).any(|key| !span.keys().contains(key), |_| true);
+        require(!is_outside, RangeRejection::WrongKeys)?;
+        let (commit_ts, mutations) = (write.commit_ts, write.mutations);
+        let first = CommitPosition { commit_ts, index };
+        actions.extend(write.request_id.map(|request| PlannedAction::RememberRequest { request, first }));
+        actions.extend((!mutations.is_empty()).then_some(PlannedAction::PutRows { commit_ts, mutations }));
+    }
+    Ok(actions)
+}

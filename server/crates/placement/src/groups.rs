@@ -1,0 +1,156 @@
+//! Creates groups, and keeps their sizes and loads similar.
+
+use std::cmp::Reverse;
+
+use elastickv_types::GroupId;
+
+use crate::projection::{ProjectedGroup, Projection};
+use crate::{Change, Range, Reason};
+
+/// One move copies at most as much as this many full ranges, because a failed move starts again from the beginning.
+const MAX_RANGES_PER_MOVE: u64 = 16;
+
+impl<'a> Projection<'a> {
+    /// With six replicas, one replica more changes a node by 17 %. A large cluster gets more replicas per node,
+    /// because the extremes of many nodes are further apart.
+    fn wanted_groups(&self) -> usize {
+        let replicas_per_node = (self.nodes.len() / 2).clamp(6, 10);
+        (self.nodes.len() * replicas_per_node).div_ceil(self.settings.replicas.max(1)).max(1)
+    }
+
+    fn total_weight(&self) -> u64 {
+        self.groups.values().map(|group| group.weight).sum()
+    }
+
+    fn ideal_group_weight(&self) -> u64 {
+        self.total_weight().div_ceil(self.wanted_groups() as u64)
+    }
+
+    /// A heavier group gives ranges away. The limit is generous, so a few new nodes take only whole replicas.
+    fn max_group_weight(&self) -> u64 {
+        let mean_range = self.total_weight() / self.cluster.ranges.len().max(1) as u64;
+        (self.ideal_group_weight() * 3 + mean_range) / 2
+    }
+
+    /// The weight up to which other rules may fill a group without causing a move back.
+    pub fn group_capacity(&self) -> u64 {
+        self.max_group_weight() / 10 * 9
+    }
+
+    pub fn has_ranges(&self, id: GroupId) -> bool {
+        self.groups.get(&id).is_some_and(|group| group.weight > 0)
+    }
+
+    /// Moves ranges out of the control group, and out of groups that are too large.
+    pub fn even_out_groups(&mut self) {
+        let (ideal, max) = (self.ideal_group_weight(), self.max_group_weight());
+        let is_distributed = self.cluster.nodes.len() > self.settings.replicas
+            || self.data_groups().any(|(_, group)| group.weight > 0);
+        let limit = |id| if id == GroupId::CONTROL { 0 } else { max };
+        let large = self.groups.iter().filter(|(id, group)| is_distributed && group.weight > limit(**id));
+        let mut sources: Vec<_> = large.map(|(id, group)| (Reverse(group.weight), *id)).collect();
+        sources.sort();
+        for (Reverse(weight), from) in sources {
+            let (to, target_weight) = self.lightest_target();
+            let room = ideal.saturating_sub(target_weight);
+            let (wanted, limit, reason) = match from {
+                GroupId::CONTROL => (room, u64::MAX, Reason::ControlGroup),
+                _ => (room.min(weight / 2), weight.saturating_sub(target_weight) / 4 * 3, Reason::LargeGroup),
+            };
+            let limit = to.map_or(limit, |to| limit.min(self.group_room(to)));
+            let Some(ranges) = self.choose_ranges(from, wanted, limit, |_| true) else { continue };
+            match to {
+                Some(to) if self.is_settled(to) => self.plan_move(ranges, to, reason),
+                // The best target is worth waiting for.
+                Some(_) => return,
+                None => return self.create_group(reason),
+            }
+        }
+    }
+
+    /// The group that should get ranges next, and its weight. `None` stands for a new group.
+    fn lightest_target(&self) -> (Option<GroupId>, u64) {
+        let needed = self.largest_movable_range();
+        let usable = self.data_groups().filter(|(id, _)| needed <= self.group_room(*id)).filter(|(id, _)| {
+            self.cluster
+                .groups
+                .get(id)
+                .is_some_and(|group| group.replicas.keys().all(|node| self.is_live(*node)))
+        });
+        let may_create = self.data_groups().count() < self.wanted_groups();
+        match usable.min_by_key(|(_, group)| group.weight) {
+            Some((id, group)) if group.weight == 0 || !may_create => (Some(id), group.weight),
+            _ => (None, 0),
+        }
+    }
+
+    fn create_group(&mut self, reason: Reason) {
+        if self.data_groups().count() < self.wanted_groups()
+            && let Some(nodes) = self.nodes_for_new_group()
+        {
+            self.act(Change::CreateGroup { group: self.cluster.next_group(), nodes }, reason);
+        }
+    }
+
+    /// Chooses adjacent ranges of a settled group that weigh about `wanted`, and at most `limit`. They are taken from
+    /// the start or the end of a run, so that scans cross few groups.
+    pub fn choose_ranges(
+        &self,
+        from: GroupId,
+        wanted: u64,
+        limit: u64,
+        allows: impl Fn(&Range) -> bool,
+    ) -> Option<&'a [Range]> {
+        let wanted = wanted.min(self.settings.range_bytes.saturating_mul(MAX_RANGES_PER_MOVE));
+        let runs = &self.groups.get(&from).filter(|group| group.is_settled)?.runs;
+        let runs = runs.iter().flat_map(|run| run.split(|range| !self.can_move(range) || !allows(range)));
+        let ends = runs.flat_map(|run| {
+            let first = self.count_until(run.iter(), wanted, limit);
+            let last = self.count_until(run.iter().rev(), wanted, limit);
+            [run.get(..first), run.get(run.len() - last..)]
+        });
+        ends.flatten()
+            .filter(|ranges| !ranges.is_empty())
+            .min_by_key(|ranges| self.weight(ranges).abs_diff(wanted))
+    }
+
+    /// How many of the first ranges come closest to `wanted`. At least one, if it is within `limit`.
+    fn count_until(&self, ranges: impl Iterator<Item = &'a Range>, wanted: u64, limit: u64) -> usize {
+        let mut total = 0;
+        let fits = |range: &&Range| {
+            let before = total;
+            total += self.weight(std::slice::from_ref(range));
+            total <= limit && (before == 0 || before.midpoint(total) < wanted)
+        };
+        ranges.take_while(fits).count()
+    }
+
+    /// Busy ranges are placed by their load. The rule that balances bytes does not move them.
+    pub fn is_busy(&self, range: &Range) -> bool {
+        range.requests_per_second > self.settings.range_requests_per_second / 4
+    }
+
+    /// Moves a busy range to a quiet group, and so to another log and usually another leader.
+    pub fn spread_load(&mut self) {
+        let capacity = self.group_capacity();
+        let threshold = self.settings.range_requests_per_second;
+        let settled = || self.data_groups().filter(|(_, group)| group.is_settled);
+        let quiet_target = |source: &ProjectedGroup<'_>, range: &Range| {
+            let weight = self.weight(std::slice::from_ref(range));
+            let with_room = settled().filter(|(_, group)| group.weight + weight <= capacity);
+            let (id, target) = with_room.min_by_key(|(_, group)| group.requests_per_second)?;
+            // Loads are noisy. So even the load that stays must be much higher than that of the target.
+            let staying = source.requests_per_second - range.requests_per_second;
+            (staying > 2 * target.requests_per_second + threshold / 4).then_some(id)
+        };
+        let found =
+            settled().filter(|(_, group)| group.requests_per_second > threshold).find_map(|(_, group)| {
+                let ranges = group.runs.iter().copied().flatten();
+                let mut busy = ranges.filter(|range| self.is_busy(range) && self.can_move(range));
+                busy.find_map(|range| Some((range, quiet_target(group, range)?)))
+            });
+        if let Some((range, to)) = found {
+            self.plan_move(std::slice::from_ref(range), to, Reason::BusyGroup);
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Spreads the leaders of the groups over the nodes.
+
+use std::collections::BTreeMap;
+
+use elastickv_types::{FullNodeId, GroupId};
+
+use crate::projection::Projection;
+use crate::{Change, NodeState, Reason, ReplicaState};
+
+type LeaderCounts = BTreeMap<FullNodeId, usize>;
+
+impl Projection<'_> {
+    /// The number of groups that each node leads. Empty groups cause no work, so they are not counted.
+    pub fn leader_counts(&self) -> LeaderCounts {
+        let mut counts: LeaderCounts = self.cluster.nodes.keys().map(|node| (*node, 0)).collect();
+        for (id, group) in &self.cluster.groups {
+            if let Some(leader) = group.leader.filter(|_| self.has_ranges(*id)) {
+                *counts.entry(leader).or_default() += 1;
+            }
+        }
+        counts
+    }
+
+    pub fn best_leader(&self, id: GroupId, counts: &LeaderCounts) -> Option<FullNodeId> {
+        let replicas = &self.cluster.groups.get(&id)?.replicas;
+        let can_lead =
+            |node: &FullNodeId| self.is_live(*node) && replicas.get(node) == Some(&ReplicaState::Active);
+        self.nodes_of(id).iter().copied().filter(can_lead).min_by_key(|node| counts.get(node))
+    }
+
+    pub fn transfer_leaders(&mut self) {
+        let mut counts = self.leader_counts();
+        // Each group that is still to be filled will add a leader somewhere.
+        let may_balance = !self.settings.repair_only && !self.has_ranges(GroupId::CONTROL);
+        for (&id, group) in &self.cluster.groups {
+            let (Some(from), Some(to)) = (group.leader, self.best_leader(id, &counts)) else { continue };
+            let count = |node| counts.get(&node).copied().unwrap_or_default();
+            // A difference of one is even. A transfer would only swap the roles of the two nodes.
+            let is_uneven = count(from) >= count(to) + 2 && self.has_ranges(id);
+            let reason = match self.cluster.state_of(from) {
+                NodeState::Draining if !self.has_action_for(id) => Reason::DrainingNode,
+                _ if may_balance && is_uneven && self.is_settled(id) => Reason::UnevenLeaders,
+                _ => continue,
+            };
+            self.act(Change::TransferLeader { group: id, to }, reason);
+            counts.entry(from).and_modify(|count| *count = count.saturating_sub(1));
+            counts.entry(to).and_modify(|count| *count += 1);
+        }
+    }
+
+    fn has_action_for(&self, id: GroupId) -> bool {
+        self.actions.iter().any(|action| match action.change {
+            Change::AddReplica { group, .. }
+            | Change::RemoveReplica { group, .. }
+            | Change::TransferLeader { group, .. } => group == id,
+            _ => false,
+        })
+    }
+}

@@ -1,0 +1,256 @@
+//! The balancer works on the leader of the control group.
+//!
+//! In each round, it surveys the members, continues the work that the catalog records, and starts the actions of the
+//! planner. All work is recorded in the catalog before it starts. So a new leader continues where the old one stopped.
+
+mod activities;
+mod lost_groups;
+mod manual;
+mod moves;
+mod observer;
+mod planning;
+mod replicas;
+mod status;
+mod survey;
+mod tasks;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use elastickv_consensus::{GroupError, GroupHandle};
+use elastickv_fsm::{Catalog, CatalogCommand, Command, CommandAnswer, RangeChange};
+use elastickv_store::{Store, StoreError};
+use elastickv_sys::task;
+use elastickv_types::{NodeName, Term};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, RwLock, RwLockReadGuard};
+
+use crate::RangesError;
+use crate::mover::Mover;
+use crate::report::{LocalNode, Reporter};
+use crate::statistics::Statistics;
+use activities::ProgressTable;
+use observer::Observer;
+use planning::Holds;
+use tasks::Tasks;
+
+pub use activities::{Activity, ActivityKind};
+pub use manual::{DEFAULT_SETTINGS, MoveTarget};
+pub use status::{GroupHealth, GroupPlacement, NodePlacement, PlacementStatus, ReplicaPlacement, Usage};
+pub use survey::{NodeState, Survey};
+
+/// The version of the format "ranges" that every member must support before the catalog changes.
+pub const FORMAT_VERSION: u32 = 1;
+
+const HEARTBEATS_PER_IDLE_ROUND: u32 = 6;
+
+#[derive(Debug)]
+pub struct Balancer {
+    parts: Arc<BalancerParts>,
+    leader: Mutex<Option<Arc<ControlLeader>>>,
+}
+
+/// What outlives a term.
+#[derive(Debug)]
+struct BalancerParts {
+    store: Store,
+    reporter: Arc<Reporter>,
+    /// Starts the next round early.
+    wake: Notify,
+    /// The first change of the catalog takes the write lock, so that no unchecked member joins in the meantime.
+    first_change: RwLock<()>,
+    finished_tasks: AtomicU64,
+    failed_tasks: AtomicU64,
+}
+
+/// The balancer during one term in which this node leads the control group.
+#[derive(derive_more::Debug)]
+#[debug("ControlLeader(term {term})")]
+pub struct ControlLeader {
+    parts: Arc<BalancerParts>,
+    term: Term,
+    observer: Observer,
+    tasks: Mutex<Tasks>,
+    holds: Mutex<Holds>,
+    progress: Mutex<ProgressTable>,
+    /// The health of each group in the last round.
+    health: Mutex<Vec<GroupHealth>>,
+}
+
+#[derive(Clone, Debug)]
+pub struct BalancerMetrics {
+    pub finished_tasks: u64,
+    pub failed_tasks: u64,
+    /// The health of each group in the last round. Empty unless this node leads the control group.
+    pub health: Vec<GroupHealth>,
+}
+
+impl Balancer {
+    /// Registers the procedures of this crate, and starts its tasks. Every node must call this.
+    pub fn start(store: &Store, node: Arc<dyn LocalNode>) -> Arc<Self> {
+        let (mover, statistics) = (Mover::register(store), Statistics::start(store));
+        let reporter = Arc::new(Reporter { node, mover, statistics });
+        store.register_for_members(reporter.clone());
+        store.register_for_groups(Arc::new(replicas::MembershipSteps));
+        let (wake, first_change, finished_tasks, failed_tasks) = Default::default();
+        let parts = BalancerParts {
+            store: store.clone(),
+            reporter,
+            wake,
+            first_change,
+            finished_tasks,
+            failed_tasks,
+        };
+        let balancer = Arc::new(Self { parts: Arc::new(parts), leader: Mutex::default() });
+        task::spawn(balancer.clone().run());
+        balancer
+    }
+
+    /// Fails unless this node leads the control group.
+    pub async fn leader(&self) -> Result<Arc<ControlLeader>, RangesError> {
+        let term = self.parts.control().wait_until_ready_to_lead().await?;
+        let mut current = self.leader.lock();
+        current.take_if(|leader| leader.term < term);
+        Ok(current.get_or_insert_with(|| ControlLeader::new(self.parts.clone(), term)).clone())
+    }
+
+    /// While the guard exists, an unchanged catalog stays unchanged. Take it before you check a new member.
+    pub async fn delay_first_change(&self) -> RwLockReadGuard<'_, ()> {
+        self.parts.first_change.read().await
+    }
+
+    /// Fails if a data group would have no quorum without this member.
+    pub async fn check_removal(&self, node: &NodeName) -> Result<(), RangesError> {
+        if self.parts.store.groups().catalog().groups.is_empty() {
+            return Ok(());
+        }
+        match self.leader().await?.complete_survey().await?.group_that_needs(node.full_id()) {
+            Some(group) => Err(RangesError::QuorumLoss { node: node.clone(), group }),
+            None => Ok(()),
+        }
+    }
+
+    pub fn metrics(&self) -> BalancerMetrics {
+        BalancerMetrics {
+            finished_tasks: self.parts.finished_tasks.load(Ordering::Relaxed),
+            failed_tasks: self.parts.failed_tasks.load(Ordering::Relaxed),
+            health: self
+                .leader
+                .lock()
+                .as_ref()
+                .map(|leader| leader.health.lock().clone())
+                .unwrap_or_default(),
+        }
+    }
+
+    async fn run(self: Arc<Self>) {
+        let BalancerParts { store, wake, .. } = &*self.parts;
+        let heartbeat = self.parts.control().config().heartbeat;
+        let mut pause = heartbeat;
+        while !store.is_stopping() {
+            // A change is usually followed by another one, so the rounds slow down gradually.
+            pause = match tokio::time::timeout(pause, wake.notified()).await {
+                Ok(()) => heartbeat,
+                Err(_) => (pause + heartbeat / 2).min(heartbeat * HEARTBEATS_PER_IDLE_ROUND),
+            };
+            let catalog = store.groups().catalog();
+            if store.leading_term().is_none() {
+                self.leader.lock().take();
+            } else if (catalog.placement.is_some() || !catalog.groups.is_empty())
+                && let Err(error) = self.round().await
+            {
+                tracing::debug!(%error, "the balancer has skipped a round");
+            }
+        }
+    }
+
+    async fn round(&self) -> Result<(), RangesError> {
+        let leader = self.leader().await?;
+        leader.during_term(leader.round()).await
+    }
+}
+
+impl BalancerParts {
+    fn control(&self) -> &GroupHandle {
+        self.store.groups().control().group()
+    }
+}
+
+impl ControlLeader {
+    fn new(parts: Arc<BalancerParts>, term: Term) -> Arc<Self> {
+        let (tasks, holds, progress, health) = Default::default();
+        Arc::new(Self { observer: Observer::new(parts.clone()), parts, term, tasks, holds, progress, health })
+    }
+
+    /// The catalog as this node has applied it.
+    pub fn catalog(&self) -> Arc<Catalog> {
+        self.parts.store.groups().catalog()
+    }
+
+    /// Describes the cluster. All answers of members are newer than this call.
+    pub async fn survey(&self) -> Result<Arc<Survey>, RangesError> {
+        self.observer.survey().await
+    }
+
+    /// Like [`Self::survey`], but also waits for the members that have not answered recently.
+    async fn complete_survey(&self) -> Result<Survey, RangesError> {
+        self.observer.collect(self.call_timeout()).await
+    }
+
+    fn heartbeat(&self) -> Duration {
+        self.parts.control().config().heartbeat
+    }
+
+    fn call_timeout(&self) -> Duration {
+        self.parts.control().config().longest_election_timeout()
+    }
+
+    async fn round(self: &Arc<Self>) -> Result<(), RangesError> {
+        let survey = self.survey().await?;
+        *self.health.lock() = survey.group_ids().map(|group| survey.health(group)).collect();
+        self.track_progress(&survey);
+        self.conclude_abandoned_moves(&survey);
+        self.continue_replica_changes(&survey);
+        self.give_up_lost_groups(&survey);
+        self.start_planned_actions(&survey).await;
+        Ok(())
+    }
+
+    /// Cancels `work` when the term ends.
+    async fn during_term<T>(
+        &self,
+        work: impl Future<Output = Result<T, RangesError>>,
+    ) -> Result<T, RangesError> {
+        let term_ended = async {
+            while self.parts.store.leading_term() == Some(self.term) {
+                tokio::time::sleep(self.heartbeat()).await;
+            }
+        };
+        tokio::select! {
+            result = work => result,
+            () = term_ended => Err(GroupError::NotLeader { leader: self.parts.control().leader() }.into()),
+        }
+    }
+
+    /// Changes the catalog. Before the first change, checks that all members can read the result.
+    async fn propose(&self, command: CatalogCommand) -> Result<RangeChange, RangesError> {
+        let _guard = match self.catalog().is_changed() {
+            true => None,
+            false => Some(self.parts.first_change.write().await),
+        };
+        self.check_support().await?;
+        match self.parts.store.groups().control().propose(&Command::Catalog(command)).await? {
+            CommandAnswer::Ranges(answer) => Ok(answer?),
+            _ => Err(StoreError::outcome_unknown().into()),
+        }
+    }
+
+    async fn check_support(&self) -> Result<(), RangesError> {
+        if self.catalog().is_changed() {
+            return Ok(());
+        }
+        let unsupported = self.complete_survey().await?.unsupported_members();
+        if unsupported.is_empty() { Ok(()) } else { Err(RangesError::Unsupported(unsupported)) }
+    }
+}

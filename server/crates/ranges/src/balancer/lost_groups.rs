@@ -1,0 +1,65 @@
+//! Gives up empty groups that have lost their quorum for good. Such a group stays in the catalog without replicas.
+
+use std::sync::Arc;
+
+use elastickv_fsm::{CatalogCommand, DataGroup, Replica};
+use elastickv_types::{FullNodeId, GroupId};
+
+use super::tasks::{Task, TaskResult};
+use super::{ControlLeader, Survey};
+use crate::RangesError;
+
+impl Survey {
+    /// A dead node does not count as lost, because it may return.
+    fn has_lost_quorum(&self, id: GroupId, group: &DataGroup) -> bool {
+        let is_lost =
+            |node: &&FullNodeId| group.replicas.get(node).is_some_and(|it| self.is_lost(id, **node, *it));
+        let (all, voters): (Vec<_>, _) = (group.replicas.keys().copied().collect(), self.voters(id));
+        let lacks_majority = |nodes: &[FullNodeId]| nodes.iter().filter(is_lost).count() * 2 >= nodes.len();
+        // Joining replicas may or may not vote. A group without voters is new, and needs all of its founders.
+        self.leader(id).is_none()
+            && all.iter().any(|node| is_lost(&node))
+            && (lacks_majority(&all) || lacks_majority(&voters))
+    }
+}
+
+impl ControlLeader {
+    pub(super) fn give_up_lost_groups(self: &Arc<Self>, survey: &Survey) {
+        for (&id, group) in &survey.catalog.groups {
+            if group.ranges == 0
+                && survey.has_lost_quorum(id, group)
+                && let Some(claim) = self.claim_after_backoff(Task::Membership(id))
+            {
+                // The lost replicas go last, so that the next leader continues after an interruption.
+                let mut nodes: Vec<_> =
+                    group.replicas.iter().map(|(node, replica)| (*node, *replica)).collect();
+                nodes.sort_by_key(|(node, replica)| survey.is_lost(id, *node, *replica));
+                let remove = |(node, Replica { id: replica, .. })| CatalogCommand::RemoveReplica {
+                    group: id,
+                    node,
+                    replica,
+                };
+                let (leader, removals) = (self.clone(), nodes.into_iter().map(remove).collect());
+                claim.spawn(async move { leader.give_up(id, removals).await });
+            }
+        }
+    }
+
+    async fn give_up(self: &Arc<Self>, group: GroupId, removals: Vec<CatalogCommand>) -> TaskResult {
+        // While this claim exists, no move into the group begins.
+        let Some(_claim) = self.claim(Task::Move(group)) else { return Ok(false) };
+        if self.catalog().groups_in_use().any(|used| used == group) {
+            return Ok(false);
+        }
+        if self.parts.store.awaits_coordinator(group).await.map_err(RangesError::failed)? {
+            return Err(RangesError::failed(
+                "the group has lost its quorum, and a transaction waits for its decision",
+            ));
+        }
+        tracing::warn!(%group, "giving up an empty group that has lost its quorum");
+        for removal in removals {
+            self.propose(removal).await?;
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,53 @@
+//! The errors of requests that concern ranges. Their texts contain no keys.
+
+use elastickv_consensus::GroupError;
+use elastickv_fsm::RangeRejection;
+use elastickv_store::StoreError;
+use elastickv_txn::WriteError;
+use elastickv_types::{GroupId, NodeName};
+
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum RangesError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Rejected(#[from] RangeRejection),
+    /// The members, each with the reason.
+    #[error("all members must support ranges: {}. Upgrade, start or remove these members", reasons(.0))]
+    Unsupported(Vec<(NodeName, String)>),
+    #[error("{0} is not a member")]
+    UnknownMember(NodeName),
+    #[error("{0}")]
+    InvalidPlacement(String),
+    /// Work in a data group has failed. The cause is only text, so that no client mistakes an error of that group for
+    /// an error of the control group.
+    #[error("{0}")]
+    Failed(String),
+    #[error(
+        "without {node}, data group {group} has no quorum. Start the other nodes of the group, or move the replicas \
+         away first: `elastickv-admin cluster drain {node}`"
+    )]
+    QuorumLoss { node: NodeName, group: GroupId },
+}
+
+fn reasons(members: &[(NodeName, String)]) -> String {
+    members.iter().map(|(name, reason)| format!("{name} {reason}")).collect::<Vec<_>>().join("; ")
+}
+
+impl RangesError {
+    pub(crate) fn failed(cause: impl ToString) -> Self {
+        Self::Failed(cause.to_string())
+    }
+}
+
+impl From<WriteError> for RangesError {
+    fn from(error: WriteError) -> Self {
+        Self::Store(error.into())
+    }
+}
+
+impl From<GroupError> for RangesError {
+    fn from(error: GroupError) -> Self {
+        WriteError::Group(error).into()
+    }
+}

@@ -1,0 +1,96 @@
+//! Moves ranges from one group to another group (ADR 47).
+//!
+//! The leader of the source group copies the rows (`export`) and lets the target group adopt them. The balancer then
+//! *concludes* the move: it finds out whether the target has adopted the keys, and tells the source. Each group later
+//! deletes the rows that it does not own (`garbage`) and frees their disk space (`reclaim`).
+
+mod export;
+mod garbage;
+mod proposal;
+mod reclaim;
+mod requests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use elastickv_fsm::{EmptyKey, OwnershipCommand, RangeMove, RangeRejection};
+use elastickv_store::{Store, StoreError};
+use elastickv_sys::task;
+use elastickv_txn::{ReadFailure, WriteError};
+use elastickv_types::MoveId;
+use serde::{Deserialize, Serialize};
+
+use crate::stored_rows::StoredRowsError;
+use export::ExportRanges;
+use proposal::ProposeOwnership;
+
+/// Each step of a move has a short time limit of its own. The number of steps depends on the size of the ranges.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+
+/// Why a step of a move failed. The texts contain no keys.
+#[derive(Clone, Debug, thiserror::Error, Serialize, Deserialize)]
+pub enum MoveError {
+    #[error(transparent)]
+    Rejected(#[from] RangeRejection),
+    #[error("the leader of the source group has changed")]
+    LeaderChanged,
+    #[error("an unfinished transaction uses keys of the range")]
+    Locked,
+    #[error("{0}")]
+    Failed(String),
+}
+
+macro_rules! failed_from {
+    ($($error:ty),+) => {$(
+        impl From<$error> for MoveError {
+            fn from(error: $error) -> Self {
+                Self::Failed(error.to_string())
+            }
+        }
+    )+};
+}
+failed_from!(StoreError, StoredRowsError, ReadFailure, WriteError, EmptyKey);
+
+#[derive(Clone, Debug)]
+pub struct Mover {
+    export: Arc<ExportRanges>,
+}
+
+impl Mover {
+    /// Lets this node take part in moves, and starts the removal of rows that have moved away.
+    pub fn register(store: &Store) -> Self {
+        let export = Arc::<ExportRanges>::default();
+        store.register_for_groups(export.clone());
+        store.register_for_groups(Arc::new(ProposeOwnership));
+        task::spawn(garbage::clear_regularly(store.clone()));
+        task::spawn(reclaim::reclaim_regularly(store.clone()));
+        Self { export }
+    }
+
+    /// Copies the ranges and lets the target adopt them. A second call for the same move fails.
+    ///
+    /// The ranges may stay unavailable until [`Self::conclude`] has succeeded, even if this call fails or is dropped.
+    pub async fn run(&self, store: &Store, id: MoveId, planned: &RangeMove) -> Result<(), MoveError> {
+        store.call_group(&*self.export, planned.from, &(id, planned.clone()), MOVE_TIMEOUT).await?
+    }
+
+    /// Ends a move in both groups, whichever step it has reached. Returns whether the target now owns the ranges. This
+    /// call is idempotent.
+    pub async fn conclude(&self, store: &Store, id: MoveId, planned: &RangeMove) -> Result<bool, MoveError> {
+        let cancel = OwnershipCommand::CancelImport { id, span: planned.span.clone() };
+        let moved = match proposal::propose(store, planned.to, &cancel).await {
+            Ok(()) => false,
+            Err(MoveError::Rejected(RangeRejection::Adopted)) => true,
+            Err(error) => return Err(error),
+        };
+        let end = OwnershipCommand::EndExport { id, span: planned.span.clone(), moved };
+        proposal::propose(store, planned.from, &end).await?;
+        Ok(moved)
+    }
+
+    /// The bytes that were copied so far, for each move whose source group this node leads. Old versions count too.
+    pub fn progress(&self) -> BTreeMap<MoveId, u64> {
+        self.export.progress()
+    }
+}

@@ -1,0 +1,63 @@
+//! Proposes the commands of a move on the leader of a group.
+
+use std::sync::Arc;
+
+use elastickv_fsm::{Command, CommandAnswer, OwnershipCommand, RangeRejection};
+use elastickv_store::{Group, GroupProcedure, Store, StoreError};
+use elastickv_txn::{DiskUse, WriteError};
+use elastickv_types::GroupId;
+
+use super::{MoveError, garbage};
+
+/// A repeated command either has no further effect, or is rejected.
+#[derive(Debug)]
+pub(super) struct ProposeOwnership;
+
+impl GroupProcedure for ProposeOwnership {
+    const NAME: &'static str = "ranges.propose-ownership";
+    type Request = OwnershipCommand;
+    type Response = Result<(), RangeRejection>;
+
+    async fn execute(
+        &self,
+        store: &Store,
+        group: &Arc<Group>,
+        command: &OwnershipCommand,
+    ) -> Result<Self::Response, StoreError> {
+        match command {
+            OwnershipCommand::BeginImport { span, .. } => {
+                // The keys may have left this group only a moment ago.
+                garbage::clear(group, span).await?;
+                group.check_admission(DiskUse::Grows).map_err(WriteError::from)?;
+                store.seal_new_group(group).await?;
+            }
+            OwnershipCommand::Adopt { up_to, .. } => {
+                store.seal_new_group(group).await?;
+                // The source may have served reads up to this timestamp, so new writes need higher timestamps.
+                group.clock().advance_to(*up_to);
+            }
+            _ => {}
+        }
+        propose_here(group, command.clone()).await
+    }
+}
+
+/// Proposes a command to a group that this node leads.
+pub(super) async fn propose_here(
+    group: &Group,
+    command: OwnershipCommand,
+) -> Result<Result<(), RangeRejection>, StoreError> {
+    match group.propose(&Command::Ownership(command)).await? {
+        CommandAnswer::Ranges(answer) => Ok(answer.map(drop)),
+        _ => Err(StoreError::outcome_unknown()),
+    }
+}
+
+/// Proposes a command to any group.
+pub(super) async fn propose(
+    store: &Store,
+    group: GroupId,
+    command: &OwnershipCommand,
+) -> Result<(), MoveError> {
+    Ok(store.call_group(&ProposeOwnership, group, command, store.request_timeout()).await??)
+}

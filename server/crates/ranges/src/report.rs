@@ -1,0 +1,129 @@
+//! What each member reports to the leader of the control group.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+
+use elastickv_consensus::{GroupHandle, GroupStatus, Member};
+use elastickv_fsm::serialized;
+use elastickv_store::{MemberProcedure, Store, StoreError};
+use elastickv_types::{FullNodeId, GroupId, LogIndex, MoveId, ReplicaId, Term};
+use serde::{Deserialize, Serialize};
+
+use crate::mover::Mover;
+use crate::statistics::{RangeUsage, Statistics};
+
+/// The node that runs this crate.
+pub trait LocalNode: Debug + Send + Sync {
+    fn facts(&self) -> NodeFacts;
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct NodeFacts {
+    /// The newest version of the format "ranges" that the node supports, or zero.
+    pub format: u32,
+    pub zone: String,
+    /// An operator has asked to move the replicas away.
+    pub drains_replicas: bool,
+    /// False if the node is out of service or its disk is full. It then gets no new replicas or leaders.
+    pub accepts_work: bool,
+    pub free_bytes: u64,
+    /// The node rejects puts if it has fewer free bytes.
+    pub reserved_bytes: u64,
+    /// The replicas that the node should host but cannot, with the reasons.
+    pub problems: BTreeMap<(GroupId, ReplicaId), String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Report {
+    pub node: NodeFacts,
+    /// The groups that the node leads with a quorum.
+    pub leads: BTreeMap<GroupId, LeaderReport>,
+    /// How much data each learner on this node has received.
+    pub learner_bytes: BTreeMap<GroupId, u64>,
+    /// How much data each move has copied.
+    pub moved_bytes: BTreeMap<MoveId, u64>,
+    pub usage_hash: u64,
+    /// Empty if the caller already has the usage with this hash.
+    pub usage: Vec<RangeUsage>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct LeaderReport {
+    pub term: Term,
+    /// The log index of the membership.
+    pub membership: LogIndex,
+    pub is_changing: bool,
+    pub members: BTreeMap<FullNodeId, RaftMember>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct RaftMember {
+    pub store_id: [u8; 16],
+    pub is_voter: bool,
+    pub answers: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Reporter {
+    pub node: Arc<dyn LocalNode>,
+    pub mover: Mover,
+    pub statistics: Statistics,
+}
+
+impl MemberProcedure for Reporter {
+    const NAME: &'static str = "ranges.report";
+    /// The `usage_hash` of the last report that the caller has received.
+    type Request = Option<u64>;
+    type Response = Report;
+
+    async fn execute(&self, store: &Store, known_hash: &Option<u64>) -> Result<Report, StoreError> {
+        let usage = self.statistics.ranges();
+        let mut report = Report {
+            node: self.node.facts(),
+            moved_bytes: self.mover.progress(),
+            usage_hash: hash(&usage),
+            ..Report::default()
+        };
+        if *known_hash != Some(report.usage_hash) {
+            report.usage = usage;
+        }
+        for group in store.groups().all() {
+            let (group, status) = (group.group(), group.group().status());
+            if status.leading_for.is_some() && status.has_quorum {
+                report.leads.insert(group.group(), leader_report(group, &status));
+            } else if group.group() != GroupId::CONTROL && !status.membership.is_voter(group.me()) {
+                let bytes = group.snapshot_bytes_received().max(group.store_bytes().unwrap_or(0));
+                report.learner_bytes.insert(group.group(), bytes);
+            }
+        }
+        Ok(report)
+    }
+}
+
+/// Only the member itself compares its hashes, so the algorithm may differ between releases.
+fn hash(usage: &Vec<RangeUsage>) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    serialized::encode(usage).hash(&mut hasher);
+    hasher.finish()
+}
+
+fn leader_report(group: &GroupHandle, status: &GroupStatus) -> LeaderReport {
+    let answers = |id| {
+        let progress = status.progress.iter().find(|progress| progress.id == id);
+        let silence = progress.and_then(|progress| progress.last_contact).or(status.leading_for);
+        id == group.me()
+            || silence.is_some_and(|silence| silence <= group.config().longest_election_timeout())
+    };
+    let describe = |(&id, member): (&FullNodeId, &Member)| {
+        let (store_id, is_voter) = (*member.store_id.as_bytes(), status.membership.is_voter(id));
+        (id, RaftMember { store_id, is_voter, answers: answers(id) })
+    };
+    LeaderReport {
+        term: status.term,
+        membership: LogIndex::of(status.membership_id),
+        is_changing: status.membership_pending,
+        members: status.membership.members.iter().map(describe).collect(),
+    }
+}

@@ -1,0 +1,267 @@
+//! Two-phase commit of transactions whose keys belong to several groups (ADR 48).
+//!
+//! ```text
+//! coordinator's group   ─────────────── Commit (with the record) ── answer ─────────── Forget
+//! other groups          ── Prepare ──                                    ── Settle ──
+//! ```
+//!
+//! The leader of one group is the coordinator. If it fails, [`recovery`] finishes its transactions.
+
+mod recovery;
+mod split;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use elastickv_fsm::{
+    CommittedWrite, CrossGroupTransactions, KeyList, KeySet, LockRejection, LockTable, ReadSet,
+    TransactionPart,
+};
+use elastickv_mvcc::ValueExpiry;
+use elastickv_sys::{pause_point, random, task};
+use elastickv_txn::{LimitError, RunningTransaction, TransactionStepError, ValidatedPart, WriteRequest};
+use elastickv_types::{GroupId, Timestamp, TransactionId};
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::{ErrorKind, Group, GroupProcedure, StepRejection, Store, StoreError};
+pub(crate) use split::{first_key, split_write};
+
+/// The longest pause before a transaction is tried again, after it had to give way to another one.
+const MAX_BACKOFF: Duration = Duration::from_millis(20);
+
+/// What a transaction does in one group.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Share {
+    Write { request: WriteRequest, is_summarized: bool },
+    Locks { start_ts: Timestamp, keys: KeyList },
+}
+
+pub(crate) struct Plan {
+    /// The share of the coordinator's group.
+    pub own: Share,
+    pub others: BTreeMap<GroupId, Share>,
+    /// The earliest expiry in the summarized read sets.
+    pub first_expiry: Option<ValueExpiry>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Vote {
+    Prepared {
+        at: Timestamp,
+        first_expiry: Option<ValueExpiry>,
+    },
+    /// The client has locked nothing in this group.
+    NoLocks,
+    Rejected(Vec<StepRejection>),
+}
+
+struct Prepare;
+
+impl GroupProcedure for Prepare {
+    const NAME: &'static str = "transaction.prepare";
+    const IS_IDEMPOTENT: bool = false;
+    type Request = (TransactionId, GroupId, Share);
+    type Response = Vote;
+
+    async fn execute(
+        &self,
+        _: &Store,
+        group: &Arc<Group>,
+        request: &Self::Request,
+    ) -> Result<Vote, StoreError> {
+        let (id, coordinator, share) = request;
+        let ValidatedPart { part, first_expiry } = validate(group, *id, share).await?;
+        match group.prepare(*id, *coordinator, part).await {
+            Ok(at) => Ok(Vote::Prepared { at, first_expiry }),
+            Err(TransactionStepError::Rejected(rejections)) => Ok(match &rejections[..] {
+                [LockRejection::NotUnderWay { .. }] => Vote::NoLocks,
+                _ => Vote::Rejected(rejections.iter().map(Into::into).collect()),
+            }),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+struct Settle;
+
+impl GroupProcedure for Settle {
+    const NAME: &'static str = "transaction.settle";
+    type Request = (TransactionId, Option<Timestamp>);
+    type Response = ();
+
+    async fn execute(
+        &self,
+        _: &Store,
+        group: &Arc<Group>,
+        (id, commit_ts): &Self::Request,
+    ) -> Result<(), StoreError> {
+        Ok(group.settle(*id, *commit_ts).await?)
+    }
+}
+
+async fn validate(group: &Group, id: TransactionId, share: &Share) -> Result<ValidatedPart, StoreError> {
+    match share {
+        Share::Write { request, is_summarized } => {
+            let limits = group.limits().for_locks();
+            request.mutations.iter().try_for_each(|mutation| limits.check_key(mutation.key()))?;
+            check_size(request)?;
+            group.sample_writes(&request.mutations);
+            Ok(group.validate(id, request, *is_summarized).await?)
+        }
+        Share::Locks { start_ts, keys } => {
+            let part = TransactionPart::Locks { start_ts: *start_ts, keys: keys.clone() };
+            Ok(ValidatedPart { part, first_expiry: None })
+        }
+    }
+}
+
+/// Rejects a part that no group could ever prepare. Otherwise, it would be retried until its deadline.
+fn check_size(request: &WriteRequest) -> Result<(), LimitError> {
+    let (found, limit) = (request.mutations.iter().count(), LockTable::MAX_LOCKS / 2);
+    if found > limit {
+        return Err(LimitError::TooManyMutations { found, limit });
+    }
+    let written = request.mutations.iter().map(|mutation| mutation.key().len());
+    let conditions = request.conditions.iter().map(|condition| condition.key.len());
+    let found = written.chain(conditions).chain(request.reads.iter().map(ReadSet::encoded_len)).sum();
+    let limit = CrossGroupTransactions::MAX_PREPARED_BYTES / 2;
+    if found > limit { Err(LimitError::WriteTooLarge { found, limit }) } else { Ok(()) }
+}
+
+impl Plan {
+    /// Whether a new attempt may succeed. Without a read set, conditions are checked again at a later time.
+    fn may_retry_after(&self, error: &StoreError) -> bool {
+        let has_no_read_set = matches!(&self.own, Share::Write { request, .. } if request.reads.is_none());
+        error.kind() == ErrorKind::Busy || (has_no_read_set && error.is_changed_read())
+    }
+}
+
+impl Store {
+    pub(crate) fn start_transactions(&self) {
+        self.register_for_groups(Arc::new(Prepare));
+        self.register_for_groups(Arc::new(Settle));
+        recovery::start(self);
+    }
+
+    /// Whether a group can commit a write alone.
+    pub(crate) fn serves_alone(group: &Group, request: &WriteRequest) -> bool {
+        let ownership = group.group().with_state(|state| state.ownership.clone());
+        ownership.serves_all()
+            || (ownership.serves(KeySet::Writes(&request.mutations))
+                && request.reads.iter().all(|reads| ownership.serves(KeySet::Reads(reads)))
+                && request.conditions.iter().all(|condition| ownership.serves(KeySet::Key(&condition.key))))
+    }
+
+    /// Commits a transaction. This node must lead `group`, which stores the transaction record.
+    pub(crate) async fn commit_across_groups(
+        &self,
+        group: Arc<Group>,
+        plan: Plan,
+    ) -> Result<CommittedWrite, StoreError> {
+        let (store, deadline) = (self.clone(), Instant::now() + self.request_timeout());
+        // An attempt must continue if the client goes away, because only the attempt knows its outcome.
+        let attempts = task::spawn(async move {
+            loop {
+                match store.attempt(&group, &plan).await {
+                    Err(error) if plan.may_retry_after(&error) && Instant::now() + MAX_BACKOFF < deadline => {
+                    }
+                    result => return result,
+                }
+                tokio::time::sleep(MAX_BACKOFF * (random::fast_u64() % 100) as u32 / 100).await;
+            }
+        });
+        attempts.await.unwrap_or(Err(StoreError::outcome_unknown()))
+    }
+
+    async fn attempt(&self, group: &Arc<Group>, plan: &Plan) -> Result<CommittedWrite, StoreError> {
+        let transaction = group.begin_transaction().await?;
+        let (participants, result) = self.prepare_and_decide(group, &transaction, plan).await;
+        let commit_ts = match &result {
+            Ok(done) => (!done.repeated).then_some(done.commit_ts),
+            // The participants will ask the next leader.
+            Err(error) if error.kind() == ErrorKind::OutcomeUnknown => return result,
+            Err(_) => None,
+        };
+        group.coordinated.fetch_add(commit_ts.is_some().into(), Ordering::Relaxed);
+        let (store, group) = (self.clone(), group.clone());
+        task::spawn(async move {
+            pause_point!(OutcomeRecorded, if commit_ts.is_some());
+            store.settle_all(&group, transaction.id, &participants, commit_ts).await;
+            drop(transaction);
+        });
+        result
+    }
+
+    /// Also returns the groups that may have prepared the transaction.
+    async fn prepare_and_decide(
+        &self,
+        group: &Group,
+        transaction: &RunningTransaction,
+        plan: &Plan,
+    ) -> (Vec<GroupId>, Result<CommittedWrite, StoreError>) {
+        let id = transaction.id;
+        let prepare = |(participant, share): (&GroupId, &Share)| {
+            let (participant, request) = (*participant, (id, group.id(), share.clone()));
+            async move { self.call_group(&Prepare, participant, &request, self.request_timeout()).await }
+        };
+        let (own, votes) =
+            tokio::join!(validate(group, id, &plan.own), join_all(plan.others.iter().map(prepare)));
+        let may_have_prepared = |(_, vote): &(_, &Result<Vote, _>)| !matches!(vote, Ok(Vote::NoLocks));
+        let participants: Vec<_> =
+            plan.others.keys().zip(&votes).filter(may_have_prepared).map(|(id, _)| *id).collect();
+        let result = match count_votes(own, votes, plan.first_expiry.clone()) {
+            Ok((own, prepared_at)) => {
+                pause_point!(ParticipantsPrepared);
+                group.decide(transaction, (participants.clone(), prepared_at), own).await.map_err(Into::into)
+            }
+            Err(error) => Err(error),
+        };
+        (participants, result)
+    }
+
+    /// Tells the participants the outcome. If that fails, [`recovery`] repeats it.
+    async fn settle_all(
+        &self,
+        group: &Group,
+        id: TransactionId,
+        participants: &[GroupId],
+        commit_ts: Option<Timestamp>,
+    ) {
+        let request = (id, commit_ts);
+        let existing = participants.iter().filter(|other| !self.was_given_up(**other));
+        let calls = existing.map(|other| self.call_group(&Settle, *other, &request, self.request_timeout()));
+        if join_all(calls).await.iter().all(Result::is_ok) && commit_ts.is_some() {
+            group.settled.lock().push(id);
+        }
+    }
+}
+
+/// Returns the coordinator's part with the earliest expiry of all parts, and the latest prepare timestamp.
+fn count_votes(
+    own: Result<ValidatedPart, StoreError>,
+    votes: Vec<Result<Vote, StoreError>>,
+    mut earliest: Option<ValueExpiry>,
+) -> Result<(ValidatedPart, Timestamp), StoreError> {
+    let (own, mut prepared_at) = (own?, Timestamp::ZERO);
+    for vote in votes {
+        match vote {
+            Ok(Vote::Prepared { at, first_expiry }) => {
+                prepared_at = prepared_at.max(at);
+                earliest = ValueExpiry::earliest(earliest, first_expiry);
+            }
+            Ok(Vote::NoLocks) => {}
+            Ok(Vote::Rejected(rejections)) => return Err(StoreError::Rejected(rejections)),
+            // Whatever the participant has done, the transaction is aborted. So it can be tried again.
+            Err(error) if error.kind() == ErrorKind::OutcomeUnknown => return Err(StoreError::NoLeader),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok((
+        ValidatedPart { first_expiry: ValueExpiry::earliest(earliest, own.first_expiry), ..own },
+        prepared_at,
+    ))
+}

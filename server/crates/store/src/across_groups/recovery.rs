@@ -1,0 +1,146 @@
+//! Finishes the transactions whose coordinator has failed, or could not reach a participant.
+//!
+//! Each leader regularly does three things. As a participant, it asks for the outcome of old prepared transactions. As
+//! a coordinator, it sends the outcome of recorded transactions again, and it deletes the records that have been
+//! settled everywhere.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_sys::task::{self, JoinHandle};
+use elastickv_txn::{ReadFailure, TransactionStatus};
+use elastickv_types::{GroupId, TransactionId, millis};
+use futures_util::future::{join_all, try_join_all};
+
+use crate::{Group, GroupProcedure, Store, StoreError};
+
+const INTERVAL: Duration = Duration::from_millis(250);
+
+struct AskStatus;
+
+impl GroupProcedure for AskStatus {
+    const NAME: &'static str = "transaction.status";
+    type Request = TransactionId;
+    type Response = TransactionStatus;
+
+    async fn execute(
+        &self,
+        _: &Store,
+        group: &Arc<Group>,
+        id: &TransactionId,
+    ) -> Result<TransactionStatus, StoreError> {
+        Ok(group.transaction_status(*id).await?)
+    }
+}
+
+/// Whether a group has prepared a transaction of this coordinator.
+struct AwaitsCoordinator;
+
+impl GroupProcedure for AwaitsCoordinator {
+    const NAME: &'static str = "transaction.awaits-coordinator";
+    type Request = GroupId;
+    type Response = bool;
+
+    async fn execute(
+        &self,
+        _: &Store,
+        group: &Arc<Group>,
+        coordinator: &GroupId,
+    ) -> Result<bool, StoreError> {
+        group.leader_time().await.map_err(ReadFailure::from)?;
+        let transactions = group.group().with_state(|state| state.transactions.clone());
+        Ok(transactions.prepared.values().any(|prepared| prepared.coordinator == *coordinator))
+    }
+}
+
+impl Store {
+    /// Whether a participant may still need a transaction record of this group. A group without ranges commits no
+    /// further transactions. So it may be given up if this returns false.
+    pub async fn awaits_coordinator(&self, coordinator: GroupId) -> Result<bool, StoreError> {
+        let groups: Vec<_> = self.groups().catalog().groups_in_use().chain([GroupId::CONTROL]).collect();
+        let ask = |id| self.call_group(&AwaitsCoordinator, id, &coordinator, self.request_timeout());
+        Ok(try_join_all(groups.into_iter().map(ask)).await?.contains(&true))
+    }
+
+    pub(super) fn was_given_up(&self, id: GroupId) -> bool {
+        self.groups().catalog().groups.get(&id).is_some_and(|group| group.replicas.is_empty())
+    }
+
+    async fn ask_status(
+        &self,
+        coordinator: GroupId,
+        id: TransactionId,
+    ) -> Result<TransactionStatus, StoreError> {
+        // All committed transactions of a group are settled before it is given up.
+        if self.was_given_up(coordinator) {
+            return Ok(TransactionStatus::Aborted);
+        }
+        self.call_group(&AskStatus, coordinator, &id, self.request_timeout()).await
+    }
+}
+
+pub(super) fn start(store: &Store) {
+    store.register_for_groups(Arc::new(AwaitsCoordinator));
+    store.register_for_groups(Arc::new(AskStatus));
+    task::spawn(run(store.clone()));
+}
+
+async fn run(store: Store) {
+    // One task for each group and transaction. So a group without a leader delays only its own transactions.
+    let mut tasks = HashMap::<(GroupId, TransactionId), JoinHandle<()>>::new();
+    while !store.is_stopping() {
+        tokio::time::sleep(INTERVAL).await;
+        tasks.retain(|_, task| !task.is_finished());
+        let groups = store.groups().all();
+        for group in &groups {
+            for id in unfinished(group) {
+                tasks
+                    .entry((group.id(), id))
+                    .or_insert_with(|| task::spawn(finish(store.clone(), group.clone(), id)));
+            }
+        }
+        // After a failure, the records are settled and deleted again.
+        let forget = join_all(groups.iter().map(|group| async {
+            let ids = std::mem::take(&mut *group.settled.lock());
+            if !ids.is_empty() {
+                drop(group.forget(ids).await);
+            }
+        }));
+        drop(tokio::time::timeout(INTERVAL, forget).await);
+    }
+}
+
+fn unfinished(group: &Group) -> Vec<TransactionId> {
+    if !group.group().is_leader() {
+        return Vec::new();
+    }
+    let transactions = group.group().with_state(|state| state.transactions.clone());
+    let recent = group.clock().now().saturating_sub_ms(millis(INTERVAL));
+    let prepared =
+        transactions.prepared.iter().filter(|(_, prepared)| prepared.at < recent).map(|(id, _)| id);
+    let is_abandoned =
+        |id: &&TransactionId| !group.is_coordinating(**id) && !group.settled.lock().contains(id);
+    prepared.chain(transactions.records.keys().filter(is_abandoned)).copied().collect()
+}
+
+/// After a failure, the next check starts this task again.
+async fn finish(store: Store, group: Arc<Group>, id: TransactionId) {
+    let transactions = group.group().with_state(|state| state.transactions.clone());
+    if let Some(record) =
+        transactions.records.get(&id).filter(|_| !SafetyRule::TransactionRecord.is_disabled())
+    {
+        store.settle_all(&group, id, &record.participants, Some(record.commit_ts)).await;
+    }
+    if let Some(prepared) = transactions.prepared.get(&id) {
+        let commit_ts = match store.ask_status(prepared.coordinator, id).await {
+            Ok(TransactionStatus::Committed(commit_ts)) => Some(commit_ts),
+            Ok(TransactionStatus::Aborted) => None,
+            Ok(TransactionStatus::Running) | Err(_) => return,
+        };
+        if let Err(error) = group.settle(id, commit_ts).await {
+            tracing::debug!(group = group.id().get(), %error, "cannot settle a transaction yet");
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Timestamps for reads of several groups (ADR 48).
+//!
+//! Each node has its own clock, and the clocks need not be synchronized. So the leader of the control group asks the
+//! leaders of all data groups for their time. The highest answer is at or above all acknowledged commits. In a second
+//! round, all leaders advance their clocks to it. Callers that wait at the same time share these rounds.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use elastickv_txn::{ReadAt, ReadFailure};
+use elastickv_types::{GroupId, Timestamp};
+use futures_util::future::{join_all, try_join_all};
+
+use crate::{Group, GroupProcedure, MemberProcedure, Store, StoreError};
+
+#[derive(Default, Debug)]
+pub(crate) struct ClusterClock {
+    /// The number of exchanges that have begun.
+    begun: AtomicU64,
+    /// The number and the result of the last successful exchange. The lock is held during an exchange.
+    last: tokio::sync::Mutex<(u64, Timestamp)>,
+}
+
+/// Returns the time of a leader. If the request has a timestamp, the leader first advances its clock to it.
+struct ReadClock;
+
+impl GroupProcedure for ReadClock {
+    const NAME: &'static str = "clock.group";
+    type Request = Option<Timestamp>;
+    type Response = Timestamp;
+
+    async fn execute(
+        &self,
+        _: &Store,
+        group: &Arc<Group>,
+        to: &Option<Timestamp>,
+    ) -> Result<Timestamp, StoreError> {
+        let time = match to {
+            Some(to) => group.advance_time(*to).await,
+            None => group.leader_time().await,
+        };
+        Ok(time.map_err(ReadFailure::from)?)
+    }
+}
+
+/// [`ReadClock`] for several groups with one call. It fails unless the member leads all of them.
+struct ReadClocks;
+
+impl MemberProcedure for ReadClocks {
+    const NAME: &'static str = "clock.member";
+    type Request = (Vec<GroupId>, Option<Timestamp>);
+    type Response = Timestamp;
+
+    async fn execute(&self, store: &Store, (ids, to): &Self::Request) -> Result<Timestamp, StoreError> {
+        let read = |id: &GroupId| {
+            let group = store.groups().by_id(*id).ok_or(StoreError::NoLeader);
+            async move { ReadClock.execute(store, &group?, to).await }
+        };
+        Ok(latest(try_join_all(ids.iter().map(read)).await?))
+    }
+}
+
+fn latest(times: Vec<Timestamp>) -> Timestamp {
+    times.into_iter().max().unwrap_or_default()
+}
+
+impl Store {
+    pub(crate) fn register_clock_calls(&self) {
+        self.register_for_groups(Arc::new(ReadClock));
+        self.register_for_members(Arc::new(ReadClocks));
+    }
+
+    /// A timestamp at or above all acknowledged commits, and below all future commits. This node must lead the control
+    /// group.
+    pub(crate) async fn cluster_timestamp(&self) -> Result<Timestamp, StoreError> {
+        if !self.is_distributed() {
+            let at = self.groups().control().begin(ReadAt::Newest).await?;
+            // Only a confirmed leader knows that its catalog is current.
+            if !self.is_distributed() {
+                return Ok(at);
+            }
+        }
+        let clock = &self.cluster_clock;
+        let too_early = clock.begun.load(Ordering::SeqCst);
+        self.groups().control().wait_for_leadership().await?;
+        let mut last = clock.last.lock().await;
+        if last.0 <= too_early {
+            let number = clock.begun.fetch_add(1, Ordering::SeqCst) + 1;
+            *last = (number, Box::pin(self.exchange_times()).await?);
+        }
+        Ok(last.1)
+    }
+
+    async fn exchange_times(&self) -> Result<Timestamp, StoreError> {
+        let control = self.groups().control();
+        control.leader_time().await.map_err(ReadFailure::from)?;
+        let groups: Vec<_> = self.groups().catalog().groups_in_use().collect();
+        let latest = self.read_clocks(&groups, None).await?;
+        let at = control.advance_time(latest).await.map_err(ReadFailure::from)?;
+        let (own, others) = tokio::join!(control.advance_time(at), self.read_clocks(&groups, Some(at)));
+        own.map_err(ReadFailure::from)?;
+        others.map(|_| at)
+    }
+
+    /// Sends one call to each likely leader. If that fails, each group of that node gets its own call.
+    async fn read_clocks(&self, groups: &[GroupId], to: Option<Timestamp>) -> Result<Timestamp, StoreError> {
+        let mut by_leader = BTreeMap::<_, Vec<GroupId>>::new();
+        groups.iter().for_each(|id| by_leader.entry(self.likely_leader(*id)).or_default().push(*id));
+        let timeout = self.groups().control().group().config().election_timeout;
+        let ask = |(leader, ids): (Option<_>, Vec<GroupId>)| async move {
+            let request = (ids, to);
+            if let Some(leader) = leader
+                && let Ok(time) = self.call_member(&ReadClocks, leader, &request, timeout).await
+            {
+                return Ok(time);
+            }
+            let calls =
+                request.0.iter().map(|id| self.call_group(&ReadClock, *id, &to, self.request_timeout()));
+            try_join_all(calls).await.map(latest)
+        };
+        join_all(by_leader.into_iter().map(ask)).await.into_iter().collect::<Result<_, _>>().map(latest)
+    }
+}

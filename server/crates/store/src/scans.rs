@@ -1,0 +1,165 @@
+//! Scans. A scan of several groups reads one group after the other, all at the same timestamp.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use elastickv_engine::Direction;
+use elastickv_fsm::{Catalog, Segment};
+use elastickv_mvcc::{ScanRequest, ScanToken};
+use elastickv_txn::{Consistency, HoldId, RangeScan, ReadAt, ReadFailure, ReadOutput, ScanPage};
+use elastickv_types::{GroupId, LogIndex, Span, Timestamp};
+use futures_util::future::join_all;
+
+use crate::routing::RequestKind;
+use crate::{CallOrigin, Group, GroupProcedure, Requester, Role, Store, StoreError};
+
+/// A page ends after this many calls to groups, if the client supports tokens.
+const MAX_SEGMENTS_PER_PAGE: usize = 32;
+
+/// Renews a hold, or releases it if the request has no timestamp.
+pub(crate) struct Hold;
+
+impl GroupProcedure for Hold {
+    const NAME: &'static str = "scan.hold";
+    type Request = (HoldId, Option<Timestamp>);
+    type Response = Option<Timestamp>;
+
+    async fn execute(
+        &self,
+        _: &Store,
+        group: &Arc<Group>,
+        (id, at): &Self::Request,
+    ) -> Result<Self::Response, StoreError> {
+        Ok(group.hold(*id, *at))
+    }
+}
+
+impl Store {
+    pub async fn scan(
+        &self,
+        requester: Requester<'_>,
+        scan: &RangeScan,
+        consistency: Consistency,
+    ) -> Result<ReadOutput<ScanPage>, StoreError> {
+        self.with_catalog(requester, Role::Read, |catalog| async move {
+            let rest = scan.remaining();
+            let first = catalog.range_of(rest.start).group;
+            let is_one_group =
+                !catalog.is_distributed() || catalog.ranges_in(rest).all(|range| range.group == first);
+            match is_one_group || requester.origin == CallOrigin::Forwarded {
+                true => self.scan_group(requester, (&catalog, first), scan, consistency).await,
+                false => Box::pin(self.scan_groups(requester, &catalog, scan)).await,
+            }
+        })
+        .await
+    }
+
+    async fn scan_group(
+        &self,
+        requester: Requester<'_>,
+        (catalog, id): (&Catalog, GroupId),
+        scan: &RangeScan,
+        consistency: Consistency,
+    ) -> Result<ReadOutput<ScanPage>, StoreError> {
+        // A stale scan needs the leader only if this node is behind the timestamp of the previous page.
+        let forwarded = || RangeScan { at: scan.page_at(consistency), ..scan.clone() };
+        let remote = |leader| self.parts.transport.scan(requester.via(leader), forwarded());
+        let local = |group: Arc<Group>, _| async move {
+            group.sample(scan.remaining().start, 0);
+            Ok(group.scan(scan.clone(), consistency).await?)
+        };
+        self.route(requester, catalog, id, RequestKind::read(consistency)).run(local, remote).await
+    }
+
+    /// Reads one page. The replicas of different groups have no common position, so the page is never stale.
+    async fn scan_groups(
+        &self,
+        requester: Requester<'_>,
+        catalog: &Catalog,
+        scan: &RangeScan,
+    ) -> Result<ReadOutput<ScanPage>, StoreError> {
+        let at = self.fixed_timestamp(requester, scan.page_at(Consistency::Linearizable)).await?;
+        let RangeScan { start, end, direction, keys_only, .. } = scan.clone();
+        let request = ScanRequest { start, end, at, direction, keys_only };
+        if let Some(token) = &scan.token {
+            token.resume(&request).map_err(ReadFailure::from)?;
+        }
+        let mut segments = catalog.segments(scan.remaining());
+        if direction == Direction::Backward {
+            segments.reverse();
+        }
+        let (limits, wanted) = (*self.groups().control().limits(), scan.limit.unwrap_or(usize::MAX));
+        let (mut pairs, mut bytes, mut unread) = (Vec::new(), 0, &segments[..]);
+        let position = loop {
+            let [Segment { span: Span { start, end }, group }, later @ ..] = unread else { break None };
+            let room = wanted.min(limits.page_pairs) - pairs.len();
+            let is_long = scan.resumes && segments.len() - unread.len() >= MAX_SEGMENTS_PER_PAGE;
+            if room == 0 || bytes >= limits.page_bytes || is_long {
+                break Some(if direction == Direction::Forward { start.clone() } else { end.clone() });
+            }
+            let (start, end, at, limit) = (start.clone(), end.clone(), ReadAt::Timestamp(at), Some(room));
+            let part = RangeScan {
+                start,
+                end,
+                at,
+                direction,
+                keys_only,
+                limit,
+                token: None,
+                resumes: true,
+                hold: None,
+            };
+            let page =
+                self.scan_group(requester, (catalog, *group), &part, Consistency::Linearizable).await?.found;
+            // The page of one group may be full, so a page of several groups must be cut.
+            let fits = page.pairs.iter().take_while(|pair| {
+                bytes += pair.key.len() + pair.value.len();
+                bytes <= limits.page_bytes
+            });
+            let fitting = fits.count().max(usize::from(pairs.is_empty()));
+            let first_omitted = page.pairs.get(fitting).map(|pair| match direction {
+                Direction::Forward => pair.key.clone(),
+                Direction::Backward => [&pair.key[..], &[0]].concat().into(),
+            });
+            pairs.extend(page.pairs.into_iter().take(fitting));
+            match first_omitted.or(page.next.map(|token| token.position().clone())) {
+                Some(position) => break Some(position),
+                None => unread = later,
+            }
+        };
+        let next = position.map(|position| ScanToken::new(&request, position));
+        let truncated = next.is_some() && pairs.len() < wanted;
+        if truncated && !scan.resumes {
+            return Err(ReadFailure::ScanTooLarge { pairs: pairs.len() }.into());
+        }
+        let held_until = match scan.hold {
+            Some(hold) => self.hold_in_groups(hold, at, &segments, unread).await,
+            None => None,
+        };
+        Ok(ReadOutput {
+            index: LogIndex::default(),
+            at,
+            found: ScanPage { pairs, truncated, next, at, held_until },
+        })
+    }
+
+    /// Holds a timestamp in the groups of the unread segments, and releases it in the others. Returns the first expiry,
+    /// or `None` if a group does not hold the timestamp.
+    async fn hold_in_groups(
+        &self,
+        hold: HoldId,
+        at: Timestamp,
+        all: &[Segment],
+        unread: &[Segment],
+    ) -> Option<Timestamp> {
+        let groups =
+            |segments: &[Segment]| segments.iter().map(|segment| segment.group).collect::<BTreeSet<_>>();
+        let needed = &groups(unread);
+        let renew = |id| async move {
+            let request = (hold, needed.contains(&id).then_some(at));
+            let until = self.call_group(&Hold, id, &request, self.request_timeout()).await.ok().flatten();
+            request.1.map(|_| until)
+        };
+        join_all(groups(all).into_iter().map(renew)).await.into_iter().flatten().min().flatten()
+    }
+}

@@ -1,0 +1,61 @@
+//! The leader of a data group makes its log follow the encryption state of the control group (ADR 50).
+
+use std::sync::Arc;
+
+use elastickv_fsm::{
+    ActorName, Command, CommandOrigin, GroupChange, GroupCommand, KeyIdSet, KeyState, ReasonText, UnixMillis,
+};
+use elastickv_types::{OperationId, Purpose};
+
+use crate::{Group, Store, StoreError};
+
+/// A cutover is rejected if the membership of the group changes at the same time.
+const CUTOVER_ATTEMPTS: usize = 3;
+
+impl Store {
+    /// Starts to encrypt the log of a data group, if the cluster encrypts its logs. This node must lead the group.
+    ///
+    /// If this node does not know of the cluster's cutover yet, the group is older than that cutover. The operation
+    /// that enables the encryption then waits for the group.
+    pub async fn seal_new_group(&self, group: &Arc<Group>) -> Result<(), StoreError> {
+        if self.groups().control().group().applied().state.raft.cutover.is_none() {
+            return Ok(());
+        }
+        for _ in 0..CUTOVER_ATTEMPTS {
+            let state = group.group().applied().state;
+            if state.raft.cutover.is_some() {
+                return Ok(());
+            }
+            let membership = state.membership.ok_or(StoreError::NoLeader)?;
+            group.propose(&command(GroupChange::EnableRaft { membership })).await?;
+        }
+        Err(StoreError::NoLeader)
+    }
+
+    /// Makes a data group with an encrypted log reject the raft keys that are closed. This node must lead the group.
+    pub async fn raise_key_floor(&self, group: &Arc<Group>) -> Result<(), StoreError> {
+        let raft = group.group().applied().state.raft;
+        let control = self.groups().control().group().applied().state.control;
+        let Some(control) = control.filter(|_| raft.cutover.is_some()) else { return Ok(()) };
+        let closed = control.keys.iter().filter(|(key, row)| {
+            row.purpose == Purpose::Raft
+                && matches!(row.state, KeyState::Closed { .. })
+                && !raft.floor.contains_key(key)
+        });
+        if let Some(keys) = KeyIdSet::new(closed.map(|(key, _)| key).collect()) {
+            group.propose(&command(GroupChange::RaiseFloor { keys })).await?;
+        }
+        Ok(())
+    }
+}
+
+/// A data group has no history of operations, so it ignores the origin.
+fn command(change: GroupChange) -> Command {
+    let origin = CommandOrigin {
+        operation: OperationId::from_bytes([0; 16]),
+        actor: ActorName::truncated("elastickv"),
+        reason: ReasonText::truncated(""),
+        at: UnixMillis::default(),
+    };
+    Command::Group(GroupCommand { origin, change })
+}

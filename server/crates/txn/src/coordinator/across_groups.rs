@@ -1,0 +1,207 @@
+//! The part of one group in transactions that span several groups (ADR 48). The store sends the calls between groups.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use elastickv_consensus::GroupError;
+use elastickv_fsm::{CommittedWrite, KeySet, TransactionPart};
+use elastickv_mvcc::ValueExpiry;
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_sys::{random, task};
+use elastickv_types::{GroupId, Term, Timestamp, TransactionId};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::Coordinator;
+use crate::conditions;
+use crate::reads::{Consistency, ReadAt, ReadFailure};
+use crate::steps::{StepOutcome, TransactionStep, TransactionStepError};
+use crate::write::{WriteError, WriteRequest};
+
+/// How long a transaction waits for a prepared transaction with a higher id, and for one with a lower id. A deadlock
+/// always includes a short wait, so it ends quickly.
+const LONG_WAIT: Duration = Duration::from_secs(1);
+const SHORT_WAIT: Duration = Duration::from_millis(20);
+
+/// The transactions that this node is coordinating for the group.
+#[derive(Clone, Default, Debug)]
+pub(super) struct RunningTransactions(Arc<Mutex<HashSet<TransactionId>>>);
+
+/// Permission to commit a transaction, in one term. Keep it until the outcome of the commit is known. Once it is
+/// dropped, a transaction without a record counts as aborted.
+#[derive(Debug)]
+pub struct RunningTransaction {
+    pub id: TransactionId,
+    term: Term,
+    running: RunningTransactions,
+}
+
+impl Drop for RunningTransaction {
+    fn drop(&mut self) {
+        self.running.0.lock().remove(&self.id);
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum TransactionStatus {
+    Running,
+    Committed(Timestamp),
+    Aborted,
+}
+
+/// A part whose conditions are met, and the earliest expiry of a value that it has read.
+#[derive(Clone, Debug)]
+pub struct ValidatedPart {
+    pub part: TransactionPart,
+    pub first_expiry: Option<ValueExpiry>,
+}
+
+impl Coordinator {
+    /// Makes this node the coordinator of a new transaction.
+    pub async fn begin_transaction(&self) -> Result<RunningTransaction, WriteError> {
+        let term = self.reads.wait_for_leadership().await?;
+        let id = TransactionId::new(random::fast_u64() | 1 << 63);
+        self.running.0.lock().insert(id);
+        Ok(RunningTransaction { id, term, running: self.running.clone() })
+    }
+
+    pub fn is_coordinating(&self, id: TransactionId) -> bool {
+        self.running.0.lock().contains(&id)
+    }
+
+    /// The status of a transaction that a leader of this group has begun. After all participants have settled a
+    /// committed transaction, its status becomes `Aborted` too.
+    pub async fn transaction_status(&self, id: TransactionId) -> Result<TransactionStatus, ReadFailure> {
+        // The order matters. If the transaction is not running now, its record is in the state that is read next.
+        let unfinished =
+            if self.is_coordinating(id) { TransactionStatus::Running } else { TransactionStatus::Aborted };
+        self.leader_time().await?;
+        let commit_ts = self.group.with_state(|state| Some(state.transactions.records.get(&id)?.commit_ts));
+        let commit_ts = commit_ts.filter(|_| !SafetyRule::TransactionRecord.is_disabled());
+        Ok(commit_ts.map_or(unfinished, TransactionStatus::Committed))
+    }
+
+    /// Turns the conditions of a write into reads. If `is_summarized`, the caller already knows when the values in the
+    /// read set expire.
+    pub async fn validate(
+        &self,
+        id: TransactionId,
+        request: &WriteRequest,
+        is_summarized: bool,
+    ) -> Result<ValidatedPart, WriteError> {
+        let WriteRequest { request_id, mut reads, conditions, mutations } = request.clone();
+        let mut first_expiry = None;
+        match &reads {
+            Some(reads) if is_summarized => self.reads.order_writes_after(reads.at()).await?,
+            Some(reads) => {
+                let (summary, limit) = (self.summarize_read_set(reads).await?, self.limits.validated_rows);
+                if summary.rows >= limit {
+                    return Err(WriteError::TooMuchRead { limit });
+                }
+                first_expiry = summary.earliest_expiry;
+            }
+            None => {}
+        }
+        if !conditions.is_empty() {
+            let keys = conditions::keys(&conditions);
+            let keys = KeySet::Keys(&keys);
+            // The read below would wait too, but without a time limit.
+            if let Some(&other) = self.reads.prepared_writers(keys, Timestamp::MAX).first() {
+                self.wait_for_other(id, other).await?;
+            }
+            let at = reads.as_ref().map_or(ReadAt::Newest, |reads| ReadAt::Timestamp(reads.at()));
+            let read = self.reads.repeatable_read(keys, at, Consistency::Linearizable).await?;
+            let (read_set, expiry) =
+                task::in_place(|| conditions::check(&read.rows(), read.at, &conditions, reads.as_ref()))?;
+            (reads, first_expiry) = (Some(read_set), ValueExpiry::earliest(first_expiry, expiry));
+        }
+        Ok(ValidatedPart { part: TransactionPart::Write { request_id, reads, mutations }, first_expiry })
+    }
+
+    /// Promises to commit a part. The commit timestamp must be above the returned timestamp.
+    pub async fn prepare(
+        &self,
+        id: TransactionId,
+        coordinator: GroupId,
+        part: TransactionPart,
+    ) -> Result<Timestamp, TransactionStepError> {
+        self.step_of(id, TransactionStep::Prepare { id, coordinator, part }).await?;
+        Ok(self.clock().now())
+    }
+
+    /// Commits the transaction above `prepared_at`, together with the part of this group. Do not cancel this call.
+    pub async fn decide(
+        &self,
+        transaction: &RunningTransaction,
+        (participants, prepared_at): (Vec<GroupId>, Timestamp),
+        ValidatedPart { part, first_expiry }: ValidatedPart,
+    ) -> Result<CommittedWrite, TransactionStepError> {
+        let RunningTransaction { id, term, .. } = *transaction;
+        self.clock().advance_to(prepared_at);
+        let step = TransactionStep::Decide { id, term, participants, part, first_expiry };
+        self.step_of(id, step).await?.ok_or(WriteError::OutcomeUnknown.into())
+    }
+
+    /// Commits the prepared part at `commit_ts`, or discards it.
+    pub async fn settle(
+        &self,
+        id: TransactionId,
+        commit_ts: Option<Timestamp>,
+    ) -> Result<(), TransactionStepError> {
+        match commit_ts {
+            Some(commit_ts) => self.clock().advance_to(commit_ts),
+            // A former leader may miss a prepared part here. That is harmless, because the new leader asks for it.
+            None if !self.group.with_state(|state| state.transactions.prepared.contains_key(&id)) => {
+                return Ok(());
+            }
+            None => {}
+        }
+        self.propose_step(TransactionStep::Settle { id, commit_ts }).await.map(drop)
+    }
+
+    /// Deletes the records of transactions that all participants have settled.
+    pub async fn forget(&self, ids: Vec<TransactionId>) -> Result<(), TransactionStepError> {
+        self.propose_step(TransactionStep::Forget { ids }).await.map(drop)
+    }
+
+    async fn step_of(
+        &self,
+        id: TransactionId,
+        step: TransactionStep,
+    ) -> Result<StepOutcome, TransactionStepError> {
+        loop {
+            match self.propose_step(step.clone()).await {
+                Err(TransactionStepError::Write(WriteError::Prepared(other))) => {
+                    self.wait_for_other(id, other).await?
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn wait_for_other(&self, id: TransactionId, other: TransactionId) -> Result<(), WriteError> {
+        let limit = if id < other { LONG_WAIT } else { SHORT_WAIT };
+        let waited = tokio::time::timeout(limit, self.reads.wait_until_settled(&[other])).await;
+        Ok(waited.map_err(|_| WriteError::Prepared(other))??)
+    }
+
+    /// The time of this node's clock, confirmed as the leader's. It is at or above all acknowledged commits.
+    pub async fn leader_time(&self) -> Result<Timestamp, GroupError> {
+        loop {
+            let term = self.reads.wait_for_leadership().await?;
+            if self.group.wait_for_acknowledged_writes().await? == term {
+                return Ok(self.clock().now());
+            }
+        }
+    }
+
+    /// Ensures that new writes commit above a timestamp from another node's clock.
+    pub async fn advance_time(&self, to: Timestamp) -> Result<Timestamp, GroupError> {
+        self.reads.wait_for_leadership().await?;
+        self.clock().advance_to(to);
+        // This fails on a full disk. Reads must work then, and each read checks the ceiling again.
+        self.reads.ensure_ceiling_above(to).await;
+        self.leader_time().await
+    }
+}

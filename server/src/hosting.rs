@@ -1,0 +1,199 @@
+//! The replicas of this node: the control group, and the data groups that the catalog assigns to this node.
+//!
+//! Each replica of a data group has one task (`lifetime`), which opens the replica and later destroys it. The catalog
+//! is the only input of these tasks. The balancer never calls a node to create or remove a replica.
+
+mod catalog;
+mod directory;
+mod founding;
+mod lifetime;
+mod replica;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use elastickv_consensus::{GroupError, GroupHandle, LeaderTransferError, NodeKeys};
+use elastickv_store::Store;
+use elastickv_sys::task;
+use elastickv_types::{FullNodeId, GroupId, ReplicaId};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, OnceCell, watch};
+
+use crate::boot::GroupOpener;
+
+pub use replica::{HostedReplica, ReplicaServices};
+
+/// A replica that the catalog assigns to this node, but that is missing or cannot be opened.
+#[derive(Clone, Debug)]
+pub struct ReplicaProblem {
+    pub group: GroupId,
+    pub replica: ReplicaId,
+    pub reason: String,
+}
+
+/// The state of this node's replica of a data group.
+#[derive(Debug)]
+enum ReplicaSlot {
+    Opening,
+    Running(Arc<HostedReplica>),
+    Failed(ReplicaProblem),
+    /// The replica was removed from the group, and its files still exist.
+    Closing,
+}
+
+#[derive(Debug)]
+pub struct Hosting {
+    store: Store,
+    opener: GroupOpener,
+    keys: NodeKeys,
+    services: ReplicaServices,
+    control: Arc<HostedReplica>,
+    slots: Mutex<BTreeMap<GroupId, ReplicaSlot>>,
+    slot_freed: Notify,
+    /// Locked before `slots`, so that a replica that starts meanwhile cannot miss a change.
+    is_draining: Mutex<bool>,
+    /// Set once this node has applied all entries that the control group had committed when the process started.
+    catalog_confirmed: OnceCell<()>,
+    /// The first fault of a data group.
+    fault: watch::Sender<Option<String>>,
+}
+
+impl Hosting {
+    /// Opens the existing replicas in the background, and then follows the catalog.
+    pub fn start(
+        store: Store,
+        opener: GroupOpener,
+        keys: NodeKeys,
+        services: ReplicaServices,
+    ) -> std::io::Result<Arc<Self>> {
+        let existing = task::in_place(|| directory::clean_and_list(&*opener.files, &opener.config.data_dir))?;
+        store.register_for_groups(Arc::new(catalog::CommittedIndex));
+        let hosting = Arc::new(Self {
+            control: services.replica(None, store.groups().control().clone()),
+            store,
+            opener,
+            keys,
+            services,
+            slots: Mutex::default(),
+            slot_freed: Notify::new(),
+            is_draining: Mutex::new(false),
+            catalog_confirmed: OnceCell::new(),
+            fault: watch::Sender::new(None),
+        });
+        existing.into_iter().for_each(|group| hosting.ensure_task(group));
+        task::spawn(hosting.clone().follow_catalog());
+        Ok(hosting)
+    }
+
+    async fn follow_catalog(self: Arc<Self>) {
+        let control = self.control.handle();
+        loop {
+            let catalog = self.store.groups().catalog();
+            let own = catalog.groups.iter().filter(|(_, group)| group.replicas.contains_key(&control.me()));
+            own.for_each(|(group, _)| self.ensure_task(*group));
+            tokio::select! {
+                () = self.wait_for_catalog(|newer| newer.version != catalog.version) => {}
+                () = self.slot_freed.notified() => {}
+            }
+        }
+    }
+
+    fn ensure_task(self: &Arc<Self>, group: GroupId) {
+        self.slots.lock().entry(group).or_insert_with(|| {
+            task::spawn(self.clone().host(group));
+            ReplicaSlot::Opening
+        });
+    }
+
+    pub fn control(&self) -> &Arc<HostedReplica> {
+        &self.control
+    }
+
+    /// The running replicas, with the control group first. Do not keep them: the files of a removed replica stay on the
+    /// disk while the replica is in use.
+    pub fn replicas(&self) -> Vec<Arc<HostedReplica>> {
+        let running = self.select(|_, slot| match slot {
+            ReplicaSlot::Running(replica) => Some(replica.clone()),
+            _ => None,
+        });
+        [self.control.clone()].into_iter().chain(running).collect()
+    }
+
+    pub fn replica(&self, group: GroupId) -> Option<Arc<HostedReplica>> {
+        if group == GroupId::CONTROL {
+            return Some(self.control.clone());
+        }
+        match self.slots.lock().get(&group)? {
+            ReplicaSlot::Running(replica) => Some(replica.clone()),
+            _ => None,
+        }
+    }
+
+    pub fn problems(&self) -> Vec<ReplicaProblem> {
+        self.select(|_, slot| match slot {
+            ReplicaSlot::Failed(problem) => Some(problem.clone()),
+            _ => None,
+        })
+    }
+
+    pub fn opening(&self) -> Vec<GroupId> {
+        self.select(|group, slot| matches!(slot, ReplicaSlot::Opening).then_some(group))
+    }
+
+    /// The directories of all groups, including those that are being created or deleted.
+    pub fn directory_names(&self) -> std::io::Result<Vec<String>> {
+        self.opener.files.list(&self.opener.config.data_dir.join(elastickv_datadir::GROUPS_DIR))
+    }
+
+    fn select<T>(&self, pick: impl Fn(GroupId, &ReplicaSlot) -> Option<T>) -> Vec<T> {
+        self.slots.lock().iter().filter_map(|(group, slot)| pick(*group, slot)).collect()
+    }
+
+    /// While draining, no replica becomes a leader. This includes replicas that start later.
+    pub fn set_draining(&self, draining: bool) {
+        let mut is_draining = self.is_draining.lock();
+        *is_draining = draining;
+        self.replicas().iter().for_each(|replica| replica.handle().set_draining(draining));
+    }
+
+    /// Starts draining, and hands over the leadership of all groups in parallel. Returns the result for each group that
+    /// this node led. A data group with a single voter is skipped, because only the balancer can give it a successor.
+    pub async fn drain(&self) -> Vec<(GroupHandle, Result<FullNodeId, LeaderTransferError>)> {
+        self.set_draining(true);
+        let transfer = |replica: Arc<HostedReplica>| async move {
+            let (group, is_control) = (replica.handle(), replica.id.is_none());
+            let is_alone = group.status().membership.voters.iter().all(|voters| voters.len() == 1);
+            if !group.is_leader() || (is_alone && !is_control) {
+                return None;
+            }
+            let result = group.transfer_leadership().await;
+            // The balancer may have moved the leadership meanwhile.
+            let has_moved = matches!(result, Err(LeaderTransferError::Group(GroupError::NotLeader { .. })));
+            (is_control || !has_moved).then(|| (group.clone(), result))
+        };
+        join_all(self.replicas().into_iter().map(transfer)).await.into_iter().flatten().collect()
+    }
+
+    /// Stops all running groups and persists their stores.
+    pub async fn shut_down(&self) -> Result<(), String> {
+        let replicas = self.replicas();
+        join_all(replicas.iter().map(|replica| replica.handle().shutdown())).await.into_iter().collect()
+    }
+
+    /// Returns when a fault has stopped one of the groups.
+    pub async fn fault(&self) -> String {
+        let mut faults = self.fault.subscribe();
+        tokio::select! {
+            fault = fault_of(self.control.handle()) => fault,
+            Ok(fault) = faults.wait_for(Option::is_some) => fault.clone().unwrap_or_default(),
+        }
+    }
+}
+
+async fn fault_of(group: &GroupHandle) -> String {
+    match group.faults().wait_for(Option::is_some).await {
+        Ok(fault) => fault.clone().unwrap_or_default(),
+        Err(_) => "the group has stopped".to_owned(),
+    }
+}

@@ -1,0 +1,163 @@
+//! The life of one replica of a data group.
+//!
+//! ```text
+//! opening ──▶ running ──┐
+//!    ├──────▶ failed ───┼── the catalog no longer lists the replica ──▶ closing ──▶ deleted
+//!    └──────────────────┘
+//! ```
+//!
+//! A replica without log entries may start only while it is joining. Any other replica may have voted and acknowledged
+//! entries. If it came back empty, the group could lose committed writes. Such a replica fails instead, and the
+//! balancer replaces it.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use elastickv_consensus::GroupHandle;
+use elastickv_fsm::ReplicaState;
+use elastickv_store::replica_store_id;
+use elastickv_sys::task::in_place;
+use elastickv_types::{GroupId, LogIndex, ReplicaId};
+
+use super::directory::ReplicaDirectory;
+use super::founding::is_founder;
+use super::{HostedReplica, Hosting, ReplicaProblem, ReplicaSlot, fault_of};
+use crate::boot::refusal;
+use crate::exit::{REJOIN, StopReason};
+
+const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// A directory that cannot be deleted is reported about once a minute.
+const LOG_EVERY_N_ATTEMPTS: u64 = 600;
+
+impl Hosting {
+    pub(super) async fn host(self: Arc<Self>, group: GroupId) {
+        let dir = ReplicaDirectory::new(self.opener.files.clone(), &self.opener.config.data_dir, group);
+        let id = match in_place(|| dir.read_id()) {
+            Ok(id) => Some(id),
+            Err(_) => self.confirmed_replica(group).await.map(|replica| replica.id),
+        };
+        if let Some(id) = id {
+            tokio::select! {
+                biased;
+                () = self.wait_until_removed(group, id) => {}
+                never = self.open_and_run(&dir, id) => match never {},
+            }
+        }
+        self.close(group).await;
+        // Keep a directory that has nothing to do with this cluster, such as an operator's copy.
+        if id.is_some() || self.store.groups().catalog().groups.contains_key(&group) {
+            self.delete(&dir).await;
+        }
+        self.slots.lock().remove(&group);
+        self.slot_freed.notify_one();
+    }
+
+    async fn open_and_run(&self, dir: &ReplicaDirectory, id: ReplicaId) -> Infallible {
+        let group = dir.group;
+        loop {
+            match self.open(dir, id).await {
+                Ok(handle) => return self.run(&self.publish(handle, id), id).await,
+                Err(error) if error.name == refusal::DISK_FULL => {
+                    tokio::time::sleep(DISK_FULL_RETRY_DELAY).await
+                }
+                Err(StopReason { what: reason, .. }) => {
+                    tracing::error!(%group, reason, "cannot open a replica; the balancer will replace it");
+                    let problem = ReplicaProblem { group, replica: id, reason };
+                    self.slots.lock().insert(group, ReplicaSlot::Failed(problem));
+                    return pending().await;
+                }
+            }
+        }
+    }
+
+    async fn open(&self, dir: &ReplicaDirectory, id: ReplicaId) -> Result<GroupHandle, StopReason> {
+        let (group, unusable) = (dir.group, |error| refusal::replica_dir(&dir.path, &error));
+        if !dir.exists().map_err(unusable)? {
+            self.require_joining(dir, id, "is missing").await?;
+            in_place(|| dir.create(id)).map_err(unusable)?;
+        }
+        let found = in_place(|| dir.read_id()).map_err(unusable)?;
+        if found != id {
+            return Err(unusable(std::io::Error::other(format!("it belongs to replica {found}, not {id}"))));
+        }
+        let log = in_place(|| self.opener.open_log(group))?;
+        let is_empty = log.last_id().is_none();
+        if is_empty {
+            self.require_joining(dir, id, "has no log entries").await?;
+        }
+        let engine = in_place(|| self.opener.open_store(group))?;
+        self.opener.peers.replica_stores.lock().insert(group, replica_store_id(group, id));
+        let handle = in_place(|| self.opener.prepare(group, engine, log, self.keys.clone()))?.start().await?;
+        let catalog = self.store.groups().catalog();
+        if is_empty && !catalog.groups.get(&group).is_some_and(|listed| is_founder(listed, id)) {
+            handle.require_snapshot(LogIndex::new(1));
+        }
+        tracing::info!(%group, replica = %id, "opened a replica");
+        Ok(handle)
+    }
+
+    async fn require_joining(
+        &self,
+        dir: &ReplicaDirectory,
+        id: ReplicaId,
+        lack: &str,
+    ) -> Result<(), StopReason> {
+        match self.confirmed_replica(dir.group).await {
+            Some(own) if own.id == id && own.state == ReplicaState::Joining => Ok(()),
+            _ => Err(StopReason::refused("ReplicaLost", format!("{} {lack}", dir.path.display()), REJOIN)),
+        }
+    }
+
+    /// Lets peers and clients reach the replica.
+    fn publish(&self, handle: GroupHandle, id: ReplicaId) -> Arc<HostedReplica> {
+        let is_draining = self.is_draining.lock();
+        handle.set_draining(*is_draining);
+        let group = self.store.groups().insert(self.services.coordinator(handle));
+        let replica = self.services.replica(Some(id), group);
+        self.slots.lock().insert(replica.handle().group(), ReplicaSlot::Running(replica.clone()));
+        replica
+    }
+
+    /// Does the background work of a replica, and reports its fault.
+    async fn run(&self, replica: &HostedReplica, id: ReplicaId) -> Infallible {
+        let handle = replica.handle();
+        let report_fault = async {
+            let fault = format!("group {}: {}", handle.group(), fault_of(handle).await);
+            self.fault.send_if_modified(|first| first.is_none() && first.replace(fault).is_none());
+        };
+        tokio::join!(report_fault, self.found_group(handle, id), replica.rewriter.clone().run());
+        pending().await
+    }
+
+    async fn close(&self, group: GroupId) {
+        let slot = self.slots.lock().insert(group, ReplicaSlot::Closing);
+        let Some(ReplicaSlot::Running(replica)) = slot else { return };
+        self.store.groups().remove(group);
+        if let Err(error) = replica.handle().close().await {
+            tracing::warn!(%group, error, "a removed replica did not stop cleanly");
+        }
+    }
+
+    async fn delete(&self, dir: &ReplicaDirectory) {
+        let group = dir.group;
+        // After a crash, the catalog should not list the deleted replica again. A failure must not prevent the
+        // deletion, because the disk may be full. `confirmed_replica` covers that case.
+        if let Err(error) = self.control.handle().persist().await {
+            tracing::warn!(%group, error, "cannot persist the catalog before a replica is deleted");
+        }
+        for attempt in 1_u64.. {
+            match in_place(|| dir.delete()) {
+                Ok(()) => break,
+                Err(error) if attempt % LOG_EVERY_N_ATTEMPTS == 0 => {
+                    tracing::warn!(%group, %error, "cannot delete a removed replica yet")
+                }
+                Err(_) => {}
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        tracing::info!(%group, "deleted a removed replica");
+    }
+}

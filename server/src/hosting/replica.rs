@@ -1,0 +1,65 @@
+//! A running replica, and the services that all replicas of a node share.
+
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::time::Duration;
+
+use elastickv_consensus::GroupHandle;
+use elastickv_lifecycle::{LocalRewriter, NodeRewrite, RowCounter};
+use elastickv_store::Group;
+use elastickv_sys::clock::SharedClock;
+use elastickv_txn::{
+    AdmissionCheck, Coordinator, CoordinatorParts, HybridClock, Limits, ReadPool, ReadSafetyRules,
+};
+use elastickv_types::ReplicaId;
+
+#[derive(Debug)]
+pub struct HostedReplica {
+    /// `None` for the control group.
+    pub id: Option<ReplicaId>,
+    pub group: Arc<Group>,
+    /// Re-encrypts the rows of this replica during a rewrite job.
+    pub rewriter: Arc<LocalRewriter>,
+    pub row_counter: Arc<RowCounter>,
+}
+
+impl HostedReplica {
+    pub fn handle(&self) -> &GroupHandle {
+        self.group.group()
+    }
+}
+
+#[derive(derive_more::Debug)]
+#[debug("ReplicaServices")]
+pub struct ReplicaServices {
+    pub clock: SharedClock,
+    pub hybrid_clock: HybridClock,
+    pub admission: AdmissionCheck,
+    pub read_pool: ReadPool,
+    pub rewrite: Arc<NodeRewrite>,
+    pub retention: Duration,
+    pub gc_rate: Option<NonZeroU32>,
+    pub rules: ReadSafetyRules,
+}
+
+impl ReplicaServices {
+    pub fn coordinator(&self, group: GroupHandle) -> Coordinator {
+        Coordinator::start(CoordinatorParts {
+            group,
+            clock: self.hybrid_clock.clone(),
+            limits: Limits::default(),
+            admission: self.admission.clone(),
+            retention: self.retention,
+            gc_rate: self.gc_rate,
+            read_pool: self.read_pool.clone(),
+            rules: self.rules,
+        })
+    }
+
+    pub(super) fn replica(&self, id: Option<ReplicaId>, group: Arc<Group>) -> Arc<HostedReplica> {
+        let handle = group.group();
+        let rewriter = Arc::new(LocalRewriter::new(handle.clone(), self.rewrite.clone()));
+        let row_counter = RowCounter::new(handle.clone(), self.clock.clone());
+        Arc::new(HostedReplica { id, group, rewriter, row_counter })
+    }
+}

@@ -1,0 +1,140 @@
+//! Clusters with many ranges and Raft groups.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use elastickv_proto::v1;
+
+use super::{Cluster, ClusterConfig, ReplicaDigest};
+use crate::client::{CONTROL_GROUP, RangeAdmin};
+use crate::links::NodeIndex;
+use crate::wait::{self, TIMEOUT};
+
+const VOTERS: usize = 3;
+
+/// Many processes share few cores. With a shorter timeout, healthy leaders would be replaced.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl ClusterConfig {
+    /// Like [`Self::on_tmpfs`], with timeouts for clusters of many nodes.
+    pub fn for_ranges(label: &str) -> Self {
+        Self::on_tmpfs(label).election_timeout(ELECTION_TIMEOUT).setting("request-timeout", "15s")
+    }
+
+    /// Start a cluster of `nodes` members. The first three are the voters of the control group, and the others are
+    /// learners. Placement is not enabled yet.
+    pub async fn start_with_learners(self, nodes: usize) -> Result<Cluster> {
+        self.start_with_arguments(nodes, |_| Vec::new()).await
+    }
+
+    /// Like [`Self::start_with_learners`], with further arguments for each node, such as `--locality=zone=a`.
+    pub async fn start_with_arguments(
+        self,
+        nodes: usize,
+        arguments: impl Fn(NodeIndex) -> Vec<String>,
+    ) -> Result<Cluster> {
+        let mut cluster = self.nodes(nodes.min(VOTERS)).prepare().await?;
+        let voters = cluster.node_indexes();
+        for _ in VOTERS..nodes {
+            cluster.add_joining_node().await?;
+        }
+        for node in cluster.nodes() {
+            node.process
+                .change(|config| config.arguments.extend(arguments(node.index).iter().map(Into::into)));
+        }
+        cluster.start_all()?;
+        for learner in (VOTERS..nodes).map(NodeIndex) {
+            cluster.add_learner(&voters, learner).await?;
+        }
+        cluster.settle(TIMEOUT).await?;
+        Ok(cluster)
+    }
+}
+
+impl Cluster {
+    /// Start a new node, add it as a learner, and wait until it is ready.
+    pub async fn join_node(&mut self, arguments: &[&str]) -> Result<NodeIndex> {
+        let members = self.node_indexes();
+        let index = self.add_joining_node().await?;
+        self.node(index).process.change(|config| config.arguments.extend(arguments.iter().map(Into::into)));
+        self.start(index)?;
+        self.add_learner(&members, index).await?;
+        self.settle(TIMEOUT).await?;
+        Ok(index)
+    }
+
+    /// A client of the `Ranges` service. It knows only the nodes that exist now.
+    pub fn ranges(&self) -> RangeAdmin {
+        RangeAdmin::new(self.nodes().iter().map(|node| node.client()).collect())
+    }
+
+    /// Wait until a group has a leader with a quorum.
+    pub async fn group_leader(&self, group: u64) -> Result<NodeIndex> {
+        self.group_leader_among(group, &self.node_indexes()).await
+    }
+
+    /// Like [`Self::group_leader`], but the leader must be one of `indexes`.
+    pub async fn group_leader_among(&self, group: u64, indexes: &[NodeIndex]) -> Result<NodeIndex> {
+        wait::until(&format!("a leader of group {group}"), TIMEOUT, || async {
+            let replicas = self.replicas_among(group, indexes).await;
+            let leaders = replicas
+                .iter()
+                .filter(|(_, replica)| replica.role() == v1::Role::Leader && replica.has_quorum);
+            leaders.max_by_key(|(_, replica)| replica.term).map(|(index, _)| *index).context("no node leads")
+        })
+        .await
+    }
+
+    /// The replicas of a group, as their nodes describe them. Skips nodes that do not answer.
+    pub async fn replicas_among(&self, group: u64, indexes: &[NodeIndex]) -> Vec<(NodeIndex, v1::Group)> {
+        let mut replicas = Vec::new();
+        for node in indexes.iter().map(|&index| self.node(index)).filter(|node| node.is_running()) {
+            let groups =
+                node.client().describe().await.into_iter().flat_map(|description| description.groups);
+            replicas.extend(groups.filter(|other| other.group_id == group).map(|found| (node.index, found)));
+        }
+        replicas
+    }
+
+    /// Check that in every group, all replicas on running nodes have the same data. Returns the digest of each group.
+    /// The balancer must be paused or have nothing to do, because a digest covers only the keys that a group serves.
+    pub async fn check_group_digests(&self) -> Result<BTreeMap<u64, ReplicaDigest>> {
+        let status = self.ranges().wait_until_idle(TIMEOUT).await?;
+        let mut digests = BTreeMap::from([(CONTROL_GROUP, self.check_digests().await?)]);
+        for group in status.groups.iter().filter(|group| group.group_id != CONTROL_GROUP) {
+            let digest = self.check_digests_of(group).await;
+            digests.insert(group.group_id, digest.with_context(|| format!("in group {}", group.group_id))?);
+        }
+        Ok(digests)
+    }
+
+    async fn check_digests_of(&self, group: &v1::GroupPlacement) -> Result<ReplicaDigest> {
+        let leader = self.node(self.group_leader(group.group_id).await?);
+        let request = v1::DigestRequest { group_id: group.group_id, ..Default::default() };
+        let first = leader.client().group_digest(request).await?;
+        let request =
+            v1::DigestRequest { at_index: first.index, at_ts: first.ts, at_oldest: first.oldest, ..request };
+        for replica in &group.replicas {
+            let node = self.named(&replica.node)?;
+            if node.index == leader.index || !node.is_running() {
+                continue;
+            }
+            // A node that has just started may not have opened its replica yet.
+            let what = format!("the digest of {}", node.name);
+            let other =
+                wait::until(&what, TIMEOUT, || async { Ok(node.client().group_digest(request).await?) });
+            let other = other.await?;
+            ensure!(
+                (&other.digest, other.keys) == (&first.digest, first.keys),
+                "at index {}, {} has other data than {} ({} and {} keys)",
+                first.index,
+                node.name,
+                leader.name,
+                other.keys,
+                first.keys
+            );
+        }
+        Ok(first)
+    }
+}

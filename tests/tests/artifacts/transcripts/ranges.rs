@@ -1,0 +1,132 @@
+//! The commands and errors that concern ranges. They have their own cluster, because they cannot be undone.
+
+use std::fs;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use elastickv_tests::cluster::{Cluster, ClusterConfig};
+use elastickv_tests::links::NodeIndex;
+use elastickv_tests::transcripts::{self, Operator};
+use elastickv_tests::wait::TIMEOUT;
+
+use super::{YES, finish, wait_for_json};
+
+const FIRST: NodeIndex = NodeIndex(0);
+const THIRD: NodeIndex = NodeIndex(2);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn range_commands_and_errors_match_their_transcripts() -> Result<()> {
+    // The output contains the leader's name. A long timeout prevents unwanted elections on a busy machine.
+    let config =
+        ClusterConfig::on_tmpfs("ranges").with_fault_points().election_timeout(Duration::from_secs(3));
+    let cluster = config.setting("request-timeout", "2s").start().await?;
+    cluster.transfer_leadership(FIRST, TIMEOUT).await?;
+    let mut operator = Operator::of(&cluster)?;
+    operator.run_successfully("kv put user/zoe blue")?;
+    operator.record("cluster rebalance --dry-run", 0)?;
+    silent_member(&mut operator, &cluster).await?;
+    splits_and_merges(&mut operator)?;
+    failed_move(&mut operator, &cluster).await?;
+    moved_range(&mut operator).await?;
+    frozen_range(&mut operator, &cluster).await?;
+    lost_replica(&mut operator, &cluster).await?;
+    placement(&mut operator, &cluster).await?;
+    let is_new = |line: &str| line.starts_with("range ") || line.starts_with("cluster rebalance");
+    let commands: Vec<_> = operator.recorded().iter().filter(|run| is_new(&run.line)).cloned().collect();
+    finish(&operator, cluster).await?;
+    transcripts::compare_commands(&commands)
+}
+
+async fn silent_member(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
+    cluster.kill(&[THIRD])?;
+    operator.expect_error("EK-2104", &format!("range split order/ {YES}"), 3)?;
+    cluster.start(THIRD)?;
+    cluster.settle(TIMEOUT).await.map(drop)
+}
+
+fn splits_and_merges(operator: &mut Operator) -> Result<()> {
+    let unconfirmed = operator.run_json("range split order/")?;
+    ensure!(unconfirmed["error"]["code"] == "EK-0006", "{unconfirmed}");
+    operator.record_text(&format!("range split order/ stock/ user/ {YES}"), 0)?;
+    operator.record_json("range split order/", 0)?;
+    operator.expect_error("EK-2101", "range show 99", 2)?;
+    operator.expect_error("EK-2102", "range merge 1 1", 3)?;
+    operator.record("range merge --key stock/", 0).map(drop)
+}
+
+async fn failed_move(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
+    cluster.kill(&[THIRD])?;
+    operator.expect_error("EK-2106", &format!("range move --key user/ --to n3 {YES}"), 3)?;
+    cluster.start(THIRD)?;
+    cluster.settle(TIMEOUT).await.map(drop)
+}
+
+/// Afterwards, the keys from `user/` on are in group 2, whose only replica is on n3.
+async fn moved_range(operator: &mut Operator) -> Result<()> {
+    operator.record(&format!("range move --key user/ --to n3 {YES}"), 0)?;
+    wait_for_json(operator, "the ranges to be measured", "cluster status", |document| {
+        document["data"]["placement"]["unmeasured_ranges"] == "0"
+    })
+    .await?;
+    let listed = operator.record("range list", 0)?;
+    ensure!(
+        listed["data"]["ranges"][2]["group_id"] == "2" && listed["data"]["total_ranges"] == "3",
+        "{listed}"
+    );
+    operator.record("range show --key user/zoe", 0)?;
+    operator.expect_error("EK-2111", "doctor", 0).map(drop)
+}
+
+/// A move stops just before the new group takes over.
+async fn frozen_range(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
+    let points = &cluster.node(FIRST).fault_points;
+    points.pause_at("range-frozen", 1)?;
+    let mut moving = operator.command(&format!("range move --key order/ --to n1 {YES}"), &[]).spawn()?;
+    points.wait_for_pause("range-frozen", 1, TIMEOUT).await?;
+    let line = format!("--endpoint {} kv get order/1 --deadline 3s", cluster.node(FIRST).address);
+    operator.expect_error_concurrently("EK-2105", &line, 11)?;
+    points.release("range-frozen")?;
+    ensure!(moving.wait()?.success(), "the move failed");
+    Ok(())
+}
+
+/// n3 is down, and then returns without its replica of group 2.
+async fn lost_replica(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
+    ensure!(cluster.terminate(THIRD).await?.success());
+    let directory = &cluster.node(THIRD).data_dir;
+    operator.expect_error("EK-1744", &format!("recover {} --dry-run", directory.display()), 3)?;
+    let replica = directory.join("groups/2");
+    let aside = cluster.scratch().join("replica");
+    fs::rename(&replica, &aside)?;
+    cluster.start(THIRD)?;
+    wait_for_warnings(operator, &["EK-2108", "EK-2110"]).await?;
+    operator.expect_error("EK-2108", "doctor", 9)?;
+    operator.expect_error("EK-2110", "cluster status", 0)?;
+    ensure!(cluster.terminate(THIRD).await?.success());
+    fs::rename(&aside, &replica)?;
+    cluster.start(THIRD)?;
+    wait_for_warnings(operator, &[]).await
+}
+
+/// Placement gives each data group two more replicas.
+async fn placement(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
+    operator.record_text("cluster rebalance --replicas 3 --resume", 0)?;
+    operator.expect_error("EK-2103", "cluster drain n3", 3)?;
+    let compared = operator.run_json("cluster digest")?;
+    let replicas = compared["data"]["members"].as_array().into_iter().flatten();
+    ensure!(compared["ok"] == true && replicas.filter(|row| row["keys"] == "1").count() == 3, "{compared}");
+    ensure!(cluster.terminate(THIRD).await?.success());
+    wait_for_warnings(operator, &["EK-1203", "EK-2109"]).await?;
+    operator.expect_error("EK-2109", "doctor", 9)?;
+    operator.expect_error("EK-2107", "cluster rebalance --no-wait", 8)?;
+    cluster.start(THIRD)?;
+    operator.run_successfully("cluster wait --for healthy")
+}
+
+async fn wait_for_warnings(operator: &Operator, codes: &[&str]) -> Result<()> {
+    wait_for_json(operator, "the warnings to change", "cluster status", |document| {
+        let warnings = document["warnings"].as_array().into_iter().flatten();
+        warnings.map(|warning| &warning["code"]).eq(codes)
+    })
+    .await
+}

@@ -1,0 +1,129 @@
+//! The two races that the safety rules for ranges prevent. Random faults rarely cause them, so these tests pause the
+//! server at the critical step. The checker of the random histories judges the results.
+
+use anyhow::{Result, ensure};
+use bytes::Bytes;
+use elastickv_check::lists::{self, Element, Key, Transaction};
+use elastickv_check::{Anomaly, ClientCall, CommitOutcome, Findings};
+use elastickv_sys::failpoints::PausePoint;
+use elastickv_tests::client::Client;
+use elastickv_tests::cluster::{Cluster, ClusterConfig};
+use elastickv_tests::wait::{self, TIMEOUT};
+
+use crate::requests::{commit_of, put};
+
+const NODES: [&str; 3] = ["n1", "n2", "n3"];
+
+/// Each test appends one element to empty lists. Only the second list leaves the control group.
+const COORDINATOR_LIST: Key = Key(1);
+const MOVING_LIST: Key = Key(2);
+const ELEMENT: Element = Element(7);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_that_a_move_overtakes_reaches_the_new_group() -> Result<()> {
+    let cluster = start(ClusterConfig::for_ranges("overtaken")).await?;
+    let findings = move_range_during_write(&cluster).await?;
+    ensure!(findings.is_clean(), "{findings}");
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn control_without_the_ownership_check_a_write_is_lost() -> Result<()> {
+    let cluster = start_without("range-ownership").await?;
+    let findings = move_range_during_write(&cluster).await?;
+    require(cluster, &findings, Anomaly::LostAppend)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_participant_commits_although_the_coordinator_is_killed() -> Result<()> {
+    let cluster = start(ClusterConfig::for_ranges("killed-coordinator")).await?;
+    let findings = kill_coordinator_after_commit(&cluster).await?;
+    ensure!(findings.is_clean(), "{findings}");
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn control_without_the_transaction_record_half_a_transaction_is_lost() -> Result<()> {
+    let cluster = start_without("transaction-record").await?;
+    let findings = kill_coordinator_after_commit(&cluster).await?;
+    require(cluster, &findings, Anomaly::ReadSkew)
+}
+
+async fn start_without(rule: &str) -> Result<Cluster> {
+    start(ClusterConfig::for_ranges(&format!("no-{rule}")).setting("testing-without", rule)).await
+}
+
+async fn start(config: ClusterConfig) -> Result<Cluster> {
+    let cluster = config.with_fault_points().start().await?;
+    cluster.ranges().pause().await?;
+    cluster.ranges().split(&[key_of(MOVING_LIST)]).await?;
+    Ok(cluster)
+}
+
+fn require(cluster: Cluster, findings: &Findings, anomaly: Anomaly) -> Result<()> {
+    cluster.abandon();
+    println!("{findings}");
+    ensure!(
+        findings.has(anomaly),
+        "the control found no {}, so the normal test proves nothing",
+        anomaly.name()
+    );
+    Ok(())
+}
+
+/// The write was routed to the old group, and is proposed there after the range has left.
+async fn move_range_during_write(cluster: &Cluster) -> Result<Findings> {
+    let (leader, point) = (cluster.node(cluster.leader(TIMEOUT).await?), PausePoint::WriteRouted.name());
+    leader.fault_points.pause_at(point, 1)?;
+    let move_range = async {
+        leader.fault_points.wait_for_pause(point, 1, TIMEOUT).await?;
+        cluster.ranges().move_key(key_of(MOVING_LIST), &NODES).await?;
+        leader.fault_points.release(point)
+    };
+    let client = leader.client();
+    tokio::try_join!(append(&client, &[MOVING_LIST]), move_range)?;
+    judge(&client, &[MOVING_LIST], CommitOutcome::Committed).await
+}
+
+/// The coordinator has committed its own part, and dies before it tells the participant.
+async fn kill_coordinator_after_commit(cluster: &Cluster) -> Result<Findings> {
+    cluster.ranges().move_key(key_of(MOVING_LIST), &NODES).await?;
+    let (leader, point) = (cluster.node(cluster.leader(TIMEOUT).await?), PausePoint::OutcomeRecorded.name());
+    leader.fault_points.pause_at(point, 1)?;
+    let kill = async {
+        leader.fault_points.wait_for_pause(point, 1, TIMEOUT).await?;
+        cluster.kill(&[leader.index])
+    };
+    let (client, lists) = (leader.client(), [COORDINATOR_LIST, MOVING_LIST]);
+    let (appended, killed) = tokio::join!(append(&client, &lists), kill);
+    killed?;
+    let outcome = if appended.is_ok() { CommitOutcome::Committed } else { CommitOutcome::Unknown };
+    judge(&cluster.node(cluster.others(leader.index)[0]).client(), &lists, outcome).await
+}
+
+fn key_of(list: Key) -> Bytes {
+    list.to_string().into()
+}
+
+async fn append(client: &Client, lists: &[Key]) -> Result<()> {
+    let puts = lists.iter().map(|&list| put(key_of(list), ELEMENT.to_string()));
+    client.commit(commit_of(puts)).await?;
+    Ok(())
+}
+
+/// Reads the lists, and checks the history that consists of the append and this read.
+async fn judge(client: &Client, lists: &[Key], outcome: CommitOutcome) -> Result<Findings> {
+    let keys: Vec<_> = lists.iter().copied().map(key_of).collect();
+    let read = wait::until("a read", TIMEOUT, || async { Ok(client.read(0, keys.clone()).await?) }).await?;
+    let found = read.results.iter().map(|result| Vec::from_iter(result.found.then_some(ELEMENT)));
+    let append = Transaction {
+        call: ClientCall { outcome, ..ClientCall::committed(1, 0, 1) },
+        reads: Vec::new(),
+        appends: lists.iter().map(|&list| (list, ELEMENT)).collect(),
+    };
+    let reads = lists.iter().copied().zip(found).collect();
+    Ok(lists::check(&[
+        append,
+        Transaction { call: ClientCall::committed(2, 2, 3), reads, appends: Vec::new() },
+    ]))
+}
