@@ -63,7 +63,7 @@ impl Store {
         let next = || replicas.iter().find(|node| **node > asked).or(replicas.first()).copied();
         let mut hints = self.leader_hints.lock();
         // Requests fail together. Only the first of them may change the hint.
-        if hints.get(&id).is_none_or(|hint| *hint == asked) {
+        if hints.get(&id).is_none_or(|hint| *hint == asked || !replicas.contains(hint)) {
             hints.extend(named.or_else(next).map(|node| (id, node)));
         }
     }

@@ -121,12 +121,16 @@ impl Store {
     pub async fn roll_back(&self, requester: Requester<'_>, start_ts: Timestamp) -> Result<(), StoreError> {
         requester.identity.require(Role::Write, requester.origin)?;
         let local = |control: Arc<Group>, _| async move {
-            control.roll_back(start_ts).await?;
+            let result = match control.roll_back(start_ts).await {
+                // The control group may have forgotten a transaction that still holds locks in data groups.
+                result @ (Ok(()) | Err(TransactionStepError::Rejected(_))) => result,
+                Err(error) => return Err(error.into()),
+            };
             // The transaction can no longer commit. If a group misses the call, its locks expire.
             let (catalog, timeout) = (self.groups().catalog(), self.request_timeout() / 2);
             join_all(catalog.groups_in_use().map(|id| self.call_group(&RollBack, id, &start_ts, timeout)))
                 .await;
-            Ok(())
+            Ok(result?)
         };
         let remote = |leader| self.parts.transport.roll_back(requester.via(leader), start_ts);
         self.route_to_control(requester, RequestKind::Write).run(local, remote).await

@@ -17,7 +17,7 @@
 //! the prepared transactions that write its keys. After step 3, every read waits for those that were prepared up to its
 //! timestamp.
 
-use elastickv_consensus::{GroupError, GroupHandle, ReadView};
+use elastickv_consensus::{GroupError, GroupHandle, GroupTimestamps, ReadView};
 use elastickv_fsm::{AppliedState, CommitPosition, KeySet};
 use elastickv_mvcc::{RowError, RowReader};
 use elastickv_types::{LogIndex, RequestId, Term, Timestamp, TransactionId};
@@ -325,11 +325,16 @@ impl ReadCoordinator {
             let covered = self.ensure_ceiling_above(now).await;
             let settled = self.oracle.settled_up_to(now);
             if self.group.wait_for_acknowledged_writes().await? == term {
-                self.wait_until_settled(&self.prepared_writers(keys, now)).await?;
-                return Ok(match covered {
-                    true => ReadTimestamp::Settled { at: now, settled },
-                    false => ReadTimestamp::WithinCeiling(now),
-                });
+                let (at, settled) = match covered {
+                    true => (now, settled),
+                    false => {
+                        let GroupTimestamps { last_commit_ts, ceiling, oldest } = self.group.timestamps();
+                        let applied = last_commit_ts.max(oldest);
+                        (applied.max(now.min(ceiling)), applied)
+                    }
+                };
+                self.wait_until_settled(&self.prepared_writers(keys, at)).await?;
+                return Ok(ReadTimestamp::Settled { at, settled });
             }
         }
     }

@@ -8,8 +8,8 @@ use crate::{FuzzTarget, MemoryLimit};
 /// memory but only 11 in the input. The test also encodes the result again to compare it.
 const PAYLOAD_LIMIT: MemoryLimit = MemoryLimit { factor: 12, fixed: 4 << 10 };
 /// The factor is high because a record of only 20 bytes becomes a map entry, and map nodes may be half empty. The test
-/// also keeps two copies to compare them.
-const RECORDS_LIMIT: MemoryLimit = MemoryLimit { factor: 6, fixed: 8 << 10 };
+/// also keeps two copies to compare them, each with an initial catalog of ranges.
+const RECORDS_LIMIT: MemoryLimit = MemoryLimit { factor: 6, fixed: 14 << 10 };
 
 pub const PAYLOAD: FuzzTarget =
     target("payload", elastickv_fsm::fuzz::payload, payloads, costly_payloads, PAYLOAD_LIMIT);

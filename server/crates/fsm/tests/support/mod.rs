@@ -122,6 +122,14 @@ impl TestReplica {
         }
         let (log, tables) = Default::default();
         let mut replica = Self { log, keyspaces, engine, applied: AppliedState::new(group), tables };
+        if group != GroupId::CONTROL {
+            // A new data group owns no keys, so it would reject all writes.
+            let ownership = Ownership { last_move: Some(MoveId::new(1)), ..Ownership::default() };
+            let mut batch = ApplyBatch::new(replica.store(), replica.applied.clone(), GroupTables::default());
+            batch.perform(vec![PlannedAction::SetOwnership(ownership.into())]).unwrap();
+            let ready = batch.finish();
+            replica.write(ready);
+        }
         replica.append(Logged::Membership);
         replica
     }

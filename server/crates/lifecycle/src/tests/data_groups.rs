@@ -80,14 +80,17 @@ async fn each_group_is_compared_with_its_own_last_entry_under_a_raft_key() {
     sim.set_voters(|node| (node.first_log, node.snapshot) = (after_last, Some(after_last)));
     add_data_group(&sim);
     let request = retirement(&sim, old, 5);
-    assert_eq!(waiting(&sim, request).await, [format!("group 2: it still accepts entries under key {old}")]);
+    assert_eq!(
+        waiting(&sim, request.clone()).await,
+        [format!("group 2: it still accepts entries under key {old}")]
+    );
     let purge = |node: &mut SimNode| {
         (node.data[0].first_log, node.data[0].snapshot) = (LogIndex::new(901), Some(LogIndex::new(901)));
     };
     sim.set_voters(|node| node.data[0].floor = [old].into());
     sim.set(0, |node| node.data[0].last_sealed = [(old, LogIndex::new(900))].into());
     (0..2).for_each(|position| sim.set(position, purge));
-    let text = refusal(&sim, old, 5).await;
+    let (_, text) = sim.refusal(request).await;
     assert!(text.starts_with("n3: its log starts at index 1, but must start after 900"), "{text}");
     sim.set(2, purge);
     sim.ask(retirement(&sim, old, 6)).await.unwrap().outcome.unwrap();

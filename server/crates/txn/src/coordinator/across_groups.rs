@@ -106,12 +106,13 @@ impl Coordinator {
         if !conditions.is_empty() {
             let keys = conditions::keys(&conditions);
             let keys = KeySet::Keys(&keys);
-            // The read below would wait too, but without a time limit.
+            // The read below waits too, but it does not know which transaction has to give way in a deadlock.
             if let Some(&other) = self.reads.prepared_writers(keys, Timestamp::MAX).first() {
                 self.wait_for_other(id, other).await?;
             }
             let at = reads.as_ref().map_or(ReadAt::Newest, |reads| ReadAt::Timestamp(reads.at()));
-            let read = self.reads.repeatable_read(keys, at, Consistency::Linearizable).await?;
+            let read = self.reads.repeatable_read(keys, at, Consistency::Linearizable);
+            let read = tokio::time::timeout(LONG_WAIT, read).await.map_err(|_| WriteError::Busy)??;
             let (read_set, expiry) =
                 task::in_place(|| conditions::check(&read.rows(), read.at, &conditions, reads.as_ref()))?;
             (reads, first_expiry) = (Some(read_set), ValueExpiry::earliest(first_expiry, expiry));
@@ -119,7 +120,8 @@ impl Coordinator {
         Ok(ValidatedPart { part: TransactionPart::Write { request_id, reads, mutations }, first_expiry })
     }
 
-    /// Promises to commit a part. The commit timestamp must be above the returned timestamp.
+    /// Promises to commit a part. The commit timestamp must be above the returned timestamp. That timestamp is also
+    /// above all reads that began before the promise was applied, so these reads need not wait for the transaction.
     pub async fn prepare(
         &self,
         id: TransactionId,
