@@ -76,7 +76,7 @@ async fn compare_group(session: &Session, survey: &Survey, group_id: u64) -> Res
     Ok(report(survey, group_id, leader, &first, rows.collect()))
 }
 
-/// The leader of a group and its other members. The learners of a data group are left out: they are still being built.
+/// The leader of a group and its other members. Skips the learners of a data group, which are still being built.
 fn replicas(survey: &Survey, id: u64) -> Result<(&SurveyedMember, Vec<&SurveyedMember>), CliError> {
     let hosts = survey.members.iter().filter_map(|member| Some((member, member.facts()?.group(id)?)));
     // If no member knows the group, the leader of the cluster reports that.

@@ -1,6 +1,6 @@
 //! Warnings about ranges and their replicas.
 //!
-//! The control group is left out, because the warnings about members already cover it.
+//! This module skips the control group, because the warnings about members already cover it.
 
 use std::collections::BTreeSet;
 

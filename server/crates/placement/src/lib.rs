@@ -13,8 +13,6 @@ mod projection;
 mod repair;
 mod resize;
 
-use elastickv_types::FullNodeId;
-
 pub use action::{Action, Change, Reason};
 pub use cluster::{Cluster, Group, Node, NodeState, Range, ReplicaState, Settings};
 pub use forecast::{Forecast, forecast};
@@ -38,9 +36,4 @@ pub fn plan(cluster: &Cluster) -> Vec<Action> {
     projection.transfer_leaders();
     projection.actions.truncate(MAX_ACTIONS);
     projection.actions
-}
-
-/// Chooses the nodes for a new group. Returns `None` if too few nodes are live.
-pub fn nodes_for_new_group(cluster: &Cluster) -> Option<Vec<FullNodeId>> {
-    Projection::new(cluster).nodes_for_new_group()
 }

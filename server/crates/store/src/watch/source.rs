@@ -77,8 +77,8 @@ impl LocalFeed {
         Self { feed: ChangeFeed::of_spans(&spans, position, FeedLimits::default()), spans, closed }
     }
 
-    /// Waits for the next changes. Returns none if the feed has reached `until`, or if a heartbeat is due. Cancellation
-    /// loses no changes.
+    /// Waits for the next changes. Returns none if the feed has reached `until`, or if a heartbeat must be sent.
+    /// Cancellation loses no changes.
     async fn read(
         &mut self,
         store: &Store,
