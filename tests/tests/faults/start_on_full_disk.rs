@@ -87,8 +87,7 @@ pub async fn check_waiting_start(cluster: &Cluster, index: NodeIndex) -> Result<
             bail!(wait::PermanentError(text));
         }
         let page = node.http("/readyz").await?;
-        let reports_waiting =
-            page.body.contains("Starting: ") && page.body.contains("Waiting: waiting for free disk space");
+        let reports_waiting = page.body.contains("Waiting: waiting for free disk space");
         ensure!(page.status == 503 && reports_waiting, "/readyz returned {page:?}");
         Ok(())
     })
@@ -98,6 +97,8 @@ pub async fn check_waiting_start(cluster: &Cluster, index: NodeIndex) -> Result<
     match node.new_client()?.describe().await {
         Err(error) => {
             ensure!(error.is("NotReady") && error.message.contains("free disk space"), "{error}");
+            let page = node.http("/readyz").await?;
+            ensure!(page.body.contains("Starting: "), "/readyz returned {page:?}");
             // The node changes its status before it logs the message.
             let last_start = wait::until("the node to log why it waits", TIMEOUT, || async {
                 let log = node.process.log();
@@ -109,7 +110,7 @@ pub async fn check_waiting_start(cluster: &Cluster, index: NodeIndex) -> Result<
             ensure!(last_start.matches(WAITING_MESSAGE).count() == 1, "expected one message:\n{last_start}");
         }
         // The node may have finished its startup already. This happens if it was killed before it saved the commit
-        // index, because then it had no entries to apply.
+        // index, because then it had no entries to apply. It then waits with the first entry of its new term.
         Ok(description) => ensure!(!description.ready, "the node is ready although it waits"),
     }
     Ok(())
