@@ -52,6 +52,7 @@ kinds! {
     model::CredentialReport,
     model::doctor::DoctorReport,
     model::DemoReport,
+    model::DynamodbTablesReport,
     encryption::CheckReport,
     encryption::DisableReport,
     encryption::EvidenceReport,

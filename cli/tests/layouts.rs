@@ -11,16 +11,17 @@ use elastickv_admin::error::{Blocker, CliError, Code, Warning};
 use elastickv_admin::model::encryption::{ResyncKey, ResyncReport};
 use elastickv_admin::model::{
     BackupKeysReport, BackupProof, BackupReport, CommandFacts, Credential, CredentialReport, Decimal,
-    DeleteRangeReport, DemoReport, DigestReport, DigestRow, DisplayBytes, DrainReport, ExplainReport,
-    ExportReport, FinishedCommand, GetReport, ImportReport, KekCheckReport, KekMadeReport, KekPolicyReport,
-    KekSchemesReport, KeyHistoryReport, KeyValuePair, LeaderTransferReport, LeakFinding, LeakReport,
-    MemberRow, MembersReport, MembershipChangeReport, MembershipStep, Millis, NeededKey, NodeIdsReport,
-    PutReport, RecoverReport, Report, RestoreReport, ScanReport, SnapshotReport, SnapshotRow, StageView,
-    StatusReport, Strictness, SurvivorRow, TxnReport, TxnRow, TxnVerb, VersionRow, WaitReport, WritesView,
-    envelope, status_warnings, utc,
+    DeleteRangeReport, DemoReport, DigestReport, DigestRow, DisplayBytes, DrainReport, DynamodbTablesReport,
+    ExplainReport, ExportReport, FinishedCommand, GetReport, ImportReport, KekCheckReport, KekMadeReport,
+    KekPolicyReport, KekSchemesReport, KeyHistoryReport, KeyValuePair, LeaderTransferReport, LeakFinding,
+    LeakReport, MemberRow, MembersReport, MembershipChangeReport, MembershipStep, Millis, NeededKey,
+    NodeIdsReport, PutReport, RecoverReport, Report, RestoreReport, ScanReport, SnapshotReport, SnapshotRow,
+    StageView, StatusReport, Strictness, SurvivorRow, TxnReport, TxnRow, TxnVerb, VersionRow, WaitReport,
+    WritesView, envelope, status_warnings, utc,
 };
 use elastickv_admin::notation::Notation;
 use elastickv_admin::schema::KINDS;
+use elastickv_proto::v1;
 use elastickv_types::KekLabel;
 use serde_json::Value;
 
@@ -29,6 +30,31 @@ use golden_files::{CLI, check, check_report, compare, finished};
 fn status(survey: &elastickv_admin::client::Survey) -> FinishedCommand<StatusReport> {
     let report = StatusReport::of(survey, samples::NOW);
     finished(report.problem(), status_warnings(survey), report)
+}
+
+#[test]
+fn dynamodb_tables() {
+    let key = |name: &str, kind: &str| v1::DynamodbKey { name: name.to_owned(), r#type: kind.to_owned() };
+    let table = |name: &str, keys, items| v1::DynamodbTable {
+        name: name.to_owned(),
+        status: "ACTIVE".to_owned(),
+        keys,
+        items,
+        bytes: items * 300,
+        ..Default::default()
+    };
+    let (name, status, keys) = ("by-state".to_owned(), "CREATING".to_owned(), vec![key("state", "S")]);
+    let indexes = vec![v1::DynamodbIndex { name, global: true, status, keys, items: 1200, bytes: 48_000 }];
+    let orders = v1::DynamodbTable {
+        indexes,
+        ..table("orders", vec![key("customer", "S"), key("time", "N")], 52_000)
+    };
+    let sessions = v1::DynamodbTable {
+        ttl_attribute: "until".to_owned(),
+        ..table("sessions", vec![key("id\n", "B")], 7)
+    };
+    let tables = vec![orders.into(), sessions.into()];
+    check_report("dynamodb-tables", DynamodbTablesReport { cluster_name: "prod-tokyo".to_owned(), tables });
 }
 
 #[test]

@@ -62,6 +62,7 @@ const CLASSES: &[(&str, AccessClass, &str)] = &[
         AccessClass::Operate,
         "ConfigurePlacement SplitRanges MergeRanges MoveRange DrainReplicas",
     ),
+    ("elastickv.v1.Dynamodb", AccessClass::Read, "ListTables"),
     ("elastickv.v1.Txn", AccessClass::Read, "Begin Read Scan History Watch"),
     ("elastickv.v1.Txn", AccessClass::Write, "Commit DeleteRange"),
     ("RaftAdmin", AccessClass::State, "Status Configuration"),

@@ -5,12 +5,13 @@ use std::path::PathBuf;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::config::{Config, RedisConfig, ServerSettings, SettingName};
+use crate::config::{Config, PortConfig, ServerSettings, SettingName};
 use crate::dev::DevDirectory;
 use crate::exit::{ServerExitCode, StopReason};
 use crate::testing::TestingSettings;
 
 const DEFAULT_REDIS_PORT: u16 = 6379;
+const DEFAULT_DYNAMODB_PORT: u16 = 8000;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -76,6 +77,9 @@ struct DevFlags {
     /// Port for Redis clients [default: 6379, or any free port if 6379 is in use].
     #[arg(long, value_name = "PORT")]
     redis_port: Option<u16>,
+    /// Port for DynamoDB clients [default: 8000, or any free port if 8000 is in use].
+    #[arg(long, value_name = "PORT")]
+    dynamodb_port: Option<u16>,
 }
 
 impl DevFlags {
@@ -98,12 +102,16 @@ impl DevFlags {
         ]);
         let config = Config::new(&settings, TestingSettings::default());
         let config = config.map_err(|error| StopReason::usage(error.to_string()))?;
-        let redis = RedisConfig {
-            listen: (Ipv4Addr::LOCALHOST, self.redis_port.unwrap_or(DEFAULT_REDIS_PORT)).into(),
-            advertise: None,
-            may_change_port: self.redis_port.is_none(),
+        let port = |given: Option<u16>, default| PortConfig {
+            listen: (Ipv4Addr::LOCALHOST, given.unwrap_or(default)).into(),
+            may_change_port: given.is_none(),
         };
-        Ok(Config { redis: Some(redis), dev_dir: Some(self.dir.clone()), ..config })
+        Ok(Config {
+            redis: Some(port(self.redis_port, DEFAULT_REDIS_PORT)),
+            dynamodb: Some(port(self.dynamodb_port, DEFAULT_DYNAMODB_PORT)),
+            dev_dir: Some(self.dir.clone()),
+            ..config
+        })
     }
 }
 
@@ -138,6 +146,9 @@ pub struct Flags {
     /// of --redis-listen].
     #[arg(long, env = "ELASTICKV_REDIS_ADVERTISE", value_name = "HOST:PORT")]
     pub redis_advertise: Option<String>,
+    /// Address for DynamoDB clients, or "off" [default: off].
+    #[arg(long, env = "ELASTICKV_DYNAMODB_LISTEN", value_name = "HOST:PORT")]
+    pub dynamodb_listen: Option<String>,
     /// Certificate of this node (PEM); TLS also requires --tls-key, --tls-ca and --access-file.
     #[arg(long, env = "ELASTICKV_TLS_CERT", value_name = "FILE")]
     pub tls_cert: Option<String>,
@@ -147,7 +158,7 @@ pub struct Flags {
     /// Certificates of the CAs that sign the certificates of nodes and clients (PEM).
     #[arg(long, env = "ELASTICKV_TLS_CA", value_name = "FILE")]
     pub tls_ca: Option<String>,
-    /// File with the permitted certificates and tokens, and their roles (YAML).
+    /// File with the permitted certificates, tokens and access keys, and their roles (YAML).
     #[arg(long, env = "ELASTICKV_ACCESS_FILE", value_name = "FILE")]
     pub access_file: Option<String>,
     /// Create a cluster that contains only this node.
@@ -206,8 +217,8 @@ pub struct Flags {
     /// Time limit for a request [default: 5s].
     #[arg(long, env = "ELASTICKV_REQUEST_TIMEOUT", value_name = "DURATION")]
     pub request_timeout: Option<String>,
-    /// Maximum number of connections; clients without a certificate can use at most half. The Redis port has a separate
-    /// limit of the same size [default: 10000].
+    /// Maximum number of connections; clients without a certificate can use at most half. The Redis port and the
+    /// DynamoDB port each have a separate limit of the same size [default: 10000].
     #[arg(long, env = "ELASTICKV_MAX_CONNECTIONS", value_name = "N")]
     pub max_connections: Option<String>,
     /// Allow this node to encrypt data; requires --kek. `elastickv-admin encryption` starts the encryption.

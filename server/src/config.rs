@@ -46,11 +46,10 @@ pub struct TlsSettings {
     pub access: PathBuf,
 }
 
+/// The port for the clients of another protocol.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct RedisConfig {
+pub struct PortConfig {
     pub listen: SocketAddr,
-    /// `None` means the host at which members reach this node, with the port of the Redis listener.
-    pub advertise: Option<PeerAddress>,
     /// If the port is in use, the node listens on any free port instead.
     pub may_change_port: bool,
 }
@@ -84,7 +83,10 @@ pub struct Config {
     /// The failure domain, such as `zone=a`.
     pub locality: Option<String>,
     pub http_listen: Option<SocketAddr>,
-    pub redis: Option<RedisConfig>,
+    pub redis: Option<PortConfig>,
+    /// `None` means the host at which members reach this node, with the port of the Redis listener.
+    pub redis_advertise: Option<PeerAddress>,
+    pub dynamodb: Option<PortConfig>,
     /// `None` if TLS and authentication are disabled.
     pub tls: Option<TlsSettings>,
     pub cluster_setup: ClusterSetup,
@@ -132,7 +134,9 @@ impl Config {
             advertise,
             locality: settings.get(SettingName::Locality).map(|_| locality(settings)).transpose()?,
             http_listen,
-            redis: redis(settings)?,
+            redis: port(settings, SettingName::RedisListen)?,
+            redis_advertise: settings.optional(SettingName::RedisAdvertise)?,
+            dynamodb: port(settings, SettingName::DynamodbListen)?,
             tls: tls(settings)?,
             cluster_setup: cluster_setup(settings)?,
             log_format: settings.parse_as(SettingName::LogFormat, |text| {
@@ -195,7 +199,9 @@ impl Config {
         let (cert, allow) = (SettingName::TlsCert, SettingName::AllowInsecure);
         let http = self.http_listen.map(|address| (SettingName::HttpListen, address));
         let redis = self.redis.as_ref().map(|redis| (SettingName::RedisListen, redis.listen));
-        let mut listeners = [(SettingName::Listen, self.listen)].into_iter().chain(http).chain(redis);
+        let dynamodb = self.dynamodb.as_ref().map(|port| (SettingName::DynamodbListen, port.listen));
+        let mut listeners =
+            [Some((SettingName::Listen, self.listen)), http, redis, dynamodb].into_iter().flatten();
         let exposed = listeners.find(|(_, address)| !address.ip().is_loopback());
         exposed.map_or(Ok(()), |(name, address)| Err(ConfigError::Exposed { name, address, cert, allow }))
     }
@@ -217,10 +223,9 @@ fn locality(settings: &ServerSettings) -> Result<String, ConfigError> {
     })
 }
 
-fn redis(settings: &ServerSettings) -> Result<Option<RedisConfig>, ConfigError> {
-    let advertise = settings.optional(SettingName::RedisAdvertise)?;
-    let listen = settings.unless_off(SettingName::RedisListen, listen_address)?;
-    Ok(listen.map(|listen| RedisConfig { listen, advertise, may_change_port: false }))
+fn port(settings: &ServerSettings, name: SettingName) -> Result<Option<PortConfig>, ConfigError> {
+    let listen = settings.unless_off(name, listen_address)?;
+    Ok(listen.map(|listen| PortConfig { listen, may_change_port: false }))
 }
 
 fn tls(settings: &ServerSettings) -> Result<Option<TlsSettings>, ConfigError> {
@@ -320,6 +325,8 @@ mod tests {
         assert!(matches!(config(&http), Err(ConfigError::Exposed { name: HttpListen, .. })));
         let redis = [(RedisListen, "0.0.0.0:1")];
         assert!(matches!(config(&redis), Err(ConfigError::Exposed { name: RedisListen, .. })));
+        let dynamodb = [(DynamodbListen, "0.0.0.0:1")];
+        assert!(matches!(config(&dynamodb), Err(ConfigError::Exposed { name: DynamodbListen, .. })));
         assert!(config(&[&open[..], &[(AllowInsecure, "true")]].concat()).is_ok());
         assert!(config(&[&open[..], &http, &TLS].concat()).unwrap().tls.is_some());
     }

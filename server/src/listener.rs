@@ -24,6 +24,6 @@ pub use authorize::{AuthorizationRequest, Authorizer, check_is_node, not_a_membe
 pub use bounded_body::{bounded, charge_watcher};
 pub use budget::{MemoryBudgets, MemoryCharge};
 pub use caller::Caller;
-pub use connection::ConnectionInfo;
+pub use connection::{ConnectionInfo, Transport};
 pub use connection_limit::ConnectionLimit;
 pub use reload::reload_changed_files;

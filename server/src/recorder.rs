@@ -1,5 +1,6 @@
 //! Records events in counters and histograms. Metrics that only show the current state are in [`crate::metrics`].
 
+mod dynamodb;
 mod latency;
 mod stages;
 
@@ -14,6 +15,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
+use dynamodb::DynamodbMetrics;
 use latency::ClientLatency;
 use stages::StageTimings;
 
@@ -29,6 +31,7 @@ pub struct MetricsRecorder {
     pub stages: Arc<StageTimings>,
     pub redis: Arc<elastickv_redis::Statistics>,
     redis_requests: Histogram,
+    dynamodb: DynamodbMetrics,
     clock: SharedClock,
     kek_unwraps: Histogram,
     kek_calls: Family<[(&'static str, String); 3], Histogram>,
@@ -78,6 +81,7 @@ impl MetricsRecorder {
             stages: Arc::new(StageTimings::new(&stages, cutover_pause.clone())),
             redis: Arc::default(),
             redis_requests: call_histogram(),
+            dynamodb: DynamodbMetrics::new(call_histogram),
             clock,
             kek_unwraps: kek_histogram(),
             kek_calls: Family::new_with_constructor(kek_histogram),
@@ -95,6 +99,7 @@ impl MetricsRecorder {
         registry.register("rpc_seconds", "Duration of RPCs", recorder.calls.clone());
         let help = "Duration of requests of Redis clients; a pipeline or a transaction is one request";
         registry.register("redis_request_seconds", help, recorder.redis_requests.clone());
+        recorder.dynamodb.register(registry);
         let help = "RPCs rejected before they reached their service";
         registry.register("rpc_refused", help, recorder.refused.clone());
         let help = "Client requests that took longer than slow-request";

@@ -5,6 +5,7 @@ pub mod backup;
 mod changes;
 pub mod cluster;
 mod distribution;
+pub mod dynamodb;
 mod encryption;
 mod encryption_admin;
 pub mod health;

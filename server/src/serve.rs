@@ -12,6 +12,7 @@ use elastickv_proto::raw_kv_server::RawKvServer;
 use elastickv_proto::transactional_kv_server::TransactionalKvServer;
 use elastickv_proto::v1::backup_server::BackupServer;
 use elastickv_proto::v1::cluster_server::ClusterServer;
+use elastickv_proto::v1::dynamodb_server;
 use elastickv_proto::v1::encryption_server::EncryptionServer;
 use elastickv_proto::v1::jobs_server::JobsServer;
 use elastickv_proto::v1::peer_server::PeerServer;
@@ -25,18 +26,20 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use crate::config::Config;
+use crate::dynamodb::DynamodbServer;
 use crate::exit::StopReason;
 use crate::hosting::HostedReplica;
 use crate::listener::{self, Authorizer, ConnectionLimit, Listener, MemoryBudgets};
 use crate::logging::Logs;
 use crate::middleware::AccessMiddleware;
 use crate::node::Node;
-use crate::redis::{self, RedisServer};
+use crate::redis::RedisServer;
+use crate::rpc::dynamodb::TableService;
 use crate::rpc::operations::OperationRunner;
 use crate::rpc::peer::PeerService;
 use crate::rpc::raft_admin::RaftAdminService;
 use crate::startup::Startup;
-use crate::{boot, dev, http, lifecycle, net, rpc, systemd};
+use crate::{boot, client_port, dev, http, lifecycle, net, rpc, systemd};
 
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long a shutdown waits for running calls.
@@ -80,14 +83,13 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
         Some(address) => Some(net::listen(address).await?),
         None => None,
     };
-    let redis_socket = redis::bind(&mut config).await?;
+    let redis_socket = client_port::bind(&mut config.redis).await?;
+    let dynamodb_socket = client_port::bind(&mut config.dynamodb).await?;
     let authorizer = Arc::new(Authorizer::new(&config, SystemClock::shared())?);
     let locked = boot::lock_data_dir(&config)?;
     elastickv_sys::task::spawn(listener::reload_changed_files(authorizer.clone()));
-    let open_files = open_files::raise_limit();
+    let (max_clients, open_files) = client_port::share_files(&config, open_files::raise_limit());
     let budgets = (!SafetyRule::RequestLimits.is_disabled()).then(MemoryBudgets::of_node);
-    let redis_clients = redis::max_clients(&config, open_files);
-    let open_files = open_files.map(|files| files.saturating_sub(redis_clients as u64));
     let limit =
         Arc::new(ConnectionLimit::new(config.max_connections, open_files, SystemClock::shared(), budgets));
     let tls_config = ReloadingCertificates::grpc_config;
@@ -107,11 +109,13 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
         }
     };
     startup.set_node(&node);
-    let redis = RedisServer::start(&node, redis_socket, redis_clients)?;
+    let redis = RedisServer::start(&node, redis_socket, max_clients)?;
+    let dynamodb = DynamodbServer::start(&node, dynamodb_socket, max_clients)?;
     systemd::started(&node);
     let (stop_serving, stopped) = watch::channel(false);
     let runner = OperationRunner { node: node.clone(), operations: lifecycle::start(&node, started_ms) };
-    let server = elastickv_sys::task::spawn(grpc(runner, logs, listener, stopped));
+    let tables = TableService(dynamodb.service.clone());
+    let server = elastickv_sys::task::spawn(grpc(runner, tables, logs, listener, stopped));
     tokio::select! {
         Err(stop) = become_ready(&node) => return Err(stop.into()),
         stop = group_fault(&node) => return Err(stop.into()),
@@ -123,8 +127,8 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     if node.config.dev_dir.is_some() {
         crate::exit::print("\nStopping. The data is kept.\n");
     }
-    let result = tokio::time::timeout(SHUTDOWN_TIMEOUT, shut_down(&node, redis, stop_serving, server)).await;
-    result.unwrap_or_else(|_| {
+    let shutdown = shut_down(&node, redis, dynamodb, stop_serving, server);
+    tokio::time::timeout(SHUTDOWN_TIMEOUT, shutdown).await.unwrap_or_else(|_| {
         tracing::warn!("the shutdown took too long and was aborted; no acknowledged write is lost");
         Ok(())
     })
@@ -163,6 +167,7 @@ async fn group_fault(node: &Node) -> StopReason {
 
 async fn grpc(
     runner: OperationRunner,
+    tables: TableService,
     logs: Arc<Logs>,
     listener: Listener,
     mut stopped: watch::Receiver<bool>,
@@ -199,6 +204,7 @@ async fn grpc(
         .add_service(large!(RangesServer::from_arc(node.clone())))
         .add_service(large!(TxnServer::new(rpc::txn::TxnService { node: node.clone() })))
         .add_service(ClusterServer::new(rpc::cluster::ClusterService { node: node.clone(), logs }))
+        .add_service(dynamodb_server::DynamodbServer::new(tables))
         .add_service(JobsServer::new(runner.clone()))
         .add_service(large!(BackupServer::new(rpc::backup::BackupService::new(runner.clone()))))
         .add_service(EncryptionServer::new(runner.clone()))
@@ -217,11 +223,12 @@ async fn grpc(
 async fn shut_down(
     node: &Node,
     redis: RedisServer,
+    dynamodb: DynamodbServer,
     stop_serving: watch::Sender<bool>,
     server: elastickv_sys::task::JoinHandle<anyhow::Result<()>>,
 ) -> anyhow::Result<()> {
-    // This comes first, so that Redis clients get the replies to their running requests instead of errors.
-    redis.stop().await;
+    // This comes first, so that these clients get the replies to their running requests instead of errors.
+    tokio::join!(redis.stop(), dynamodb.stop());
     node.serving_state.set_stopping();
     // Without a quorum, writes in flight cannot finish.
     let is_writing =

@@ -81,6 +81,7 @@ enum DisabledRule {
     LeaseNeedsStableVoters,
     RangeOwnership,
     TransactionRecord,
+    Signatures,
     /// The store keeps no writes in memory, so it refuses every write on a full disk.
     Memtables,
 }
@@ -107,6 +108,7 @@ impl DisabledRule {
             DisabledRule::LeaseNeedsStableVoters => &[SafetyRule::LeaseNeedsStableVoters],
             DisabledRule::RangeOwnership => &[SafetyRule::RangeOwnership],
             DisabledRule::TransactionRecord => &[SafetyRule::TransactionRecord],
+            DisabledRule::Signatures => &[SafetyRule::Signatures],
             DisabledRule::ReadValidation
             | DisabledRule::Sessions
             | DisabledRule::FreshReads

@@ -16,6 +16,8 @@
 
 mod collect;
 mod compare;
+mod comparison;
+mod dynamodb;
 mod elastickv;
 mod encryption_cost;
 mod etcd;
@@ -65,6 +67,8 @@ enum Benchmark {
     Compare(compare::CompareOptions),
     /// Check the performance targets of the Redis protocol, which takes about 3 minutes
     Redis(redis::RedisOptions),
+    /// Compare the DynamoDB protocol with dynalite and dynoxide, which takes about 4 minutes
+    Dynamodb(dynamodb::DynamoOptions),
     /// Check the performance targets of many ranges, which takes about 5 minutes
     Ranges(ranges::RangesOptions),
     /// Compare encrypted operations with plaintext ones, in short turns
@@ -96,6 +100,7 @@ impl Arguments {
             Benchmark::Targets(options) => targets::run(options, &file("targets")).await,
             Benchmark::Compare(options) => compare::run(options, &file("compare")).await,
             Benchmark::Redis(options) => redis::run(options, &file("redis")).await,
+            Benchmark::Dynamodb(options) => dynamodb::run(options, &file("dynamodb")).await,
             Benchmark::Ranges(options) => ranges::run(options, &file("ranges")).await,
             Benchmark::EncryptionCost(options) => {
                 encryption_cost::run(options, &file("encryption-cost")).await

@@ -13,8 +13,9 @@ the node and the URI elastickv:node:NAME. Client certificates must allow client
 authentication. The common name (CN) identifies the client.
 
 The files of the CA are ca.crt and ca.key. A certificate is written to NAME.crt
-and NAME.key, and a token to NAME.token. Existing files are never overwritten.
-Only the owner can read the key and token files.
+and NAME.key, a token to NAME.token, and the secret of an access key to
+NAME.secret. Existing files are never overwritten. Only the owner can read the
+key, token and secret files.
 
 Examples:
   elastickv-admin certs ca --dir certs
@@ -56,6 +57,15 @@ use the token.
 Examples:
   elastickv-admin certs token backup --dir certs")]
     Token(TokenArgs),
+
+    /// Create an access key for DynamoDB clients, and print an entry for the access file
+    #[command(after_help = "\
+The name is the access key id, and the file contains the secret access key.
+Every node needs a copy of the file, beside its access file.
+
+Examples:
+  elastickv-admin certs access-key orders --dir certs")]
+    AccessKey(TokenArgs),
 }
 
 #[derive(Args, Debug, Clone)]

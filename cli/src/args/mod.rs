@@ -11,6 +11,7 @@ pub mod contexts;
 pub mod credentials;
 pub mod demo;
 pub mod doctor;
+pub mod dynamodb;
 pub mod encryption;
 mod kek;
 pub mod kms;
@@ -43,6 +44,7 @@ pub use contexts::ContextCommand;
 pub use credentials::CredentialArgs;
 pub use demo::DemoCommand;
 pub use doctor::DoctorArgs;
+pub use dynamodb::DynamodbCommand;
 pub use encryption::EncryptionCommand;
 pub use kek::KekArgs;
 pub use kms::KmsCommand;
@@ -141,13 +143,16 @@ pub enum AdminCommand {
     /// Migrate from Redis
     #[command(subcommand)]
     Redis(RedisCommand),
+    /// Inspect the tables of DynamoDB clients
+    #[command(subcommand)]
+    Dynamodb(DynamodbCommand),
     /// Encrypt a cluster, and manage its data encryption keys
     #[command(subcommand)]
     Encryption(EncryptionCommand),
     /// Create and test key encryption keys (KEKs)
     #[command(subcommand)]
     Kms(KmsCommand),
-    /// Create certificates and tokens
+    /// Create certificates, tokens and access keys
     #[command(subcommand)]
     Certs(CertsCommand),
     /// Create, verify and restore backups
@@ -221,6 +226,7 @@ impl AdminCommand {
             | AdminCommand::Range(_)
             | AdminCommand::Kv(_)
             | AdminCommand::Redis(_)
+            | AdminCommand::Dynamodb(_)
             | AdminCommand::SupportBundle(_) => true,
             AdminCommand::Encryption(command) => !matches!(command, EncryptionCommand::Disable),
             AdminCommand::Backup(command) => matches!(command, BackupCommand::Create(_)),

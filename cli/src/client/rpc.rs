@@ -5,6 +5,7 @@ use elastickv_proto::raft_admin_client::RaftAdminClient;
 use elastickv_proto::raw_kv_client::RawKvClient;
 use elastickv_proto::v1::backup_client::BackupClient;
 use elastickv_proto::v1::cluster_client::ClusterClient;
+use elastickv_proto::v1::dynamodb_client::DynamodbClient;
 use elastickv_proto::v1::encryption_client::EncryptionClient;
 use elastickv_proto::v1::jobs_client::JobsClient;
 use elastickv_proto::v1::ranges_client::RangesClient;
@@ -45,6 +46,7 @@ calls! {
     undrain: ClusterClient(v1::UndrainRequest) -> v1::UndrainResponse;
     set_log_level: ClusterClient(v1::SetLogLevelRequest) -> v1::SetLogLevelResponse;
     inspect: ClusterClient(v1::InspectRequest) -> v1::InspectResponse;
+    list_tables: DynamodbClient(v1::ListTablesRequest) -> v1::ListTablesResponse;
 }
 
 pub mod backup_rpc {

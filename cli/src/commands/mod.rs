@@ -7,6 +7,7 @@ mod confirm;
 pub mod context;
 pub mod demo;
 pub mod doctor;
+mod dynamodb;
 pub mod encryption;
 pub mod kms;
 pub mod kv;
@@ -30,7 +31,7 @@ use std::time::Duration;
 use tonic::Streaming;
 
 use crate::args::rewrite::RateLimit;
-use crate::args::{AdminCommand, Cli, RedisCommand, ScanCommand};
+use crate::args::{AdminCommand, Cli, DynamodbCommand, RedisCommand, ScanCommand};
 use crate::client::Session;
 use crate::contexts::ContextSettings;
 use crate::error::{CliError, Code, ExitStatus, Warning};
@@ -114,6 +115,7 @@ pub async fn run(cli: &Cli, settings: &ContextSettings, session: &Session, ui: &
         AdminCommand::Range(command) => range::run(runner, command).await,
         AdminCommand::Kv(command) => kv::run(runner, command).await,
         AdminCommand::Redis(RedisCommand::Import(args)) => redis::import(runner, args).await,
+        AdminCommand::Dynamodb(DynamodbCommand::Tables) => runner.show(dynamodb::tables(session)).await,
         AdminCommand::Encryption(command) => encryption::run(runner, command).await,
         AdminCommand::Kms(command) => kms::run(runner, command).await,
         AdminCommand::Certs(command) => certs::run(runner, command).await,

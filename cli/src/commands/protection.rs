@@ -98,6 +98,7 @@ mod tests {
         "context",
         "demo",
         "doctor",
+        "dynamodb tables",
         "encryption check",
         "encryption disable",
         "encryption forecast",

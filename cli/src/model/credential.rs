@@ -13,6 +13,7 @@ pub enum Credential {
     Node,
     Client,
     Token,
+    AccessKey,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
@@ -37,6 +38,7 @@ impl Report for CredentialReport {
             Credential::Node => "a node certificate and its key",
             Credential::Client => "a client certificate and its key",
             Credential::Token => "a token",
+            Credential::AccessKey => "the secret of an access key; copy it to every node",
         };
         let until =
             self.valid_until.as_ref().map(|until| format!(", valid until {until}")).unwrap_or_default();

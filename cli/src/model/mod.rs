@@ -7,6 +7,7 @@ mod credential;
 mod demo;
 mod digest;
 pub mod doctor;
+mod dynamodb;
 pub mod encryption;
 pub mod envelope;
 mod history;
@@ -39,6 +40,7 @@ pub use contexts::{
 pub use credential::{Credential, CredentialReport};
 pub use demo::{DemoReport, StageView, WritesView};
 pub use digest::{DigestReport, DigestRow};
+pub use dynamodb::DynamodbTablesReport;
 pub use history::{KeyHistoryReport, VersionRow};
 pub use kms::{
     KekCheckReport, KekMadeReport, KekPolicyReport, KekScheme, KekSchemesReport, kek_label,

@@ -5,25 +5,35 @@
 //!   - { name: alice, roles: [read, write] }
 //! tokens:
 //!   - { name: backup, sha256: "…64 hex digits…", roles: [operate, admin] }
+//! access_keys:
+//!   - { name: orders, secret_file: orders.secret, roles: [read, write] }
 //! refused_nodes: [n7]
 //! ```
 //!
 //! A certificate is identified by the common name of its subject. For tokens, the file contains only SHA-256 hashes. A
 //! token consists of 32 random bytes and cannot be guessed, so no slow hash is needed. No role includes another role.
 //! For example, `admin` can manage keys but cannot read data.
+//!
+//! DynamoDB clients sign their requests with an access key. The node needs the secret itself to check a signature. So
+//! each secret has its own file, which other users must not be able to read.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use elastickv_store::Roles;
+use elastickv_store::{AccessKey, Identity, Roles};
 use elastickv_sys::private_files::{self, OthersAccess};
 use elastickv_types::NodeName;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
+use zeroize::Zeroizing;
 
-pub(super) const MAX_FILE_BYTES: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 const MAX_NAME_BYTES: usize = 64;
+/// An observer of one signed request could try many short secrets.
+const MIN_SECRET_BYTES: usize = 32;
+const MAX_SECRET_BYTES: u64 = 1024;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -32,6 +42,8 @@ struct AccessFileContent {
     certificates: Vec<CertificateEntry>,
     #[serde(default)]
     tokens: Vec<TokenEntry>,
+    #[serde(default)]
+    access_keys: Vec<AccessKeyEntry>,
     /// Nodes that are rejected even with a valid certificate, for example because they were compromised.
     #[serde(default)]
     refused_nodes: BTreeSet<String>,
@@ -52,6 +64,34 @@ struct TokenEntry {
     roles: Roles,
 }
 
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct AccessKeyEntry {
+    /// Clients use the name as their access key id.
+    name: String,
+    /// A relative path starts at the directory of the access file.
+    secret_file: PathBuf,
+    roles: Roles,
+}
+
+impl AccessKeyEntry {
+    /// Errors do not show the path, because the operator may have written the secret in its place.
+    fn load(&self, dir: &Path) -> Result<AccessKey, String> {
+        let Self { name, secret_file, roles } = self;
+        if name.contains(' ') {
+            return Err(format!("the name of the access key {name:?} must not contain spaces"));
+        }
+        let content = private_files::read(&dir.join(secret_file), OthersAccess::Nothing, MAX_SECRET_BYTES)
+            .map(Zeroizing::new)
+            .map_err(|error| format!("cannot read the secret_file of {name}: {error}"))?;
+        let secret = Arc::new(Zeroizing::new(content.trim_ascii().to_vec()));
+        if secret.len() < MIN_SECRET_BYTES {
+            return Err(format!("the secret of {name} must have at least {MIN_SECRET_BYTES} characters"));
+        }
+        Ok(AccessKey { identity: Identity::AccessKey(name.as_str().into(), roles.clone()), secret })
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
 #[serde(try_from = "String")]
 struct TokenHash([u8; 32]);
@@ -67,10 +107,13 @@ impl TryFrom<String> for TokenHash {
     }
 }
 
-#[derive(Debug)]
+#[derive(derive_more::Debug)]
 pub struct AccessFile {
     file: AccessFileContent,
-    pub bytes: Vec<u8>,
+    access_keys: Vec<AccessKey>,
+    /// A hash of the file and of all secrets. It shows whether anything has changed.
+    #[debug(skip)]
+    pub digest: [u8; 32],
 }
 
 impl AccessFile {
@@ -78,16 +121,17 @@ impl AccessFile {
         let unusable = |reason: String| format!("cannot use the access file {}: {reason}", path.display());
         let bytes = private_files::read(path, OthersAccess::Read, MAX_FILE_BYTES)
             .map_err(|error| unusable(error.to_string()))?;
-        Self::parse(bytes).map_err(unusable)
+        Self::parse(&bytes, path.parent().unwrap_or(path)).map_err(unusable)
     }
 
-    fn parse(bytes: Vec<u8>) -> Result<Self, String> {
+    fn parse(bytes: &[u8], dir: &Path) -> Result<Self, String> {
         let file: AccessFileContent =
-            serde_yaml::from_slice(&bytes).map_err(|error| describe_yaml_error(&error))?;
+            serde_yaml::from_slice(bytes).map_err(|error| describe_yaml_error(&error))?;
         let certificates = file.certificates.iter().map(|entry| (&entry.name, &entry.roles));
         let tokens = file.tokens.iter().map(|entry| (&entry.name, &entry.roles));
+        let access_keys = file.access_keys.iter().map(|entry| (&entry.name, &entry.roles));
         let mut names = BTreeSet::new();
-        for (name, roles) in certificates.chain(tokens) {
+        for (name, roles) in certificates.chain(tokens).chain(access_keys) {
             check_name(name)?;
             if roles.is_empty() {
                 return Err(format!("{name} has no roles"));
@@ -101,7 +145,15 @@ impl AccessFile {
         if hashes.len() != file.tokens.len() {
             return Err("two tokens are identical".to_owned());
         }
-        Ok(Self { file, bytes })
+        let access_keys: Vec<_> =
+            file.access_keys.iter().map(|key| key.load(dir)).collect::<Result<_, _>>()?;
+        let secrets = access_keys.iter().map(|key| Sha256::digest(key.secret.as_slice()));
+        let digest = secrets.fold(Sha256::new_with_prefix(bytes), Sha256::chain_update).finalize().into();
+        Ok(Self { file, access_keys, digest })
+    }
+
+    pub fn access_key(&self, id: &str) -> Option<&AccessKey> {
+        self.access_keys.iter().find(|key| key.identity.name() == Some(id))
     }
 
     pub fn certificate(&self, common_name: &str) -> Option<&Roles> {
@@ -132,8 +184,9 @@ fn describe_yaml_error(error: &serde_yaml::Error) -> String {
         .location()
         .map_or_else(String::new, |at| format!("line {}, column {}: ", at.line(), at.column()));
     format!(
-        "{at}invalid content; expected `certificates` and `tokens`, which are lists of {{ name, roles }}, \
-         and `refused_nodes`, a list of names; each token also needs `sha256` with 64 hexadecimal digits; \
+        "{at}invalid content; expected `certificates`, `tokens` and `access_keys`, which are lists of \
+         {{ name, roles }}, and `refused_nodes`, a list of names; each token also needs `sha256` with \
+         64 hexadecimal digits, and each access key needs `secret_file`; \
          the roles are read, write, operate and admin; no key may be repeated"
     )
 }
@@ -154,7 +207,7 @@ mod tests {
     use super::*;
 
     fn parse(text: &str) -> Result<AccessFile, String> {
-        AccessFile::parse(text.as_bytes().to_vec())
+        AccessFile::parse(text.as_bytes(), Path::new("/nonexistent"))
     }
 
     fn hash(token: &str) -> String {
@@ -178,6 +231,24 @@ mod tests {
         for wrong in ["", "Secret", &hash("secret")] {
             assert!(access_file.token(wrong).is_none(), "{wrong:?}");
         }
+    }
+
+    #[test]
+    fn an_access_key_needs_a_long_secret_in_a_private_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let load = |file: &str, others, secret: &str| {
+            private_files::create_for(&dir.path().join(file), others, secret.as_bytes()).unwrap();
+            let text = format!("access_keys: [{{name: app, secret_file: {file}, roles: [read]}}]");
+            AccessFile::parse(text.as_bytes(), dir.path())
+        };
+        let secret = "hunter2".repeat(5);
+        let access_file = load("good", OthersAccess::Nothing, &format!("{secret}\n")).unwrap();
+        assert_eq!(access_file.access_key("app").unwrap().secret.as_slice(), secret.as_bytes());
+        assert!(access_file.access_key("other").is_none() && access_file.token(&secret).is_none());
+        assert!(load("public", OthersAccess::Read, &secret).unwrap_err().contains("chmod 600"));
+        assert!(load("short", OthersAccess::Nothing, "hunter2").unwrap_err().contains("at least 32"));
+        let pasted = parse("access_keys: [{name: app, secret_file: hunter2, roles: [read]}]").unwrap_err();
+        assert!(pasted.contains("secret_file of app") && !pasted.contains("hunter2"), "{pasted}");
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
-use elastickv_store::{AUDIT_TARGET, AuthenticationError, Authenticator, Identity, Role};
+use elastickv_store::{AUDIT_TARGET, AccessKey, AuthenticationError, Authenticator, Identity, Role};
 use elastickv_sys::clock::SharedClock;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_tls::{PresentedCertificate, ReloadingCertificates};
@@ -128,6 +128,10 @@ impl Authenticator for Authorizer {
     ) -> Result<Identity, AuthenticationError> {
         let Some(authentication) = &self.authentication else { return Ok(Identity::Anonymous) };
         authentication.identify(certificate, token, self.clock.unix_ms())
+    }
+
+    fn access_key(&self, id: &str) -> Option<AccessKey> {
+        self.authentication.as_ref()?.access.load().access_key(id).cloned()
     }
 
     fn may_log_refusal(&self) -> bool {

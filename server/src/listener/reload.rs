@@ -9,10 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use elastickv_sys::private_files::{self, OthersAccess};
 use elastickv_tls::{ReloadResult, ReloadingCertificates};
 
-use super::access_file::{AccessFile, MAX_FILE_BYTES};
+use super::access_file::AccessFile;
 use super::authorize::{Authentication, Authorizer};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,8 +28,8 @@ struct ReloadState {
     access: InvalidFile,
     certificates: InvalidFile,
     expiry_logged_ms: u64,
-    /// The changed content of the access file. It is applied if the next read returns the same content.
-    pending_access_file: Option<Vec<u8>>,
+    /// The digest of the access file at the last check, or its error. It is applied if the next check agrees.
+    last_access_file: Option<Result<[u8; 32], String>>,
 }
 
 #[derive(Default)]
@@ -98,20 +97,14 @@ fn reload_certificates(certificates: &ReloadingCertificates, invalid_file: &mut 
 }
 
 fn reload_access_file(authentication: &Authentication, state: &mut ReloadState, now: u64) {
-    let read = private_files::read(&authentication.access_file, OthersAccess::Read, MAX_FILE_BYTES);
-    if read.as_ref().is_ok_and(|bytes| *bytes == authentication.access.load().bytes) {
-        state.pending_access_file = None;
-        return clear_access_error(authentication, state);
-    }
-    if let Ok(bytes) = read
-        && state.pending_access_file.as_ref() != Some(&bytes)
-    {
-        state.pending_access_file = Some(bytes);
-        return;
-    }
-    match AccessFile::load(&authentication.access_file) {
-        // The file has changed again since it was read.
-        Ok(access) if state.pending_access_file.as_ref() != Some(&access.bytes) => {}
+    let loaded = AccessFile::load(&authentication.access_file);
+    let found = loaded.as_ref().map(|access| access.digest).map_err(String::clone);
+    let is_stable = state.last_access_file.replace(found.clone()) == Some(found);
+    match loaded {
+        Ok(access) if access.digest == authentication.access.load().digest => {
+            clear_access_error(authentication, state);
+        }
+        _ if !is_stable => {}
         Ok(access) => {
             authentication.access.store(Arc::new(access));
             tracing::info!("loaded a new access file");

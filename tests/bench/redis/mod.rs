@@ -4,7 +4,6 @@
 //! cluster has three encrypted nodes, and the clients connect to its leader. A missed target does not change the exit
 //! code.
 
-mod comparison;
 mod kvrocks;
 mod server;
 mod workload;
@@ -19,13 +18,13 @@ use elastickv_tests::{test_slots, workspace};
 use serde::Serialize;
 use serde_json::json;
 
-use self::comparison::{Contender, TurnSeries};
 use self::server::RedisServer;
 use self::workload::{RedisLoad, RedisOperation};
+use crate::comparison::{self, Contender, TurnSeries};
 use crate::medium::Medium;
 use crate::report;
 use crate::resource_usage::mib;
-use crate::turns::TURN;
+use crate::turns::{TURN, Turn};
 use crate::verdict::Limit::{Above, AtLeast, AtMost};
 use crate::verdict::Verdict;
 
@@ -64,6 +63,32 @@ struct RedisResults {
     verdicts: Vec<Verdict>,
     series: Vec<TurnSeries>,
     errors: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct RedisContender<'a> {
+    name: &'static str,
+    server: &'a RedisServer,
+    load: RedisLoad,
+}
+
+impl Contender for RedisContender<'_> {
+    fn name(&self) -> &'static str {
+        self.name
+    }
+
+    /// Rates and CPU times refer to one command. Latencies refer to a whole pipeline.
+    async fn turn(&self, round: u32) -> Result<Turn> {
+        let turn =
+            Turn::measure(self.load.connect(self.server, round).await?, &self.server.process_ids()).await?;
+        self.server.finish_replication().await?;
+        let commands = self.load.commands_per_call() as f64;
+        Ok(Turn {
+            per_second: turn.per_second * commands,
+            servers_cpu_us: turn.servers_cpu_us / commands,
+            ..turn
+        })
+    }
 }
 
 pub async fn run(options: RedisOptions, file: &Path) -> Result<()> {
@@ -109,7 +134,7 @@ impl RedisResults {
     async fn measure_contention(&mut self, server: &RedisServer, medium: Medium) -> Result<()> {
         for operation in [RedisOperation::Incr, RedisOperation::PushAndPop] {
             let contender =
-                |name, size| Contender { name, server, load: RedisLoad::new(operation, size, CLIENTS) };
+                |name, size| RedisContender { name, server, load: RedisLoad::new(operation, size, CLIENTS) };
             let contenders = [contender("one key", 1), contender("distinct keys", CLIENTS as u64)];
             let workload = format!("{operation:?}, {medium:?}, {CLIENTS} clients");
             let [one, distinct] = self.compare(&workload, contenders).await?;
@@ -130,7 +155,7 @@ impl RedisResults {
             for pipeline in [1, 16] {
                 let load = RedisLoad { pipeline, ..RedisLoad::new(operation, KEYS, CLIENTS) };
                 let workload = format!("{operation:?}, {medium:?}, {CLIENTS} clients, pipeline {pipeline}");
-                let contenders = servers.map(|(name, server)| Contender { name, server, load });
+                let contenders = servers.map(|(name, server)| RedisContender { name, server, load });
                 let [ours, redis, kvrocks] = self.compare(&workload, contenders).await?;
                 if operation == RedisOperation::Get {
                     self.verdicts.push(ours.check_throughput(AtLeast(0.5), &redis)?);
@@ -153,7 +178,8 @@ impl RedisResults {
         let mut resident_bytes = server.resident_bytes()?;
         for operation in [RedisOperation::Hget, RedisOperation::Zrange, RedisOperation::Zadd] {
             // With a single client, the latency is the cost of one command and includes no time in a queue.
-            let contender = |name, size| Contender { name, server, load: RedisLoad::new(operation, size, 1) };
+            let contender =
+                |name, size| RedisContender { name, server, load: RedisLoad::new(operation, size, 1) };
             let contenders =
                 [contender("1,000,000 members", MANY_MEMBERS), contender("1,000 members", FEW_MEMBERS)];
             let [many, few] =
@@ -170,7 +196,7 @@ impl RedisResults {
     async fn compare<const N: usize>(
         &mut self,
         workload: &str,
-        contenders: [Contender<'_>; N],
+        contenders: [RedisContender<'_>; N],
     ) -> Result<[TurnSeries; N]> {
         eprintln!("measuring {workload}");
         let series = comparison::alternate(workload, contenders, self.rounds).await?;

@@ -91,6 +91,21 @@ impl Cluster {
         Ok(leader)
     }
 
+    /// Like [`Self::settle`], for a cluster of three nodes. Returns the leader and the two followers.
+    pub async fn leader_and_followers(&self) -> Result<[&Node; 3]> {
+        let leader = self.settle(wait::TIMEOUT).await?;
+        let [first, second] = self.others(leader).try_into().ok().context("the cluster needs three nodes")?;
+        Ok([leader, first, second].map(|index| self.node(index)))
+    }
+
+    /// Run the storage cutover and the raft cutover.
+    pub async fn encrypt(&self) -> Result<()> {
+        let leader = self.node(self.leader(wait::TIMEOUT).await?).client();
+        leader.enable_storage().await?;
+        leader.enable_raft().await?;
+        self.settle(wait::TIMEOUT).await.map(drop)
+    }
+
     /// Check that all running nodes have the same data at the same log index.
     pub async fn check_digests(&self) -> Result<DigestResponse> {
         self.check_digests_at(0).await

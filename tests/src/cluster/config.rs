@@ -38,6 +38,7 @@ pub struct ClusterConfig {
     pub(super) fault_points: bool,
     pub(super) tls: bool,
     pub(super) redis: bool,
+    pub(super) dynamodb: bool,
     pub(super) first_port: Option<u16>,
     settings: Vec<(String, String)>,
     storage_reserve: String,
@@ -58,6 +59,7 @@ impl ClusterConfig {
             fault_points: false,
             tls: false,
             redis: false,
+            dynamodb: false,
             first_port: None,
             settings: Vec::new(),
             storage_reserve: "16MiB".to_owned(),
@@ -131,6 +133,11 @@ impl ClusterConfig {
     /// Serve the Redis protocol at [`Node::redis_address`](super::Node::redis_address).
     pub fn with_redis(self) -> Self {
         Self { redis: true, ..self }
+    }
+
+    /// Serve the DynamoDB protocol at [`Node::dynamodb_address`](super::Node::dynamodb_address).
+    pub fn with_dynamodb(self) -> Self {
+        Self { dynamodb: true, ..self }
     }
 
     /// Let tests kill or pause nodes at fault injection points.

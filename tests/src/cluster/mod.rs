@@ -102,6 +102,7 @@ impl Cluster {
             links.start_relay(index, advertised, address).await?;
         }
         let (http_address, redis_address) = (ports::free()?, ports::free()?);
+        let dynamodb_address = ports::free()?;
         let data_dir = self.scratch.path().join(&name);
         let mut arguments = vec![
             argument("node-name", &name),
@@ -114,6 +115,9 @@ impl Cluster {
             |flag, extension| argument(flag, self.node_file(&name, extension).to_string_lossy());
         if self.config.redis {
             arguments.push(argument("redis-listen", redis_address.to_string()));
+        }
+        if self.config.dynamodb {
+            arguments.push(argument("dynamodb-listen", dynamodb_address.to_string()));
         }
         if self.config.adjustable_clocks {
             arguments.push(file_argument("testing-wall-offset-file", "clock"));
@@ -150,6 +154,7 @@ impl Cluster {
             advertised,
             http_address,
             redis_address,
+            dynamodb_address,
             data_dir,
             process,
             fault_points,

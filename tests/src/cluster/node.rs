@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 
 use crate::client::Client;
+use crate::dynamodb::DynamoClient;
 use crate::fault_points::FaultPoints;
 use crate::http;
 use crate::links::NodeIndex;
@@ -25,6 +26,9 @@ pub struct Node {
     /// The node listens here if the cluster has the option
     /// [`ClusterConfig::with_redis`](super::ClusterConfig::with_redis).
     pub redis_address: SocketAddr,
+    /// The node listens here if the cluster has the option
+    /// [`ClusterConfig::with_dynamodb`](super::ClusterConfig::with_dynamodb).
+    pub dynamodb_address: SocketAddr,
     pub data_dir: PathBuf,
     pub process: Process,
     /// Fault injection points. They require
@@ -47,6 +51,11 @@ impl Node {
     /// A new Redis connection without TLS.
     pub async fn redis(&self) -> Result<Connection> {
         Connection::open(self.redis_address).await
+    }
+
+    /// A new DynamoDB client without TLS.
+    pub fn dynamodb(&self) -> DynamoClient {
+        DynamoClient::new(self.dynamodb_address)
     }
 
     pub async fn http(&self, path: &str) -> Result<http::HttpResponse> {

@@ -69,6 +69,18 @@ impl Cluster {
         RangeAdmin::new(self.nodes().iter().map(|node| node.client()).collect())
     }
 
+    /// The sum over all nodes and labels.
+    pub async fn sum_of_metric(&self, name: &str) -> Result<u64> {
+        let mut values = Vec::new();
+        for node in self.nodes() {
+            let page = node.http("/metrics").await?.body;
+            let lines = page.lines().filter(|line| line.starts_with(name));
+            values.extend(lines.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()));
+        }
+        ensure!(!values.is_empty(), "no node has the metric {name}");
+        Ok(values.iter().sum())
+    }
+
     /// Wait until a group has a leader with a quorum.
     pub async fn group_leader(&self, group: u64) -> Result<NodeIndex> {
         self.group_leader_among(group, &self.node_indexes()).await

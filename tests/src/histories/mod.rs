@@ -16,6 +16,7 @@ mod history_client;
 mod lists;
 mod locking;
 mod record;
+pub mod recorder;
 mod registers;
 mod retry;
 

@@ -15,10 +15,11 @@ const JOB: &str = r#"printf 'check %s %s\nput report done\n' "$ELASTICKV_LOCK_KE
 async fn a_new_user_gets_from_the_dev_server_to_encrypted_data() -> Result<()> {
     let scratch = Scratch::new("first-steps")?;
     let mut user = Operator::at(&scratch.path().join("user"))?;
-    let (address, http, redis) = (ports::free()?, ports::free()?, ports::free()?);
+    let (address, http, redis, dynamodb) = (ports::free()?, ports::free()?, ports::free()?, ports::free()?);
     user.add_placeholder(address, "127.0.0.1:50051");
     user.add_placeholder(http, "127.0.0.1:50080");
     user.add_placeholder(redis, "127.0.0.1:6379");
+    user.add_placeholder(dynamodb, "127.0.0.1:8000");
     user.set_environment_variable("ELASTICKV_ENDPOINT", &address.to_string());
     user.set_environment_variable("admin", &workspace::admin()?.display().to_string());
     fs::write(user.home().join("booking.txt"), BOOKING)?;
@@ -26,10 +27,11 @@ async fn a_new_user_gets_from_the_dev_server_to_encrypted_data() -> Result<()> {
     let (program, home) = (workspace::plain_server()?, user.home().to_owned());
     let start_server = async || {
         let options = format!(
-            "dev --port {} --http-port {} --redis-port {}",
+            "dev --port {} --http-port {} --redis-port {} --dynamodb-port {}",
             address.port(),
             http.port(),
-            redis.port()
+            redis.port(),
+            dynamodb.port()
         );
         let line = [program.display().to_string()].into_iter().chain(options.split(' ').map(str::to_owned));
         let server = Terminal::run(&line.collect::<Vec<_>>(), |command| {

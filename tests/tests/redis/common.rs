@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
+use elastickv_tests::cluster::ClusterConfig;
 use elastickv_tests::redis::{Connection, Reply};
-use elastickv_tests::wait::TIMEOUT;
 
 /// Three nodes that serve the Redis protocol. Their data is on a tmpfs if possible, because many clients here wait for
 /// each write.
@@ -21,21 +20,6 @@ pub fn patient_config(label: &str) -> ClusterConfig {
 /// Like [`patient_config`], for tests that must know the leader. A short stall does not cause an election.
 pub fn steady_config(label: &str) -> ClusterConfig {
     patient_config(label).election_timeout(Duration::from_secs(3))
-}
-
-/// Run the storage cutover and the raft cutover.
-pub async fn encrypt(cluster: &Cluster) -> Result<()> {
-    let leader = cluster.node(cluster.leader(TIMEOUT).await?).client();
-    leader.enable_storage().await?;
-    leader.enable_raft().await?;
-    cluster.settle(TIMEOUT).await.map(drop)
-}
-
-/// The leader and the two followers of a cluster in which all nodes run.
-pub async fn leader_and_followers(cluster: &Cluster) -> Result<[&Node; 3]> {
-    let leader = cluster.settle(TIMEOUT).await?;
-    let followers = cluster.others(leader);
-    Ok([leader, followers[0], followers[1]].map(|index| cluster.node(index)))
 }
 
 pub fn strings(items: &[&str]) -> Reply {

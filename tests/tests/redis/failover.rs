@@ -7,7 +7,7 @@ use elastickv_tests::redis::Reply;
 use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
 
-use crate::common::{expect, leader_and_followers, steady_config, strings};
+use crate::common::{expect, steady_config, strings};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_of_a_follower_continue_after_a_failover() -> Result<()> {
@@ -15,7 +15,7 @@ async fn clients_of_a_follower_continue_after_a_failover() -> Result<()> {
     let cluster = steady_config("redis-failover").with_links().start().await?;
     check_messages_reach_all_nodes(&cluster).await?;
 
-    let [leader, follower, other] = leader_and_followers(&cluster).await?;
+    let [leader, follower, other] = cluster.leader_and_followers().await?;
     let mut waiting = follower.redis().await?;
     waiting.send(&["BLPOP", "jobs", "0"]).await?;
     wait_for_blocked_client(leader).await?;
@@ -37,7 +37,7 @@ async fn control_without_stored_responses_a_forwarded_write_is_executed_twice() 
     let _slot = test_slots::acquire().await?;
     let config = steady_config("no-stored-responses").setting("testing-without", "stored-responses");
     let cluster = config.with_links().start().await?;
-    let [leader, follower, _] = leader_and_followers(&cluster).await?;
+    let [leader, follower, _] = cluster.leader_and_followers().await?;
     let list = push_and_lose_the_response(&cluster, leader, follower).await?;
     ensure!(list == ["first", "second", "second"], "the normal test proves nothing: {list:?}");
     cluster.finish().await

@@ -7,15 +7,15 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::cluster::Cluster;
-use elastickv_tests::process::{Process, ProcessConfig, describe_exit, run};
+use elastickv_tests::node_js::NodeJs;
+use elastickv_tests::process::{Process, ProcessConfig, describe_exit};
 use elastickv_tests::wait::{self, PermanentError, TIMEOUT};
-use elastickv_tests::{conda, python, scale, test_slots, workspace};
+use elastickv_tests::{python, scale, test_slots, workspace};
 
-use crate::common::{encrypt, leader_and_followers, patient_config};
+use crate::common::patient_config;
 
 /// The fastest come first. Each framework is stopped after its check, which leaves more CPU time for the others.
 const PYTHON_FRAMEWORKS: [&str; 5] = ["django", "dramatiq", "huey", "celery", "rq"];
@@ -23,16 +23,16 @@ const PYTHON_FRAMEWORKS: [&str; 5] = ["django", "dramatiq", "huey", "celery", "r
 #[tokio::test(flavor = "multi_thread")]
 async fn no_job_is_lost_when_the_leader_is_killed() -> Result<()> {
     let Some(python) = python::or_skip("Python", python::redis_environment())? else { return Ok(()) };
-    let Some(node) = python::or_skip("Node.js", NodeJs::install())? else { return Ok(()) };
+    let Some(node) = python::or_skip("Node.js", NodeJs::install("node"))? else { return Ok(()) };
     // The start of these programs takes all cores, which could cause elections in other tests.
     let _slots = test_slots::acquire_all().await?;
     let cluster = patient_config("frameworks").encrypted().start().await?;
-    encrypt(&cluster).await?;
-    let [victim, follower, _] = leader_and_followers(&cluster).await?;
+    cluster.encrypt().await?;
+    let [victim, follower, _] = cluster.leader_and_followers().await?;
     let (jobs, port) = (scale::pick(20, 1_000), follower.redis_address.port().to_string());
 
     // BullMQ must connect before the start of the other programs can cause an election.
-    let bullmq = node.start_bullmq(&cluster)?;
+    let bullmq = start_bullmq(&node, &cluster)?;
     bullmq.wait_for_more_jobs(0, 1).await?;
     let script = workspace::root().join("tests/python/redis_frameworks.py");
     let mut frameworks = Vec::new();
@@ -115,34 +115,9 @@ impl Framework {
     }
 }
 
-#[derive(Debug)]
-struct NodeJs {
-    program: PathBuf,
-    modules: PathBuf,
-}
-
-impl NodeJs {
-    fn install() -> Result<Self> {
-        let npm = conda::find_or_install("npm", "nodejs=22")?;
-        let (program, source) = (npm.with_file_name("node"), workspace::root().join("tests/node"));
-        let locked = fs::read_to_string(source.join("package-lock.json"))?;
-        let dir = workspace::install_once("node-packages", &locked, |dir| {
-            fs::create_dir(dir)?;
-            for file in ["package.json", "package-lock.json"] {
-                fs::copy(source.join(file), dir.join(file))?;
-            }
-            let flags = ["--omit=optional", "--ignore-scripts", "--no-audit", "--no-fund"];
-            run(Command::new(&program).current_dir(dir).arg(&npm).arg("ci").args(flags)).map(drop)
-        })?;
-        Ok(Self { program, modules: dir.join("node_modules") })
-    }
-
-    fn start_bullmq(&self, cluster: &Cluster) -> Result<Framework> {
-        let ports: Vec<_> =
-            cluster.nodes().iter().map(|node| node.redis_address.port().to_string()).collect();
-        let script = workspace::root().join("tests/node/bullmq_jobs.js");
-        let arguments = vec![script.into(), "test".into(), ports.join(",").into()];
-        let environment = vec![("NODE_PATH".to_owned(), self.modules.clone().into())];
-        Framework::start(cluster, "bullmq", &self.program, arguments, environment)
-    }
+fn start_bullmq(node: &NodeJs, cluster: &Cluster) -> Result<Framework> {
+    let ports: Vec<_> = cluster.nodes().iter().map(|node| node.redis_address.port().to_string()).collect();
+    let script = workspace::root().join("tests/node/bullmq_jobs.js");
+    let arguments = vec![script.into(), "test".into(), ports.join(",").into()];
+    Framework::start(cluster, "bullmq", &node.program, arguments, node.environment())
 }

@@ -13,7 +13,7 @@ use elastickv_tests::redis::{Connection, Reply};
 use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
 
-use crate::common::{encrypt, expect, leader_and_followers, steady_config};
+use crate::common::{expect, steady_config};
 
 /// The keys of the pages of large collections start with these bytes.
 const PAGE_PREFIX: &[u8] = b"\xff\xffp";
@@ -25,13 +25,13 @@ async fn collections_are_encrypted_and_leave_nothing_behind() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = steady_config("redis-storage").encrypted().start().await?;
     // A follower is used because the leader also stores the responses to forwarded commands.
-    let [_, follower, _] = leader_and_followers(&cluster).await?;
+    let [_, follower, _] = cluster.leader_and_followers().await?;
     check_strings_are_shared(follower).await?;
     check_pages_are_deleted(follower).await?;
 
     let before = Secrets::write(&mut follower.redis().await?).await?;
     cluster.settle(TIMEOUT).await?;
-    encrypt(&cluster).await?;
+    cluster.encrypt().await?;
     let after = Secrets::write(&mut follower.redis().await?).await?;
     ensure!(count_pages(&follower.client()).await? > 0, "no collection has pages");
     cluster.check_digests().await?;

@@ -24,6 +24,7 @@ pub async fn run(runner: CommandRunner<'_>, command: &CertsCommand) -> ExitStatu
         CertsCommand::Node(args) => issue::node(args, now_ms),
         CertsCommand::Client(args) => issue::client(args, now_ms),
         CertsCommand::Token(args) => token(args),
+        CertsCommand::AccessKey(args) => access_key(args),
     };
     runner.show(async { Ok(CommandOutput::changed(create()?, true)) }).await
 }
@@ -59,14 +60,25 @@ fn report(kind: Credential, name: &str, files: Vec<String>) -> CredentialReport 
     CredentialReport { kind, name, files, valid_until: None, access_list: None, access_entry: None }
 }
 
-/// Writes a token of 32 random bytes to a file. The report contains the token's entry for the access file.
-fn token(args: &TokenArgs) -> Result<CredentialReport, CliError> {
+/// Writes 32 random bytes to a file, as text. Returns the text and the file.
+fn write_secret(args: &TokenArgs, extension: &str) -> Result<(String, Vec<String>), CliError> {
     check_name(&args.name)?;
-    let mut secret = [0; 32];
-    SystemRandom::shared().fill(&mut secret);
-    let token = URL_SAFE_NO_PAD.encode(secret);
-    let file = (format!("{}.token", args.name), format!("{token}\n"), OthersAccess::Nothing);
-    let files = make_files(&args.dir, &[file])?;
+    let mut bytes = [0; 32];
+    SystemRandom::shared().fill(&mut bytes);
+    let secret = URL_SAFE_NO_PAD.encode(bytes);
+    let file = (format!("{}.{extension}", args.name), format!("{secret}\n"), OthersAccess::Nothing);
+    Ok((secret, make_files(&args.dir, &[file])?))
+}
+
+fn access_key(args: &TokenArgs) -> Result<CredentialReport, CliError> {
+    let (name, (_, files)) = (&args.name, write_secret(args, "secret")?);
+    let access_entry = Some(format!("- name: {name}\n  secret_file: {name}.secret\n  roles: [read]"));
+    let access_list = Some("access_keys");
+    Ok(CredentialReport { access_list, access_entry, ..report(Credential::AccessKey, name, files) })
+}
+
+fn token(args: &TokenArgs) -> Result<CredentialReport, CliError> {
+    let (token, files) = write_secret(args, "token")?;
     let hash = hex::encode(Sha256::digest(token.as_bytes()));
     let access_entry = Some(format!("- name: {}\n  sha256: \"{hash}\"\n  roles: [read]", args.name));
     let access_list = Some("tokens");

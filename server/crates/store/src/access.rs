@@ -10,6 +10,7 @@ use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_tls::PresentedCertificate;
 use elastickv_types::NodeName;
 use serde::Deserialize;
+use zeroize::Zeroizing;
 
 use crate::{CallOrigin, Destination, Store, StoreError};
 
@@ -41,6 +42,16 @@ pub enum Identity {
     Certificate(Arc<str>, Roles),
     #[display("token:{_0}")]
     Token(Arc<str>, Roles),
+    #[display("access-key:{_0}")]
+    AccessKey(Arc<str>, Roles),
+}
+
+/// A key with which DynamoDB clients sign their requests.
+#[derive(Clone, derive_more::Debug)]
+#[debug("AccessKey({identity})")]
+pub struct AccessKey {
+    pub identity: Identity,
+    pub secret: Arc<Zeroizing<Vec<u8>>>,
 }
 
 /// The client on whose behalf the store reads or writes.
@@ -86,6 +97,8 @@ pub trait Authenticator: Debug + Send + Sync {
         certificate: Option<&PresentedCertificate>,
         token: Option<&str>,
     ) -> Result<Identity, AuthenticationError>;
+
+    fn access_key(&self, id: &str) -> Option<AccessKey>;
 
     /// Applies a rate limit to the audit lines for refused calls. Without it, any client could fill the disk.
     fn may_log_refusal(&self) -> bool;
@@ -149,7 +162,9 @@ impl Identity {
         match self {
             Identity::Anonymous => None,
             Identity::Node(name) => Some(name.as_str()),
-            Identity::Certificate(name, _) | Identity::Token(name, _) => Some(name),
+            Identity::Certificate(name, _) | Identity::Token(name, _) | Identity::AccessKey(name, _) => {
+                Some(name)
+            }
         }
     }
 
@@ -158,7 +173,9 @@ impl Identity {
         match self {
             Identity::Anonymous => true,
             Identity::Node(_) => false,
-            Identity::Certificate(_, roles) | Identity::Token(_, roles) => roles.contains(&role),
+            Identity::Certificate(_, roles) | Identity::Token(_, roles) | Identity::AccessKey(_, roles) => {
+                roles.contains(&role)
+            }
         }
     }
 
@@ -190,13 +207,29 @@ impl Store {
         call: &str,
         address: SocketAddr,
     ) -> Result<Identity, AccessError> {
+        let Credentials { certificate, token } = credentials;
+        let identified = self.parts.authenticator.identify(certificate.as_deref(), token.as_deref());
+        self.authorize_identified(identified, needs, call, address)
+    }
+
+    /// The caller must check that the client knows the secret.
+    pub fn access_key(&self, id: &str) -> Option<AccessKey> {
+        self.parts.authenticator.access_key(id)
+    }
+
+    /// Like [`Self::authorize`], for an adapter that identifies its clients itself.
+    pub fn authorize_identified(
+        &self,
+        identified: Result<Identity, AuthenticationError>,
+        needs: &[Role],
+        call: &str,
+        address: SocketAddr,
+    ) -> Result<Identity, AccessError> {
         let authenticator = &self.parts.authenticator;
         let is_privileged = needs.iter().any(|role| role.is_privileged());
         let log = |actor: &str, result: &str| {
             AuditLine { actor, address: Some(address), call, result, ..AuditLine::default() }.write();
         };
-        let identified =
-            authenticator.identify(credentials.certificate.as_deref(), credentials.token.as_deref());
         let identity = identified.map_err(|AuthenticationError { message, actor, .. }| {
             if (is_privileged && actor.is_some()) || authenticator.may_log_refusal() {
                 log(actor.as_deref().unwrap_or("unknown"), "Unauthenticated");

@@ -12,6 +12,7 @@ mod internal_calls;
 mod leaders;
 mod procedure;
 mod reads;
+mod responses;
 mod routing;
 mod scans;
 mod sealing;
@@ -39,13 +40,14 @@ pub use elastickv_txn::{
 };
 
 pub use access::{
-    AUDIT_TARGET, AccessError, AuditLine, AuthenticationError, Authenticator, Credentials, Identity,
-    Requester, Role, Roles,
+    AUDIT_TARGET, AccessError, AccessKey, AuditLine, AuthenticationError, Authenticator, Credentials,
+    Identity, Requester, Role, Roles,
 };
 pub use error::{ErrorKind, RemoteError, StoreError};
 pub use groups::{Group, Groups, SAMPLE_EVERY, Sample, replica_store_id};
 pub use internal_calls::{GroupProcedure, MemberProcedure};
 pub use procedure::{CallKind, EncodedCall, Procedure};
+pub use responses::EarlierResponse;
 pub use routing::{CallOrigin, REPEAT_WINDOW};
 pub use transaction::{Freshness, PendingTransaction, Row, RowPage, Transaction, WriteSize};
 pub use transport::{Destination, Transport, TransportError, TransportFuture};

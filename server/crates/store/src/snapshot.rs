@@ -96,6 +96,16 @@ impl Snapshot {
         }
     }
 
+    /// Reads the first keys, with one request to each group. Later keys have no result if the values are large.
+    pub fn get_many(&self, keys: Vec<Bytes>) -> Result<Vec<Option<ReadValue>>, StoreError> {
+        match self {
+            Self::Local(_) => keys.iter().map(|key| self.get(key)).collect(),
+            Self::Cluster(cluster) => cluster.read(|store, at| async move {
+                Ok(store.get_many(Requester::INTERNAL, &keys, at).await?.found)
+            }),
+        }
+    }
+
     /// Whether the key has a version after a timestamp.
     pub fn changed_after(&self, key: &Bytes, timestamp: Timestamp) -> Result<bool, StoreError> {
         match self {
@@ -117,10 +127,11 @@ impl Snapshot {
         &self,
         start: &Bytes,
         end: &Bytes,
+        direction: Direction,
         pairs: NonZeroUsize,
         bytes: usize,
     ) -> Result<ScannedPage, StoreError> {
-        let (start, end, direction, keys_only) = (start.clone(), end.clone(), Direction::Forward, false);
+        let (start, end, keys_only) = (start.clone(), end.clone(), false);
         match self {
             Self::Local(view) => {
                 let request = ScanRequest { start, end, at: view.settled, direction, keys_only };

@@ -11,12 +11,13 @@
 //! The buffer is a stack of layers, one for each open savepoint. A read searches the layers from the top.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::num::NonZeroUsize;
 use std::ops::Bound;
 
 use bytes::Bytes;
 use elastickv_consensus::GroupError;
+use elastickv_engine::Direction;
 use elastickv_fsm::{KeySet, KeySpan, Mutation, Mutations, ReadSet};
 use elastickv_mvcc::{ValueExpiry, expiry};
 use elastickv_sys::safety_rules::SafetyRule;
@@ -34,6 +35,10 @@ const MAX_SAVEPOINT_ROWS: usize = 250_000;
 const MAX_CACHED_BYTES: usize = 16 << 20;
 /// The approximate memory of a cached row, without its key and value.
 const CACHE_ENTRY_BYTES: usize = 128;
+
+/// The key of a row may depend on other rows, so [`Transaction::prefetch`] needs several rounds.
+const PREFETCH_ROUNDS: usize = 3;
+const MAX_PREFETCHED_ROWS: usize = 1_000;
 
 /// Which writes a new transaction sees.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -89,6 +94,8 @@ struct RecordedReads {
     saw_recent_expiry: bool,
     cache: HashMap<Bytes, Option<Row>>,
     cached_bytes: usize,
+    /// Set during a run of [`Transaction::prefetch`]: the keys that were not in the cache.
+    missed: Option<BTreeSet<Bytes>>,
 }
 
 /// All methods may wait for the disk, so they must not run on the threads of the async runtime.
@@ -241,10 +248,44 @@ impl Transaction {
             return Ok(row.clone());
         }
         self.limits.check_key(key)?;
+        if let Some(missed) = &mut self.reads.borrow_mut().missed {
+            missed.insert(key.clone());
+            return Ok(None);
+        }
         let stored = self.view.get(key)?;
         let row = stored.and_then(|stored| self.visible(stored.value, stored.expire_at));
         self.reads.borrow_mut().cache_row(key, row.clone());
         Ok(row)
+    }
+
+    /// Fills the cache with the rows that `work` will read, if each read needs a request to another group.
+    ///
+    /// To find these rows, `work` runs several times. During these runs, all rows that are not cached yet seem to be
+    /// missing. So its results are wrong, and the caller must discard them. Its reads and writes are undone.
+    pub fn prefetch(&mut self, mut work: impl FnMut(&Self)) -> Result<(), StoreError> {
+        let rounds = if matches!(self.view, Snapshot::Cluster(_)) { PREFETCH_ROUNDS } else { 0 };
+        for _ in 0..rounds {
+            let reads = self.reads.get_mut();
+            let (cache, cached_bytes) = (std::mem::take(&mut reads.cache), reads.cached_bytes);
+            let trial =
+                RecordedReads { cache, cached_bytes, missed: Some(BTreeSet::new()), ..Default::default() };
+            let before = self.reads.replace(trial);
+            self.layers.get_mut().push(WriteLayer::default());
+            work(self);
+            self.layers.get_mut().pop();
+            let RecordedReads { cache, cached_bytes, missed, .. } = self.reads.take();
+            self.reads.replace(RecordedReads { cache, cached_bytes, ..before });
+
+            let keys: Vec<_> = missed.into_iter().flatten().take(MAX_PREFETCHED_ROWS).collect();
+            if keys.is_empty() {
+                break;
+            }
+            for (key, stored) in keys.iter().zip(self.view.get_many(keys.clone())?) {
+                let row = stored.and_then(|stored| self.visible(stored.value, stored.expire_at));
+                self.reads.get_mut().cache_row(key, row);
+            }
+        }
+        Ok(())
     }
 
     /// Whether the key was written or deleted after a timestamp. Includes the writes of this transaction.
@@ -256,7 +297,18 @@ impl Transaction {
 
     /// Reads the first rows of `start..end`, in the order of their keys. `limit` does not apply to buffered writes.
     pub fn scan(&self, start: &Bytes, end: &Bytes, limit: NonZeroUsize) -> Result<RowPage, StoreError> {
-        self.scan_page(start, end, limit, |end, rows| {
+        self.scan_in(Direction::Forward, start, end, limit)
+    }
+
+    /// Like [`Transaction::scan`]. A backward scan reads the last rows, and [`RowPage::next`] is the next `end`.
+    pub fn scan_in(
+        &self,
+        direction: Direction,
+        start: &Bytes,
+        end: &Bytes,
+        limit: NonZeroUsize,
+    ) -> Result<RowPage, StoreError> {
+        self.scan_page(direction, start, end, limit, |start, end, rows| {
             let mut reads = self.reads.borrow_mut();
             reads.ranges.push((start.clone(), end.clone()));
             reads.scanned_rows += rows;
@@ -270,33 +322,38 @@ impl Transaction {
         end: &Bytes,
         limit: NonZeroUsize,
     ) -> Result<RowPage, StoreError> {
-        self.scan_page(start, end, limit, |_, _| {})
+        self.scan_page(Direction::Forward, start, end, limit, |_, _, _| {})
     }
 
-    /// `record` gets the end of the page and the number of its stored rows.
+    /// `record` gets the range of the page and the number of its stored rows.
     fn scan_page(
         &self,
+        direction: Direction,
         start: &Bytes,
         end: &Bytes,
         limit: NonZeroUsize,
-        record: impl FnOnce(&Bytes, usize),
+        record: impl FnOnce(&Bytes, &Bytes, usize),
     ) -> Result<RowPage, StoreError> {
         if start >= end {
             return Ok(RowPage { rows: Vec::new(), next: None });
         }
-        let page = self.view.scan(start, end, limit, self.limits.page_bytes)?;
+        let page = self.view.scan(start, end, direction, limit, self.limits.page_bytes)?;
         let next = page.next.map(|token| token.position().clone());
-        let end = next.as_ref().unwrap_or(end);
+        let (start, end) = match direction {
+            Direction::Forward => (start, next.as_ref().unwrap_or(end)),
+            Direction::Backward => (next.as_ref().unwrap_or(start), end),
+        };
         let stored = page.pairs.into_iter().map(|pair| (pair.key, self.visible(pair.value, pair.expire_at)));
         let mut rows: BTreeMap<_, _> = stored.collect();
-        record(end, rows.len());
+        record(start, end, rows.len());
         for layer in self.layers.borrow().iter() {
             let written = layer.rows.range::<Bytes, _>((Bound::Included(start), Bound::Excluded(end)));
             rows.extend(written.map(|(key, row)| (key.clone(), row.clone())));
         }
         let rows =
             rows.into_iter().filter_map(|(key, row)| Some((key, row.filter(|row| self.is_alive(row))?)));
-        Ok(RowPage { rows: rows.collect(), next })
+        let rows = if direction == Direction::Forward { rows.collect() } else { rows.rev().collect() };
+        Ok(RowPage { rows, next })
     }
 
     pub fn put(&self, key: Bytes, row: Row) -> Result<(), StoreError> {

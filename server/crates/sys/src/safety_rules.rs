@@ -35,12 +35,14 @@ pub enum SafetyRule {
     LeaseNeedsStableVoters,
     /// The commit of a local transaction checks that the rows which the transaction has read are unchanged.
     LocalReadSets,
-    /// The leader returns the stored response if it gets a forwarded Redis request again.
+    /// The leader returns the stored response if it gets a forwarded Redis or DynamoDB request again.
     StoredResponses,
     /// A group rejects reads and writes of keys that it does not serve.
     RangeOwnership,
     /// If a participant of a transaction has missed the outcome, it gets the outcome from the transaction record.
     TransactionRecord,
+    /// A DynamoDB request must have a valid signature.
+    Signatures,
 }
 
 #[cfg(feature = "testing")]

@@ -1,6 +1,6 @@
 //! How to recognize Redis data among keys and values. `docs/formats/redis.md` describes the complete format.
 
-/// Keys with this prefix belong to the Redis protocol.
+/// Keys with this prefix belong to the Redis protocol, or to the DynamoDB protocol if the next byte is `d`.
 pub const RESERVED_PREFIX: &[u8] = b"\xff\xff";
 /// A value that starts with these bytes and the number of a [`KeyType`] was written by a Redis command.
 pub const TYPE_MARKER: &[u8] = b"\xffEKV-redis\0\x01";

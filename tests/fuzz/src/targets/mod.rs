@@ -1,5 +1,6 @@
 //! The fuzz targets. Each module covers related formats from `docs/formats`.
 
+mod dynamodb;
 mod keys;
 mod log;
 mod payloads;
@@ -28,6 +29,11 @@ pub const TARGETS: &[FuzzTarget] = &[
     keys::SIDECAR,
     keys::LOAD_MARK,
     redis::REQUESTS,
+    dynamodb::STORED_ITEM,
+    dynamodb::REQUEST_BODY,
+    dynamodb::EXPRESSION,
+    dynamodb::STATEMENT,
+    dynamodb::SIGNATURE,
 ];
 
 /// The size of the inputs that test memory use. It is large enough to force many reallocations of a growing list.

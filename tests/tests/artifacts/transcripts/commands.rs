@@ -21,7 +21,7 @@ pub async fn run_all(operator: &mut Operator, cluster: &mut Cluster) -> Result<(
     local_commands(operator)?;
     contexts(operator)?;
     kv_commands(operator)?;
-    redis_commands(operator).await?;
+    protocol_commands(operator).await?;
     cluster_commands(operator, cluster).await?;
     encryption_commands(operator).await?;
     rewrite_commands(operator).await?;
@@ -44,7 +44,9 @@ fn local_commands(operator: &mut Operator) -> Result<()> {
     operator.record("kms policy vault-transit://transit/elastickv", 0)?;
     for (directory, as_text) in [("people", true), ("programs", false)] {
         fs::create_dir_all(operator.home().join(directory))?;
-        for line in ["certs ca", "certs node n1", "certs client alice", "certs token bob"] {
+        for line in
+            ["certs ca", "certs node n1", "certs client alice", "certs token bob", "certs access-key shop"]
+        {
             let line = format!("{line} --dir {directory}");
             match as_text {
                 true => operator.record_text(&line, 0)?,
@@ -88,9 +90,11 @@ fn kv_commands(operator: &mut Operator) -> Result<()> {
     Ok(())
 }
 
-/// One extra node is both the source and the target, so that the main cluster gets no Redis keys.
-async fn redis_commands(operator: &mut Operator) -> Result<()> {
-    let cluster = ClusterConfig::new("transcripts-redis").nodes(1).with_redis().start().await?;
+/// One extra node serves Redis and DynamoDB clients, so that the main cluster gets none of their keys. It is both the
+/// source and the target of the import.
+async fn protocol_commands(operator: &mut Operator) -> Result<()> {
+    let cluster =
+        ClusterConfig::new("transcripts-protocols").nodes(1).with_redis().with_dynamodb().start().await?;
     let node = cluster.node(cluster.settle(TIMEOUT).await?);
     node.redis().await?.run("MSET colour blue shape round").await?;
     let (from, to) = (format!("localhost:{}", node.redis_address.port()), node.redis_address);
@@ -99,6 +103,19 @@ async fn redis_commands(operator: &mut Operator) -> Result<()> {
     let line = format!("redis import --from redis://{from} --to {to} --context none");
     operator.expect_error("EK-1928", &line, 3)?;
     operator.record(&format!("{line} --replace"), 0)?;
+    let mut dynamodb = node.dynamodb();
+    let table = serde_json::json!({
+        "TableName": "orders",
+        "BillingMode": "PAY_PER_REQUEST",
+        "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
+        "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],
+    });
+    dynamodb.create_table(table).await?;
+    dynamodb
+        .run("PutItem", serde_json::json!({"TableName": "orders", "Item": {"id": {"S": "o-17"}}}))
+        .await?;
+    operator.add_placeholder(node.address, "10.0.0.11:50051");
+    operator.record(&format!("dynamodb tables --endpoint {} --context none", node.address), 0)?;
     cluster.finish().await
 }
 

@@ -51,7 +51,7 @@ async fn histories_are_serializable_while_ranges_change_and_leaders_fail() -> Re
     let record = clients.finish().await;
 
     let (summary, findings) = (RunSummary::of(&record.entries, &injected), record.check_across_groups());
-    let across_groups = sum_of_metric(&cluster, "elastickv_cross_group_commits").await?;
+    let across_groups = cluster.sum_of_metric("elastickv_cross_group_commits").await?;
     println!("{summary}\n{}\n{counts:?}\n{:?}", record.describe(), record.two_phase);
     println!("{across_groups} commits across groups since the last restarts\n{findings}");
     ensure!(findings.is_clean(), "{findings}");
@@ -66,7 +66,7 @@ async fn histories_are_serializable_while_ranges_change_and_leaders_fail() -> Re
     ensure!(record.two_phase.committed > 0 && record.two_phase.out_of_turn == 0, "{:?}", record.two_phase);
 
     wait::until("all locks to be removed", TIMEOUT, || async {
-        let locked = sum_of_metric(&cluster, "elastickv_locked_keys").await?;
+        let locked = cluster.sum_of_metric("elastickv_locked_keys").await?;
         ensure!(locked == 0, "{locked} keys are locked");
         Ok(())
     })
@@ -97,16 +97,4 @@ fn split_keys() -> Vec<Bytes> {
     let numbers = (1..scale::pick(64, 640)).step_by(scale::pick(10, 42));
     let lists = numbers.flat_map(|list| [format!("list/{list:08}"), format!("row/{list:08}/8")]);
     accounts.chain(registers).chain(lists).map(Bytes::from).collect()
-}
-
-/// The sum over all nodes and labels.
-async fn sum_of_metric(cluster: &Cluster, name: &str) -> Result<u64> {
-    let mut values = Vec::new();
-    for node in cluster.nodes() {
-        let page = node.http("/metrics").await?.body;
-        let lines = page.lines().filter(|line| line.starts_with(name));
-        values.extend(lines.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()));
-    }
-    ensure!(!values.is_empty(), "no node has the metric {name}");
-    Ok(values.iter().sum())
 }

@@ -2,21 +2,18 @@
 //!
 //! If Redis passes a test, then our server must pass it too, unless `known_differences.txt` lists the test.
 
-mod lists;
 mod resp_compatibility;
-mod runner;
 mod suites;
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use anyhow::{Context, Result, ensure};
+use elastickv_tests::conformance::{Results, TestList};
 use elastickv_tests::redis::ReferenceServer;
 use elastickv_tests::{python, scale, test_slots};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use crate::common::{config, encrypt};
-use lists::TestList;
+use crate::common::config;
 use suites::{Suite, Tools};
 
 /// If set, only the suites whose names contain this text are run.
@@ -28,8 +25,9 @@ async fn we_pass_the_tests_that_redis_passes() -> Result<()> {
     if ReferenceServer::start().await?.is_none() {
         return Ok(());
     }
-    let known = TestList::parse(include_str!("known_differences.txt"))?;
-    let full_run_only = TestList::parse(scale::pick(include_str!("full_run_only.txt"), ""))?;
+    let names = Vec::from_iter(Suite::all().map(Suite::name));
+    let known = TestList::parse(include_str!("known_differences.txt"), &names)?;
+    let full_run_only = TestList::parse(scale::pick(include_str!("full_run_only.txt"), ""), &names)?;
     // Many of these tests measure time.
     let _slots = test_slots::acquire_all().await?;
 
@@ -66,7 +64,7 @@ async fn run_on_both(
 ) -> Result<(Suite, Results, Results)> {
     let reference = ReferenceServer::start().await?.context("Redis is not installed")?;
     let cluster = config("conformance").nodes(1).encrypted().setting("gc-retention", "30s").start().await?;
-    encrypt(&cluster).await?;
+    cluster.encrypt().await?;
     let full_run_only = full_run_only.of(suite.name());
     let skipped = [known.of(suite.name()), full_run_only.clone()].concat();
     let (theirs, ours) = tokio::try_join!(
@@ -75,33 +73,6 @@ async fn run_on_both(
     )?;
     cluster.finish().await.context(suite.name())?;
     Ok((suite, theirs, ours))
-}
-
-/// The results of one suite on one server.
-#[derive(Debug, Default)]
-pub struct Results {
-    /// Several tests can have the same name. Each failure has a description.
-    by_name: BTreeMap<String, Vec<Result<(), String>>>,
-    /// Why the suite ended early.
-    interruption: Option<String>,
-}
-
-impl Results {
-    fn add(&mut self, name: &str, result: Result<(), String>) {
-        self.by_name.entry(name.to_owned()).or_default().push(result);
-    }
-
-    fn of(&self, name: &str) -> &[Result<(), String>] {
-        self.by_name.get(name).map_or(&[], Vec::as_slice)
-    }
-
-    fn passed(&self, name: &str) -> usize {
-        self.of(name).iter().flatten().count()
-    }
-
-    fn failed(&self) -> usize {
-        self.by_name.values().flatten().filter(|result| result.is_err()).count()
-    }
 }
 
 fn compare(theirs: &Results, ours: &Results, known: &[&str]) -> Vec<String> {
@@ -114,10 +85,9 @@ fn compare(theirs: &Results, ours: &Results, known: &[&str]) -> Vec<String> {
     let unknown = known.iter().filter(|name| scale::pick(false, theirs.of(name).is_empty()));
     problems
         .extend(unknown.map(|name| format!("{name}\n    is a known difference, but has not run with Redis")));
-    for name in theirs.by_name.keys().filter(|name| !known.contains(&name.as_str())) {
+    for name in theirs.names().filter(|name| !known.contains(name)) {
         if ours.passed(name) < theirs.passed(name) {
-            let failure = ours.of(name).iter().find_map(|result| result.as_ref().err());
-            problems.push(format!("{name}\n    {}", failure.map_or("has not run", String::as_str)));
+            problems.push(format!("{name}\n    {}", ours.failure(name)));
         }
     }
     problems
@@ -133,7 +103,7 @@ struct Score {
 impl Score {
     fn of(theirs: &Results, ours: &Results) -> Self {
         let mut score = Self::default();
-        for name in theirs.by_name.keys() {
+        for name in theirs.names() {
             score.add(Self { theirs: theirs.passed(name), ours: ours.passed(name).min(theirs.passed(name)) });
         }
         score

@@ -3,11 +3,10 @@
 use std::net::SocketAddr;
 
 use anyhow::{Context, Result, ensure};
+use elastickv_tests::conformance::Results;
 use elastickv_tests::redis::{Connection, Reply};
 use serde::Deserialize;
 use serde_json::Value;
-
-use super::Results;
 
 /// The precision of coordinates and distances.
 const TOLERANCE: f64 = 0.01;

@@ -3,14 +3,12 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
-use elastickv_tests::process::run;
+use anyhow::Result;
+use elastickv_tests::conformance::{Results, SourceArchive, runner};
 use elastickv_tests::{debian, python, scale, workspace};
-use sha2::{Digest, Sha256};
 
-use super::{Results, resp_compatibility, runner};
+use super::resp_compatibility;
 
 const CORE_UNITS: [&str; 9] = [
     "unit/type/string",
@@ -42,7 +40,6 @@ const REDIS: SourceArchive = SourceArchive {
     file: "redis_7.0.15.orig.tar.gz",
     sha256: "4b1dc4ee6d622a09fff9c6777191209750fb5e5a725ef78ea012d6eef4c22982",
 };
-const REDIS_PY_REQUIREMENT: &str = "redis==8.2.1";
 const REDIS_PY: SourceArchive = SourceArchive {
     file: "redis-8.2.1.tar.gz",
     sha256: "5006c60d5f9d2e907cd8e6c6c86353cac4e98373a3325f12bbfca8d160c5f9c7",
@@ -112,44 +109,7 @@ impl Tools {
         debian::ensure("tclsh", "tcl")?;
         let python = python::redis_environment()?;
         let redis = REDIS.install("redis-source", |dir| debian::download_source("redis", dir))?;
-        let redis_py = REDIS_PY.install("redis-py-source", |dir| {
-            let mut pip = Command::new(&python);
-            pip.args([
-                "-m",
-                "pip",
-                "download",
-                "--quiet",
-                "--no-deps",
-                "--no-binary=redis",
-                REDIS_PY_REQUIREMENT,
-            ]);
-            run(pip.current_dir(dir)).map(drop)
-        })?;
+        let redis_py = REDIS_PY.install_from_pypi(&python, "redis", "8.2.1")?;
         Ok(Self { python, redis, redis_py })
-    }
-}
-
-#[derive(Debug)]
-struct SourceArchive {
-    file: &'static str,
-    sha256: &'static str,
-}
-
-impl SourceArchive {
-    /// Returns the directory with the unpacked archive. `download` must put the archive into the given directory.
-    fn install(&self, name: &str, download: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
-        workspace::install_once(name, self.sha256, |dir| {
-            fs::create_dir(dir)?;
-            download(dir)?;
-            let archive =
-                fs::read(dir.join(self.file)).with_context(|| format!("cannot get {}", self.file))?;
-            ensure!(
-                hex::encode(Sha256::digest(archive)) == self.sha256,
-                "{} has a wrong checksum",
-                self.file
-            );
-            run(Command::new("tar").current_dir(dir).args(["--strip-components=1", "-xf", self.file]))
-                .map(drop)
-        })
     }
 }

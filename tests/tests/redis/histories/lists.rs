@@ -1,21 +1,18 @@
 //! Transactions that read lists and append to them. Each Redis type can represent a list of the checker.
 
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
-use elastickv_check::lists::{Element, Key, Transaction};
+use elastickv_check::lists::{Element, Key};
 use elastickv_proto::v1;
 use elastickv_tests::client::request_id;
+use elastickv_tests::histories::recorder::{Conflict, Lists, SLOTS, Step};
 use elastickv_tests::redis::Reply;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
-use super::client::{Conflict, HistoryClient, words};
+use super::client::{HistoryClient, words};
 
-/// Lists that are in use at the same time. Their number is a multiple of the number of representations.
-pub const SLOTS: usize = 12;
-const MAX_LIST_LEN: usize = 48;
 /// Elements are padded with zeros, so that long lists need several pages.
 const ELEMENT_WIDTH: usize = 128;
 
@@ -81,11 +78,6 @@ impl Method {
     pub const ALL: [Self; 5] = [Self::Command, Self::Multi, Self::Watch, Self::Script, Self::Grpc];
 }
 
-/// A key of a transaction, and the element to append to it.
-type Step = (Key, Option<Element>);
-/// The lists that a transaction has read, in the order of its steps.
-type Lists = Vec<Vec<Element>>;
-
 impl HistoryClient {
     pub async fn use_lists(&mut self) -> Result<()> {
         let method = *Method::ALL.choose(&mut self.random).unwrap_or(&Method::Command);
@@ -96,19 +88,15 @@ impl HistoryClient {
     /// Read all lists, including replaced ones.
     pub async fn read_all_lists(&mut self) -> Result<()> {
         for slot in 0..SLOTS {
-            let keys = (slot as u64..=self.current_key(slot).0).step_by(SLOTS);
+            let keys = (slot as u64..=self.shared.current_key(slot).0).step_by(SLOTS);
             self.execute(Method::Multi, &keys.map(|key| (Key(key), None)).collect::<Vec<_>>()).await?;
         }
         Ok(())
     }
 
-    fn current_key(&self, slot: usize) -> Key {
-        Key(self.shared.generations[slot].load(Ordering::Relaxed) * SLOTS as u64 + slot as u64)
-    }
-
     fn plan(&mut self, method: Method) -> Vec<Step> {
         let is_string = |key: &Key| Representation::of(*key) == Representation::String;
-        let keys = (0..SLOTS).map(|slot| self.current_key(slot));
+        let keys = (0..SLOTS).map(|slot| self.shared.current_key(slot));
         let keys: Vec<_> = keys.filter(|key| method != Method::Grpc || is_string(key)).collect();
         let most = if matches!(method, Method::Command | Method::Grpc) { 1 } else { 3 };
         let count = self.random.random_range(1..=most);
@@ -132,17 +120,7 @@ impl HistoryClient {
             Method::Grpc => self.run_grpc(steps[0]).await,
         };
         let call = self.record_call(begun, &result);
-        let reads: Vec<_> = steps.iter().map(|(key, _)| *key).zip(result.iter().flatten().cloned()).collect();
-        for (key, _) in reads.iter().filter(|(_, list)| list.len() >= MAX_LIST_LEN) {
-            self.shared.generations[key.0 as usize % SLOTS]
-                .fetch_max(key.0 / SLOTS as u64 + 1, Ordering::Relaxed);
-        }
-        let appends: Vec<_> = steps.iter().filter_map(|(key, element)| Some((*key, (*element)?))).collect();
-        let mut history = self.shared.history();
-        if result.is_ok() && !appends.is_empty() {
-            *history.committed_appends.entry(method).or_default() += 1;
-        }
-        history.transactions.push(Transaction { call, reads, appends });
+        self.shared.record_transaction(call, method, steps, result.as_ref().cloned().unwrap_or_default());
         result.map(drop)
     }
 

@@ -11,6 +11,7 @@ use anyhow::{Context, Result, ensure};
 use elastickv_check::Anomaly::{DivergedLists, LostAppend};
 use elastickv_check::Findings;
 use elastickv_tests::cluster::Cluster;
+use elastickv_tests::histories::recorder::Recorder;
 use elastickv_tests::nemesis::{self, FaultKind, FaultRounds};
 use elastickv_tests::summary::{RequiredMinimums, RunSummary};
 use elastickv_tests::wait::TIMEOUT;
@@ -18,7 +19,7 @@ use elastickv_tests::{scale, test_slots};
 use tokio::task::JoinSet;
 
 use crate::common::config;
-use client::{History, HistoryClient, SharedState};
+use client::HistoryClient;
 use lists::Method;
 
 const CLIENTS: u32 = 12;
@@ -45,11 +46,13 @@ async fn histories_are_strictly_serializable_during_faults() -> Result<()> {
     }
     cluster.settle(TIMEOUT).await?;
 
-    let (history, findings) = clients.finish().await?;
-    let summary = RunSummary::of(&history.calls, &injected);
-    println!("{summary}\ncommitted appends: {:?}", history.committed_appends);
+    let recorder = Arc::clone(&clients.shared);
+    let findings = clients.finish().await?;
+    let summary = RunSummary::of(&recorder.history().calls, &injected);
+    let committed_appends = recorder.history().committed_appends.clone();
+    println!("{summary}\ncommitted appends: {committed_appends:?}");
     ensure!(findings.is_clean(), "{findings}");
-    ensure!(history.committed_appends.len() == Method::ALL.len(), "a method has never succeeded");
+    ensure!(committed_appends.len() == Method::ALL.len(), "a method has never succeeded");
     summary.require(&RequiredMinimums {
         effective_failures: rounds,
         acknowledged: rounds * acknowledged_between as usize,
@@ -67,7 +70,7 @@ async fn control_without_read_validation_updates_of_grpc_clients_are_lost() -> R
     let cluster = config.start().await?;
     let clients = Clients::start(&cluster, nemesis::seed());
     clients.shared.progress.wait_for_acknowledged(2_000, TIMEOUT).await?;
-    let (_, findings) = clients.finish().await?;
+    let findings = clients.finish().await?;
     let is_found = findings.has(LostAppend) || findings.has(DivergedLists);
     ensure!(is_found, "the control has lost no update, so the normal run proves nothing");
     cluster.finish().await
@@ -75,31 +78,23 @@ async fn control_without_read_validation_updates_of_grpc_clients_are_lost() -> R
 
 #[derive(Debug)]
 struct Clients {
-    shared: Arc<SharedState>,
+    shared: Arc<Recorder<Method>>,
     running: JoinSet<HistoryClient>,
 }
 
 impl Clients {
     fn start(cluster: &Cluster, seed: u64) -> Self {
-        let shared = Arc::new(SharedState::new(cluster));
+        let shared = Arc::default();
         let running =
-            (0..CLIENTS).map(|id| HistoryClient::new(id, seed, Arc::clone(&shared)).run()).collect();
+            (0..CLIENTS).map(|id| HistoryClient::new(id, seed, cluster, Arc::clone(&shared)).run()).collect();
         Self { shared, running }
     }
 
     /// Stop the clients, read all lists once more, and check the history.
-    async fn finish(self) -> Result<(History, Findings)> {
+    async fn finish(self) -> Result<Findings> {
         self.shared.progress.stop();
         let mut reader = self.running.join_all().await.pop().context("there is no client")?;
         reader.read_all_lists().await?;
-        let history = std::mem::take(&mut *self.shared.history());
-        let findings = elastickv_check::lists::check(&history.transactions)
-            .join(elastickv_check::registers::check(&history.registers));
-        println!(
-            "{} transactions, {} register calls: {findings}",
-            history.transactions.len(),
-            history.registers.len()
-        );
-        Ok((history, findings))
+        Ok(self.shared.check())
     }
 }

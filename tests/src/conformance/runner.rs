@@ -7,12 +7,12 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use elastickv_tests::scale;
-use elastickv_tests::wait::TIMEOUT;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
 use super::Results;
+use crate::scale;
+use crate::wait::TIMEOUT;
 
 pub async fn run(command: &mut Command) -> Result<Results> {
     let errors = tempfile::NamedTempFile::new()?;

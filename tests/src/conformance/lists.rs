@@ -5,19 +5,16 @@
 
 use anyhow::{Context, Result, ensure};
 
-use super::suites::Suite;
-
 #[derive(Debug)]
 pub struct TestList(Vec<(&'static str, &'static str)>);
 
 impl TestList {
-    pub fn parse(text: &'static str) -> Result<Self> {
+    pub fn parse(text: &'static str, suites: &[&str]) -> Result<Self> {
         let mut tests = Vec::new();
         for group in text.split_terminator("\n\n") {
             ensure!(group.starts_with('#'), "this group has no reason:\n{group}");
             for line in group.lines().filter(|line| !line.starts_with('#')) {
-                let test =
-                    line.split_once(": ").filter(|(suite, _)| Suite::all().any(|it| it.name() == *suite));
+                let test = line.split_once(": ").filter(|(suite, _)| suites.contains(suite));
                 tests.push(test.with_context(|| format!("this line does not start with a suite: {line}"))?);
             }
         }

@@ -3,20 +3,17 @@
 use anyhow::{Context, Result};
 use serde::Serialize;
 
-use super::server::RedisServer;
-use super::workload::RedisLoad;
 use crate::report;
 use crate::turns::{Ratio, Turn};
 use crate::verdict::{Limit, Verdict};
 
-#[derive(Clone, Copy, Debug)]
-pub struct Contender<'a> {
-    pub name: &'static str,
-    pub server: &'a RedisServer,
-    pub load: RedisLoad,
+/// A server with a load.
+pub trait Contender {
+    fn name(&self) -> &'static str;
+    async fn turn(&self, round: u32) -> Result<Turn>;
 }
 
-/// The turns of one contender. Rates and CPU times refer to one command. Latencies refer to a whole pipeline.
+/// The turns of one contender.
 #[derive(Clone, Debug, Serialize)]
 pub struct TurnSeries {
     workload: String,
@@ -27,38 +24,24 @@ pub struct TurnSeries {
 /// Measure in the order A B C, C B A, and so on.
 pub async fn alternate<const N: usize>(
     workload: &str,
-    contenders: [Contender<'_>; N],
+    contenders: [impl Contender; N],
     rounds: u32,
 ) -> Result<[TurnSeries; N]> {
-    let mut all_series = contenders.map(|contender| TurnSeries {
+    let mut all_series = contenders.each_ref().map(|contender| TurnSeries {
         workload: workload.to_owned(),
-        contender: contender.name,
+        contender: contender.name(),
         turns: Vec::new(),
     });
     let mut order: Vec<_> = contenders.iter().zip(&mut all_series).collect();
     for round in 0..rounds {
         for (contender, series) in &mut order {
             series.turns.push(
-                contender.turn(round).await.with_context(|| format!("{workload}, {}", contender.name))?,
+                contender.turn(round).await.with_context(|| format!("{workload}, {}", contender.name()))?,
             );
         }
         order.reverse();
     }
     Ok(all_series)
-}
-
-impl Contender<'_> {
-    async fn turn(&self, round: u32) -> Result<Turn> {
-        let turn =
-            Turn::measure(self.load.connect(self.server, round).await?, &self.server.process_ids()).await?;
-        self.server.finish_replication().await?;
-        let commands = self.load.commands_per_call() as f64;
-        Ok(Turn {
-            per_second: turn.per_second * commands,
-            servers_cpu_us: turn.servers_cpu_us / commands,
-            ..turn
-        })
-    }
 }
 
 impl TurnSeries {
@@ -71,10 +54,13 @@ impl TurnSeries {
     }
 
     fn check(&self, limit: Limit, baseline: &Self, name: &str, figure: fn(&Turn) -> f64) -> Result<Verdict> {
-        let ratios =
-            self.turns.iter().zip(&baseline.turns).map(|(turn, baseline)| figure(turn) / figure(baseline));
         let target = format!("{}: {name}, {} / {}", self.workload, self.contender, baseline.contender);
-        Ok(limit.check_median(target, Ratio::of(ratios)?))
+        Ok(limit.check_median(target, self.ratio(baseline, figure)?))
+    }
+
+    /// The ratio of a figure in turns of the same round.
+    pub fn ratio(&self, baseline: &Self, figure: fn(&Turn) -> f64) -> Result<Ratio> {
+        Ratio::of(self.turns.iter().zip(&baseline.turns).map(|(turn, other)| figure(turn) / figure(other)))
     }
 
     pub fn columns(&self) -> report::Row {

@@ -1,0 +1,162 @@
+//! The background work of the leader.
+//!
+//! The stored records show which work is left, so a new leader continues the work of the old one. All tasks work in
+//! small steps, and only one step runs at a time.
+
+pub mod backfill;
+pub mod copy;
+mod expiry;
+mod step;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use elastickv_store::{Freshness, Requester, StoreError};
+use elastickv_types::Term;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::error::Result;
+use crate::executor::Executor;
+use crate::storage::{Database, DatasetId, RecordKind};
+use crate::table::Table;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The delay between a schema change and the search for tasks. All changes within this time share one search.
+const SEARCH_DELAY: Duration = Duration::from_millis(100);
+/// While nothing changes, the pause between searches doubles up to this limit. A search wakes up idle groups.
+const MAX_SEARCH_PAUSE: Duration = Duration::from_secs(60);
+const MAX_RETRY_PAUSE: Duration = Duration::from_secs(60);
+const MAX_CLEANUPS: usize = 100;
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+enum Task {
+    Backfill { table: String, index: DatasetId },
+    Expiry { table: String, dataset: DatasetId },
+    Copy { target: DatasetId },
+    Cleanup(DatasetId),
+}
+
+struct Worker<'a> {
+    executor: &'a Executor,
+    turn: Mutex<()>,
+}
+
+/// Runs until the node stops.
+pub async fn run(executor: Arc<Executor>) {
+    while !executor.store.is_stopping() {
+        match executor.store.leading_term() {
+            Some(term) => Worker { executor: &executor, turn: Mutex::new(()) }.lead(term).await,
+            None => sleep(CHECK_INTERVAL).await,
+        }
+    }
+}
+
+fn find_tasks(db: &Database<'_>) -> Result<Vec<Task>> {
+    let mut tasks = Vec::new();
+    for table in db.records(RecordKind::Table, None) {
+        let Table { name, dataset, indexes, settings, .. } = table?;
+        let incomplete = indexes.iter().filter(|index| index.backfill.is_some());
+        tasks.extend(incomplete.map(|index| Task::Backfill { table: name.clone(), index: index.dataset }));
+        tasks.extend(settings.ttl_attribute.map(|_| Task::Expiry { table: name, dataset }));
+    }
+    let copies = db
+        .records(RecordKind::Copy, None)
+        .map(|job| job.map(|copy::Job { target, .. }| Task::Copy { target }));
+    let cleanups =
+        db.records(RecordKind::DroppedDataset, None).take(MAX_CLEANUPS).map(|id| id.map(Task::Cleanup));
+    tasks.into_iter().map(Ok).chain(copies).chain(cleanups).collect()
+}
+
+impl Worker<'_> {
+    async fn lead(&self, term: Term) {
+        let store = &self.executor.store;
+        let (mut started, mut running) = (HashSet::new(), FuturesUnordered::new());
+        let (mut next_search, mut pause) = (Instant::now(), CHECK_INTERVAL);
+        // A stale read never writes to the Raft log, so a cluster without tables stays idle.
+        let mut freshness = Freshness::Stale;
+        while !store.is_stopping() && store.leading_term() == Some(term) {
+            if next_search <= Instant::now() {
+                let found =
+                    self.executor.read(std::mem::replace(&mut freshness, Freshness::Stale), find_tasks).await;
+                let new = found.into_iter().flatten().filter(|task| started.insert(task.clone()));
+                running.extend(new.map(|task| self.perform(task)));
+                (next_search, pause) = (Instant::now() + pause, MAX_SEARCH_PAUSE.min(2 * pause));
+                continue;
+            }
+            let delay = tokio::select! {
+                () = sleep_until(next_search.min(Instant::now() + CHECK_INTERVAL)) => continue,
+                () = self.executor.schema_changed() => {
+                    freshness = Freshness::Settled;
+                    SEARCH_DELAY
+                }
+                // If the task has failed, the next search finds it again.
+                Some(task) = running.next() => {
+                    started.remove(&task);
+                    CHECK_INTERVAL
+                }
+            };
+            (next_search, pause) = (next_search.min(Instant::now() + delay), CHECK_INTERVAL);
+        }
+    }
+
+    async fn perform(&self, task: Task) -> Task {
+        let mut pause = CHECK_INTERVAL;
+        while let Err(error) = self.attempt(&task).await {
+            if error.is_temporary() || self.executor.store.is_stopping() {
+                tracing::debug!(?task, ?error, "a background task for DynamoDB tables was interrupted");
+                break;
+            }
+            // The first failure may be an unknown outcome after a leader change.
+            if pause > CHECK_INTERVAL {
+                tracing::warn!(?task, ?error, retry_in = ?pause, "a background task for DynamoDB tables keeps failing");
+            }
+            sleep(pause).await;
+            pause = MAX_RETRY_PAUSE.min(2 * pause);
+        }
+        task
+    }
+
+    async fn attempt(&self, task: &Task) -> Result<()> {
+        match task {
+            Task::Backfill { table, index } => backfill::run(self, table, *index).await,
+            Task::Expiry { table, dataset } => expiry::run(self, table, *dataset).await,
+            Task::Copy { target } => copy::run(self, *target).await,
+            Task::Cleanup(dataset) => self.clean_up(*dataset).await,
+        }
+    }
+
+    async fn clean_up(&self, dataset: DatasetId) -> Result<()> {
+        let (store, rows) = (&self.executor.store, dataset.rows());
+        let mut next = Some(rows.start);
+        while let Some(start) = next {
+            let delete =
+                async { Ok(store.delete_range(Requester::INTERNAL, None, &start, &rows.end).await?) };
+            next = self.step(delete).await?.next;
+        }
+        self.write(move |db| db.delete_record(RecordKind::DroppedDataset, &dataset.to_string())).await
+    }
+
+    async fn write<T: Send + 'static>(
+        &self,
+        work: impl Fn(&Database<'_>) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        self.step(self.executor.write(work)).await
+    }
+
+    /// Pauses after the work for as long as the work took, so that clients have at least half of the time.
+    async fn step<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let _turn = self.turn.lock().await;
+        let began = Instant::now();
+        let output = work.await?;
+        // The work may have blocked until the runtime was shut down. A timer would then panic.
+        if self.executor.store.is_stopping() {
+            return Err(StoreError::Stopping.into());
+        }
+        sleep(began.elapsed().min(CHECK_INTERVAL)).await;
+        Ok(output)
+    }
+}

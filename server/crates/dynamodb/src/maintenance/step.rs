@@ -1,0 +1,46 @@
+//! The amount of background work in one transaction. The writes of clients wait for that transaction.
+
+use elastickv_store::Direction;
+
+use crate::error::Result;
+use crate::storage::{Database, ItemRange, KeyRange, Usage};
+use crate::table::Table;
+use crate::value::{Item, item_size};
+
+pub const STEP_ITEMS: usize = 200;
+/// Even with all 25 indexes, the rows of a step fit into one write.
+const STEP_BYTES: usize = 256 << 10;
+
+pub struct Step {
+    pub items: Vec<Item>,
+    /// If false, `items` is not empty.
+    pub is_last: bool,
+}
+
+impl Step {
+    pub fn take(unread: impl Iterator<Item = Result<Item>>) -> Result<Self> {
+        let (mut items, mut bytes) = (Vec::new(), 0);
+        for item in unread {
+            let item = item?;
+            if items.len() >= STEP_ITEMS || bytes >= STEP_BYTES {
+                return Ok(Self { items, is_last: false });
+            }
+            bytes += item_size(&item);
+            items.push(item);
+        }
+        Ok(Self { items, is_last: true })
+    }
+
+    pub fn read(db: &Database<'_>, table: &Table, after: Option<&Item>) -> Result<Self> {
+        let Usage { items, bytes } = db.usage(table.dataset)?;
+        let average_size = (bytes / items.max(1)).max(1) as usize;
+        let expected = STEP_ITEMS.min(STEP_BYTES.div_ceil(average_size)) + 1;
+        let range = ItemRange { keys: KeyRange::ALL, direction: Direction::Forward, after, expected };
+        Self::take(db.items(table, None, range)?)
+    }
+
+    /// The key after which the next step starts.
+    pub fn next(&self, table: &Table) -> Option<Item> {
+        self.items.last().filter(|_| !self.is_last).map(|item| table.key_of(None, item))
+    }
+}

@@ -1,0 +1,108 @@
+//! Resource-based policies. They are stored, but only the roles of the access file decide who may use a table.
+//!
+//! A cluster has no AWS principals, so a statement that allows something grants nothing. A statement that denies
+//! something is refused, because the cluster would not enforce it.
+
+use serde_json::json;
+
+use super::tables::description::without_nulls;
+use super::tables::existing_table;
+use super::tags::TableArn;
+use super::{Access, Operation};
+use crate::Json;
+use crate::error::{Error, Exception, Result};
+use crate::request::Request;
+use crate::storage::Database;
+use crate::table::{Policy, Table};
+
+pub const OPERATIONS: &[Operation] = &[
+    Operation::new("PutResourcePolicy", Access::Schema, put_policy).limits(
+        "Only for tables. The policy is stored, but it grants nothing. A policy with a `Deny` statement is refused.",
+    ),
+    Operation::new("GetResourcePolicy", Access::Read, get_policy),
+    Operation::new("DeleteResourcePolicy", Access::Schema, delete_policy),
+];
+
+const MAX_POLICY_BYTES: usize = 20 << 10;
+
+fn put_policy(db: &Database<'_>, body: &Json) -> Result<Json> {
+    let request = Request::new(body);
+    let document = request.string("Policy").required();
+    let mut table = table_with_expected_revision(db, &request)?;
+    let policy = next_revision(db, table.settings.policy.take(), document)?;
+    let revision = table.settings.policy.insert(policy).revision;
+    db.save_table(&table).map(|()| json!({"RevisionId": revision.to_string()}))
+}
+
+fn get_policy(db: &Database<'_>, body: &Json) -> Result<Json> {
+    let arn = TableArn::finish(&Request::new(body))?;
+    let policy = existing_table(db, arn.table_name)?.settings.policy.ok_or_else(|| not_found(arn.text))?;
+    Ok(json!({"Policy": policy.document, "RevisionId": policy.revision.to_string()}))
+}
+
+fn delete_policy(db: &Database<'_>, body: &Json) -> Result<Json> {
+    let mut table = table_with_expected_revision(db, &Request::new(body))?;
+    let revision = table.settings.policy.take().map(|policy| policy.revision.to_string());
+    db.save_table(&table).map(|()| without_nulls(json!({"RevisionId": revision})))
+}
+
+pub fn next_revision(db: &Database<'_>, old: Option<Policy>, document: &str) -> Result<Policy> {
+    check_document(document)?;
+    let revision = match old {
+        Some(old) if old.document == document => old.revision,
+        Some(old) => db.now_ms().max(old.revision.saturating_add(1)),
+        None => db.now_ms(),
+    };
+    Ok(Policy { document: document.to_owned(), revision })
+}
+
+fn check_document(document: &str) -> Result<()> {
+    if document.len() > MAX_POLICY_BYTES {
+        return Err(Error::invalid_parameter(format_args!(
+            "Maximum policy size of {MAX_POLICY_BYTES} bytes exceeded"
+        )));
+    }
+    let policy: Json = serde_json::from_str(document).unwrap_or_default();
+    let statements = match policy.get("Statement") {
+        Some(Json::Array(statements)) => statements.as_slice(),
+        Some(statement) => std::slice::from_ref(statement),
+        None => {
+            return Err(Error::invalid_parameter(
+                "Invalid policy document: It must be a JSON object with a Statement",
+            ));
+        }
+    };
+    match statements.iter().all(|statement| statement.get("Effect").is_some_and(|effect| effect == "Allow")) {
+        true => Ok(()),
+        false => Err(Error::validation(
+            "elastickv does not enforce policies, so the Effect of each statement must be Allow. To limit access, \
+             use the roles of the access file",
+        )),
+    }
+}
+
+fn table_with_expected_revision(db: &Database<'_>, request: &Request<'_>) -> Result<Table> {
+    let expected = request.string("ExpectedRevisionId").length(1..=255).optional();
+    let arn = TableArn::finish(request)?;
+    let (name, table) = (arn.table_name, existing_table(db, arn.table_name)?);
+    match (expected, table.settings.policy.as_ref().map(|policy| policy.revision.to_string())) {
+        (None, _) | (Some("NO_POLICY"), None) => Ok(table),
+        (Some(expected), Some(actual)) if expected == actual => Ok(table),
+        (Some(_), None) => Err(not_found(arn.text)),
+        (Some("NO_POLICY"), Some(actual)) => Err(not_found(&format!(
+            "Requested policy update expecting none to be present for table {name}, but a policy exists with revision \
+             id {actual}."
+        ))),
+        (Some(expected), Some(actual)) => Err(not_found(&format!(
+            "Requested update for policy with revision id {expected}, but the policy associated to target table \
+             {name} has revision id {actual}."
+        ))),
+    }
+}
+
+fn not_found(detail: &str) -> Error {
+    Error::new(
+        Exception::PolicyNotFound,
+        format!("Resource-based policy not found for the provided ResourceArn: {detail}"),
+    )
+}

@@ -1,0 +1,172 @@
+//! Items and their index entries. An entry contains the projected attributes of its item.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use elastickv_store::{Direction, Row};
+
+use super::layout::{KeyRange, row_key, successor};
+use super::streams::Actor;
+use super::{Database, DatasetId};
+use crate::error::{Error, Result};
+use crate::table::{Index, IndexProjection, Table};
+use crate::value::{Item, decode_item, encode_item, item_size};
+
+#[derive(Clone, derive_more::Debug)]
+#[debug("ItemRange({direction:?})")]
+pub struct ItemRange<'a> {
+    pub keys: KeyRange<'a>,
+    pub direction: Direction,
+    /// The read starts after this key. See [`Table::key_of`].
+    pub after: Option<&'a Item>,
+    /// How many items the caller will probably take.
+    pub expected: usize,
+}
+
+/// The sizes from which the consumed capacity of a write is computed.
+#[derive(Clone, Default, Debug)]
+pub struct WrittenBytes {
+    /// The size of the old or the new item, whichever is larger.
+    pub table: usize,
+    /// For each changed index: its position in the table, and the size of each row that was written or deleted.
+    pub indexes: Vec<(usize, Vec<usize>)>,
+}
+
+/// An item or an index entry, with the key of its row.
+#[derive(PartialEq)]
+struct Entry<'a> {
+    key: Bytes,
+    item: Cow<'a, Item>,
+}
+
+impl<'a> Entry<'a> {
+    fn of_table(table: &Table, item: &'a Item) -> Result<Self> {
+        Ok(Self { key: row_key(table, None, item).ok_or_else(invalid_key)?, item: Cow::Borrowed(item) })
+    }
+
+    /// `None` if the item does not belong to the index.
+    fn of_index(table: &Table, index: &Index, item: &'a Item) -> Option<Self> {
+        let key = row_key(table, Some(index), item)?;
+        if index.projection == IndexProjection::All {
+            return Some(Self { key, item: Cow::Borrowed(item) });
+        }
+        let projected = item.iter().filter(|(name, _)| table.projects(index, name));
+        Some(Self {
+            key,
+            item: Cow::Owned(projected.map(|(name, value)| (name.clone(), value.clone())).collect()),
+        })
+    }
+}
+
+impl<'a> Database<'a> {
+    /// `key` may have further attributes.
+    pub fn get_item(&self, table: &Table, key: &Item) -> Result<Option<Item>> {
+        self.deadline.check()?;
+        self.rows.get(&Entry::of_table(table, key)?.key)?.map(|row| parse_item(&row.value)).transpose()
+    }
+
+    /// Replaces, creates or deletes an item, and updates the indexes and the stream. `old` must be the stored item.
+    pub fn write_item(&self, table: &Table, old: Option<&Item>, new: Option<&Item>) -> Result<WrittenBytes> {
+        self.write_item_as(Actor::Client, table, old, new)
+    }
+
+    /// Deletes an item whose time to live has ended.
+    pub fn expire_item(&self, table: &Table, item: &Item) -> Result<()> {
+        self.write_item_as(Actor::TimeToLive, table, Some(item), None).map(drop)
+    }
+
+    fn write_item_as(
+        &self,
+        actor: Actor,
+        table: &Table,
+        old: Option<&Item>,
+        new: Option<&Item>,
+    ) -> Result<WrittenBytes> {
+        if old == new {
+            return Ok(WrittenBytes { table: old.map_or(0, item_size), indexes: Vec::new() });
+        }
+        let [old_row, new_row] =
+            [old, new].map(|item| item.map(|item| Entry::of_table(table, item)).transpose());
+        let sizes = self.replace(table.dataset, old_row?, new_row?)?;
+        let mut written = WrittenBytes { table: sizes.into_iter().sum(), indexes: Vec::new() };
+        for (position, index) in table.indexes.iter().enumerate() {
+            let [mut old, new] = [old, new].map(|item| Entry::of_index(table, index, item?));
+            if let (Some(entry), Some(_)) = (&old, &index.backfill)
+                && self.rows.get(&entry.key)?.is_none()
+            {
+                old = None;
+            }
+            if old != new {
+                written.indexes.push((position, self.replace(index.dataset, old, new)?));
+            }
+        }
+        self.append_to_stream(actor, table, old, new)?;
+        Ok(written)
+    }
+
+    /// Adds the entry of a stored item to an index, unless the index has it already.
+    pub fn index_item(&self, table: &Table, index: &Index, item: &Item) -> Result<()> {
+        match Entry::of_index(table, index, item) {
+            Some(entry) if self.rows.get(&entry.key)?.is_none() => {
+                self.replace(index.dataset, None, Some(entry)).map(drop)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the size of each row that was written or deleted.
+    fn replace(
+        &self,
+        dataset: DatasetId,
+        old: Option<Entry<'_>>,
+        new: Option<Entry<'_>>,
+    ) -> Result<Vec<usize>> {
+        let [old_size, new_size] =
+            [&old, &new].map(|entry| entry.as_ref().map(|entry| item_size(&entry.item)));
+        self.change_usage(dataset, old_size, new_size)?;
+        let deleted = old.filter(|old| new.as_ref().is_none_or(|new| new.key != old.key));
+        let sizes = if deleted.is_some() { [old_size, new_size] } else { [old_size.max(new_size), None] };
+        if let Some(entry) = deleted {
+            self.rows.delete(entry.key)?;
+        }
+        if let Some(entry) = new {
+            self.rows.put(entry.key, Row { value: encode_item(&entry.item).into(), expire_at: None })?;
+        }
+        Ok(sizes.into_iter().flatten().collect())
+    }
+
+    /// Reads the items of a table, or the entries of an index.
+    pub fn items(
+        &self,
+        table: &Table,
+        index: Option<&Index>,
+        range: ItemRange<'_>,
+    ) -> Result<impl Iterator<Item = Result<Item>> + use<'a>> {
+        let dataset = index.map_or(table.dataset, |index| index.dataset);
+        let mut rows = range.keys.rows(&table.secret, dataset).ok_or_else(invalid_key)?;
+        if let Some(after) = range.after {
+            let key = row_key(table, index, after).ok_or_else(invalid_key)?;
+            match range.direction {
+                Direction::Forward => rows.start = rows.start.max(successor(&key)),
+                Direction::Backward => rows.end = rows.end.min(key),
+            }
+        }
+        Ok(self.scan(rows, range.direction, range.expected).map(|row| parse_item(&row?.1)))
+    }
+}
+
+impl KeyRange<'_> {
+    /// Whether the range contains the item or index entry with this key.
+    pub fn contains(&self, table: &Table, index: Option<&Index>, key: &Item) -> bool {
+        let rows = self.rows(&table.secret, index.map_or(table.dataset, |index| index.dataset));
+        rows.zip(row_key(table, index, key)).is_some_and(|(rows, key)| rows.contains(&key))
+    }
+}
+
+pub fn parse_item(value: &[u8]) -> Result<Item> {
+    decode_item(value).ok_or_else(|| Error::damaged("an item"))
+}
+
+fn invalid_key() -> Error {
+    Error::validation("The provided key element does not match the schema")
+}

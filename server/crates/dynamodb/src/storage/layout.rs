@@ -1,0 +1,241 @@
+//! The keys of all rows. `docs/formats/dynamodb.md` describes the format.
+//!
+//! Row keys are never encrypted. So they contain only a keyed hash of a partition key. A sort key must keep its order,
+//! so it is stored in plaintext.
+
+use std::ops::{Bound, Range};
+
+use aws_lc_rs::hmac;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::table::{Index, KeyAttribute, KeySchema, MAX_PARTITION_KEY_BYTES, MAX_SORT_KEY_BYTES, Table};
+use crate::value::{AttributeValue, Item, ordered_bytes};
+
+const PREFIX: &[u8] = b"\xff\xffd";
+const HASH_BYTES: usize = 16;
+/// Follows each escaped value in a key. It is lower than all bytes of the value, so shorter keys sort first.
+const END_OF_KEY: u8 = 0;
+const ESCAPE: u8 = 1;
+
+/// The random id under which the rows of one table, index, stream or backup are stored.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize, derive_more::Display)]
+#[display("{}", hex::encode(_0))]
+pub struct DatasetId(#[serde(with = "hex")] pub [u8; 8]);
+
+/// The key for the hashes of partition keys.
+#[derive(Clone, Serialize, Deserialize, derive_more::Debug)]
+#[debug("TableSecret")]
+pub struct TableSecret(#[serde(with = "hex")] pub [u8; 32]);
+
+/// The kinds of rows that are found by a name. The byte follows the prefix, and must differ from `i`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+pub enum RecordKind {
+    Backup = b'b',
+    /// A backup or a restore that is not complete.
+    Copy = b'c',
+    /// A dataset whose rows must still be deleted.
+    DroppedDataset = b'd',
+    /// The hash of a `ClientRequestToken`.
+    RequestToken = b'k',
+    /// For each connection to a follower: the response to its last write.
+    Response = b'r',
+    Stream = b's',
+    Table = b't',
+    Usage = b'u',
+}
+
+/// The items of a table or an index that a read covers.
+#[derive(Clone, Debug)]
+pub enum KeyRange<'a> {
+    /// One of `total` equal parts. Each partition belongs to exactly one part.
+    Segment { number: u32, total: u32 },
+    /// The keys of a global index can have several attributes. `sort_prefix` has the values of the first sort
+    /// attributes, and `sort` applies to the next one.
+    Partition { key: Vec<&'a AttributeValue>, sort_prefix: Vec<&'a AttributeValue>, sort: SortRange<'a> },
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum SortRange<'a> {
+    Between(Bound<&'a AttributeValue>, Bound<&'a AttributeValue>),
+    BeginsWith(&'a AttributeValue),
+}
+
+impl RecordKind {
+    pub fn key(self, name: &[u8]) -> Bytes {
+        [PREFIX, &[self as u8], name].concat().into()
+    }
+}
+
+impl DatasetId {
+    pub fn key(self, suffix: &[u8]) -> Bytes {
+        [PREFIX, b"i", &self.0, suffix].concat().into()
+    }
+
+    pub fn rows(self) -> Range<Bytes> {
+        with_prefix(&self.key(&[]))
+    }
+}
+
+impl KeyRange<'_> {
+    pub const ALL: Self = Self::Segment { number: 0, total: 1 };
+
+    /// `None` if a value cannot be part of a key.
+    pub fn rows(&self, secret: &TableSecret, dataset: DatasetId) -> Option<Range<Bytes>> {
+        match *self {
+            Self::Segment { number, total } => {
+                let start = |number: u128| match (number << 64).checked_div(total.into()).map(u64::try_from) {
+                    Some(Ok(hash)) => dataset.key(&hash.to_be_bytes()),
+                    _ => dataset.rows().end,
+                };
+                Some(start(number.into())..start(u128::from(number) + 1))
+            }
+            Self::Partition { ref key, ref sort_prefix, sort } => {
+                sort.rows(&dataset.key(&secret.encode_values(dataset, key, sort_prefix)?))
+            }
+        }
+    }
+}
+
+impl SortRange<'_> {
+    fn rows(self, partition: &Bytes) -> Option<Range<Bytes>> {
+        let before = |value| Some(Bytes::from([partition, escape(value)?.as_slice()].concat()));
+        let after =
+            |value| Some(Bytes::from([partition, escape(value)?.as_slice(), &[END_OF_KEY + 1]].concat()));
+        let (low, high) = match self {
+            Self::Between(low, high) => (low, high),
+            Self::BeginsWith(value) => return Some(with_prefix(&before(value)?)),
+        };
+        let start = match low {
+            Bound::Included(value) => before(value)?,
+            Bound::Excluded(value) => after(value)?,
+            Bound::Unbounded => partition.clone(),
+        };
+        let end = match high {
+            Bound::Included(value) => after(value)?,
+            Bound::Excluded(value) => before(value)?,
+            Bound::Unbounded => with_prefix(partition).end,
+        };
+        Some(start..end)
+    }
+}
+
+impl TableSecret {
+    /// `None` if a key attribute is missing, empty or too long, or has the wrong type.
+    fn encode_key(&self, dataset: DatasetId, schema: &KeySchema, item: &Item) -> Option<Vec<u8>> {
+        let value = |key: &KeyAttribute, max_bytes| {
+            let value = item.get(&key.name)?;
+            (value.type_name() == key.kind.name() && (1..=max_bytes).contains(&value.size())).then_some(value)
+        };
+        let values =
+            |keys: &[KeyAttribute], max| keys.iter().map(|key| value(key, max)).collect::<Option<Vec<_>>>();
+        let partition = values(&schema.partition, MAX_PARTITION_KEY_BYTES)?;
+        self.encode_values(dataset, &partition, &values(&schema.sort, MAX_SORT_KEY_BYTES)?)
+    }
+
+    fn encode_values(
+        &self,
+        dataset: DatasetId,
+        partition: &[&AttributeValue],
+        sort: &[&AttributeValue],
+    ) -> Option<Vec<u8>> {
+        let join = |mut bytes: Vec<u8>, value: &&AttributeValue| {
+            bytes.extend(escape(value)?);
+            bytes.push(END_OF_KEY);
+            Some(bytes)
+        };
+        let hashed = partition.iter().try_fold(dataset.0.to_vec(), join)?;
+        let hash = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0), &hashed);
+        sort.iter().try_fold(hash.as_ref().get(..HASH_BYTES)?.to_vec(), join)
+    }
+}
+
+/// The key of an item's row, or of its entry in an index. `None` if the item lacks a valid key.
+pub fn row_key(table: &Table, index: Option<&Index>, item: &Item) -> Option<Bytes> {
+    let primary_key = || table.secret.encode_key(table.dataset, &table.key, item);
+    let Some(index) = index else { return Some(table.dataset.key(&primary_key()?)) };
+    let index_key = table.secret.encode_key(index.dataset, &index.key, item)?;
+    Some(index.dataset.key(&[index_key, primary_key()?].concat()))
+}
+
+/// The lowest key above `key`.
+pub fn successor(key: &[u8]) -> Bytes {
+    [key, &[0]].concat().into()
+}
+
+/// All keys that start with `prefix`, which must contain a byte other than 0xff.
+pub fn with_prefix(prefix: &Bytes) -> Range<Bytes> {
+    let mut end = prefix.to_vec();
+    while end.pop_if(|last| *last == 0xff).is_some() {}
+    end.last_mut().into_iter().for_each(|last| *last += 1);
+    prefix.clone()..end.into()
+}
+
+/// Removes all zero bytes, but keeps the order and the prefixes of values.
+fn escape(value: &AttributeValue) -> Option<Vec<u8>> {
+    let mut escaped = Vec::new();
+    for &byte in ordered_bytes(value)?.iter() {
+        match byte {
+            END_OF_KEY | ESCAPE => escaped.extend([ESCAPE, byte + 1]),
+            _ => escaped.push(byte),
+        }
+    }
+    Some(escaped)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::RangeBounds;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::table::KeyType;
+
+    const DATASET: DatasetId = DatasetId([0xff; 8]);
+    const SECRET: TableSecret = TableSecret([7; 32]);
+
+    fn binary(bytes: &[u8]) -> AttributeValue {
+        AttributeValue::B(bytes.to_vec().into())
+    }
+
+    fn key(partition: &[u8], sort: &[u8]) -> Bytes {
+        let attribute = |name: &str| vec![KeyAttribute { name: name.into(), kind: KeyType::B }];
+        let schema = KeySchema { partition: attribute("p"), sort: attribute("s") };
+        let item = Item::from([("p".into(), binary(partition)), ("s".into(), binary(sort))]);
+        DATASET.key(&SECRET.encode_key(DATASET, &schema, &item).unwrap())
+    }
+
+    fn bytes() -> impl Strategy<Value = Vec<u8>> {
+        prop::collection::vec(prop::sample::select(vec![0, 1, 2, 0xff]), 1..4)
+    }
+
+    #[test]
+    fn the_key_of_an_item_has_the_documented_bytes() {
+        let expected = "ffff6469 ffffffffffffffff 5e9ddc98c3c797575c1022e97aa85a2f 61 0101 0102 00";
+        assert_eq!(hex::encode(key(b"alice", b"a\0\x01")), expected.replace(' ', ""));
+    }
+
+    proptest! {
+        #[test]
+        fn ranges_contain_exactly_the_matching_sort_keys(sort in bytes(), bounds in any::<(Bound<()>, Bound<()>)>(), low in bytes(), high in bytes()) {
+            let (partition, low_value, high_value) = (binary(b"p"), binary(&low), binary(&high));
+            let contains = |sort_range| {
+                let rows = KeyRange::Partition { key: vec![&partition], sort_prefix: Vec::new(), sort: sort_range }.rows(&SECRET, DATASET).unwrap();
+                assert!(!rows.contains(&key(b"q", &sort)));
+                rows.contains(&key(b"p", &sort))
+            };
+            let between = SortRange::Between(bounds.0.map(|()| &low_value), bounds.1.map(|()| &high_value));
+            prop_assert_eq!(contains(between), (bounds.0.map(|()| low.clone()), bounds.1.map(|()| high.clone())).contains(&sort));
+            prop_assert_eq!(contains(SortRange::BeginsWith(&low_value)), sort.starts_with(&low));
+            prop_assert_eq!(key(b"p", &low).cmp(&key(b"p", &high)), low.cmp(&high));
+        }
+
+        #[test]
+        fn each_item_is_in_one_segment(partition in bytes(), total in 1..20_u32) {
+            let segments = (0..total).map(|number| KeyRange::Segment { number, total }.rows(&SECRET, DATASET).unwrap());
+            prop_assert_eq!(segments.filter(|rows| rows.contains(&key(&partition, b"s"))).count(), 1);
+        }
+    }
+}

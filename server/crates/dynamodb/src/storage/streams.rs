@@ -1,0 +1,175 @@
+//! A stream is a dataset with one row for each change of its table. The rows are numbered from 1, without gaps.
+//!
+//! A change and its row are written in the same transaction. The item count of the dataset is the number of the last
+//! change, because rows expire without changing the count.
+
+use bytes::Bytes;
+use elastickv_store::{Direction, Row};
+use prost::Message;
+use serde::{Deserialize, Serialize};
+
+use super::{Database, DatasetId, RecordKind};
+use crate::error::{Error, Result};
+use crate::table::{KeySchema, Table};
+use crate::value::{Item, encode_item, item_size};
+
+const RETENTION_MS: u64 = 24 * 60 * 60 * 1000;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Stream {
+    pub dataset: DatasetId,
+    pub created_ms: u64,
+    pub view_type: StreamViewType,
+    /// Set when the stream is disabled: the number of its last change.
+    pub last_change: Option<u64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum StreamViewType {
+    NewImage,
+    OldImage,
+    NewAndOldImages,
+    KeysOnly,
+}
+
+/// The record of a stream. It outlives the table by the retention time.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct StreamDescription {
+    pub table_name: String,
+    pub key: KeySchema,
+    pub stream: Stream,
+}
+
+/// The row of a change. It contains items in their stored form, because their JSON text can exceed the size of a row.
+#[derive(Clone, PartialEq, Message)]
+#[prost(skip_debug)]
+pub struct StreamChange {
+    /// `INSERT`, `MODIFY` or `REMOVE`.
+    #[prost(string, tag = "1")]
+    pub event: String,
+    #[prost(bool, tag = "2")]
+    pub is_expiry: bool,
+    #[prost(uint64, tag = "3")]
+    pub created_ms: u64,
+    /// The sum of the item sizes of the keys and the images.
+    #[prost(uint64, tag = "4")]
+    pub size: u64,
+    #[prost(bytes = "bytes", optional, tag = "5")]
+    pub keys: Option<Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "6")]
+    pub old_image: Option<Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "7")]
+    pub new_image: Option<Bytes>,
+}
+
+/// The cause of a change.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Actor {
+    Client,
+    TimeToLive,
+}
+
+impl Stream {
+    pub fn is_enabled(&self) -> bool {
+        self.last_change.is_none()
+    }
+
+    pub fn label(&self) -> String {
+        let created = jiff::Timestamp::from_millisecond(self.created_ms.cast_signed()).unwrap_or_default();
+        created.strftime("%Y-%m-%dT%H:%M:%S%.3f").to_string()
+    }
+
+    /// The end of the stream's ARN. It is also the name of its record.
+    pub fn resource(&self, table_name: &str) -> String {
+        format!("table/{table_name}/stream/{}", self.label())
+    }
+}
+
+impl Database<'_> {
+    /// Gives the table a new stream. The caller must save the table.
+    pub fn enable_stream(&self, table: &mut Table, view_type: StreamViewType) -> Result<()> {
+        self.disable_stream(table)?;
+        let mut stream =
+            Stream { dataset: self.new_dataset(), created_ms: self.now_ms(), view_type, last_change: None };
+        while self.stream(&stream.resource(&table.name))?.is_some() {
+            stream.created_ms += 1;
+        }
+        table.stream = Some(stream);
+        self.save_stream(table, None)
+    }
+
+    /// Closes the stream of the table, if it has an enabled one. The caller must save the table.
+    pub fn disable_stream(&self, table: &mut Table) -> Result<()> {
+        let Some(stream) = table.stream.as_mut().filter(|stream| stream.is_enabled()) else { return Ok(()) };
+        stream.last_change = Some(self.last_change(stream)?);
+        self.rows.delete(RecordKind::Usage.key(&stream.dataset.0))?;
+        self.save_stream(table, Some(self.now_ms() + RETENTION_MS))
+    }
+
+    fn save_stream(&self, table: &Table, expire_at: Option<u64>) -> Result<()> {
+        let Some(stream) = table.stream.clone() else { return Ok(()) };
+        let name = stream.resource(&table.name);
+        let description =
+            StreamDescription { table_name: table.name.clone(), key: table.key.clone(), stream };
+        self.save_record(RecordKind::Stream, &name, &description, expire_at)
+    }
+
+    pub fn stream(&self, resource: &str) -> Result<Option<StreamDescription>> {
+        self.record(RecordKind::Stream, resource)
+    }
+
+    pub fn last_change(&self, stream: &Stream) -> Result<u64> {
+        stream.last_change.map_or_else(|| Ok(self.usage(stream.dataset)?.items), Ok)
+    }
+
+    /// The changes from the number `first` on, each with its number.
+    pub fn changes(&self, stream: &Stream, first: u64) -> impl Iterator<Item = Result<(u64, StreamChange)>> {
+        let rows = stream.dataset.key(&first.to_be_bytes())..stream.dataset.rows().end;
+        self.scan(rows, Direction::Forward, 100).map(|row| {
+            let (key, value) = row?;
+            let number = key.last_chunk().copied().map(u64::from_be_bytes);
+            number.zip(StreamChange::decode(value).ok()).ok_or_else(|| Error::damaged("a stream record"))
+        })
+    }
+
+    pub(super) fn append_to_stream(
+        &self,
+        actor: Actor,
+        table: &Table,
+        old: Option<&Item>,
+        new: Option<&Item>,
+    ) -> Result<()> {
+        let Some(stream) = table.stream.as_ref().filter(|stream| stream.is_enabled()) else { return Ok(()) };
+        let (event, item) = match (old, new) {
+            (None, None) => return Ok(()),
+            (None, Some(item)) => ("INSERT", item),
+            (Some(_), Some(item)) => ("MODIFY", item),
+            (Some(item), None) => ("REMOVE", item),
+        };
+        let (old, new) = match stream.view_type {
+            StreamViewType::NewImage => (None, new),
+            StreamViewType::OldImage => (old, None),
+            StreamViewType::NewAndOldImages => (old, new),
+            StreamViewType::KeysOnly => (None, None),
+        };
+        let keys = table.key_of(None, item);
+        let items = [Some(&keys), old, new];
+        let size: usize = items.into_iter().flatten().map(item_size).sum();
+        let [keys, old_image, new_image] = items.map(|item| Some(encode_item(item?).into()));
+        let change = StreamChange {
+            event: event.to_owned(),
+            is_expiry: actor == Actor::TimeToLive,
+            created_ms: self.now_ms(),
+            size: size as u64,
+            keys,
+            old_image,
+            new_image,
+        };
+
+        self.change_usage(stream.dataset, None, Some(size))?;
+        let key = stream.dataset.key(&self.last_change(stream)?.to_be_bytes());
+        let expire_at = Some(self.now_ms() + RETENTION_MS);
+        Ok(self.rows.put(key, Row { value: change.encode_to_vec().into(), expire_at })?)
+    }
+}

@@ -1,0 +1,63 @@
+//! Code that the Redis port and the DynamoDB port share.
+
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+
+use elastickv_sys::task::{self, JoinHandle};
+use elastickv_tls::{ReloadingCertificates, ServerConfig};
+use futures_util::StreamExt;
+use tokio::net::TcpListener;
+
+use crate::config::{Config, PortConfig};
+use crate::exit::StopReason;
+use crate::listener::{ConnectionInfo, ConnectionLimit, Listener, Transport};
+use crate::net;
+use crate::node::Node;
+
+/// How long a shutdown waits for the running requests of clients.
+pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Binds the port, if there is one, and writes the actual address into the configuration.
+pub async fn bind(port: &mut Option<PortConfig>) -> Result<Option<Arc<TcpListener>>, StopReason> {
+    let Some(port) = port else { return Ok(None) };
+    let socket = match net::listen(port.listen).await {
+        Err(_) if port.may_change_port => net::listen(SocketAddr::new(port.listen.ip(), 0)).await,
+        result => result,
+    }?;
+    port.listen = socket.local_addr().unwrap_or(port.listen);
+    Ok(Some(socket))
+}
+
+/// Each port has its own connection limit, so its clients cannot lock out members. The ports share at most half of the
+/// open files. Returns the limit of one port, and the open files that remain for the rest of the node.
+pub fn share_files(config: &Config, open_files: Option<u64>) -> (usize, Option<u64>) {
+    let ports = config.redis.iter().chain(&config.dynamodb).count() as u64;
+    let files = open_files.and_then(|files| usize::try_from((files / 2).checked_div(ports)?).ok());
+    let max_clients = config.max_connections.min(files.unwrap_or(usize::MAX));
+    (max_clients, open_files.map(|files| files.saturating_sub(ports.saturating_mul(max_clients as u64))))
+}
+
+/// Runs `serve` in a new task for each connection. Aborting the returned task closes the port.
+pub fn accept<F: Future<Output = ()> + Send + 'static>(
+    node: &Node,
+    socket: Arc<TcpListener>,
+    tls_config: fn(&ReloadingCertificates) -> Arc<ServerConfig>,
+    max_connections: usize,
+    serve: impl Fn(Pin<Box<dyn Transport>>, ConnectionInfo) -> F + Send + 'static,
+) -> JoinHandle<()> {
+    let limit = Arc::new(ConnectionLimit::new(max_connections, None, node.clock.clone(), None));
+    let listener = Listener { socket, certificates: node.authorizer.certificates(), tls_config, limit };
+    task::spawn(async move {
+        let mut connections = pin!(listener.connections());
+        while let Some(Ok(connection)) = connections.next().await {
+            let (stream, info, permit) = connection.into_parts();
+            let served = serve(stream, info);
+            task::spawn(async move {
+                served.await;
+                drop(permit);
+            });
+        }
+    })
+}

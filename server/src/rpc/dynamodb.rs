@@ -1,0 +1,63 @@
+//! `Dynamodb`: the tables of the DynamoDB protocol, for operators.
+
+use std::sync::Arc;
+
+use elastickv_dynamodb::{
+    AttributeDescription, DynamodbService, IndexDescription, ListingError, TableDescription,
+};
+use elastickv_proto::v1;
+use elastickv_proto::v1::dynamodb_server::Dynamodb;
+use tonic::{Code, Request, Response};
+
+use super::RpcResult;
+use crate::error_response::ErrorResponse;
+
+#[derive(Debug)]
+pub struct TableService(pub Arc<DynamodbService>);
+
+#[tonic::async_trait]
+impl Dynamodb for TableService {
+    async fn list_tables(
+        &self,
+        request: Request<v1::ListTablesRequest>,
+    ) -> RpcResult<v1::ListTablesResponse> {
+        let after = Some(request.into_inner().after).filter(|after| !after.is_empty());
+        let page = self.0.list_tables(after.as_deref()).await.map_err(refusal)?;
+        let tables = page.tables.iter().map(table).collect();
+        Ok(Response::new(v1::ListTablesResponse { tables, next: page.next.unwrap_or_default() }))
+    }
+}
+
+fn refusal(ListingError { is_temporary, message }: ListingError) -> ErrorResponse {
+    match is_temporary {
+        true => ErrorResponse::new(Code::Unavailable, "NotReady", message),
+        false => ErrorResponse::new(Code::Internal, "Fault", message),
+    }
+}
+
+fn table(table: &TableDescription) -> v1::DynamodbTable {
+    let key = |key: &AttributeDescription| {
+        let definition =
+            table.attribute_definitions.iter().find(|it| it.attribute_name == key.attribute_name);
+        let r#type = definition.map(|it| it.attribute_type.clone()).unwrap_or_default();
+        v1::DynamodbKey { name: key.attribute_name.clone(), r#type }
+    };
+    let index = |index: &IndexDescription, global| v1::DynamodbIndex {
+        name: index.index_name.clone(),
+        global,
+        status: index.index_status.clone().unwrap_or_else(|| table.table_status.clone()),
+        keys: index.key_schema.iter().map(key).collect(),
+        items: index.item_count,
+        bytes: index.index_size_bytes,
+    };
+    let global = table.global_secondary_indexes.iter().map(|it| index(it, true));
+    v1::DynamodbTable {
+        name: table.table_name.clone(),
+        status: table.table_status.clone(),
+        keys: table.key_schema.iter().map(key).collect(),
+        indexes: global.chain(table.local_secondary_indexes.iter().map(|it| index(it, false))).collect(),
+        items: table.item_count,
+        bytes: table.table_size_bytes,
+        ttl_attribute: table.ttl_attribute.clone().unwrap_or_default(),
+    }
+}

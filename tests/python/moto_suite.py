@@ -1,0 +1,112 @@
+"""Runs moto's DynamoDB tests against a server, and reports in the format of tests/src/conformance/runner.rs.
+
+Usage, in the source tree of moto: python moto_suite.py URL MOTO_URL [TEST...]
+MOTO_URL is moto's own server. To test that server, pass its URL twice.
+If REMOVE_PREFIX is set, the tests see error messages without their PREFIX.
+"""
+
+import itertools
+import os
+import secrets
+import sys
+import uuid
+from urllib.request import urlopen
+
+import botocore.session
+import pytest
+
+from pytest_reporter import Reporter, run
+
+DIRECTORIES = ["tests/test_dynamodb", "tests/test_dynamodbstreams"]
+PREFIX = "1 validation error detected: "
+
+
+def remove_prefix(parsed, **_):
+    if "Error" in parsed and os.environ.get("REMOVE_PREFIX"):
+        parsed["Error"]["Message"] = parsed["Error"]["Message"].removeprefix(PREFIX)
+
+
+def use_ascending_uuids():
+    """Tests name their tables with UUIDs, and some expect tables in the order of creation. We sort them by name."""
+    counter = itertools.count()
+    uuid.uuid4 = lambda: uuid.UUID(f"{next(counter):06x}{secrets.token_hex(13)}", version=4)
+
+
+class Target:
+    """Connects the tests to the server, and deletes what they leave there."""
+
+    def __init__(self, url, moto_url):
+        self.url, self.moto_url = url, moto_url
+        self.clients = {}
+        self.requests_of_test = self.requests_since_cleanup = 0
+        self.cleaner = botocore.session.Session().create_client("dynamodb", endpoint_url=url)
+
+    def pytest_configure(self):
+        create_client = botocore.session.Session.create_client
+
+        # Creating a client takes longer than most tests, so tests with the same options share one.
+        def shared_client(session, service, *arguments, config=None, **options):
+            is_dynamodb = service.startswith("dynamodb")
+            # moto serves the other services, such as STS for the account id.
+            options["endpoint_url"] = self.url if is_dynamodb else self.moto_url
+            key = repr((service, arguments, options, config and vars(config)))
+            if key not in self.clients:
+                self.clients[key] = create_client(session, service, *arguments, config=config, **options)
+                if is_dynamodb:
+                    self.clients[key].meta.events.register("before-send", self.count_request)
+                    self.clients[key].meta.events.register("after-call", remove_prefix)
+            return self.clients[key]
+
+        botocore.session.Session.create_client = shared_client
+
+    def count_request(self, **_):
+        self.requests_of_test += 1
+        self.requests_since_cleanup += 1
+
+    def pytest_runtest_call(self):
+        self.requests_of_test = 0
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(self):
+        report = yield
+        # Many tests only call moto's own classes. They say nothing about a server.
+        if report.when == "call" and report.passed and not self.requests_of_test:
+            report.outcome, report.longrepr = "skipped", ("", 0, "sends no request")
+        return report
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_runtest_teardown(self, item, nextitem):
+        shares_tables = item.cls and nextitem and nextitem.cls is item.cls and hasattr(item.cls, "setup_class")
+        if self.requests_since_cleanup and not shares_tables:
+            self.requests_since_cleanup = 0
+            self.delete_everything()
+
+    def delete_everything(self):
+        if self.url == self.moto_url:
+            urlopen(f"{self.url}/moto-api/reset", data=b"").close()
+            return
+        for name in self.cleaner.list_tables()["TableNames"]:
+            try:
+                self.cleaner.delete_table(TableName=name)
+            except self.cleaner.exceptions.ClientError:
+                self.cleaner.update_table(TableName=name, DeletionProtectionEnabled=False)
+                self.cleaner.delete_table(TableName=name)
+        for backup in self.cleaner.list_backups()["BackupSummaries"]:
+            self.cleaner.delete_backup(BackupArn=backup["BackupArn"])
+
+
+def main(url, moto_url, *tests):
+    os.environ |= {
+        "TEST_SERVER_MODE": "true",
+        "TEST_SERVER_MODE_ENDPOINT": url,
+        "MOTO_CALL_RESET_API": "false",
+        "AWS_DEFAULT_REGION": "us-east-1",
+        "AWS_ACCESS_KEY_ID": "test",
+        "AWS_SECRET_ACCESS_KEY": "test",
+    }
+    use_ascending_uuids()
+    run(list(tests) or DIRECTORIES, [Reporter(), Target(url, moto_url)])
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,108 @@
+//! The test suites of other projects run against our server. We must pass each test unless a list gives a reason.
+
+mod differences;
+mod moto;
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use elastickv_tests::conformance::{Results, runner};
+use elastickv_tests::{python, test_slots, workspace};
+use tokio::process::Command;
+
+use crate::common::patient_config;
+use differences::{Differences, OurResults, has_passed};
+use moto::Moto;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn we_pass_the_tests_that_moto_passes() -> Result<()> {
+    let Some(python) = python::environment()? else { return Ok(()) };
+    let Some(moto) = python::or_skip("the tests of moto", Moto::install(python))? else { return Ok(()) };
+    let differences = Differences::parse(include_str!("moto_differences.txt"))?;
+    let _slot = test_slots::acquire().await?;
+    // Each run has its own server of moto, because a run resets that server between tests.
+    let (reference, other_services) = tokio::try_join!(moto.start_server(), moto.start_server())?;
+    let run_theirs = async { runner::run(&mut moto.tests(reference.address, &reference)).await };
+    let run_ours = with_server(async |server| {
+        let tests = || moto.tests(server, &other_services);
+        Ok(OurResults {
+            unchanged: runner::run(&mut tests()).await?,
+            relaxed: runner::run(tests().args(&differences.wording).env("REMOVE_PREFIX", "1")).await?,
+        })
+    });
+    let (theirs, ours) = tokio::try_join!(run_theirs, run_ours)?;
+
+    ensure!(theirs.interruption.is_none(), "with moto's server: {:?}", theirs.interruption);
+    let required = BTreeSet::from_iter(theirs.names().filter(|name| has_passed(&theirs, name)));
+    println!("moto passes {} of the {} tests that use a server", required.len(), theirs.names().count());
+    differences.check(&required, &ours)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a checkout of dynalite; see docs/dynamodb-conformance.md"]
+async fn each_failure_in_the_suite_of_dynalite_is_explained() -> Result<()> {
+    let checkout = checkout("DYNALITE_CHECKOUT")?;
+    let mocha = || {
+        let mut mocha = Command::new(checkout.join("node_modules/.bin/mocha"));
+        mocha.current_dir(&checkout).args(["--require", "should", "--exit", "--timeout", "30s"]);
+        mocha.arg("--reporter").arg(script("dynalite_reporter.cjs"));
+        mocha.env("AWS_ACCESS_KEY_ID", "test").env("AWS_SECRET_ACCESS_KEY", "test");
+        mocha
+    };
+    let remote = |server: SocketAddr| {
+        let mut mocha = mocha();
+        mocha.env("REMOTE", "1").env("SLOW_TESTS", "1").env("DYNAMODB_PORT", server.port().to_string());
+        mocha
+    };
+    let theirs = runner::run(&mut mocha()).await?;
+    let (unchanged, relaxed) = tokio::try_join!(
+        with_server(async |server| runner::run(&mut remote(server)).await),
+        with_server(async |server| runner::run(
+            remote(server).arg("--file").arg(script("dynalite_relaxed.cjs"))
+        )
+        .await)
+    )?;
+
+    ensure!(theirs.interruption.is_none(), "with dynalite: {:?}", theirs.interruption);
+    let all = BTreeSet::from_iter(theirs.names());
+    println!(
+        "dynalite passes {} of {}",
+        all.iter().filter(|name| has_passed(&theirs, name)).count(),
+        all.len()
+    );
+    Differences::parse(include_str!("dynalite_differences.txt"))?
+        .check(&all, &OurResults { unchanged, relaxed })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a checkout of the Parity Suite; see docs/dynamodb-conformance.md"]
+async fn each_failure_in_the_parity_suite_is_explained() -> Result<()> {
+    let checkout = checkout("PARITY_CHECKOUT")?;
+    let mut vitest = Command::new(checkout.join("node_modules/.bin/vitest"));
+    vitest.current_dir(&checkout).args(["run", "--reporter"]).arg(script("parity_reporter.mjs"));
+    let run = async |server| runner::run(vitest.env("DYNAMODB_ENDPOINT", format!("http://{server}"))).await;
+    let ours = OurResults { unchanged: with_server(run).await?, relaxed: Results::default() };
+    Differences::parse(include_str!("parity_differences.txt"))?
+        .check(&ours.unchanged.names().collect(), &ours)
+}
+
+/// Calls `run` with the address of a new, encrypted server.
+async fn with_server<T>(run: impl AsyncFnOnce(SocketAddr) -> Result<T>) -> Result<T> {
+    let cluster = patient_config("conformance").nodes(1).encrypted().start().await?;
+    cluster.encrypt().await?;
+    let results = run(cluster.nodes()[0].dynamodb_address).await?;
+    cluster.finish().await?;
+    Ok(results)
+}
+
+fn checkout(variable: &str) -> Result<PathBuf> {
+    let path =
+        std::env::var_os(variable).with_context(|| format!("set {variable} to the path of the suite"))?;
+    Ok(workspace::root().join(path))
+}
+
+fn script(name: impl AsRef<Path>) -> PathBuf {
+    workspace::root().join("tests/tests/dynamodb/conformance").join(name)
+}
