@@ -116,7 +116,6 @@ async fn a_local_index_fetches_missing_attributes(client: &mut DynamoClient) -> 
         ("Select", json!("ALL_PROJECTED_ATTRIBUTES"), &entry, 0.0),
         ("Select", json!("ALL_ATTRIBUTES"), &item, 0.5),
         ("AttributesToGet", json!(["note"]), &json!({"note": {"S": "text"}}), 0.5),
-        ("QueryFilter", json!({"note": {"ComparisonOperator": "NOT_NULL"}}), &entry, 0.5),
     ] {
         let page = client
             .run("Query", with(with(query("local"), "IndexName", json!("scores")), member, value))
@@ -124,6 +123,9 @@ async fn a_local_index_fetches_missing_attributes(client: &mut DynamoClient) -> 
         assert_eq!(page["Items"], json!([expected]), "{member}");
         assert_eq!(page["ConsumedCapacity"]["Table"]["CapacityUnits"], table_units, "{member}");
     }
+    let filter = json!({"note": {"ComparisonOperator": "NOT_NULL"}});
+    let filtered = with(with(query("local"), "IndexName", json!("scores")), "QueryFilter", filter);
+    assert_eq!(client.call("Query", &filtered).await?.exception(), Some("ValidationException"));
     Ok(())
 }
 

@@ -1,5 +1,7 @@
 //! Reads one page of a table or an index. Query and Scan share this with PartiQL.
 
+use std::collections::BTreeSet;
+
 use elastickv_store::Direction;
 
 use super::capacity::{Capacity, ReadMode};
@@ -72,6 +74,7 @@ pub fn find_index<'a>(table: &'a Table, name: &str, mode: ReadMode) -> Result<&'
 impl PagedRead<'_> {
     pub fn execute(&self, db: &Database<'_>, capacity: &mut Capacity) -> Result<Page> {
         let Self { table, index, direction, after, limit, mode, .. } = *self;
+        index.map_or(Ok(()), |index| self.check_projected(index))?;
         let range = ItemRange {
             keys: self.keys.clone(),
             direction,
@@ -113,16 +116,36 @@ impl PagedRead<'_> {
         }
     }
 
-    /// A read of a local index gets missing attributes from the table. A read of a global index does not.
+    /// A read of a local index gets missing selected attributes from the table. A read of a global index does not.
     fn needs_table(&self) -> bool {
         let Some(index) = self.index.filter(|index| !index.is_global) else { return false };
-        let is_missing = |name: &str| !self.table.projects(index, name);
-        let selects_missing = match self.selection {
+        match self.selection {
             Selection::All => index.projection != IndexProjection::All,
-            Selection::Specific(projection) => projection.attributes().any(is_missing),
+            Selection::Specific(projection) => {
+                projection.attributes().any(|name| !self.table.projects(index, name))
+            }
             Selection::Stored | Selection::Count => false,
+        }
+    }
+
+    /// A scan may filter by an attribute that the index lacks, but a query may not.
+    fn check_projected(&self, index: &Index) -> Result<()> {
+        let check = |mut names: BTreeSet<&str>, kind: &str, what: &str| {
+            names.retain(|name| !self.table.projects(index, name));
+            if names.is_empty() {
+                return Ok(());
+            }
+            let names = Vec::from_iter(names).join(", ");
+            Err(Error::invalid_parameter(format!(
+                "{kind} index {} does not project {what}[{names}]",
+                index.name
+            )))
         };
-        selects_missing
-            || self.filter.into_iter().flat_map(Condition::paths).any(|path| is_missing(&path.attribute))
+        if let (Selection::Specific(projection), true) = (self.selection, index.is_global) {
+            check(projection.attributes().collect(), "Global secondary", "")?;
+        }
+        let filter = self.filter.filter(|_| matches!(self.keys, KeyRange::Partition { .. }));
+        let filtered = filter.into_iter().flat_map(Condition::paths).map(|path| path.attribute.as_str());
+        check(filtered.collect(), "Secondary", "one or more filter attributes: ")
     }
 }

@@ -49,7 +49,7 @@ impl Select {
         mode: ReadMode,
         capacity: &mut Capacity,
     ) -> Result<(Vec<Item>, Option<Position>)> {
-        let index = self.index.as_ref().map(|name| self.find_index(table, name, mode)).transpose()?;
+        let index = self.index.as_ref().map(|name| Self::find_index(table, name, mode)).transpose()?;
         let schema = index.map_or(&table.key, |index| &index.key);
         let (partitions, direction) = self.plan(schema)?;
         let ranges = match &partitions {
@@ -86,17 +86,9 @@ impl Select {
         Ok((rows, None))
     }
 
-    fn find_index<'a>(&self, table: &'a Table, name: &str, mode: ReadMode) -> Result<&'a Index> {
+    fn find_index<'a>(table: &'a Table, name: &str, mode: ReadMode) -> Result<&'a Index> {
         table.index(name).ok_or_else(|| Error::validation("The table does not have the specified index"))?;
-        let index = find_index(table, name, mode)?;
-        let missing: Vec<_> = self.attributes().filter(|name| !table.projects(index, name)).collect();
-        if index.is_global && !missing.is_empty() {
-            let missing = missing.join(", ");
-            return Err(Error::invalid_parameter(format!(
-                "Global secondary index {name} does not project [{missing}]"
-            )));
-        }
-        Ok(index)
+        find_index(table, name, mode)
     }
 
     /// Returns the partitions in order, or `None` for a scan, and the direction inside of each partition.

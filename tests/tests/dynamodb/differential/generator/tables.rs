@@ -137,13 +137,6 @@ impl Table {
         self.indexes.iter().find(|index| name == index.name)
     }
 
-    pub fn projects(&self, index: &Index, attribute: &str) -> bool {
-        let is_included = index.projection == "INCLUDE" && INCLUDED_ATTRIBUTES.contains(&attribute);
-        index.projection == "ALL"
-            || is_included
-            || self.key.iter().chain(index.key).any(|key| key.0 == attribute)
-    }
-
     pub fn is_local(&self, index: &Index) -> bool {
         index.key[0] == self.key[0]
     }

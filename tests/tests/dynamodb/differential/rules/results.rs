@@ -1,7 +1,8 @@
 //! The known differences between two successful answers.
 //!
 //! Each rule corrects the answer of dynoxide or, if that is impossible, removes one part from both answers. Everything
-//! else must still be equal. The comments give the statement in the documentation of AWS that we follow.
+//! else must still be equal. The comments say what a rule rests on: the API reference (names in code font), the
+//! developer guide of June 2023 (titles in quotes), or tests of other projects that also run against AWS.
 
 use serde_json::{Value as Json, json};
 
@@ -86,7 +87,8 @@ fn untrimmed_numbers(Comparison { request, ours, theirs, .. }: &mut Comparison) 
     Some(())
 }
 
-/// `Get`, `ProjectionExpression`: it identifies the attributes to retrieve.
+/// `Get`, `ProjectionExpression`: it selects the attributes to read. The tests of ScyllaDB's Alternator show that AWS
+/// adds no key.
 fn key_in_projection(Comparison { request, ours, theirs, .. }: &mut Comparison) -> Option<()> {
     let gets = request.body["TransactItems"].as_array()?.iter().map(|entry| &entry["Get"]);
     for (get, (ours, theirs)) in gets.zip(list(ours, "Responses").zip(list(theirs, "Responses"))) {
@@ -105,14 +107,16 @@ fn key_in_projection(Comparison { request, ours, theirs, .. }: &mut Comparison) 
     Some(())
 }
 
-/// `UpdateItem`, `ALL_OLD`: the attributes as they appeared before the operation. A new item had none.
+/// "Working with items and attributes": `ALL_OLD` returns nothing if the update creates the item.
 fn old_attributes_of_new_item(Comparison { request, ours, theirs, .. }: &mut Comparison) -> Option<()> {
     let is_key = theirs["Attributes"] == request.body["Key"] && ours.get("Attributes").is_none();
     (request.operation == "UpdateItem" && request.body["ReturnValues"] == "ALL_OLD" && is_key)
         .then(|| drop(remove(theirs, "Attributes")))
 }
 
-/// `UpdateItem`, `UPDATED_OLD` and `UPDATED_NEW`: only the updated attributes.
+/// `UpdateItem` limits `UPDATED_OLD` and `UPDATED_NEW` to what was updated, but says nothing about parts of a list. A
+/// test of dynalite shows that AWS returns only the updated elements for `UPDATED_NEW`. We assume the same for
+/// `UPDATED_OLD`.
 fn whole_list(Comparison { request, ours, theirs, .. }: &mut Comparison) -> Option<()> {
     request.body["ReturnValues"].as_str().filter(|returned| returned.starts_with("UPDATED"))?;
     let expression = request.body["UpdateExpression"].as_str()?;
@@ -171,30 +175,28 @@ fn counted_twice(Comparison { request, ours, theirs, .. }: &mut Comparison) -> O
     Some(())
 }
 
-/// "Local secondary indexes": DynamoDB fetches attributes that are not projected from the table, and charges for that.
-/// So the items must be those of the index that has all attributes.
+/// "Local secondary indexes": if a request selects attributes that are not projected, DynamoDB reads them from the
+/// table and charges for that. So the items must be those of the index that has all attributes.
 fn no_fetch(
     Comparison { request, ours, theirs, theirs_with_all_attributes, .. }: &mut Comparison,
 ) -> Option<()> {
-    let (table, body) = (request.table()?, &request.body);
-    let index = table.index(&body["IndexName"])?;
+    let body = &request.body;
     let selects = !body["ProjectionExpression"].is_null()
         || !body["AttributesToGet"].is_null()
         || body["Select"] == "ALL_ATTRIBUTES";
-    let filters =
-        ["FilterExpression", "QueryFilter", "ScanFilter"].iter().any(|member| !body[member].is_null());
-    *theirs = theirs_with_all_attributes.take().filter(|_| selects || filters)?;
-    for item in list(theirs, "Items").filter(|_| !selects) {
-        item.as_object_mut()?.retain(|name, _| table.projects(index, name));
+    let with_all_attributes = theirs_with_all_attributes.take().filter(|_| selects)?;
+    if ours["Items"] != theirs["Items"] {
+        *theirs = with_all_attributes;
+        theirs.get_mut("Items").into_iter().for_each(sort);
     }
-    theirs.get_mut("Items").into_iter().for_each(sort);
     for answer in [ours, theirs] {
         list(answer, "pages").for_each(|page| drop(remove(page, "ConsumedCapacity")));
     }
     Some(())
 }
 
-/// `ConsumedCapacity`, `LocalSecondaryIndexes`: the capacity consumed on each local index. Only the sum is compared.
+/// `ConsumedCapacity`, `LocalSecondaryIndexes`: each local index has its own share. The tests of dynalite show that a
+/// Query charges the index and not the table. We know of no recording of a Scan. Only the sum is compared.
 fn local_scan_capacity(Comparison { request, ours, theirs, .. }: &mut Comparison) -> Option<()> {
     let table = request.table().filter(|_| request.operation == "Scan")?;
     table.index(&request.body["IndexName"]).filter(|index| table.is_local(index))?;
@@ -246,7 +248,8 @@ fn untrimmed_set_elements(Comparison { request, ours, theirs, .. }: &mut Compari
     Some(())
 }
 
-/// "Detecting and correcting index key violations": a new index skips items whose key has another type or size.
+/// "Detecting and correcting index key violations": a new index skips items whose key has another type or is too large.
+/// The tests of ScyllaDB's Alternator show that AWS also skips empty strings.
 fn invalid_keys_in_index(Comparison { ours, theirs, .. }: &mut Comparison) -> Option<()> {
     let fits = |value: &Json, max| value.as_str().is_some_and(|text| (1..=max).contains(&text.len()));
     let is_valid =
@@ -259,8 +262,9 @@ fn invalid_keys_in_index(Comparison { ours, theirs, .. }: &mut Comparison) -> Op
     Some(())
 }
 
-/// `ProvisionedThroughput`: with `PAY_PER_REQUEST`, the units are 0. Dynoxide keeps those of the indexes. The
-/// documentation leaves open whether a switch of the mode sets or clears the time of the last change.
+/// `ProvisionedThroughputDescription`: with `PAY_PER_REQUEST`, the units of a table and of its global indexes are 0.
+/// Dynoxide keeps those of the indexes. The documentation leaves open whether a switch of the mode sets or clears the
+/// time of the last change, and we know of no recording.
 fn billing_mode_change(Comparison { request, ours, theirs, .. }: &mut Comparison) -> Option<()> {
     request.operation.strip_suffix("Table").filter(|verb| *verb != "Create")?;
     zip(ours, theirs, &|ours, theirs| {
