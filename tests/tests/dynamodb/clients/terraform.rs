@@ -1,20 +1,18 @@
-//! OpenTofu with the real AWS provider. The provider is a download of 300 MB, so only the long run uses it.
+//! OpenTofu with the real AWS provider.
 
 use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use elastickv_tests::{conda, scale, test_slots, workspace};
+use elastickv_tests::{conda, test_slots, workspace};
 use serde_json::json;
 use tokio::process::Command;
 
 use super::{FailoverTest, aws_environment};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "downloads 300 MB"]
 async fn opentofu_manages_a_table_although_the_leader_is_killed() -> Result<()> {
-    if scale::pick(true, false) {
-        return Ok(());
-    }
     let program = conda::install("opentofu=1.11.5")?.join("tofu");
     let plugins = conda::install("terraform-provider-aws=6.46.0")?.with_file_name("plugins");
     let _slot = test_slots::acquire().await?;
