@@ -37,6 +37,13 @@ pub struct RangesOptions {
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
     baseline: PathBuf,
+    /// Run only these parts
+    #[arg(long, value_enum, value_delimiter = ',')]
+    only: Vec<Part>,
+    /// Numbers of ranges in the part `one-group`
+    #[arg(long, value_delimiter = ',', default_value = "1,8,64,512")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=IDLE.ranges))]
+    ranges: Vec<u64>,
     /// Pairs of turns for each comparison
     #[arg(long, default_value_t = 10, default_value_if("quick", "true", "1"))]
     pairs: usize,
@@ -53,6 +60,14 @@ pub struct RangesOptions {
     /// Make a short trial run
     #[arg(long)]
     quick: bool,
+}
+
+#[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+enum Part {
+    OneGroup,
+    ThreeGroups,
+    Latency,
+    Idle,
 }
 
 /// The nodes that the clients connect to.
@@ -101,8 +116,10 @@ pub async fn run(options: RangesOptions, file: &Path) -> Result<()> {
 
 impl Results {
     async fn measure(&mut self, options: &RangesOptions) -> Result<()> {
-        let in_one_group = [1, 8, 64, 512].map(|ranges| Layout { ranges, is_distributed: false });
-        for layout in in_one_group.into_iter().chain([DISTRIBUTED]) {
+        let runs = |part| options.only.is_empty() || options.only.contains(&part);
+        let one_group = options.ranges.iter().map(|&ranges| Layout { ranges, is_distributed: false });
+        let one_group = one_group.filter(|_| runs(Part::OneGroup));
+        for layout in one_group.chain(runs(Part::ThreeGroups).then_some(DISTRIBUTED)) {
             eprintln!("measuring {}", layout.name());
             // The baseline is new each time too, because a store gets slower as it collects old versions.
             let baseline = layout::start(options.baseline.clone(), options.medium).await?;
@@ -113,13 +130,19 @@ impl Results {
             self.compare([&cluster, &baseline], layout, Entry::Leader, options).await?;
             if layout.is_distributed {
                 self.compare([&cluster, &baseline], layout, Entry::AllNodes, options).await?;
-                self.measure_latency(&cluster, options).await?;
             }
             baseline.finish().await?;
             cluster.finish().await?;
         }
-        eprintln!("measuring {} idle ranges", IDLE.ranges);
-        self.measure_idle(options).await
+        if runs(Part::Latency) {
+            eprintln!("measuring the latency of transactions");
+            self.measure_latency(options).await?;
+        }
+        if runs(Part::Idle) {
+            eprintln!("measuring {} idle ranges", IDLE.ranges);
+            self.measure_idle(options).await?;
+        }
+        Ok(())
     }
 
     async fn compare(
@@ -156,11 +179,14 @@ impl Results {
     }
 
     /// One client calls the leader of the first range. So no forwarding hides the cost of the second range.
-    async fn measure_latency(&mut self, cluster: &Cluster, options: &RangesOptions) -> Result<()> {
+    async fn measure_latency(&mut self, options: &RangesOptions) -> Result<()> {
+        let cluster = layout::start(workspace::plain_server()?, options.medium).await?;
+        DISTRIBUTED.apply(&cluster, options.keys).await?;
+        layout::fill(&cluster, options.keys).await?;
         let group = cluster.ranges().range_of(key(0)).await?.group_id;
         let channel = cluster.node(cluster.group_leader(group).await?).client().channel();
         let first_key = |range| DISTRIBUTED.first_key(range, options.keys);
-        let servers = layout::processes(cluster);
+        let servers = layout::processes(&cluster);
         for (begins, calls) in [(false, "Commit"), (true, "Begin + Commit")] {
             let turn = async |range| {
                 let client =
@@ -168,16 +194,16 @@ impl Results {
                 Turn::measure([client], &servers).await
             };
             for (range, place) in [(1, "one group"), (DISTRIBUTED.ranges / 2, "two groups")] {
-                let pair_count = options.pairs.div_ceil(2);
                 let pairs =
-                    turns::alternate_with(async || turn(range).await, async || turn(0).await, pair_count)
+                    turns::alternate_with(async || turn(range).await, async || turn(0).await, options.pairs)
                         .await?;
                 let ratio = Ratio::of(pairs.iter().map(|(two, one)| two.p50_us / one.p50_us))?;
-                let target = format!("p50 of {calls}, two ranges in {place} / one range");
+                let single = report::median(pairs.iter().map(|(_, one)| one.p50_us));
+                let target = format!("p50 of {calls}, two ranges in {place} / one range ({single:.0} µs)");
                 self.verdicts.push(AtMost(2.2).check_median(target, ratio));
             }
         }
-        Ok(())
+        cluster.finish().await
     }
 
     /// The balancer chooses the groups, and it keeps running. The CPU time is the total of the busiest node.
