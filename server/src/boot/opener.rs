@@ -20,6 +20,9 @@ use crate::peers::Peers;
 
 /// A node has several data groups. So the segments and the cache of their logs are smaller by this factor.
 const DATA_LOG_DIVISOR: u64 = 4;
+/// Each log has up to two unfilled segments. To limit this waste on a small disk, a segment is at most this fraction
+/// of the disk.
+const SEGMENTS_PER_DISK: u64 = 256;
 
 #[derive(Debug)]
 pub struct GroupOpener {
@@ -101,10 +104,12 @@ impl GroupOpener {
     fn group_config(&self, group: GroupId) -> GroupConfig {
         let defaults = GroupConfig::default();
         let divisor = if group == GroupId::CONTROL { 1 } else { DATA_LOG_DIVISOR };
+        let disk_bytes = self.files.space(&self.config.data_dir).map_or(u64::MAX, |space| space.total);
+        let max_segment_bytes = defaults.log.max_segment_bytes / divisor;
         GroupConfig {
             log: LogOptions {
                 first_segment_bytes: defaults.log.first_segment_bytes / divisor,
-                max_segment_bytes: defaults.log.max_segment_bytes / divisor,
+                max_segment_bytes: max_segment_bytes.min(disk_bytes / SEGMENTS_PER_DISK),
                 cache_bytes: defaults.log.cache_bytes / divisor,
                 stopwatch: self.stopwatch.clone(),
                 ..defaults.log

@@ -29,12 +29,12 @@ struct Scale {
     ranges: u64,
 }
 
-/// In the full version, each node stores a third of the data set. Its disk must still be larger than the data set,
-/// because logs, snapshots and compactions need room too. Disks of 880 MiB became full while the data was loaded.
+/// In the full version, each node stores a third of the data set. Its disk is smaller than the data set, and smaller
+/// than a third of all replicas together. Logs, snapshots and compactions need the rest of the disk.
 fn scale() -> Scale {
     scale::pick(
         Scale { nodes: 4, data_mib: 4, disk_mib: 96, ranges: 32 },
-        Scale { nodes: 9, data_mib: 900, disk_mib: 1500, ranges: 256 },
+        Scale { nodes: 9, data_mib: 900, disk_mib: 850, ranges: 256 },
     )
 }
 
