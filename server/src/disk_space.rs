@@ -13,11 +13,14 @@ use std::time::Duration;
 
 use elastickv_log::LogSpace;
 use elastickv_sys::files::{DiskSpace, SharedFiles};
+use elastickv_sys::periodic;
 use elastickv_txn::DiskUse;
 
 use crate::hosting::Hosting;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// If this many bytes above the reserve are free, a check may wait for the next tick of [`periodic`].
+const AMPLE_BYTES: u64 = 1 << 30;
 
 /// Free space in bytes that the store never uses.
 pub fn store_reserve(reserve: u64) -> u64 {
@@ -63,10 +66,10 @@ impl DiskSpaceMonitor {
     pub fn start(self: &Arc<Self>, hosting: Arc<Hosting>) {
         let monitor = self.clone();
         elastickv_sys::task::spawn(async move {
-            let mut interval = tokio::time::interval(POLL_INTERVAL);
-            interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             loop {
-                interval.tick().await;
+                let is_ample = monitor.space().free.saturating_sub(monitor.reserve) >= AMPLE_BYTES;
+                let sleep = if is_ample { periodic::sleep } else { tokio::time::sleep };
+                sleep(POLL_INTERVAL).await;
                 let mut replicas = hosting.replicas().into_iter();
                 match monitor
                     .update(replicas.all(|replica| replica.handle().log_space() == LogSpace::Available))

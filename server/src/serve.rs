@@ -20,7 +20,7 @@ use elastickv_proto::v1::ranges_server::RangesServer;
 use elastickv_proto::v1::txn_server::TxnServer;
 use elastickv_sys::clock::SystemClock;
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_sys::{memory_protection, open_files};
+use elastickv_sys::{memory_protection, open_files, periodic};
 use elastickv_tls::ReloadingCertificates;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -44,12 +44,14 @@ use crate::{boot, client_port, dev, http, lifecycle, net, rpc, systemd};
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long a shutdown waits for running calls.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_TICK_PERIOD: Duration = Duration::from_millis(80);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub fn run(config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     if config.encryption.enabled || config.tls.is_some() {
         protect_memory(config.encryption.enabled);
     }
+    periodic::set_tick_period(tick_period(&config));
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(|error| {
         StopReason::refused("NoRuntime", error, "raise the limits for threads and open files")
     })?;
@@ -57,6 +59,11 @@ pub fn run(config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     // Do not wait for tasks that are still running.
     runtime.shutdown_timeout(Duration::from_secs(1));
     result
+}
+
+/// Heartbeats and elections start only at a tick. With the default settings, a heartbeat is due at every second tick.
+fn tick_period(config: &Config) -> Duration {
+    (config.heartbeat_interval * 17 / 32).min(config.election_timeout / 12).min(MAX_TICK_PERIOD)
 }
 
 /// Keeps all keys out of core dumps, and keeps DEKs out of swap. A TLS key may be swapped, because it is already stored
@@ -196,7 +203,8 @@ async fn grpc(
         .add_service(large!(TransactionalKvServer::from_arc(node.clone())))
         .add_service(large!(PeerServer::new(PeerService {
             node: node.clone(),
-            operations: operations.clone()
+            operations: operations.clone(),
+            stopped: stopped.clone(),
         })))
         .add_service(RaftAdminServer::new(RaftAdminService { node: node.clone(), operations }))
         .add_service(AdminServer::from_arc(node.clone()))

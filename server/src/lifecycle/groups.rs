@@ -7,6 +7,7 @@ use elastickv_consensus::{GroupError, GroupHandle, ProposalAnswer, ProposeError}
 use elastickv_fsm::Command;
 use elastickv_lifecycle::{ClusterGroups, ClusterView};
 use elastickv_store::Group;
+use elastickv_sys::periodic;
 use elastickv_types::{GroupId, LogIndex};
 use futures_util::future::{BoxFuture, join_all};
 use tokio::sync::oneshot;
@@ -60,7 +61,7 @@ impl ClusterGroups for Node {
 /// Keeps the cutover and the key floor of the data groups that this node leads in step with the control group.
 pub async fn follow_control_group(node: Arc<Node>) {
     loop {
-        tokio::time::sleep(FOLLOW_INTERVAL).await;
+        periodic::sleep(FOLLOW_INTERVAL).await;
         let is_led =
             |group: &Arc<Group>| group.group().group() != GroupId::CONTROL && group.group().is_leader();
         let follow = async |group: Arc<Group>| {

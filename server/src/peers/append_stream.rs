@@ -1,7 +1,7 @@
 //! Sends Raft append requests over a gRPC stream. A stream is much cheaper than one call per request.
 //!
-//! A stream carries one request at a time. The receiver ends each stream after a short time. So a stream cannot delay a
-//! shutdown, and a sender that loses its authorization cannot keep using the stream.
+//! A stream carries one request at a time. The receiver ends each stream after a short time. So a sender that loses its
+//! authorization cannot keep using the stream.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-/// How long the receiver accepts requests on a stream.
-pub const APPEND_STREAM_LIFETIME: Duration = Duration::from_millis(100);
+/// How long the receiver accepts requests on a stream. In an idle cluster, one stream carries several heartbeats.
+pub const APPEND_STREAM_LIFETIME: Duration = Duration::from_secs(1);
 /// The sender stops this much earlier than the receiver, so that its last request arrives in time.
 const SENDER_MARGIN: Duration = Duration::from_millis(20);
 

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_sys::periodic;
 use tonic_health::ServingStatus;
 use tonic_health::pb::health_server::{Health, HealthServer};
 
@@ -16,13 +17,12 @@ pub fn service(node: Arc<Node>) -> HealthServer<impl Health> {
     let (reporter, service) = tonic_health::server::health_reporter();
     elastickv_sys::task::spawn(async move {
         let status = |on: bool| if on { ServingStatus::Serving } else { ServingStatus::NotServing };
-        let mut interval = tokio::time::interval(POLL_INTERVAL);
         loop {
-            interval.tick().await;
             let ready = status(node.reasons().is_empty());
             reporter.set_service_status("", ready).await;
             reporter.set_service_status("ready", ready).await;
             reporter.set_service_status("leader", status(node.control_group().is_leader())).await;
+            periodic::sleep(POLL_INTERVAL).await;
         }
     });
     service

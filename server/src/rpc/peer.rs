@@ -10,6 +10,8 @@ use elastickv_proto::v1::peer_server::Peer;
 use elastickv_store::{EncodedCall, replica_store_id};
 use elastickv_types::{ClusterId, GroupId, LoadToken, LogIndex, NodeName, StoreId};
 use futures_util::stream::{self, BoxStream, StreamExt};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::{RpcResult, registration, wire};
@@ -26,6 +28,8 @@ use crate::peers::APPEND_STREAM_LIFETIME;
 pub struct PeerService {
     pub node: Arc<Node>,
     pub operations: Arc<Operations>,
+    /// Becomes true when the server closes its connections. Open streams would delay that.
+    pub stopped: watch::Receiver<bool>,
 }
 
 /// Builds the response to `Identify`. The token in `load` identifies the current process of this node.
@@ -225,7 +229,8 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<v1::AppendRequest>>,
     ) -> RpcResult<Self::StreamAppendsStream> {
-        let expired = tokio::time::sleep(APPEND_STREAM_LIFETIME);
+        let (deadline, mut stopped) = (Instant::now() + APPEND_STREAM_LIFETIME, self.stopped.clone());
+        let expired = async move { drop(timeout_at(deadline, stopped.wait_for(|stopped| *stopped)).await) };
         let (caller, mut requests) = Caller::with_message(request);
         // A successful response ends the throttling of the connection. So check the first request before responding.
         let first = requests.message().await?.ok_or_else(malformed)?;

@@ -39,7 +39,7 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type Vote = openraft::Vote<Self::LeaderId>;
     type Payload = EntryPayload<Proposal, MemberId, Member>;
     type Entry = openraft::alias::DefaultEntryOf<Self>;
-    type AsyncRuntime = openraft::TokioRuntime;
+    type AsyncRuntime = crate::runtime::RaftRuntime<openraft::impls::TokioRuntime>;
     type Responder<T>
         = Callback<T>
     where

@@ -28,7 +28,7 @@ use elastickv_mvcc::RecentChanges;
 use elastickv_sys::files::SharedFiles;
 use elastickv_sys::latency::WriteStage;
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_sys::{failpoint, misbehavior, pause_point};
+use elastickv_sys::{failpoint, misbehavior, pause_point, periodic};
 use elastickv_types::{FullNodeId, GroupId, LogId, LogIndex, RequestId, Term, Timestamp};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, InitializeError, RaftError};
@@ -609,9 +609,9 @@ impl GroupHandle {
 }
 
 /// Waits for the next tick. Returns `false` once the group has stopped.
-async fn next_tick(ticks: &mut tokio::time::Interval, faults: &mut watch::Receiver<Option<String>>) -> bool {
+async fn next_tick(interval: Duration, faults: &mut watch::Receiver<Option<String>>) -> bool {
     tokio::select! {
-        _ = ticks.tick() => true,
+        () = periodic::sleep(interval) => true,
         _ = faults.changed() => false,
     }
 }

@@ -26,6 +26,7 @@ mod peer_transport;
 mod quorum;
 mod replica;
 mod reusable_buffer;
+mod runtime;
 mod seed;
 mod snapshots;
 mod state_machine;

@@ -8,12 +8,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use elastickv_consensus::GroupHandle;
 use elastickv_fsm::{Catalog, Mutations};
-use elastickv_sys::random;
+use elastickv_sys::{periodic, random};
 use elastickv_txn::Coordinator;
 use elastickv_types::{GroupId, ReplicaId, StoreId, TransactionId};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
 
 /// On average, one of this many served keys becomes a [`Sample`].
 pub const SAMPLE_EVERY: u64 = 64;
@@ -153,15 +152,13 @@ impl Group {
 fn watch_quorum(group: GroupHandle) -> watch::Receiver<bool> {
     let (sender, receiver) = watch::channel(true);
     elastickv_sys::task::spawn(async move {
-        let mut interval = tokio::time::interval(group.config().heartbeat);
-        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            tokio::select! {
-                _ = interval.tick() => {}
-                () = sender.closed() => return,
-            }
             let has_quorum = group.has_quorum();
             sender.send_if_modified(|current| std::mem::replace(current, has_quorum) != has_quorum);
+            tokio::select! {
+                () = periodic::sleep(group.config().heartbeat) => {}
+                () = sender.closed() => return,
+            }
         }
     });
     receiver

@@ -17,6 +17,7 @@ pub mod memory_protection;
 #[cfg(not(feature = "testing"))]
 mod no_failpoints;
 pub mod open_files;
+pub mod periodic;
 pub mod private_files;
 pub mod process;
 pub mod random;

@@ -11,6 +11,7 @@ use elastickv_consensus::GroupHandle;
 use elastickv_engine::EngineError;
 use elastickv_mvcc::gc::GcBudget;
 use elastickv_mvcc::{ReadPins, RowError};
+use elastickv_sys::periodic;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -73,8 +74,8 @@ async fn collect(
     loop {
         let deleted = stats.lock().deleted;
         let is_full = || admission(DiskUse::Grows) == Err(AdmissionError::StorageFull);
-        let pause = if group.replica().needs_gc(&pins) {
-            step(&group, &pins, rate, &stats).await
+        if group.replica().needs_gc(&pins) {
+            tokio::time::sleep(step(&group, &pins, rate, &stats).await).await;
         } else {
             // Compact even if this process has deleted nothing yet: versions that were deleted before a
             // restart may still use disk space.
@@ -83,9 +84,8 @@ async fn collect(
                 let succeeded = reclaim(&group, &admission).await;
                 last = Some(Compaction { deleted, succeeded, began, ended: Instant::now() });
             }
-            CHECK_INTERVAL
-        };
-        tokio::time::sleep(pause).await;
+            periodic::sleep(CHECK_INTERVAL).await;
+        }
     }
 }
 

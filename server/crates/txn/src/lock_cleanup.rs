@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use elastickv_consensus::GroupHandle;
 use elastickv_fsm::{KeyLock, UnixMillis};
+use elastickv_sys::periodic;
 
 use crate::background::BackgroundTask;
 use crate::clock::HybridClock;
@@ -23,7 +24,7 @@ pub fn start(group: GroupHandle, clock: HybridClock, proposer: Proposer) -> Back
 
 async fn roll_back_expired(group: GroupHandle, clock: HybridClock, proposer: Proposer) {
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        periodic::sleep(CHECK_INTERVAL).await;
         while group.leading_term().is_some()
             && let Some(KeyLock { start_ts, expires_at }) = group.locked().first
             && expires_at <= UnixMillis::new(clock.now().unix_ms())

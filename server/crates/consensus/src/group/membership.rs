@@ -238,8 +238,7 @@ impl GroupHandle {
     pub(super) fn finish_changes(&self) {
         let (group, mut faults) = (self.clone(), self.faults());
         task::spawn(async move {
-            let mut ticks = tokio::time::interval(CHECK_INTERVAL);
-            while next_tick(&mut ticks, &mut faults).await {
+            while next_tick(CHECK_INTERVAL, &mut faults).await {
                 group.finish_change().await;
             }
         });

@@ -11,6 +11,7 @@ use elastickv_fsm::PerformError;
 use elastickv_log::{Log, LogError};
 use elastickv_sys::clock::SharedClock;
 use elastickv_sys::files::SharedFiles;
+use elastickv_sys::periodic;
 use elastickv_sys::random::SharedRandom;
 use elastickv_types::{FullNodeId, GroupId, LogId, LogIndex};
 use openraft::async_runtime::WatchReceiver;
@@ -298,8 +299,10 @@ impl GroupHandle {
                     (None, None) if is_closed => return,
                     (None, None) => {}
                 }
-                is_closed =
-                    matches!(tokio::time::timeout(interval, server_metrics.changed()).await, Ok(Err(_)));
+                is_closed = tokio::select! {
+                    changed = server_metrics.changed() => changed.is_err(),
+                    () = periodic::sleep(interval) => false,
+                };
             };
             watchdog::report_fault(&faults, fault);
         });

@@ -144,8 +144,7 @@ impl GroupHandle {
         let Some(max_entries) = self.inner.config.snapshot_entries else { return };
         let (handle, mut faults) = (self.clone(), self.faults());
         task::spawn(async move {
-            let mut ticks = tokio::time::interval(CHECK_INTERVAL);
-            while next_tick(&mut ticks, &mut faults).await {
+            while next_tick(CHECK_INTERVAL, &mut faults).await {
                 if handle.is_snapshot_due(max_entries) {
                     handle.snapshot_and_purge(handle.inner.config.keep_log_entries).await;
                 }

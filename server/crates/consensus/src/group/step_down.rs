@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use elastickv_types::FullNodeId;
+use tokio::time::Instant;
 
 use super::{GroupHandle, next_tick};
 use crate::replica::GroupWaitReason;
@@ -23,19 +24,17 @@ impl GroupHandle {
         elastickv_sys::task::spawn(async move {
             // Step down only if the wait for the key lasts longer than an election would.
             let threshold = handle.config().longest_election_timeout();
-            let mut ticks = tokio::time::interval(CHECK_INTERVAL);
-            let mut waited = Duration::ZERO;
+            let mut waits_since = None;
             // The nodes that took over from this node, in chronological order.
             let mut successors = Vec::new();
-            while next_tick(&mut ticks, &mut faults).await {
+            while next_tick(CHECK_INTERVAL, &mut faults).await {
                 let waits = handle.waits_for_a_key();
                 if !waits {
                     successors.clear();
                 }
-                waited = if waits && handle.is_leader() { waited + CHECK_INTERVAL } else { Duration::ZERO };
-                if waited > threshold {
+                waits_since = (waits && handle.is_leader()).then(|| waits_since.unwrap_or_else(Instant::now));
+                if waits_since.take_if(|since| since.elapsed() >= threshold).is_some() {
                     handle.step_down(&mut successors, "this node has not unwrapped a key").await;
-                    waited = Duration::ZERO;
                 }
             }
         });

@@ -13,8 +13,8 @@ use elastickv_fsm::{
     Command, CommandAnswer, CommandOrigin, OperationEnd, Rejection, RunningOperation, UnixMillis,
 };
 use elastickv_sys::clock::{MonotonicTime, SharedClock};
-use elastickv_sys::failpoint;
 use elastickv_sys::random::SharedRandom;
+use elastickv_sys::{failpoint, periodic};
 use elastickv_types::{KeyId, OperationId, Purpose};
 use tokio::sync::{Notify, watch};
 
@@ -138,7 +138,7 @@ impl Operations {
             }
             tokio::select! {
                 () = self.begun.notified() => {}
-                () = tokio::time::sleep(POLL_INTERVAL) => {}
+                () = periodic::sleep(POLL_INTERVAL) => {}
             }
         }
     }

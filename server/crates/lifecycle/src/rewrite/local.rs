@@ -11,6 +11,7 @@ use elastickv_consensus::{GroupHandle, KeyScan, RewriteError, RewritePhase, Rewr
 use elastickv_fsm::{JobPhase, RewriteJob};
 use elastickv_mvcc::rewrite::RewriteBudget;
 use elastickv_sys::clock::{MonotonicTime, SharedClock};
+use elastickv_sys::periodic;
 use elastickv_types::OperationId;
 use parking_lot::Mutex;
 
@@ -141,7 +142,8 @@ impl LocalRewriter {
         let end = self.now().after(pause);
         loop {
             let remaining = end.since(self.now());
-            tokio::time::sleep(remaining.min(POLL_INTERVAL)).await;
+            let sleep = if pause < POLL_INTERVAL { tokio::time::sleep } else { periodic::sleep };
+            sleep(remaining.min(POLL_INTERVAL)).await;
             if remaining <= POLL_INTERVAL || self.job() != job {
                 return;
             }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use elastickv_fsm::{GroupState, OwnershipCommand};
 use elastickv_store::{Group, Store, StoreError};
+use elastickv_sys::periodic;
 use elastickv_txn::WriteError;
 use elastickv_types::Span;
 use futures_util::future::join_all;
@@ -21,7 +22,7 @@ const TURN: Duration = Duration::from_secs(10);
 
 pub(super) async fn clear_regularly(store: Store) {
     while !store.is_stopping() {
-        sleep(CHECK_INTERVAL).await;
+        periodic::sleep(CHECK_INTERVAL).await;
         let led = store.groups().all().into_iter().filter(|group| group.group().leading_term().is_some());
         join_all(led.map(|group| async move {
             if let Ok(Err(error)) = timeout(TURN, clear(&group, &Span::ALL)).await {

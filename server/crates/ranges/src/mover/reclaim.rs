@@ -10,9 +10,10 @@ use std::time::Duration;
 use elastickv_consensus::EraseError;
 use elastickv_fsm::Ownership;
 use elastickv_store::{Group, Store};
+use elastickv_sys::periodic;
 use elastickv_txn::{AdmissionError, DiskUse};
 use elastickv_types::{GroupId, SpanSet};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The work rewrites all remaining rows of a group. So the pause after it is this many times longer than the work.
@@ -76,7 +77,7 @@ pub(super) async fn reclaim_regularly(store: Store) {
             };
             contents.not_before = Instant::now() + pause.max(began.elapsed() * PAUSE_FACTOR);
         }
-        sleep(CHECK_INTERVAL).await;
+        periodic::sleep(CHECK_INTERVAL).await;
     }
 }
 

@@ -13,11 +13,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use elastickv_fsm::Catalog;
 use elastickv_store::{Group, Store};
-use elastickv_sys::task;
+use elastickv_sys::{periodic, task};
 use elastickv_types::{GroupId, LogIndex, RangeId, Timestamp};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use scan::SizeScan;
 use tracked_range::{ScanUrgency, TrackedRange};
@@ -94,7 +94,7 @@ impl Collector {
     async fn run(mut self) {
         let mut last_tick = Instant::now();
         while !self.store.is_stopping() {
-            sleep(TICK).await;
+            periodic::sleep(TICK).await;
             let now = Instant::now();
             self.observe(now - std::mem::replace(&mut last_tick, now));
             while now.elapsed() < SCAN_BUDGET && self.scan_step() {

@@ -1,0 +1,57 @@
+//! Timers for periodic checks.
+//!
+//! An idle node spends most of its CPU time on waking up threads. So all periodic checks of a process share their
+//! wake-ups: each deadline is rounded up to the next *tick*.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use tokio::time::{Instant, Sleep};
+
+use crate::random;
+
+static TICKS: OnceLock<Ticks> = OnceLock::new();
+
+#[derive(Clone, Copy)]
+struct Ticks {
+    first: Instant,
+    period: Duration,
+}
+
+impl Ticks {
+    fn at_or_after(self, deadline: Instant) -> Instant {
+        let since_tick = (deadline - self.first).as_nanos().checked_rem(self.period.as_nanos());
+        match since_tick.and_then(|nanos| u64::try_from(nanos).ok()) {
+            None | Some(0) => deadline,
+            Some(nanos) => deadline + (self.period - Duration::from_nanos(nanos)),
+        }
+    }
+}
+
+/// Sets the time between two ticks. Only the first call has an effect. Without a call, deadlines are not rounded.
+///
+/// The period is extended by a random amount of up to 5 %. Otherwise, nodes that start together would always tick
+/// together, and they would often start an election at the same moment.
+pub fn set_tick_period(period: Duration) {
+    let period = period + period * (random::fast_u64() % 1000) as u32 / 20_000;
+    TICKS.get_or_init(|| Ticks { first: Instant::now(), period });
+}
+
+/// Waits for `duration`, and then for the next tick.
+pub fn sleep(duration: Duration) -> Sleep {
+    let deadline = Instant::now() + duration;
+    tokio::time::sleep_until(TICKS.get().map_or(deadline, |ticks| ticks.at_or_after(deadline)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deadline_is_rounded_up_to_the_next_tick() {
+        let ticks = Ticks { first: Instant::now(), period: Duration::from_millis(30) };
+        let rounded =
+            |ms| (ticks.at_or_after(ticks.first + Duration::from_millis(ms)) - ticks.first).as_millis();
+        assert_eq!([0, 1, 29, 30, 31, 500].map(rounded), [0, 30, 30, 30, 60, 510]);
+    }
+}
