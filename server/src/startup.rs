@@ -30,6 +30,7 @@ pub struct Startup {
     pub authorizer: Arc<Authorizer>,
     data_dir: PathBuf,
     storage_reserve: u64,
+    ranges_format: u32,
     node: OnceLock<Arc<Node>>,
     /// The information that this node gives to other members during its startup.
     starting: Mutex<Option<StartingNode>>,
@@ -43,6 +44,7 @@ impl Startup {
             authorizer,
             data_dir,
             storage_reserve,
+            ranges_format: crate::ranges::supported_format(config),
             node: OnceLock::new(),
             starting: Mutex::default(),
             waiting: Mutex::default(),
@@ -55,8 +57,8 @@ impl Startup {
 
     /// From now on, members can identify this node.
     pub fn set_identity(&self, identity: &Arc<LocalIdentity>, encryption: bool) {
-        let identity = identity.clone();
-        *self.starting.lock() = Some(StartingNode { identity, encryption, start_info: None });
+        let (identity, ranges_format) = (identity.clone(), self.ranges_format);
+        *self.starting.lock() = Some(StartingNode { identity, encryption, ranges_format, start_info: None });
     }
 
     /// From now on, this node reports the token that identifies its process. It also checks the writer registrations of

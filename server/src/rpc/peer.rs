@@ -36,6 +36,7 @@ pub struct PeerService {
 pub fn identify_response(
     identity: &LocalIdentity,
     encryption_enabled: bool,
+    ranges_format: u32,
     load: Option<LoadToken>,
 ) -> v1::IdentifyResponse {
     let (cluster_id, cluster_name) = convert::cluster(identity.cluster());
@@ -45,7 +46,7 @@ pub fn identify_response(
         waiting: cluster_id.is_empty(),
         encryption_enabled,
         load_token: load.map_or(0, LoadToken::get),
-        ranges_format: elastickv_ranges::FORMAT_VERSION,
+        ranges_format,
         cluster_id,
         cluster_name,
     }
@@ -188,9 +189,8 @@ impl Peer for PeerService {
     async fn identify(&self, _request: Request<v1::IdentifyRequest>) -> RpcResult<v1::IdentifyResponse> {
         let encryption = self.node.config.encryption.enabled;
         let load = self.node.keys.as_ref().map(|keys| keys.store.load_token());
-        let identity = identify_response(&self.node.identity, encryption, load);
         let ranges_format = crate::ranges::supported_format(&self.node.config);
-        Ok(Response::new(v1::IdentifyResponse { ranges_format, ..identity }))
+        Ok(Response::new(identify_response(&self.node.identity, encryption, ranges_format, load)))
     }
 
     async fn invite(&self, request: Request<v1::InviteRequest>) -> RpcResult<v1::InviteResponse> {

@@ -35,6 +35,7 @@ pub struct StartInfo {
 pub struct StartingNode {
     pub identity: Arc<LocalIdentity>,
     pub encryption: bool,
+    pub ranges_format: u32,
     pub start_info: Option<Arc<StartInfo>>,
 }
 
@@ -43,7 +44,7 @@ pub async fn answer(node: StartingNode, actor: Identity, request: Request<Body>)
     match request.uri().path() {
         "/elastickv.v1.Peer/Identify" => {
             let load = node.start_info.as_ref().map(|start_info| start_info.token);
-            let identity = identify_response(&node.identity, node.encryption, load);
+            let identity = identify_response(&node.identity, node.encryption, node.ranges_format, load);
             Some(unary(request, move |_: v1::IdentifyRequest| identity).await)
         }
         // The caller treats the answer "not the leader" as "no objection". So answer only after this node has read its
