@@ -1,4 +1,4 @@
-//! Tokio, as the Raft library sees it. The only difference to the library's own adapter is in `sleep_until`.
+//! The async runtime for the Raft library. It differs from the library's own Tokio adapter only in `sleep_until`.
 
 use std::time::Duration;
 
@@ -27,12 +27,12 @@ where
     type Oneshot = R::Oneshot;
     type Mutex<T: Send + 'static> = R::Mutex<T>;
 
-    /// The library calls this function for two purposes: for [`SYNC_PAUSE`], and for the timer that checks whether a
-    /// heartbeat or an election is due.
+    /// The library calls this function for two purposes: for [`SYNC_PAUSE`], and for the timer that starts heartbeats
+    /// and elections.
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
         match deadline.saturating_duration_since(R::Instant::now()) {
-            // Tokio would extend the pause to a full millisecond. A deadline in the past skips the pause. With a
-            // simulated clock, that could cause an endless loop.
+            // A write could otherwise wait for the next tick, so a deadline in the past skips this pause.
+            // Simulation tests keep the pause: their clock advances only during a wait.
             pause if pause <= SYNC_PAUSE && task::has_threads() => {
                 R::sleep_until(deadline - Duration::from_secs(1))
             }

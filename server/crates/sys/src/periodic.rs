@@ -1,6 +1,6 @@
 //! Timers for periodic checks.
 //!
-//! An idle node spends most of its CPU time on waking up threads. So all periodic checks of a process share their
+//! An idle node spends most of its CPU time on waking up threads. So the periodic checks of a process share their
 //! wake-ups: each deadline is rounded up to the next *tick*.
 
 use std::sync::OnceLock;
