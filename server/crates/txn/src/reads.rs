@@ -239,7 +239,7 @@ impl ReadCoordinator {
         }
         loop {
             if let Some((term, at)) = self.close_timestamp(KeySet::NONE, at).await?
-                && self.group.confirm_leadership().await?.term == term
+                && self.group.wait_for_acknowledged_writes().await? == term
             {
                 return self.check_retained(at);
             }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use elastickv_consensus::{GroupHandle, LeaderTransferError, TakeLeadershipCall, VoteCall};
 use elastickv_log::Vote;
 use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_txn::ReadAt;
 use elastickv_types::Term;
 use tokio::time::sleep;
 
@@ -41,6 +42,15 @@ async fn reads_need_messages_only_without_a_lease() {
         let calls = cluster.network_calls() - before;
         assert_eq!(calls >= READS, read_lease.is_zero(), "{calls} calls");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_begins_without_messages_only_during_the_lease() {
+    let (cluster, [leader, _, _]) = start::<3>(Duration::MAX).await;
+    cluster.cut_all();
+    assert!(cluster.coordinator().begin(ReadAt::Newest).await.is_ok());
+    sleep(leader.config().election_timeout / 4).await;
+    assert!(cluster.coordinator().begin(ReadAt::Newest).await.is_err());
 }
 
 #[tokio::test(start_paused = true)]
