@@ -1,4 +1,4 @@
-//! The handle to a running group: proposals, reads and status.
+//! The handle to a running group: its state, reads and status.
 
 mod backup;
 mod erase;
@@ -6,6 +6,7 @@ mod inbound;
 mod membership;
 mod new_member;
 mod open;
+mod propose;
 mod read_index;
 mod replay;
 mod snapshot;
@@ -17,27 +18,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use elastickv_engine::EngineError;
 use elastickv_fsm::{
-    AppliedState, Command, CommitPosition, GroupState, LockStatistics, PerformError, StoredRequests,
-    StoredTransactions, TransactionOutcome, is_always_clear,
+    AppliedState, CommitPosition, GroupState, LockStatistics, PerformError, StoredRequests,
+    StoredTransactions, TransactionOutcome,
 };
 use elastickv_log::{Log, Vote};
 use elastickv_mvcc::RecentChanges;
 use elastickv_sys::files::SharedFiles;
-use elastickv_sys::latency::WriteStage;
+use elastickv_sys::periodic;
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_sys::{failpoint, misbehavior, pause_point, periodic};
 use elastickv_types::{FullNodeId, GroupId, LogId, LogIndex, RequestId, Term, Timestamp};
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, InitializeError, RaftError};
-use openraft::raft::ClientWriteResponse;
+use openraft::errors::{ForwardReason, ForwardToLeader, InitializeError, RaftError};
 use openraft::{Instant, RaftMetrics, ServerState};
 use tokio::sync::{Notify, watch};
 
 use crate::config::GroupConfig;
-use crate::convert::{self, ApplyResult, Callback, Proposal, TypeConfig};
+use crate::convert::{self, TypeConfig};
 use crate::log_space;
 use crate::member::Member;
 use crate::quorum::Quorum;
@@ -51,6 +49,7 @@ pub use erase::EraseError;
 pub use inbound::{InboundError, SnapshotOfferAnswer};
 pub use membership::{LeaderTransferError, MemberAdmission, MembershipChangeError};
 pub use open::{GroupParts, OpenGroupError, PreparedGroup, StartProgress, open_log};
+pub use propose::{ProposalAnswer, ProposalCallback, ProposeError};
 use read_index::ReadIndex;
 pub use replay::{GroupReplay, ReplayError, ReplayParts};
 pub use snapshot::{SnapshotTaken, TakeSnapshotError};
@@ -71,20 +70,6 @@ pub enum GroupError {
     Stopped(String),
 }
 
-/// Why a proposal has no result.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ProposeError {
-    /// If the group has stopped, the entry may or may not be committed. In all other cases, nothing was proposed.
-    #[error(transparent)]
-    Group(#[from] GroupError),
-    /// Nothing was proposed, because the entry must be encrypted and no key is available.
-    #[error("cannot encrypt a log entry: {0}")]
-    NoKey(String),
-    /// The entry was proposed. The leader changed before its outcome was known.
-    #[error("the leader changed, and it is unknown whether the proposal was committed")]
-    OutcomeUnknown,
-}
-
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct GroupTimestamps {
     pub last_commit_ts: Timestamp,
@@ -98,14 +83,6 @@ impl GroupTimestamps {
         self.ceiling.max(self.last_commit_ts).max(self.oldest)
     }
 }
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ProposalAnswer {
-    pub id: LogId,
-    pub result: ApplyResult,
-}
-
-pub type ProposalCallback = Box<dyn FnOnce(Result<ProposalAnswer, ProposeError>) + Send>;
 
 #[derive(Clone, derive_more::Debug)]
 #[debug("GroupHandle({})", inner.group)]
@@ -159,14 +136,6 @@ pub(crate) fn not_leader(forward: &ForwardToLeader<TypeConfig>) -> GroupError {
     }
 }
 
-fn propose_error(error: ClientWriteError<TypeConfig>) -> ProposeError {
-    match error {
-        ClientWriteError::ForwardToLeader(forward) => not_leader(&forward).into(),
-        ClientWriteError::LogEntryDiscarded(_) => ProposeError::OutcomeUnknown,
-        other => GroupError::Stopped(other.to_string()).into(),
-    }
-}
-
 impl GroupHandle {
     pub fn group(&self) -> GroupId {
         self.inner.group
@@ -201,82 +170,6 @@ impl GroupHandle {
     /// Whether the group already has a membership.
     pub async fn is_initialized(&self) -> bool {
         self.inner.raft.is_initialized().await.unwrap_or(false)
-    }
-
-    /// Proposes a command as the leader of `term`. If `term` has ended, the command is rejected, even if this node has
-    /// been elected again. The callback `done` receives the outcome. If the group stops, `done` is never called, and
-    /// the outcome is unknown.
-    ///
-    /// Normally, the applied state decides whether the entry is encrypted. But once this node has proposed a cutover
-    /// entry, it encrypts all following entries without waiting for the outcome. So writes can continue during a
-    /// cutover. If the cutover succeeds, no user data follows it in plaintext. If the cutover fails, the encrypted
-    /// entries are rejected and proposed again.
-    pub async fn propose(&self, term: Term, command: &Command, done: ProposalCallback) {
-        let done = match command.changes_keys() {
-            true => self.block_admissions(done).await,
-            false => done,
-        };
-        let cutovers = self.inner.pending_cutovers.clone();
-        if !command.is_marker() {
-            let _encoding = self.inner.encoding_lock.read().await;
-            let after_cutover = cutovers.load(Ordering::SeqCst) > 0;
-            self.encode_and_propose(term, command, after_cutover, done).await;
-            failpoint!(EntryHanded, if command.concerns_keys());
-            return;
-        }
-        let started = self.inner.config.stopwatch.now();
-        let encoding = self.inner.encoding_lock.write().await;
-        cutovers.fetch_add(1, Ordering::SeqCst);
-        let on_result = Box::new(move |result| {
-            cutovers.fetch_sub(1, Ordering::SeqCst);
-            done(result);
-        });
-        self.encode_and_propose(term, command, true, on_result).await;
-        drop(encoding);
-        self.inner.config.stopwatch.record_since(WriteStage::Marker, started);
-        failpoint!(EntryHanded);
-    }
-
-    /// Blocks the admission of new members until the outcome of the proposal is known.
-    async fn block_admissions(&self, done: ProposalCallback) -> ProposalCallback {
-        let guard = self.inner.admission_lock.clone().lock_owned().await;
-        Box::new(move |result| {
-            drop(guard);
-            done(result);
-        })
-    }
-
-    async fn encode_and_propose(
-        &self,
-        term: Term,
-        command: &Command,
-        after_cutover: bool,
-        done: ProposalCallback,
-    ) {
-        let state = self.inner.replica.applied().state;
-        let sealed = (after_cutover || state.raft.cutover.is_some()) && !is_always_clear(command);
-        let sealed = sealed && !misbehavior!(ProposeClear, if matches!(command, Command::WriteBatch(_)));
-        match self.inner.replica.keys.payload(self.inner.group, command, sealed) {
-            Ok(payload) => {
-                pause_point!(WritesSealed, if sealed && matches!(command, Command::WriteBatch(_)));
-                self.propose_payload(term, payload, done).await;
-            }
-            Err(error) => done(Err(ProposeError::NoKey(error.to_string()))),
-        }
-    }
-
-    async fn propose_payload(&self, term: Term, payload: Bytes, done: ProposalCallback) {
-        let answer = Callback(Box::new(move |result: Result<ClientWriteResponse<TypeConfig>, _>| {
-            let response = result.map_err(propose_error);
-            done(response.map(|ok| ProposalAnswer { id: convert::log_id(&ok.log_id), result: ok.data }));
-        }));
-        let proposal = self.inner.raft.write(Proposal(payload)).with_leader(convert::leader_of(term));
-        if let Err(fatal) = proposal.responder(answer).await {
-            tracing::error!(
-                group = self.inner.group.get(), error = %fatal,
-                "cannot propose an entry, because the group has stopped"
-            );
-        }
     }
 
     /// Returns the term in which this node is the leader. A new leader first waits until it has applied all entries of
