@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::symlink;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use elastickv_proto::v1;
+use elastickv_sys::dir_tree;
 use elastickv_tests::client::{CONTROL_GROUP, Client, Consistency, KeyValue, request_id};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::large_data::LargeData;
@@ -19,6 +20,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 const MIB: u64 = 1 << 20;
 const REPLICAS: usize = 3;
+const SEGMENTS_PER_DISK: u64 = 256;
 const MAX_SPREAD: f64 = 1.3;
 const BALANCE_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -143,6 +145,21 @@ impl SmallDisks {
         ensure!(spread <= MAX_SPREAD, "{stage}: the data is spread unevenly");
         Ok(())
     }
+
+    /// Log segments must shrink with the disk. Only the first segment of the control group has a fixed size.
+    async fn check_segment_sizes(&self) -> Result<()> {
+        let limit = (scale().disk_mib * MIB / SEGMENTS_PER_DISK).max(MIB);
+        for disk in &self.disks {
+            // The listing fails if the node deletes a directory meanwhile.
+            let list = || async { dir_tree::list(disk.dir()).map_err(|error| anyhow!("{error:?}")) };
+            let files = wait::until("a list of the files", TIMEOUT, list).await?;
+            let segments =
+                files.iter().filter(|file| file.path.extension().is_some_and(|name| name == "log"));
+            let largest = segments.max_by_key(|file| file.len).context("no log segments")?;
+            ensure!(largest.len <= limit, "a log segment has more than {limit} bytes: {largest:?}");
+        }
+        Ok(())
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -168,6 +185,7 @@ async fn data_spreads_over_small_disks_and_follows_nodes_that_join_and_die() -> 
         written = pairs;
     }
     test.check_spread("loaded").await?;
+    test.check_segment_sizes().await?;
 
     test.join().await?;
     test.check_spread("a node has joined").await?;
