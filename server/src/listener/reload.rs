@@ -56,7 +56,7 @@ pub async fn reload_changed_files(authorizer: Arc<Authorizer>) {
         let authorizer = authorizer.clone();
         // A file system that hangs must not block a thread of the runtime.
         state = elastickv_sys::task::blocking(move || reload(&authorizer, state)).await.unwrap_or_default();
-        tokio::time::sleep(POLL_INTERVAL).await;
+        elastickv_sys::periodic::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use elastickv_sys::periodic;
+
 use crate::clock::HybridClock;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,10 +27,8 @@ impl Alarm {
 pub fn watch_clock_skew(clock: HybridClock) {
     elastickv_sys::task::spawn(async move {
         let mut alarm = Alarm::default();
-        let mut checks = tokio::time::interval(CHECK_INTERVAL);
-        checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            checks.tick().await;
+            periodic::sleep(CHECK_INTERVAL).await;
             let skew_ms = clock.skew_ms();
             match alarm.update(skew_ms) {
                 Some(true) => tracing::warn!(

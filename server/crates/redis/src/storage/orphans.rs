@@ -36,7 +36,7 @@ pub async fn collect_orphans(store: Store) {
         }
         if found.unwrap_or(0) == 0 {
             let is_costly = position.is_none() && store.is_distributed();
-            tokio::time::sleep(if is_costly { REMOTE_PAUSE } else { CHECK_INTERVAL }).await;
+            elastickv_sys::periodic::sleep(if is_costly { REMOTE_PAUSE } else { CHECK_INTERVAL }).await;
         }
     }
 }

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_sys::periodic;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task::{self, JoinHandle};
 use elastickv_txn::{ReadFailure, TransactionStatus};
@@ -91,7 +92,7 @@ async fn run(store: Store) {
     // One task for each group and transaction. So a group without a leader delays only its own transactions.
     let mut tasks = HashMap::<(GroupId, TransactionId), JoinHandle<()>>::new();
     while !store.is_stopping() {
-        tokio::time::sleep(INTERVAL).await;
+        periodic::sleep(INTERVAL).await;
         tasks.retain(|_, task| !task.is_finished());
         let groups = store.groups().all();
         for group in &groups {
