@@ -62,8 +62,7 @@ pub fn run(config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     result
 }
 
-/// Heartbeats and elections start only at a tick. By default, the control group has a heartbeat at every second tick,
-/// and a data group at every third tick.
+/// Heartbeats and elections start only at a tick. By default, a leader sends a heartbeat at every second tick.
 fn tick_period(config: &Config) -> Duration {
     (config.heartbeat_interval * 17 / 32).min(config.election_timeout / 12).min(MAX_TICK_PERIOD)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use elastickv_fsm::PlanningRules;
 use elastickv_sys::latency::Stopwatch;
-use elastickv_types::{GroupId, millis};
+use elastickv_types::millis;
 use openraft::SnapshotPolicy;
 
 /// Settings of one group on one node.
@@ -86,23 +86,14 @@ impl GroupConfig {
         self.election_timeout * 2
     }
 
-    /// A node can have many data groups, and their heartbeats cause much of its idle CPU time. So their interval is 50 %
-    /// longer, but it is not extended beyond a quarter of the election timeout. See docs/adr/0053-shared-ticks.md.
-    fn heartbeat_of(&self, group: GroupId) -> Duration {
-        match group == GroupId::CONTROL {
-            true => self.heartbeat,
-            false => (self.heartbeat * 3 / 2).min(self.election_timeout / 4).max(self.heartbeat),
-        }
-    }
-
-    pub(crate) fn to_raft(&self, group: GroupId) -> Result<Arc<openraft::Config>, String> {
+    pub(crate) fn to_raft(&self) -> Result<Arc<openraft::Config>, String> {
         // After the loss of a leader, the Raft library waits twice: for `election_timeout_max` (the lease), and then
         // for a random time. Each wait takes at most 80% of our election timeout, so the total is at most 160%. A new
         // leader must be elected within 200%, which leaves 40% for voting.
         let max_timeout = millis(self.lease());
         let min_timeout = millis(self.vote_delay());
         let config = openraft::Config {
-            heartbeat_interval: millis(self.heartbeat_of(group)),
+            heartbeat_interval: millis(self.heartbeat),
             election_timeout_min: min_timeout,
             election_timeout_max: max_timeout,
             install_snapshot_timeout: 24 * 3600 * 1000,
@@ -121,21 +112,5 @@ impl GroupConfig {
             ..openraft::Config::default()
         };
         config.validate().map(Arc::new).map_err(|error| error.to_string())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn data_groups_send_fewer_heartbeats_only_if_the_election_timeout_is_long_enough() {
-        let intervals = |heartbeat_ms| {
-            let config =
-                GroupConfig { heartbeat: Duration::from_millis(heartbeat_ms), ..GroupConfig::default() };
-            let data_group = GroupId::from_u64(2).unwrap();
-            [GroupId::CONTROL, data_group].map(|group| config.to_raft(group).unwrap().heartbeat_interval)
-        };
-        assert_eq!([150, 200, 333].map(intervals), [[150, 225], [200, 250], [333, 333]]);
     }
 }

@@ -192,7 +192,7 @@ pub fn open_log(
 
 impl PreparedGroup {
     pub fn open(parts: GroupParts) -> Result<Self, OpenGroupError> {
-        let raft_config = parts.config.to_raft(parts.group).map_err(OpenGroupError::Config)?;
+        let raft_config = parts.config.to_raft().map_err(OpenGroupError::Config)?;
         let GroupParts { group, dir, engine, log, keys, files, clock, random, config, .. } = &parts;
         let replica = Arc::new(Replica::open(*group, engine.clone(), keys.clone(), clock.clone())?);
         let snapshots = Snapshots::open(
