@@ -1,12 +1,12 @@
 //! The middleware around all RPCs. It identifies the caller, assigns a request id, checks permissions and
 //! collects metrics.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use elastickv_store::Identity;
 use elastickv_sys::random;
+use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::BodyExt;
 use tonic::body::Body;
@@ -18,18 +18,17 @@ use crate::error_response::ErrorResponse;
 use crate::listener::{Caller, ConnectionInfo, MemoryCharge, bounded, charge_watcher, not_a_member};
 use crate::node::Node;
 use crate::revalidate::revalidation;
-use crate::router::{ResponseFuture, ServiceRouter};
 use crate::slow_requests::RequestTimer;
 
 const MAX_REQUEST_ID_BYTES: usize = 128;
 
 #[derive(Clone, Debug)]
-pub struct AccessMiddleware {
-    pub router: Arc<ServiceRouter>,
+pub struct AccessMiddleware<S> {
+    pub inner: S,
     pub node: Arc<Node>,
 }
 
-impl AccessMiddleware {
+impl<S> AccessMiddleware<S> {
     fn admit(
         &self,
         request: &Request<Body>,
@@ -51,13 +50,18 @@ impl AccessMiddleware {
     }
 }
 
-impl tower::Service<Request<Body>> for AccessMiddleware {
+impl<S> tower::Service<Request<Body>> for AccessMiddleware<S>
+where
+    S: tower::Service<Request<Body>, Response = Response<Body>> + Clone + Send + 'static,
+    S::Future: Send,
+    S::Error: Send,
+{
     type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = ResponseFuture;
+    type Error = S::Error;
+    type Future = BoxFuture<'static, Result<Response<Body>, S::Error>>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(cx)
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
@@ -84,9 +88,12 @@ impl tower::Service<Request<Body>> for AccessMiddleware {
         let audit = is_audited.then(|| audit::PendingAudit::new(caller.clone()));
         request.extensions_mut().insert(caller.clone());
         let timer = RequestTimer::start(self.node.clone(), class, caller.clone());
-        let response = self.router.call(bounded(request, class));
+        // Tower requires that the call goes to the instance on which `poll_ready` was called. So take that instance,
+        // and leave a clone in `self`.
+        let clone = self.inner.clone();
+        let mut inner = std::mem::replace(&mut self.inner, clone);
         Box::pin(async move {
-            let result = response.await;
+            let result = inner.call(bounded(request, class)).await;
             timer.finish(result.as_ref().ok().map(Response::headers));
             result.map(|mut response| {
                 // The headers contain `grpc-status` only if the call has failed.
@@ -103,10 +110,7 @@ impl tower::Service<Request<Body>> for AccessMiddleware {
                     response = response
                         .map(|body| Body::new(body.map_frame(move |frame| keep_charged(&charge, frame))));
                 }
-                if let Ok(mut value) = HeaderValue::from_str(&caller.request_id) {
-                    // This keeps the id out of the compression table of HTTP/2. Each id is used only once, and it would
-                    // evict headers that repeat.
-                    value.set_sensitive(true);
+                if let Ok(value) = HeaderValue::from_str(&caller.request_id) {
                     response.headers_mut().insert(REQUEST_ID_HEADER, value);
                 }
                 response
