@@ -215,7 +215,10 @@ impl ReadCoordinator {
     ) -> Result<ReadPoint, ReadFailure> {
         Ok(self.read_point(match self.effective_consistency(consistency) {
             Consistency::Stale => self.stale(at)?,
-            Consistency::Linearizable => self.repeatable(keys, at).await?,
+            Consistency::Linearizable => {
+                let at = self.repeatable(keys, at).await?;
+                ReadTimestamp::Settled { at, settled: at }
+            }
         }))
     }
 
@@ -237,13 +240,7 @@ impl ReadCoordinator {
         if !self.rules.fresh_reads {
             return Ok(self.read_point(self.stale(at)?).open_in_place(KeySet::NONE)?.at);
         }
-        loop {
-            if let Some((term, at)) = self.close_timestamp(KeySet::NONE, at).await?
-                && self.group.wait_for_acknowledged_writes().await? == term
-            {
-                return self.check_retained(at);
-            }
-        }
+        self.check_retained(self.repeatable(KeySet::NONE, at).await?)
     }
 
     fn effective_consistency(&self, consistency: Consistency) -> Consistency {
@@ -339,12 +336,12 @@ impl ReadCoordinator {
         }
     }
 
-    async fn repeatable(&self, keys: KeySet<'_>, at: ReadAt) -> Result<ReadTimestamp, ReadFailure> {
+    async fn repeatable(&self, keys: KeySet<'_>, at: ReadAt) -> Result<Timestamp, ReadFailure> {
         loop {
             let Some((term, at)) = self.close_timestamp(keys, at).await? else { continue };
             if self.group.wait_for_acknowledged_writes().await? == term {
                 self.wait_until_settled(&self.prepared_writers(keys, at)).await?;
-                return Ok(ReadTimestamp::Settled { at, settled: at });
+                return Ok(at);
             }
         }
     }
