@@ -3,6 +3,9 @@
 //! A lookup may wait for the disk, so lookups must not run on the threads of the async runtime. Waking a
 //! thread for each lookup would cost more than most lookups themselves. So a thread is woken only after the
 //! other ready tasks have queued their lookups. A thread sleeps only if the queue is empty.
+//!
+//! Each batch wakes one thread, so more threads work if lookups arrive faster. A thread also wakes another thread after
+//! a slow lookup, because the remaining lookups probably wait for the disk too.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,7 +13,9 @@ use std::num::NonZeroUsize;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::task::{Wake, Waker};
+use std::time::Duration;
 
+use elastickv_sys::clock::SystemClock;
 use elastickv_sys::task;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
@@ -20,6 +25,8 @@ type Lookup = Box<dyn FnOnce() + Send>;
 /// While some threads wait for the disk, the others keep the cores busy.
 const THREADS_PER_CORE: usize = 4;
 const MAX_THREADS: usize = 16;
+/// A lookup in memory is faster than this, and a read from a disk is slower.
+const SLOW_LOOKUP: Duration = Duration::from_micros(100);
 
 /// The pool runs until the last clone is dropped.
 #[derive(Clone, Debug)]
@@ -74,21 +81,26 @@ impl ReadPool {
 
 impl Wake for SharedQueue {
     fn wake(self: Arc<Self>) {
-        self.wake_if_needed(&self.queue.lock());
+        self.wake_if_needed();
     }
 }
 
 impl SharedQueue {
-    fn wake_if_needed(&self, queue: &LookupQueue) {
-        if !queue.waiting.is_empty() {
+    fn wake_if_needed(&self) {
+        if !self.queue.lock().waiting.is_empty() {
             self.not_empty.notify_one();
         }
     }
 
     fn work(&self) {
+        let clock = SystemClock::shared();
         while let Some(lookup) = self.take() {
+            let began = clock.now();
             if catch_unwind(AssertUnwindSafe(lookup)).is_err() {
                 tracing::error!("a row lookup panicked");
+            }
+            if clock.now().since(began) > SLOW_LOOKUP {
+                self.wake_if_needed();
             }
         }
     }
@@ -97,10 +109,7 @@ impl SharedQueue {
     fn take(&self) -> Option<Lookup> {
         let mut queue = self.queue.lock();
         self.not_empty.wait_while(&mut queue, |queue| queue.waiting.is_empty() && !queue.closed);
-        let lookup = queue.waiting.pop_front();
-        // The remaining lookups must not wait while this one reads from the disk.
-        self.wake_if_needed(&queue);
-        lookup
+        queue.waiting.pop_front()
     }
 }
 

@@ -43,6 +43,14 @@ impl Coordinator {
     /// Proposes a write and waits until it is applied. The caller has checked the size limits of the write.
     pub async fn write(&self, request: WriteRequest) -> Result<CommittedWrite, WriteError> {
         self.check_admission(DiskUse::of(&request.mutations))?;
+        if request.reads.is_none() && request.conditions.is_empty() {
+            return self.propose_write(request.request_id, (None, None), request.mutations).await;
+        }
+        // This future is large. Without the box, the other writes would also have to copy it.
+        Box::pin(self.read_and_write(request)).await
+    }
+
+    async fn read_and_write(&self, request: WriteRequest) -> Result<CommittedWrite, WriteError> {
         let mut first_expiry = None;
         if let Some(reads) = &request.reads {
             let (summary, limit) = (self.summarize_read_set(reads).await?, self.limits.validated_rows);
@@ -79,7 +87,7 @@ impl Coordinator {
         {
             return done;
         }
-        self.look_up_result(request_id, KeySet::Writes(&mutations)).await?.map_or(done, Ok)
+        Box::pin(self.look_up_result(request_id, KeySet::Writes(&mutations))).await?.map_or(done, Ok)
     }
 
     /// Proposes a write. If a prepared transaction protects one of its keys, the write waits and is proposed again.
