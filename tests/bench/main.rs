@@ -40,6 +40,7 @@ mod resource_usage;
 mod rewrite;
 mod store;
 mod targets;
+mod train;
 mod turns;
 mod verdict;
 
@@ -91,6 +92,8 @@ enum Benchmark {
     Operator(operator::OperatorOptions),
     /// Compare the number of disk syncs that each store reports with strace's count
     Fsyncs,
+    /// Run a mix of workloads for profile-guided optimization, which takes about 3 minutes
+    Train,
 }
 
 impl Arguments {
@@ -112,6 +115,7 @@ impl Arguments {
             Benchmark::Rewrite(options) => rewrite::run(options, &file("rewrite")).await,
             Benchmark::Operator(options) => operator::run(options, &file("operator")).await,
             Benchmark::Fsyncs => fsyncs::run().await,
+            Benchmark::Train => train::run().await,
         }
     }
 }
