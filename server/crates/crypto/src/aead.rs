@@ -50,7 +50,7 @@ pub(crate) struct Aead<C>(C);
 impl<C: Cipher> Aead<C> {
     pub(crate) fn new(key: &[u8; KEY_BYTES]) -> Self {
         let ready = prepare(key);
-        clear_key_schedule_from_stack();
+        clear_key_from_stack();
         Self(ready)
     }
 
@@ -104,9 +104,9 @@ fn clear_stack<const WORDS: usize>() {
     std::hint::black_box(&mut used);
 }
 
-/// Preparing a key copies the first round keys to the stack. In AES, these round keys contain the bytes of the key.
+/// Hashing a key copies it to the stack. Preparing a key does so too, because the first round keys of AES are the key.
 #[inline(never)]
-fn clear_key_schedule_from_stack() {
+pub(crate) fn clear_key_from_stack() {
     let mut used = [0xff_u8; 16 << 10];
     used.zeroize();
     std::hint::black_box(&used);

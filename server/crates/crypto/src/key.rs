@@ -13,7 +13,7 @@ use hkdf::Hkdf;
 use sha2::Sha256;
 use zeroize::Zeroizing;
 
-use crate::aead::{Aead, AwsLc, KEY_BYTES};
+use crate::aead::{Aead, AwsLc, KEY_BYTES, clear_key_from_stack};
 use crate::context::{Context, EntryContext, RowContext};
 use crate::{CryptoError, Result};
 
@@ -28,6 +28,14 @@ pub(crate) fn empty_secret() -> SecretBytes {
 
 /// Derives a value that identifies a secret without revealing it.
 pub(crate) fn derive(secret: &SecretBytes, label: &[u8]) -> [u8; 32] {
+    let derived = hkdf(secret, label);
+    clear_key_from_stack();
+    derived
+}
+
+/// This function must not be inlined. It needs its own stack frame, so that the caller can zero that frame afterwards.
+#[inline(never)]
+fn hkdf(secret: &SecretBytes, label: &[u8]) -> [u8; 32] {
     let mut derived = [0; 32];
     let expanded = Hkdf::<Sha256>::new(None, secret.as_slice()).expand(label, &mut derived);
     expanded.expect("HKDF can always output one block");
