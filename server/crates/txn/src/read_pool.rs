@@ -4,8 +4,8 @@
 //! thread for each lookup would cost more than most lookups themselves. So a thread is woken only after the
 //! other ready tasks have queued their lookups. A thread sleeps only if the queue is empty.
 //!
-//! Each batch wakes one thread, so more threads work if lookups arrive faster. A thread also wakes another thread after
-//! a slow lookup, because the remaining lookups probably wait for the disk too.
+//! Fast lookups need only a few threads. So a thread wakes another thread in only two cases: if few threads are busy,
+//! and after a slow lookup. After a slow lookup, the remaining lookups probably wait for the disk too.
 
 use std::collections::VecDeque;
 use std::io;
@@ -25,6 +25,8 @@ type Lookup = Box<dyn FnOnce() + Send>;
 /// While some threads wait for the disk, the others keep the cores busy.
 const THREADS_PER_CORE: usize = 4;
 const MAX_THREADS: usize = 16;
+/// This many threads share a batch, so that one long lookup does not delay the others.
+const THREADS_PER_BATCH: usize = 2;
 /// A lookup in memory is faster than this, and a read from a disk is slower.
 const SLOW_LOOKUP: Duration = Duration::from_micros(100);
 
@@ -51,6 +53,8 @@ struct SharedQueue {
 #[derive(Default)]
 struct LookupQueue {
     waiting: VecDeque<Lookup>,
+    /// The number of threads that are awake.
+    busy: usize,
     closed: bool,
 }
 
@@ -61,6 +65,7 @@ impl ReadPool {
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         for number in 0..MAX_THREADS.min(cores * THREADS_PER_CORE) {
             let shared = guard.shared.clone();
+            shared.queue.lock().busy += 1;
             task::thread(&format!("lookup-{number}"), move || shared.work())?;
         }
         Ok(Self(Arc::new(guard)))
@@ -81,35 +86,40 @@ impl ReadPool {
 
 impl Wake for SharedQueue {
     fn wake(self: Arc<Self>) {
-        self.wake_if_needed();
+        self.wake_if_needed(&self.queue.lock());
     }
 }
 
 impl SharedQueue {
-    fn wake_if_needed(&self) {
-        if !self.queue.lock().waiting.is_empty() {
+    fn wake_if_needed(&self, queue: &LookupQueue) {
+        if !queue.waiting.is_empty() {
             self.not_empty.notify_one();
         }
     }
 
     fn work(&self) {
         let clock = SystemClock::shared();
-        while let Some(lookup) = self.take() {
+        let mut was_slow = false;
+        while let Some(lookup) = self.take(was_slow) {
             let began = clock.now();
             if catch_unwind(AssertUnwindSafe(lookup)).is_err() {
                 tracing::error!("a row lookup panicked");
             }
-            if clock.now().since(began) > SLOW_LOOKUP {
-                self.wake_if_needed();
-            }
+            was_slow = clock.now().since(began) > SLOW_LOOKUP;
         }
     }
 
     /// Waits for a lookup. Returns `None` once the pool is closed.
-    fn take(&self) -> Option<Lookup> {
+    fn take(&self, was_slow: bool) -> Option<Lookup> {
         let mut queue = self.queue.lock();
+        queue.busy -= 1;
         self.not_empty.wait_while(&mut queue, |queue| queue.waiting.is_empty() && !queue.closed);
-        queue.waiting.pop_front()
+        queue.busy += 1;
+        let lookup = queue.waiting.pop_front();
+        if was_slow || queue.busy < THREADS_PER_BATCH {
+            self.wake_if_needed(&queue);
+        }
+        lookup
     }
 }
 
@@ -139,6 +149,19 @@ mod tests {
         for (number, lookup) in (0..).zip(lookups) {
             assert_eq!(lookup.await.unwrap(), (number % 100 != 7).then_some(number));
         }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_blocked_lookup_does_not_delay_the_rest_of_its_batch() {
+        let pool = ReadPool::start().unwrap();
+        // A thread that is still starting would take the second lookup without being woken.
+        while pool.0.shared.queue.lock().busy > 0 {
+            tokio::task::yield_now().await;
+        }
+        let (unblock, blocked) = std::sync::mpsc::channel();
+        let first = move || blocked.recv_timeout(Duration::from_secs(20));
+        let batch = async move { tokio::join!(pool.run(first), pool.run(move || unblock.send(()))) };
+        assert_eq!(task::spawn(batch).await.unwrap(), (Some(Ok(())), Some(Ok(()))));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -387,6 +387,7 @@ impl ReadCoordinator {
         if self.group.leading_term() == Some(known_term) {
             return Ok(known_term);
         }
+        // The future is boxed to keep the futures of all reads and writes small.
         let term = Box::pin(self.group.wait_until_ready_to_lead()).await?;
         self.oracle.start_term(term, self.group.timestamps().promised());
         Ok(term)

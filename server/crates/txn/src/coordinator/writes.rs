@@ -46,7 +46,7 @@ impl Coordinator {
         if request.reads.is_none() && request.conditions.is_empty() {
             return self.propose_write(request.request_id, (None, None), request.mutations).await;
         }
-        // This future is large. Without the box, the other writes would also have to copy it.
+        // Box this large future, so that the future of a plain write stays small.
         Box::pin(self.read_and_write(request)).await
     }
 
@@ -87,7 +87,7 @@ impl Coordinator {
         {
             return done;
         }
-        Box::pin(self.look_up_result(request_id, KeySet::Writes(&mutations))).await?.map_or(done, Ok)
+        self.look_up_result(request_id, KeySet::Writes(&mutations)).await?.map_or(done, Ok)
     }
 
     /// Proposes a write. If a prepared transaction protects one of its keys, the write waits and is proposed again.
