@@ -1,6 +1,6 @@
 //! Workloads for profile-guided optimization (`packaging/build-optimized.sh`).
 //!
-//! The compiler optimizes code for size if no workload has run it. So each frequent path of the server needs a workload.
+//! If no workload runs a function, the compiler optimizes it for size. So each frequent request needs a workload.
 
 use anyhow::Result;
 use clap::Parser;

@@ -6,15 +6,17 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::{debian, workspace};
 
+const OTHER_SCRIPTS: [&str; 2] = ["install.sh", "packaging/build-optimized.sh"];
+
 fn scripts() -> Result<Vec<PathBuf>> {
-    let mut scripts = vec![workspace::root().join("install.sh")];
+    let mut scripts = Vec::from(OTHER_SCRIPTS.map(|path| workspace::root().join(path)));
     for entry in std::fs::read_dir(workspace::root().join("docs/runbooks"))? {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "sh") {
             scripts.push(path);
         }
     }
-    ensure!(scripts.len() == 11, "{scripts:?}");
+    ensure!(scripts.len() == 12, "{scripts:?}");
     Ok(scripts)
 }
 
@@ -51,7 +53,8 @@ fn every_runbook_is_listed_and_has_a_help_text() -> Result<()> {
         if name == "common.sh" {
             continue;
         }
-        ensure!(name == "install.sh" || page.contains(&format!("({name})")), "{name} is not in the README");
+        let is_runbook = !OTHER_SCRIPTS.iter().any(|path| script.ends_with(path));
+        ensure!(!is_runbook || page.contains(&format!("({name})")), "{name} is not in the README");
         let output = Command::new(&script).arg("--help").output()?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         ensure!(output.status.success() && text.starts_with(&name), "{name} --help: {text}");
