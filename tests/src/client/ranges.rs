@@ -123,9 +123,15 @@ impl RangeAdmin {
         self.wait_for("the cluster to be balanced", limit, |status| status.balanced).await
     }
 
-    /// Wait until no work is running. Unless the balancer is paused, it may start more work.
+    /// Wait until no work is running, and no data group has an extra replica. Even a paused balancer removes such a
+    /// replica. Unless the balancer is paused, it may start more work.
     pub async fn wait_until_idle(&self, limit: Duration) -> Result<v1::PlacementStatus> {
-        self.wait_for("all moves to end", limit, |status| status.running.is_empty()).await
+        let is_idle = |status: &v1::PlacementStatus| {
+            let wanted = status.settings.as_ref().map_or(usize::MAX, |settings| settings.replicas as usize);
+            let mut data_groups = status.groups.iter().filter(|group| group.group_id != 1);
+            status.running.is_empty() && data_groups.all(|group| group.replicas.len() <= wanted)
+        };
+        self.wait_for("all moves to end", limit, is_idle).await
     }
 
     pub async fn wait_for(
