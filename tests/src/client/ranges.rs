@@ -128,7 +128,7 @@ impl RangeAdmin {
     pub async fn wait_until_idle(&self, limit: Duration) -> Result<v1::PlacementStatus> {
         let is_idle = |status: &v1::PlacementStatus| {
             let wanted = status.settings.as_ref().map_or(usize::MAX, |settings| settings.replicas as usize);
-            let mut data_groups = status.groups.iter().filter(|group| group.group_id != 1);
+            let mut data_groups = status.groups.iter().filter(|group| group.group_id != super::CONTROL_GROUP);
             status.running.is_empty() && data_groups.all(|group| group.replicas.len() <= wanted)
         };
         self.wait_for("all moves to end", limit, is_idle).await
