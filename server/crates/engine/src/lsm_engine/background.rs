@@ -209,7 +209,7 @@ impl LsmStore {
                     Err(_) if self.control.is_closing() || tree.is_dropped() => {}
                     result => {
                         let recorded = self.record_compactions();
-                        has_compacted |= result.map_err(|error| self.table_error(&tree.lsm, &error))?;
+                        has_compacted |= result.map_err(|error| self.table_error(tree, &error))?;
                         recorded?;
                     }
                 }

@@ -90,7 +90,7 @@ impl FullCompaction<'_> {
         let mut supervision = Ok(());
         let result = loop {
             match receiver.recv_timeout(CHECK_INTERVAL) {
-                Ok(result) => break result.map_err(|error| self.store.table_error(&self.tree.lsm, &error)),
+                Ok(result) => break result.map_err(|error| self.store.table_error(self.tree, &error)),
                 Err(RecvTimeoutError::Disconnected) => break Err(context.fault("a compaction has panicked")),
                 Err(RecvTimeoutError::Timeout) => {
                     supervision = supervision.and_then(|()| self.supervise(step));
@@ -124,7 +124,7 @@ impl FullCompaction<'_> {
         let large = |level: &u8| self.bytes_on(*level) > max_level_bytes(*level);
         for step in (1..level - 1).rev().filter(large).chain([0]).map(CompactionStep::Merge) {
             let compacted = self.tree.compact(step.strategy(), self.store.watermark());
-            compacted.map_err(|error| self.store.table_error(&self.tree.lsm, &error))?;
+            compacted.map_err(|error| self.store.table_error(self.tree, &error))?;
         }
         self.store.record_compactions()
     }

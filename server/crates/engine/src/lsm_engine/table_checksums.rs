@@ -13,6 +13,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use super::compaction_filter::is_cancellation;
 use super::store::LsmStore;
+use super::tree::KeyspaceTree;
 use crate::EngineError;
 
 const BUFFER_BYTES: usize = 1 << 20;
@@ -21,18 +22,32 @@ const ALWAYS_VERIFIED_BYTES: u64 = 1 << 20;
 
 impl LsmStore {
     /// Converts an error of a read or a compaction. If a table is damaged, the error names its file.
-    pub(super) fn table_error(&self, tree: &AnyTree, error: &lsm_tree::Error) -> EngineError {
+    pub(super) fn table_error(&self, tree: &KeyspaceTree, error: &lsm_tree::Error) -> EngineError {
         let converted = self.context.runtime_error(error);
         if is_cancellation(error) || matches!(converted, EngineError::Full { .. }) {
             return converted;
         }
         let mut budget = u64::MAX;
-        match first_damaged(&*self.options.files, tree, &mut budget) {
+        let damage = match first_damaged(&*self.options.files, &tree.lsm, &mut budget) {
+            Ok(None) => describe_replaced_tables(tree),
+            damage => damage,
+        };
+        match damage {
             Ok(Some(damage)) => self.context.fault(format!("{error}: {damage}")),
             Ok(None) => converted,
             Err(cause) => self.context.fault(format!("{error}, and its tables cannot be read: {cause}")),
         }
     }
+}
+
+/// A view continues to read the tables that a compaction has replaced. lsm-tree does not expose their checksums, so this
+/// function can only list them.
+fn describe_replaced_tables(tree: &KeyspaceTree) -> io::Result<Option<String>> {
+    let ids = tree.unlisted_tables()?;
+    let paths: Vec<_> = ids.into_iter().map(|id| tree.table_path(id).display().to_string()).collect();
+    let list = paths.join(", ");
+    Ok((!paths.is_empty())
+        .then(|| format!("the current tables are intact, but a replaced table may be damaged: {list}")))
 }
 
 /// Verifies tables until `budget` bytes are read, and describes the first damaged table.

@@ -170,11 +170,15 @@ impl KeyspaceTree {
         // While a view uses an older version, an unlisted table may belong to that version.
         if self.has_orphans.load(Ordering::Acquire) && self.lsm.version_free_list_len() == 0 {
             for id in self.unlisted_tables()?.difference(&pinned.iter().map(Table::id).collect()) {
-                ignore_missing(self.files.remove(&self.dir.join(TABLES).join(id.to_string())))?;
+                ignore_missing(self.files.remove(&self.table_path(*id)))?;
             }
             self.has_orphans.store(false, Ordering::Release);
         }
         Ok(())
+    }
+
+    pub(super) fn table_path(&self, id: u64) -> PathBuf {
+        self.dir.join(TABLES).join(id.to_string())
     }
 
     /// The table files that do not belong to the current version of the tree.

@@ -61,12 +61,13 @@ impl Drop for LsmView {
 
 impl View for LsmView {
     fn get(&self, keyspace: &KeyspaceName, key: &[u8]) -> Result<Option<Bytes>> {
-        let tree = &self.tree(keyspace)?.lsm;
+        let tree = self.tree(keyspace)?;
         if key.len() > MAX_KEY_BYTES {
             return Ok(None);
         }
         self.store.context.guard(|| {
-            let value = tree.get(key, self.sequence).map_err(|error| self.store.table_error(tree, &error))?;
+            let value =
+                tree.lsm.get(key, self.sequence).map_err(|error| self.store.table_error(tree, &error))?;
             Ok(value.map(Bytes::from))
         })
     }
@@ -87,12 +88,12 @@ impl View for LsmView {
         range: KeyRange,
         direction: Direction,
     ) -> Result<KeyValueIter<'v>> {
-        let tree = &self.tree(keyspace)?.lsm;
+        let tree = self.tree(keyspace)?;
         if range.is_empty() {
             return Ok(Box::new(std::iter::empty()));
         }
         let bounds = (truncate(range.start, Bound::Excluded), truncate(range.end, Bound::Included));
-        let mut pairs = self.store.context.guard(|| Ok(tree.range(bounds, self.sequence, None)))?;
+        let mut pairs = self.store.context.guard(|| Ok(tree.lsm.range(bounds, self.sequence, None)))?;
         let mut ended = false;
         Ok(Box::new(std::iter::from_fn(move || {
             if ended {

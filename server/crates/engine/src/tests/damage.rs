@@ -130,15 +130,33 @@ fn a_damaged_file_never_gives_wrong_rows() {
     }
 }
 
-/// Opens a store with one table, and damages the rows in that table. Returns the path of the table.
-fn open_and_damage(dir: &Path) -> (LsmEngine, String) {
+/// Returns the store and the path of its table.
+fn open_with_one_table(dir: &Path) -> (LsmEngine, String) {
     let engine = open_with(dir, LsmOptions { reserve_bytes: 0, ..LsmOptions::default() }, &["rows"]);
     put(&engine, "rows", "key", [1; 1000]);
     engine.persist().unwrap();
     engine.wait_for_background_work();
     let table = fs::read_dir(dir.join("keyspaces/1/tables")).unwrap().next().unwrap().unwrap().path();
-    File::options().write(true).open(&table).unwrap().write_all_at(&[0; 100], 500).unwrap();
     (engine, table.display().to_string())
+}
+
+fn damage_rows(table: &str) {
+    File::options().write(true).open(table).unwrap().write_all_at(&[0; 100], 500).unwrap();
+}
+
+#[test]
+fn a_view_names_a_damaged_table_that_a_compaction_has_replaced() {
+    let dir = temp_dir();
+    let (engine, table) = open_with_one_table(dir.path());
+    let view = engine.view().unwrap();
+    for _ in 0..20 {
+        put(&engine, "rows", "key", "newer");
+        engine.persist().unwrap();
+        engine.wait_for_background_work();
+    }
+    damage_rows(&table);
+    let error = view.get(&name("rows"), b"key").unwrap_err().to_string();
+    assert!(error.contains("the current tables are intact") && error.contains(&table), "{error}");
 }
 
 #[test]
@@ -155,7 +173,8 @@ fn every_reader_of_a_damaged_table_names_its_file() {
     };
     for reader in [get, LsmEngine::erase, background_compaction] {
         let dir = temp_dir();
-        let (engine, table) = open_and_damage(dir.path());
+        let (engine, table) = open_with_one_table(dir.path());
+        damage_rows(&table);
         let error = reader(&engine).unwrap_err().to_string();
         assert!(error.contains(&table), "{error}");
     }
