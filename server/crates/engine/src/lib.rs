@@ -71,7 +71,7 @@ pub type CancellationCheck<'a> = &'a (dyn Fn() -> Cancellation + Sync);
 /// Rewrites stored values without changing their meaning, for example by encrypting them with another key.
 pub trait ValueRewriter: Send + Sync + std::fmt::Debug {
     /// Returns the new value, or `None` to keep the old one. This method must be fast, because writers may be waiting.
-    fn rewrite(&self, keyspace: &str, key: &Bytes, value: &Bytes) -> Option<Bytes>;
+    fn rewrite(&self, keyspace: &str, key: &[u8], value: &Bytes) -> Option<Bytes>;
     /// How long to pause before the next value. The engine calls this method repeatedly until it returns zero. The
     /// engine skips the pause while another task waits for the compaction.
     fn throttle_delay(&self) -> Duration;

@@ -159,10 +159,10 @@ pub fn count_by_key(
 }
 
 /// The key with which a stored row is encrypted; `None` if the row is in plaintext.
-pub fn sealing_key(value: &Bytes) -> Result<Option<KeyId>> {
-    let (header, body) = RowHeader::split(value.clone())?;
+pub fn sealing_key(value: &[u8]) -> Result<Option<KeyId>> {
+    let (header, body) = RowHeader::split(value)?;
     match header.state {
         RowState::Clear => Ok(None),
-        RowState::Sealed => Ok(Some(EnvelopeHeader::<Storage>::parse(&body)?.key())),
+        RowState::Sealed => Ok(Some(EnvelopeHeader::<Storage>::parse(body)?.key())),
     }
 }

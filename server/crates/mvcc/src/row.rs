@@ -63,9 +63,10 @@ impl RowHeader {
         out
     }
 
-    pub fn split(mut value: Bytes) -> Result<(Self, Bytes)> {
-        if value.len() < ROW_HEADER_BYTES {
-            return Err(RowError::ShortRow { len: value.len() });
+    /// Returns the header and the body. `value` can be `Bytes` or a slice. A slice avoids a reference count.
+    pub fn split<B: Buf>(mut value: B) -> Result<(Self, B)> {
+        if value.remaining() < ROW_HEADER_BYTES {
+            return Err(RowError::ShortRow { len: value.remaining() });
         }
         let flags = value.get_u8();
         let expire_at = value.get_u64();
@@ -97,7 +98,7 @@ mod tests {
         for flags in 0..=u8::MAX {
             let mut value = vec![flags];
             value.extend([0; 8]);
-            let read = RowHeader::split(value.into());
+            let read = RowHeader::split(&value[..]);
             assert_eq!(read.is_ok(), flags <= 0b011, "{flags:#010b}");
         }
         assert!(matches!(RowHeader::split(Bytes::from_static(&[0; 8])), Err(RowError::ShortRow { len: 8 })));

@@ -28,15 +28,15 @@ impl EncryptingSealer {
 
     /// Whether a row must be re-encrypted before it is sent to another node. If row encryption is enabled, this method
     /// returns `true` in two cases: the row is in plaintext, or its key is closed (no longer used to encrypt).
-    fn is_outdated(&self, value: &Bytes) -> Result<bool> {
-        let (header, body) = RowHeader::split(value.clone())?;
+    fn is_outdated(&self, value: &[u8]) -> Result<bool> {
+        let (header, body) = RowHeader::split(value)?;
         if !self.keys.seals_rows() {
             return Ok(false);
         }
         Ok(match header.state {
             RowState::Clear => true,
             RowState::Sealed => {
-                let key = EnvelopeHeader::<Storage>::parse(&body)?.key();
+                let key = EnvelopeHeader::<Storage>::parse(body)?.key();
                 self.keys.keyring().state::<Storage>(key) == Some(KeyState::Closed)
             }
         })
@@ -52,11 +52,11 @@ impl EncryptingSealer {
     }
 
     fn open_any(&self, row_key: &[u8], value: Bytes) -> Result<OpenedRow> {
-        let (header, body) = RowHeader::split(value.clone())?;
+        let (header, body) = RowHeader::split(&value[..])?;
         match header.state {
             RowState::Clear => CleartextSealer.open(row_key, value),
             RowState::Sealed => {
-                self.open_sealed(row_key, header, &body).inspect_err(|error| self.record_failure(error))
+                self.open_sealed(row_key, header, body).inspect_err(|error| self.record_failure(error))
             }
         }
     }
@@ -87,7 +87,7 @@ impl Sealer for EncryptingSealer {
     }
 
     fn open(&self, row_key: &[u8], value: Bytes) -> Result<OpenedRow> {
-        let (header, _) = RowHeader::split(value.clone())?;
+        let (header, _) = RowHeader::split(&value[..])?;
         match header.state {
             RowState::Clear if self.sealed_only.get() => Err(RowError::UnsealedRow),
             RowState::Clear | RowState::Sealed => self.open_any(row_key, value),

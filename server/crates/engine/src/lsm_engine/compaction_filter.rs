@@ -144,8 +144,7 @@ impl CompactionFilter for ControlFilter {
         if self.erases {
             self.throttle(rewriter)?;
         }
-        let (key, value) = (Bytes::from(item.key().clone()), Bytes::from(item.value()?));
-        let rewritten = rewriter.rewrite(self.keyspace.as_str(), &key, &value);
+        let rewritten = rewriter.rewrite(self.keyspace.as_str(), item.key(), &Bytes::from(item.value()?));
         Ok(rewritten.map_or(Verdict::Keep, |value| Verdict::ReplaceValue(value.into())))
     }
 }

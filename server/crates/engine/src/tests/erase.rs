@@ -210,7 +210,7 @@ fn inverted(canary: &[u8]) -> Vec<u8> {
 }
 
 impl ValueRewriter for BitInverter {
-    fn rewrite(&self, keyspace: &str, key: &Bytes, value: &Bytes) -> Option<Bytes> {
+    fn rewrite(&self, keyspace: &str, key: &[u8], value: &Bytes) -> Option<Bytes> {
         let is_canary = keyspace == "rows" && !key.starts_with(b"x") && value[0] % 2 == 1;
         is_canary.then(|| {
             self.0.fetch_add(1, Ordering::Relaxed);

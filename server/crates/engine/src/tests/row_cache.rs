@@ -44,7 +44,7 @@ proptest! {
 struct ConstantRewriter;
 
 impl ValueRewriter for ConstantRewriter {
-    fn rewrite(&self, _: &str, _: &Bytes, _: &Bytes) -> Option<Bytes> {
+    fn rewrite(&self, _: &str, _: &[u8], _: &Bytes) -> Option<Bytes> {
         Some("new".into())
     }
 

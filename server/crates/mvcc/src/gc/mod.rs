@@ -196,7 +196,7 @@ impl StepBuilder<'_> {
 
     fn hides(&mut self, row: &RawRow) -> bool {
         // An invalid row stays, so that its readers get an error.
-        let Ok((header, _)) = RowHeader::split(row.value.clone()) else { return false };
+        let Ok((header, _)) = RowHeader::split(&row.value[..]) else { return false };
         let header_hides = header.tombstone || expiry::is_expired(header.expire_at, self.watermark);
         if !header_hides || !self.rules.authenticate_headers {
             return header_hides;

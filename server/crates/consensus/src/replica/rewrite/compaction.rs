@@ -63,7 +63,7 @@ impl RowRewriter {
         RowAmount { rows: self.rows.load(Ordering::Relaxed), bytes: self.bytes.load(Ordering::Relaxed) }
     }
 
-    fn sealed(&self, key: &Bytes, value: &Bytes) -> Result<Option<Bytes>, RowError> {
+    fn sealed(&self, key: &[u8], value: &Bytes) -> Result<Option<Bytes>, RowError> {
         match self.sealer.needs_sealing(value)? {
             true => self.sealer.reseal(key, value.clone()).map(Some),
             false => Ok(None),
@@ -72,7 +72,7 @@ impl RowRewriter {
 }
 
 impl ValueRewriter for RowRewriter {
-    fn rewrite(&self, keyspace: &str, key: &Bytes, value: &Bytes) -> Option<Bytes> {
+    fn rewrite(&self, keyspace: &str, key: &[u8], value: &Bytes) -> Option<Bytes> {
         if self.keyspaces.iter().all(|name| name.as_str() != keyspace) {
             return None;
         }
