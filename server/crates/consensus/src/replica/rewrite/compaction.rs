@@ -20,7 +20,7 @@ use elastickv_mvcc::{RowError, SharedSealer};
 use elastickv_types::KeyId;
 use parking_lot::{Condvar, Mutex};
 
-use super::{RewriteError, RewriteProgress};
+use super::{RewriteError, RewritePhase, RewriteProgress};
 use crate::replica::Replica;
 
 /// Throttles a compaction. The arguments are the number of visited rows and the amount of rewritten data. The result is
@@ -146,10 +146,15 @@ impl Replica {
         if is_outdated() {
             return Err(RewriteError::KeyChanged);
         }
-        let mut progress = from;
+        let (mut progress, complete) = (from, rewriter.failed.load(Ordering::Relaxed) == 0);
         progress.done.add(rewriter.done());
+        // A search for missed rows would read all rows again. It is not needed if the compaction has encrypted exactly
+        // the rows and bytes that the job counted.
+        if complete && rewriter.done() == progress.total {
+            progress.phase = RewritePhase::Locks;
+        }
         self.save_progress(&latch, progress.clone(), false)?;
-        Ok(CompactionRewrite { progress, complete: rewriter.failed.load(Ordering::Relaxed) == 0 })
+        Ok(CompactionRewrite { progress, complete })
     }
 }
 

@@ -80,6 +80,16 @@ impl Node {
         self.at()
     }
 
+    fn count_and_begin(&self) -> RewriteProgress {
+        self.replica.begin_rewrite(job(), &self.scan()).unwrap();
+        self.at()
+    }
+
+    fn compact(&self, from: RewriteProgress) -> CompactionRewrite {
+        let no_throttle = Box::new(|_, _| std::time::Duration::ZERO);
+        self.replica.rewrite_by_compaction(from, || NotRequested, no_throttle).unwrap()
+    }
+
     fn at(&self) -> RewriteProgress {
         self.replica.rewrite_progress(job()).unwrap()
     }
@@ -91,12 +101,16 @@ impl Node {
         self.at()
     }
 
-    fn counted(&self) -> RowsByKey {
+    fn scan(&self) -> KeyScan {
         let mut scan = self.replica.begin_key_scan();
         while !scan.is_over() {
             self.replica.scan_step(&mut scan, ALL).unwrap();
         }
-        scan.tally
+        scan
+    }
+
+    fn counted(&self) -> RowsByKey {
+        self.scan().tally
     }
 
     fn rows_under(&self, raw: u32) -> u64 {
@@ -192,14 +206,32 @@ fn an_invalid_row_stays_unchanged() {
 #[test]
 fn no_rows_are_left_to_rewrite_after_a_compaction() {
     let node = Node::new();
-    let from = node.begin();
-    let no_throttle = Box::new(|_, _| std::time::Duration::ZERO);
-    let compaction = node.replica.rewrite_by_compaction(from, || NotRequested, no_throttle).unwrap();
+    let compaction = node.compact(node.count_and_begin());
     assert_eq!((compaction.complete, compaction.progress.done.rows), (true, 4));
     assert_eq!((node.counted().clear.rows, node.rows_under(1)), (0, 4));
+    assert_eq!(node.at().phase, RewritePhase::Locks, "the rows need no second pass");
+    assert!(node.replica.compaction.done() == RowAmount::default(), "the compaction has ended");
+}
+
+#[test]
+fn missed_rows_are_searched_if_a_compaction_differs_from_the_count() {
+    let node = Node::new();
+    let from = node.count_and_begin();
+    // One counted row no longer needs encryption, so the compaction encrypts fewer rows.
+    node.put(&*node.replica.sealer, 1);
+    let compaction = node.compact(from);
+    assert_eq!((compaction.complete, compaction.progress.done.rows), (true, 3));
     let step = node.replica.rewrite_step(compaction.progress, budget(100)).unwrap();
     assert_eq!((step.done.rows, step.visited), (0, 4));
-    assert!(node.replica.compaction.done() == RowAmount::default(), "the compaction has ended");
+}
+
+#[test]
+fn a_row_that_a_compaction_cannot_read_is_reported() {
+    let node = Node::new();
+    put_raw(&node.replica, RowKey::encode(b"z", Timestamp::from_u64(1)), vec![0xff; 3]);
+    let compaction = node.compact(node.count_and_begin());
+    assert_eq!((compaction.complete, compaction.progress.done), (false, compaction.progress.total));
+    assert_eq!(node.run_to_end().unopened, 1);
 }
 
 #[test]
