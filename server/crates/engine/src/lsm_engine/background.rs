@@ -10,11 +10,14 @@ use std::time::Duration;
 
 use elastickv_sys::task;
 use lsm_tree::AbstractTree;
-use lsm_tree::compaction::{CompactionStrategy, Leveled, PullDown};
+use lsm_tree::compaction::{CompactionStrategy, PullDown};
 use parking_lot::Mutex;
 
 use super::POLL_INTERVAL;
-use super::levels::{CompactionStep, LAST_LEVEL, LEVEL0_TRIGGER_RUNS, TABLE_BYTES, max_level_bytes};
+use super::levels::{
+    CompactionStep, LAST_LEVEL, LEVEL0_TRIGGER_RUNS, bytes_on, first_used_level, leveled_strategy,
+    max_level_bytes,
+};
 use super::options::LsmOptions;
 use super::store::{LsmStore, memory_of};
 use super::tree::KeyspaceTree;
@@ -240,9 +243,7 @@ impl LsmStore {
         if let Some(level) = level_above_gap(&bytes) {
             return run(CompactionStep::down(&tree.lsm, level).strategy());
         }
-        let leveled =
-            Leveled::default().with_l0_threshold(LEVEL0_TRIGGER_RUNS).with_table_target_size(TABLE_BYTES);
-        Ok(run(Arc::new(leveled))?
+        Ok(run(leveled_strategy(&bytes))?
             || (is_level0_full(tree) && run(Arc::new(PullDown(0, target_level(&bytes))))?))
     }
 }
@@ -261,10 +262,7 @@ fn level_above_gap(bytes: &[u64]) -> Option<u8> {
 /// The target level for newly flushed tables: the first non-empty level. If that level is large, the target is the
 /// level above it.
 fn target_level(bytes: &[u64]) -> u8 {
-    let first = (1..LAST_LEVEL).find(|level| bytes.get(usize::from(*level)).is_some_and(|bytes| *bytes > 0));
-    let first = first.unwrap_or(LAST_LEVEL);
-    let large = bytes
-        .get(usize::from(first))
-        .is_some_and(|bytes| *bytes > u64::from(LEVEL0_TRIGGER_RUNS) * max_level_bytes(1));
+    let first = first_used_level(bytes);
+    let large = bytes_on(bytes, first) > u64::from(LEVEL0_TRIGGER_RUNS) * max_level_bytes(1);
     if large { (first - 1).max(1) } else { first }
 }

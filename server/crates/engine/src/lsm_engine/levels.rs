@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use lsm_tree::compaction::{CompactionStrategy, MoveDown, PullDown};
+use lsm_tree::compaction::{CompactionStrategy, Leveled, MoveDown, PullDown};
 use lsm_tree::{AbstractTree, AnyTree};
 
 /// The target size of a table, equal to the size of a flush. With this size, level 1 holds about as much data as level
@@ -20,6 +20,42 @@ pub(super) const LAST_LEVEL: u8 = 6;
 /// The maximum size of a level. Above this size, parts of the level are compacted into the next level.
 pub(super) fn max_level_bytes(level: u8) -> u64 {
     TABLE_BYTES * u64::from(LEVEL0_TRIGGER_RUNS) * GROWTH.pow(u32::from(level.saturating_sub(1)))
+}
+
+/// The first non-empty level below level 0, or the last level. `bytes` has the size of each level.
+pub(super) fn first_used_level(bytes: &[u64]) -> u8 {
+    (1..LAST_LEVEL).find(|level| bytes_on(bytes, *level) > 0).unwrap_or(LAST_LEVEL)
+}
+
+pub(super) fn bytes_on(bytes: &[u64], level: u8) -> u64 {
+    bytes.get(usize::from(level)).copied().unwrap_or_default()
+}
+
+/// The strategy of background compactions.
+pub(super) fn leveled_strategy(bytes: &[u64]) -> Arc<dyn CompactionStrategy> {
+    let targets: Vec<_> =
+        (first_used_level(bytes)..=LAST_LEVEL).map(|level| target_bytes(bytes, level)).collect();
+    let ratios =
+        targets.iter().zip(targets.iter().skip(1)).map(|(above, below)| *below as f32 / *above as f32);
+    let leveled =
+        Leveled::default().with_l0_threshold(LEVEL0_TRIGGER_RUNS).with_table_target_size(TABLE_BYTES);
+    Arc::new(leveled.with_level_ratio_policy(ratios.collect()))
+}
+
+/// Above this size, a level is compacted into the next level. If the last level is above it, lsm-tree adds a level.
+///
+/// The target follows the real size of the last level, like `level_compaction_dynamic_level_bytes` in RocksDB. With
+/// fixed targets, the upper levels could hold half of the data. Their old values would use disk space for longer, and a
+/// full compaction would copy that half twice.
+fn target_bytes(bytes: &[u64], level: u8) -> u64 {
+    let max = max_level_bytes(level - first_used_level(bytes) + 1);
+    if level == LAST_LEVEL {
+        return max;
+    }
+    let share = bytes_on(bytes, LAST_LEVEL) / GROWTH.pow(u32::from(LAST_LEVEL - level));
+    // lsm-tree compacts the level that exceeds its target by the largest factor. So an oversized level gets a target
+    // just below its size. Otherwise it would delay the compaction of level 0, and writers would wait.
+    share.max(bytes_on(bytes, level) / 10 * 9).clamp(max_level_bytes(1), max)
 }
 
 pub(super) type TableIds = BTreeSet<u64>;
@@ -49,5 +85,30 @@ impl CompactionStep {
             CompactionStep::Merge(level) => Arc::new(PullDown(level, level + 1)),
             CompactionStep::Move(level) => Arc::new(MoveDown(level, level + 1)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// All sizes are multiples of the size of the first level.
+    fn targets(sizes: [u64; 3]) -> [u64; 3] {
+        let unit = max_level_bytes(1);
+        let bytes = [[0; 4].as_slice(), &sizes.map(|size| size * unit)].concat();
+        [4, 5, 6].map(|level| (target_bytes(&bytes, level) + unit / 2) / unit)
+    }
+
+    #[test]
+    fn the_target_of_a_level_is_a_tenth_of_the_last_level() {
+        assert_eq!(targets([1, 1, 11]), [1, 1, 100]);
+        assert_eq!(targets([1, 3, 50]), [1, 5, 100]);
+        assert_eq!(targets([1, 3, 500]), [1, 10, 100]);
+    }
+
+    #[test]
+    fn an_oversized_level_shrinks_in_small_steps() {
+        assert_eq!(targets([1, 10, 20]), [1, 9, 100]);
+        assert_eq!(targets([5, 40, 20]), [1, 10, 100]);
     }
 }
