@@ -49,7 +49,7 @@ cargo build --locked --release -p elastickv-admin --features pkcs11
 [ -n "${BENCH-}" ] || cargo build --locked --release -p elastickv-tests --bin bench
 
 echo "== 2 of 4: building the instrumented server"
-build "-Cprofile-generate=$dir/counts"
+build "-Cprofile-generate=$dir/counts" --cfg=instrumented
 
 echo "== 3 of 4: running the workloads"
 rm -rf "$dir/counts" "$dir"/*.profdata

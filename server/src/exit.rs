@@ -20,7 +20,7 @@ impl ServerExitCode {
     pub fn exit(self) -> ! {
         drop(std::io::stdout().flush());
         // An instrumented build writes its profile in an exit handler (packaging/build-optimized.sh).
-        if std::env::var_os("LLVM_PROFILE_FILE").is_some() {
+        if cfg!(instrumented) {
             std::process::exit(self as i32)
         }
         crate::ffi::exit_without_handlers(self as u8)
