@@ -134,6 +134,10 @@ async fn encryption_all(quick: bool) -> Result<()> {
     Ok(())
 }
 
+/// The load generator shares the CPUs with the servers. With the allocator of glibc, it takes more of their time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;

@@ -181,8 +181,9 @@ impl TargetResults {
         }
         for cell in &self.keys {
             let (operation, bytes) = (cell.operation, options.fill_bytes);
+            let cache = if cell.is_preloaded { ", preloaded" } else { "" };
             let target =
-                format!("{operation:?} p50, {MANY_KEYS} / {FEW_KEYS} keys (filled with {bytes}-byte values)");
+                format!("{operation:?} p50, {MANY_KEYS} / {FEW_KEYS} keys ({bytes}-byte values{cache})");
             verdicts.push(AtMost(1.2).check_median(target, cell.p50));
         }
         verdicts

@@ -12,7 +12,8 @@ use v1::jobs_client::JobsClient;
 use crate::elastickv;
 use crate::load::VALUE_BYTES;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The server's CPU time includes these polls. With an interval of 20 ms, they added 6 %.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REWRITE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Write `mib` MiB as fast as possible, with 1 KiB per row.
