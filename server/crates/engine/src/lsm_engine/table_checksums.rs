@@ -19,35 +19,50 @@ use crate::EngineError;
 const BUFFER_BYTES: usize = 1 << 20;
 /// Tables up to this size are always verified. Only tables with rows can be larger.
 const ALWAYS_VERIFIED_BYTES: u64 = 1 << 20;
+/// An error must fit into the headers of a gRPC response.
+const MAX_LISTED_TABLES: usize = 12;
 
 impl LsmStore {
-    /// Converts an error of a read or a compaction. If a table is damaged, the error names its file.
+    /// Converts an error of a compaction. If a table is damaged, the error names its file.
     pub(super) fn table_error(&self, tree: &KeyspaceTree, error: &lsm_tree::Error) -> EngineError {
+        self.find_damage(tree, error, |converted| converted)
+    }
+
+    /// Like [`Self::table_error`], for a view. A view continues to read the tables that a compaction has replaced.
+    /// lsm-tree does not expose their checksums, so the error can only list them.
+    pub(super) fn read_error(&self, tree: &KeyspaceTree, error: &lsm_tree::Error) -> EngineError {
+        self.find_damage(tree, error, |converted| {
+            let ids = tree.unlisted_tables().unwrap_or_default();
+            let paths = ids.iter().take(MAX_LISTED_TABLES).map(|id| tree.table_path(*id).display().to_string());
+            let list = paths.collect::<Vec<_>>().join(", ");
+            let more = if ids.len() > MAX_LISTED_TABLES { ", and more" } else { "" };
+            match ids.is_empty() {
+                true => converted,
+                false => self.context.fault(format!(
+                    "{error}: the current tables are intact, but the read may have used an older table: {list}{more}"
+                )),
+            }
+        })
+    }
+
+    /// Calls `otherwise` if all current tables are intact.
+    fn find_damage(
+        &self,
+        tree: &KeyspaceTree,
+        error: &lsm_tree::Error,
+        otherwise: impl FnOnce(EngineError) -> EngineError,
+    ) -> EngineError {
         let converted = self.context.runtime_error(error);
         if is_cancellation(error) || matches!(converted, EngineError::Full { .. }) {
             return converted;
         }
         let mut budget = u64::MAX;
-        let damage = match first_damaged(&*self.options.files, &tree.lsm, &mut budget) {
-            Ok(None) => describe_replaced_tables(tree),
-            damage => damage,
-        };
-        match damage {
+        match first_damaged(&*self.options.files, &tree.lsm, &mut budget) {
             Ok(Some(damage)) => self.context.fault(format!("{error}: {damage}")),
-            Ok(None) => converted,
+            Ok(None) => otherwise(converted),
             Err(cause) => self.context.fault(format!("{error}, and its tables cannot be read: {cause}")),
         }
     }
-}
-
-/// A view continues to read the tables that a compaction has replaced. lsm-tree does not expose their checksums, so this
-/// function can only list them.
-fn describe_replaced_tables(tree: &KeyspaceTree) -> io::Result<Option<String>> {
-    let ids = tree.unlisted_tables()?;
-    let paths: Vec<_> = ids.into_iter().map(|id| tree.table_path(id).display().to_string()).collect();
-    let list = paths.join(", ");
-    Ok((!paths.is_empty())
-        .then(|| format!("the current tables are intact, but a replaced table may be damaged: {list}")))
 }
 
 /// Verifies tables until `budget` bytes are read, and describes the first damaged table.

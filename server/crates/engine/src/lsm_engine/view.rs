@@ -67,7 +67,7 @@ impl View for LsmView {
         }
         self.store.context.guard(|| {
             let value =
-                tree.lsm.get(key, self.sequence).map_err(|error| self.store.table_error(tree, &error))?;
+                tree.lsm.get(key, self.sequence).map_err(|error| self.store.read_error(tree, &error))?;
             Ok(value.map(Bytes::from))
         })
     }
@@ -105,7 +105,7 @@ impl View for LsmView {
                     Direction::Backward => pairs.next_back(),
                 };
                 let Some(next) = next else { return Ok(None) };
-                let (key, value) = next.into_inner().map_err(|error| self.store.table_error(tree, &error))?;
+                let (key, value) = next.into_inner().map_err(|error| self.store.read_error(tree, &error))?;
                 Ok(Some((Bytes::from(key), Bytes::from(value))))
             });
             ended = !matches!(next, Ok(Some(_)));
