@@ -1,8 +1,8 @@
 //! Rewrites rows during compaction.
 //!
 //! A compaction reads and writes every row anyway. So it can encrypt the old rows while it copies them. The old bytes
-//! disappear with the old tables and need no separate erasure. If the compaction misses a row, the parent module
-//! ([`super`]) rewrites that row later.
+//! disappear with the old tables and need no separate erasure. If the compaction cannot encrypt a row, the parent
+//! module ([`super`]) tries that row again.
 //!
 //! The output of a compaction becomes visible only when the compaction ends. If the active key changes meanwhile, the
 //! output is still encrypted with the previous key. Before that key is retired, a scan counts the rows that use it. The
@@ -148,8 +148,8 @@ impl Replica {
         }
         let (mut progress, complete) = (from, rewriter.failed.load(Ordering::Relaxed) == 0);
         progress.done.add(rewriter.done());
-        // A search for missed rows would read all rows again. It is not needed if the compaction has encrypted exactly
-        // the rows and bytes that the job counted.
+        // The compaction has seen every row that existed at its start, and a later write of an old row would have reset
+        // the progress. So a second pass over all rows runs only as a precaution, if the counts differ.
         if complete && rewriter.done() == progress.total {
             progress.phase = RewritePhase::Locks;
         }

@@ -226,6 +226,20 @@ fn missed_rows_are_searched_if_a_compaction_differs_from_the_count() {
 }
 
 #[test]
+fn a_write_under_a_replaced_key_during_a_compaction_restarts_the_job() {
+    let node = Node::new();
+    let from = node.count_and_begin();
+    let writing = || {
+        node.replica.write_under_replaced_key(Batch::default(), node.replica.applied(), None).unwrap();
+        NotRequested
+    };
+    let no_throttle = Box::new(|_, _| std::time::Duration::ZERO);
+    let error = node.replica.rewrite_by_compaction(from, writing, no_throttle).unwrap_err();
+    assert!(matches!(error, RewriteError::GenerationChanged), "{error}");
+    assert_eq!(node.replica.rewrite_progress(job()), None);
+}
+
+#[test]
 fn a_row_that_a_compaction_cannot_read_is_reported() {
     let node = Node::new();
     put_raw(&node.replica, RowKey::encode(b"z", Timestamp::from_u64(1)), vec![0xff; 3]);
