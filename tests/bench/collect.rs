@@ -110,7 +110,8 @@ async fn run_once(options: &CollectOptions, gc_rate: u64) -> Result<CollectionRu
     // Keep the log small, so that it is truncated several times.
     let config = config.setting("snapshot-log-size", "256MiB");
     let cluster = config.setting("gc-retention", "5s").setting("gc-rate", gc_rate).start().await?;
-    let channel = elastickv::leader(&cluster).await?.client().channel();
+    let leader = elastickv::leader(&cluster).await?;
+    let channel = leader.client().channel();
     let progress = Arc::new(WriteProgress { pace: options.pace.into(), ..Default::default() });
     let mut writers = JoinSet::new();
     for number in 0..WRITERS {
@@ -129,7 +130,7 @@ async fn run_once(options: &CollectOptions, gc_rate: u64) -> Result<CollectionRu
         keys: options.keys,
         value_bytes: VALUE_BYTES,
     };
-    let readers = LoadGenerator::over(StoreKind::Elastickv, vec![channel], shape);
+    let readers = LoadGenerator::connect(StoreKind::Elastickv, &leader.address.to_string(), shape).await?;
     let measured = Duration::from_secs(options.measured);
     let sampling = async {
         let until = Instant::now() + measured;

@@ -2,8 +2,7 @@
 
 use anyhow::Result;
 use bytes::Bytes;
-use elastickv_proto::raw_kv_client::RawKvClient;
-use elastickv_proto::{RawGetRequest, RawPutRequest, v1};
+use elastickv_proto::{RawGetRequest, RawGetResponse, RawPutRequest, RawPutResponse, v1};
 use elastickv_tests::client::{Client, request_id};
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
 use elastickv_tests::wait::{self, TIMEOUT};
@@ -11,9 +10,9 @@ use elastickv_tests::workspace;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
-use tonic::transport::Channel;
 use v1::txn_client::TxnClient;
 
+use crate::grpc::GrpcConnection;
 use crate::medium::Medium;
 
 /// Limits for one transaction of [`fill`].
@@ -21,16 +20,16 @@ const BATCH_BYTES: usize = 256 << 10;
 const BATCH_ROWS: usize = 2048;
 const FILL_WRITERS: u64 = 8;
 
-pub async fn put(channel: Channel, key: Bytes, value: Bytes) -> Result<()> {
+pub async fn put(connection: &mut GrpcConnection, key: Bytes, value: Bytes) -> Result<()> {
     let request = RawPutRequest { key, value, ..RawPutRequest::default() };
-    let response = RawKvClient::new(channel).raw_put(request).await?.into_inner();
+    let response: RawPutResponse = connection.call("/RawKV/RawPut", request).await?;
     anyhow::ensure!(response.success, "answered without success");
     Ok(())
 }
 
-pub async fn get(channel: Channel, key: Bytes) -> Result<bool> {
+pub async fn get(connection: &mut GrpcConnection, key: Bytes) -> Result<bool> {
     let request = RawGetRequest { key, ..Default::default() };
-    Ok(RawKvClient::new(channel).raw_get(request).await?.into_inner().exists)
+    Ok(connection.call::<RawGetResponse>("/RawKV/RawGet", request).await?.exists)
 }
 
 pub fn random_put(key: Bytes, value_bytes: usize, random: &mut StdRng) -> v1::Mutation {

@@ -9,11 +9,8 @@ use elastickv_tests::process::{Process, ProcessConfig};
 use elastickv_tests::scratch::Scratch;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{debian, http, ports};
-use tonic::client::Grpc;
-use tonic::codegen::http::uri::PathAndQuery;
-use tonic::transport::{Channel, Endpoint};
-use tonic_prost::ProstCodec;
 
+use crate::grpc::GrpcConnection;
 use crate::medium::Medium;
 use crate::metrics::{self, Timings};
 
@@ -21,6 +18,7 @@ const NODES: usize = 3;
 const PUT: &str = "/etcdserverpb.KV/Put";
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// etcd's storage engine syncs twice per commit: the data pages, then the meta page.
 const SYNCS_PER_COMMIT: f64 = 2.0;
@@ -71,25 +69,14 @@ struct StatusResponse {
     leader: u64,
 }
 
-pub async fn put(channel: Channel, key: Bytes, value: Bytes) -> Result<()> {
-    let response: PutResponse = call(channel, PUT, PutRequest { key, value }).await?;
+pub async fn put(connection: &mut GrpcConnection, key: Bytes, value: Bytes) -> Result<()> {
+    let response: PutResponse = connection.call(PUT, PutRequest { key, value }).await?;
     response.header.map(|_| ()).context("etcd answered without a header")
 }
 
-pub async fn get(channel: Channel, key: Bytes) -> Result<bool> {
-    let response: RangeResponse = call(channel, RANGE, RangeRequest { key }).await?;
+pub async fn get(connection: &mut GrpcConnection, key: Bytes) -> Result<bool> {
+    let response: RangeResponse = connection.call(RANGE, RangeRequest { key }).await?;
     Ok(response.kvs.first().is_some_and(|found| !found.value.is_empty()))
-}
-
-async fn call<Q, A>(channel: Channel, path: &'static str, request: Q) -> Result<A>
-where
-    Q: prost::Message + Send + Sync + 'static,
-    A: prost::Message + Default + Send + Sync + 'static,
-{
-    let mut grpc = Grpc::new(channel);
-    grpc.ready().await?;
-    let codec: ProstCodec<Q, A> = ProstCodec::default();
-    Ok(grpc.unary(tonic::Request::new(request), PathAndQuery::from_static(path), codec).await?.into_inner())
 }
 
 #[derive(Debug)]
@@ -153,9 +140,9 @@ impl Etcd {
                     let message = format!("etcd ended with {status}\n{}", node.process.log_tail());
                     return Err(wait::PermanentError(message).into());
                 }
-                let endpoint = Endpoint::from_shared(format!("http://{}", node.address))?;
-                let channel = endpoint.timeout(Duration::from_secs(2)).connect().await?;
-                let status: StatusResponse = call(channel, STATUS, ()).await?;
+                let mut connection = GrpcConnection::open(&node.address).await?;
+                let status: StatusResponse =
+                    tokio::time::timeout(STATUS_TIMEOUT, connection.call(STATUS, ())).await??;
                 let member_id = status.header.context("no header")?.member_id;
                 if status.leader != 0 && status.leader == member_id {
                     return Ok(node.address.clone());

@@ -13,12 +13,11 @@ use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
 use serde::Serialize;
 use tokio::task::JoinSet;
-use tonic::transport::{Channel, Endpoint};
 
+use crate::grpc::GrpcConnection;
 use crate::store::StoreKind;
 
 pub const VALUE_BYTES: usize = 1024;
-const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Concurrent writers that create the initial data.
 const FILL_WRITERS: usize = 64;
 
@@ -87,7 +86,7 @@ const FINISHED: u8 = 2;
 #[derive(Debug)]
 pub struct LoadGenerator {
     store: StoreKind,
-    connections: Vec<Channel>,
+    connections: Vec<GrpcConnection>,
     shape: LoadShape,
     /// The number of clients started so far. Each client uses its number as its random seed.
     started_clients: AtomicU64,
@@ -95,24 +94,23 @@ pub struct LoadGenerator {
 
 impl LoadGenerator {
     pub async fn connect(store: StoreKind, leader: &str, shape: LoadShape) -> Result<Self> {
-        let endpoint = Endpoint::from_shared(format!("http://{leader}"))?;
-        let endpoint = endpoint.tcp_nodelay(true).timeout(CALL_TIMEOUT);
-        let mut connections = Vec::new();
-        for _ in 0..shape.connections {
-            connections.push(endpoint.connect().await.context("cannot connect to the leader")?);
-        }
-        Ok(Self::over(store, connections, shape))
+        Self::connect_to_all(store, &[leader.to_owned()], shape).await
     }
 
-    pub fn over(store: StoreKind, connections: Vec<Channel>, shape: LoadShape) -> Self {
+    /// Spreads the connections over the nodes.
+    pub async fn connect_to_all(store: StoreKind, nodes: &[String], shape: LoadShape) -> Result<Self> {
+        let mut connections = Vec::new();
+        for address in nodes.iter().cycle().take(shape.connections) {
+            connections.push(GrpcConnection::open(address).await?);
+        }
         LazyLock::force(&POOL);
-        Self { store, connections, shape, started_clients: AtomicU64::default() }
+        Ok(Self { store, connections, shape, started_clients: AtomicU64::default() })
     }
 
     pub fn clients(&self, count: usize) -> impl Iterator<Item = LoadClient> {
-        self.connections.iter().cycle().take(count).map(|channel| {
+        self.connections.iter().cycle().take(count).map(|connection| {
             let random = StdRng::seed_from_u64(self.started_clients.fetch_add(1, Ordering::Relaxed));
-            LoadClient { store: self.store, channel: channel.clone(), shape: self.shape, random }
+            LoadClient { store: self.store, connection: connection.clone(), shape: self.shape, random }
         })
     }
 
@@ -170,7 +168,7 @@ pub async fn run_clients<T>(
 #[derive(Debug)]
 pub struct LoadClient {
     store: StoreKind,
-    channel: Channel,
+    connection: GrpcConnection,
     shape: LoadShape,
     random: StdRng,
 }
@@ -187,7 +185,7 @@ impl Caller for LoadClient {
         match self.shape.operation {
             LoadOperation::Put => self.put(key).await,
             LoadOperation::Get => {
-                self.store.get(self.channel.clone(), key).await?.then_some(()).context("no such key")
+                self.store.get(&mut self.connection, key).await?.then_some(()).context("no such key")
             }
         }
     }
@@ -196,7 +194,7 @@ impl Caller for LoadClient {
 impl LoadClient {
     async fn put(&mut self, key: Bytes) -> Result<()> {
         self.store
-            .put(self.channel.clone(), key, random_value(self.shape.value_bytes, &mut self.random))
+            .put(&mut self.connection, key, random_value(self.shape.value_bytes, &mut self.random))
             .await
     }
 }

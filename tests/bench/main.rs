@@ -23,6 +23,7 @@ mod encryption_cost;
 mod etcd;
 mod failover;
 mod fsyncs;
+mod grpc;
 mod key_count;
 mod load;
 mod machine;
@@ -140,6 +141,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    // One thread is enough for the gRPC load, and a second one would add wake-ups to each call.
+    let workers =
+        if matches!(arguments.benchmark, Benchmark::Targets(_) | Benchmark::Compare(_)) { 1 } else { 2 };
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build()?;
     runtime.block_on(arguments.run())
 }

@@ -10,10 +10,10 @@ use elastickv_tests::process::ProcessConfig;
 use elastickv_tests::wait::TIMEOUT;
 use elastickv_tests::workspace;
 use serde::Serialize;
-use tonic::transport::Channel;
 
 use crate::elastickv;
 use crate::etcd::{self, Etcd};
+use crate::grpc::GrpcConnection;
 use crate::medium::Medium;
 use crate::metrics::{self, Timings};
 
@@ -37,18 +37,18 @@ impl StoreKind {
         Ok(String::from_utf8_lossy(&output.stdout).lines().next().unwrap_or_default().to_owned())
     }
 
-    pub async fn put(self, channel: Channel, key: Bytes, value: Bytes) -> Result<()> {
+    pub async fn put(self, connection: &mut GrpcConnection, key: Bytes, value: Bytes) -> Result<()> {
         match self {
-            StoreKind::Elastickv | StoreKind::Sealed => elastickv::put(channel, key, value).await,
-            StoreKind::Etcd => etcd::put(channel, key, value).await,
+            StoreKind::Elastickv | StoreKind::Sealed => elastickv::put(connection, key, value).await,
+            StoreKind::Etcd => etcd::put(connection, key, value).await,
         }
     }
 
     /// Returns whether the key exists.
-    pub async fn get(self, channel: Channel, key: Bytes) -> Result<bool> {
+    pub async fn get(self, connection: &mut GrpcConnection, key: Bytes) -> Result<bool> {
         match self {
-            StoreKind::Elastickv | StoreKind::Sealed => elastickv::get(channel, key).await,
-            StoreKind::Etcd => etcd::get(channel, key).await,
+            StoreKind::Elastickv | StoreKind::Sealed => elastickv::get(connection, key).await,
+            StoreKind::Etcd => etcd::get(connection, key).await,
         }
     }
 }

@@ -86,18 +86,21 @@ pub async fn run(options: TargetsOptions, file: &Path) -> Result<()> {
         if options.only.is_empty() || options.only.contains(&part) {
             eprintln!("== {part:?} ({} s since the start)", begun.elapsed().as_secs());
             Box::pin(results.measure(part, &options)).await;
+            // Save after each part, so that the results survive if the run is interrupted.
+            let verdicts = results.verdicts(&options);
+            let saved =
+                report::save(file, json!({ "settings": options, "verdicts": verdicts, "results": results }));
+            results.record_error("saving the results", saved);
         }
     }
     eprintln!("== finished after {} s", begun.elapsed().as_secs());
     let verdicts = results.verdicts(&options);
-    // Print the tables even if the file cannot be written.
-    let saved = report::save(file, json!({ "settings": options, "verdicts": verdicts, "results": results }));
     println!("{}", results.versions.join(", "));
     report::print_table(results.compare.iter().flat_map(ComparisonCell::rows));
     println!();
     report::print_table(verdicts.iter().map(Verdict::columns));
     ensure!(results.errors.is_empty(), "these measurements failed:\n{}", results.errors.join("\n"));
-    saved
+    Ok(())
 }
 
 impl TargetResults {

@@ -15,7 +15,6 @@ use elastickv_tests::cluster::{Cluster, Node};
 use elastickv_tests::{test_slots, workspace};
 use serde::Serialize;
 use serde_json::json;
-use tonic::transport::Channel;
 
 use self::layout::Layout;
 use self::transactions::TransactionClient;
@@ -152,10 +151,9 @@ impl Results {
         entry: Entry,
         options: &RangesOptions,
     ) -> Result<()> {
-        let (channels, baseline_channels) = (entry.connect(cluster).await?, entry.connect(baseline).await?);
         for workload in [Workload::Get, Workload::Put, Workload::Transaction] {
-            let turn = workload.turns(cluster, &channels, options.keys);
-            let baseline_turn = workload.turns(baseline, &baseline_channels, options.keys);
+            let turn = workload.turns(cluster, entry, options.keys).await?;
+            let baseline_turn = workload.turns(baseline, entry, options.keys).await?;
             let pairs = turns::alternate_with(turn, baseline_turn, options.pairs).await?;
             let ratio = |of: fn(&Turn) -> f64| Ratio::of(pairs.iter().map(|(new, old)| of(new) / of(old)));
             let throughput = ratio(|turn| turn.per_second)?;
@@ -240,29 +238,33 @@ impl Results {
 }
 
 impl Entry {
-    /// The number of connections is a multiple of three, so that all nodes get the same load.
-    async fn connect(self, cluster: &Cluster) -> Result<Vec<Channel>> {
+    async fn addresses(self, cluster: &Cluster) -> Result<Vec<String>> {
         let nodes: Vec<&Node> = match self {
             Self::Leader => vec![elastickv::leader(cluster).await?],
             Self::AllNodes => cluster.nodes().iter().collect(),
         };
-        nodes
-            .iter()
-            .cycle()
-            .take(9)
-            .map(|node| Ok(Client::new(&node.address.to_string())?.channel()))
-            .collect()
+        Ok(nodes.iter().map(|node| node.address.to_string()).collect())
     }
 }
 
 impl Workload {
     /// Returns a function that measures one turn.
-    fn turns(self, cluster: &Cluster, channels: &[Channel], keys: u64) -> impl AsyncFn() -> Result<Turn> {
+    async fn turns(
+        self,
+        cluster: &Cluster,
+        entry: Entry,
+        keys: u64,
+    ) -> Result<impl AsyncFn() -> Result<Turn>> {
         let operation = if matches!(self, Self::Get) { LoadOperation::Get } else { LoadOperation::Put };
-        let shape = LoadShape { operation, keys, ..LoadShape::default() };
-        let load = LoadGenerator::over(StoreKind::Elastickv, channels.to_vec(), shape);
+        // The number of connections is a multiple of three, so that all nodes get the same load.
+        let shape = LoadShape { operation, keys, connections: 9, ..LoadShape::default() };
+        let nodes = entry.addresses(cluster).await?;
+        let load = LoadGenerator::connect_to_all(StoreKind::Elastickv, &nodes, shape).await?;
+        let channels =
+            nodes.iter().cycle().take(shape.connections).map(|node| Ok(Client::new(node)?.channel()));
+        let channels = channels.collect::<Result<Vec<_>>>()?;
         let (servers, share) = (layout::processes(cluster), keys / shape.clients as u64);
-        async move || match self {
+        Ok(async move || match self {
             Self::Put | Self::Get => Turn::measure(load.clients(shape.clients), &servers).await,
             Self::Transaction => {
                 let clients =
@@ -271,7 +273,7 @@ impl Workload {
                     });
                 Turn::measure(clients, &servers).await
             }
-        }
+        })
     }
 }
 
