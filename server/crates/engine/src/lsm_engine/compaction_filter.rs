@@ -10,14 +10,16 @@
 
 use std::cell::Cell;
 use std::io;
-use std::sync::Arc;
+use std::panic::RefUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
 use parking_lot::Mutex;
 
+use super::incremental_sync::{IncrementalSync, TableDir};
 use crate::{KeyspaceName, SharedValueRewriter};
 
 /// How often a throttled compaction checks whether it was cancelled.
@@ -36,9 +38,6 @@ pub(super) struct CompactionControl {
     #[cfg(test)]
     pub(super) paused: super::tests::PausedCompactions,
 }
-
-/// A panic cannot leave any field in an inconsistent state.
-impl std::panic::RefUnwindSafe for CompactionControl {}
 
 impl CompactionControl {
     /// Cancels all compactions permanently.
@@ -92,7 +91,12 @@ pub(super) struct ControlFilterFactory {
     pub(super) keyspace: KeyspaceName,
     /// Dropping the keyspace cancels its compactions.
     pub(super) dropped: Arc<AtomicBool>,
+    /// Set as soon as the tree is open.
+    pub(super) tables: Arc<OnceLock<TableDir>>,
 }
+
+/// A panic cannot leave any field in an inconsistent state.
+impl RefUnwindSafe for ControlFilterFactory {}
 
 impl Factory for ControlFilterFactory {
     fn name(&self) -> &str {
@@ -100,9 +104,10 @@ impl Factory for ControlFilterFactory {
     }
 
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        let Self { control, keyspace, dropped } = self.clone();
+        let Self { control, keyspace, dropped, tables } = self.clone();
         let rewriter = control.rewriter.lock().clone();
-        Box::new(ControlFilter { control, keyspace, dropped, rewriter, erases: THREAD_ERASES.get() })
+        let sync = tables.get().cloned().map(IncrementalSync::new);
+        Box::new(ControlFilter { control, keyspace, dropped, rewriter, erases: THREAD_ERASES.get(), sync })
     }
 }
 
@@ -112,6 +117,7 @@ struct ControlFilter {
     dropped: Arc<AtomicBool>,
     rewriter: Option<SharedValueRewriter>,
     erases: bool,
+    sync: Option<IncrementalSync>,
 }
 
 impl ControlFilter {
@@ -140,11 +146,15 @@ impl CompactionFilter for ControlFilter {
         #[cfg(test)]
         self.control.pause_if_requested(self.erases, _context.is_last_level);
         self.check_cancelled()?;
+        let value = item.value()?;
+        if let Some(sync) = &mut self.sync {
+            sync.count(item.key(), &value)?;
+        }
         let Some(rewriter) = &self.rewriter else { return Ok(Verdict::Keep) };
         if self.erases {
             self.throttle(rewriter)?;
         }
-        let rewritten = rewriter.rewrite(self.keyspace.as_str(), item.key(), &Bytes::from(item.value()?));
+        let rewritten = rewriter.rewrite(self.keyspace.as_str(), item.key(), &Bytes::from(value));
         Ok(rewritten.map_or(Verdict::Keep, |value| Verdict::ReplaceValue(value.into())))
     }
 }

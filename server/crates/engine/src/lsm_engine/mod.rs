@@ -10,6 +10,7 @@
 //!   does the main part without blocking writers.
 //! - `row_cache` keeps the results of recent lookups.
 //! - `compaction_filter` cancels and throttles compactions, so that closing the store does not wait for them.
+//! - `incremental_sync` syncs new tables in small steps, so that they do not delay the Raft log.
 
 mod background;
 mod compaction_filter;
@@ -18,6 +19,7 @@ mod disk_usage;
 mod erase;
 mod error_context;
 mod full_compaction;
+mod incremental_sync;
 mod levels;
 mod manifest;
 mod options;
@@ -132,9 +134,11 @@ impl Engine for LsmEngine {
 
 impl Drop for LsmEngine {
     fn drop(&mut self) {
-        self.store.stop_background_work();
-        if let Err(error) = self.store.flush() {
-            tracing::warn!(%error, "a store was closed without a checkpoint");
-        }
+        task::in_place(|| {
+            self.store.stop_background_work();
+            if let Err(error) = self.store.flush() {
+                tracing::warn!(%error, "a store was closed without a checkpoint");
+            }
+        })
     }
 }

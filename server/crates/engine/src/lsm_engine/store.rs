@@ -1,6 +1,7 @@
 //! An open store: its trees, and the checkpoints that make them durable.
 //!
-//! Locks are taken in this order: `erasing`, the compaction lock of a tree, `checkpoint`, `trees`, `views`.
+//! Locks are taken in this order: `erasing`, the compaction lock of a tree, `checkpoint`, `trees`, the sealed
+//! memtables of a tree, `views`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -243,7 +244,7 @@ impl LsmStore {
     /// Starts new memtables for all trees at the same batch. Returns the trees, and the size of the old memtables.
     fn seal_memtables(&self) -> (Arc<TreesByName>, u64) {
         let trees = self.trees.write();
-        trees.values().for_each(|tree| drop(tree.lsm.rotate_memtable()));
+        trees.values().for_each(|tree| tree.seal_memtable());
         (trees.clone(), self.memtable_bytes.load(Ordering::Relaxed))
     }
 

@@ -34,7 +34,8 @@ impl LsmEngine {
     pub(crate) fn flush_only(&self, keyspace: &KeyspaceName) {
         let tree = &self.store.trees()[keyspace];
         let _locked = tree.compaction_lock.lock();
-        tree.lsm.flush_active_memtable(self.store.watermark()).unwrap();
+        tree.seal_memtable();
+        tree.flush(self.store.watermark()).unwrap();
         tree.lsm.major_compact(u64::MAX, self.store.watermark()).unwrap();
     }
 

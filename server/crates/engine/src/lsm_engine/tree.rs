@@ -9,17 +9,20 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use elastickv_sys::files::{Files, OpenMode, SharedFiles};
 use lsm_tree::compaction::CompactionStrategy;
 use lsm_tree::config::{BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry};
-use lsm_tree::{AbstractTree, AnyTree, DescriptorTable, SeqNo, SequenceNumberCounter, Table};
+use lsm_tree::merge::Merger;
+use lsm_tree::mvcc_stream::MvccStream;
+use lsm_tree::{AbstractTree, AnyTree, DescriptorTable, Memtable, SeqNo, SequenceNumberCounter, Table};
 use parking_lot::{Mutex, RwLock};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::compaction_filter::ControlFilterFactory;
+use super::incremental_sync::{IncrementalSync, TableDir};
 use super::levels::TableIds;
 use super::manifest::{self, ManifestEntry, TableList};
 use super::store::LsmStore;
@@ -47,6 +50,9 @@ pub(super) struct KeyspaceTree {
     writing_tables: RwLock<()>,
     /// Whether a failed flush or compaction may have left tables that are not listed.
     has_orphans: AtomicBool,
+    /// The memtables that wait for a flush. lsm-tree has the same list, but does not export it.
+    sealed: Mutex<Vec<Arc<Memtable>>>,
+    tables: TableDir,
     dir: PathBuf,
     files: SharedFiles,
 }
@@ -66,10 +72,12 @@ impl LsmStore {
     /// Opens a tree, or creates it if its directory does not exist.
     pub(super) fn open_tree(&self, id: u64, name: KeyspaceName) -> lsm_tree::Result<Arc<KeyspaceTree>> {
         let (dir, dropped) = (self.tree_dir(id), Arc::<AtomicBool>::default());
+        let filter_tables = Arc::new(OnceLock::new());
         let filter = ControlFilterFactory {
             control: self.control.clone(),
             keyspace: name.clone(),
             dropped: dropped.clone(),
+            tables: filter_tables.clone(),
         };
         // A read may have to ask each table of level 0, so these tables get more precise filters.
         let blooms =
@@ -84,8 +92,13 @@ impl LsmStore {
             .with_compaction_filter_factory(Some(Arc::new(filter)))
             .open()?;
         self.sequence.fetch_max(lsm.get_highest_persisted_seqno().map_or(0, |highest| highest + 1));
-        let (compaction_lock, writing_tables, has_orphans) = Default::default();
+        let (compaction_lock, writing_tables, has_orphans, sealed) = Default::default();
         let files = self.options.files.clone();
+        let AnyTree::Standard(standard) = &lsm else { return Err(lsm_tree::Error::Unrecoverable) };
+        let next_id = standard.table_id_counter.clone();
+        let tables = filter_tables
+            .get_or_init(|| TableDir { files: files.clone(), path: dir.join(TABLES), next_id })
+            .clone();
         Ok(Arc::new(KeyspaceTree {
             id,
             name,
@@ -94,6 +107,8 @@ impl LsmStore {
             dropped,
             writing_tables,
             has_orphans,
+            sealed,
+            tables,
             dir,
             files,
         }))
@@ -123,9 +138,34 @@ impl LsmStore {
 }
 
 impl KeyspaceTree {
-    /// Writes the sealed memtables to tables. No view can see a value that was overwritten before `watermark`.
+    /// Starts a new memtable. The next flush writes the previous one.
+    pub(super) fn seal_memtable(&self) {
+        self.sealed.lock().extend(self.lsm.rotate_memtable());
+    }
+
+    /// Writes the sealed memtables to tables. No view is older than `watermark`.
+    ///
+    /// lsm-tree's own flush has no place for an [`IncrementalSync`]. Only the newest value of each key is written,
+    /// because the open views keep reading the memtables.
     pub(super) fn flush(&self, watermark: SeqNo) -> lsm_tree::Result<()> {
-        self.write_tables(|| self.lsm.flush(&self.lsm.get_flush_lock(), watermark).map(drop))
+        let mut sealed = self.sealed.lock();
+        if sealed.is_empty() {
+            return Ok(());
+        }
+        let mut sync = IncrementalSync::new(self.tables.clone());
+        let merged = Merger::new(sealed.iter().map(|memtable| memtable.iter().map(Ok)).collect());
+        let newest = MvccStream::new(merged).map(|item| {
+            let item = item?;
+            sync.count(&item.key.user_key, &item.value)?;
+            Ok(item)
+        });
+        let ids: Vec<_> = sealed.iter().map(|memtable| memtable.id()).collect();
+        self.write_tables(|| {
+            let (tables, _) = self.lsm.flush_to_tables(newest)?.ok_or(lsm_tree::Error::Unrecoverable)?;
+            self.lsm.register_tables(&tables, None, None, &ids, watermark)
+        })?;
+        sealed.clear();
+        Ok(())
     }
 
     /// Runs a compaction on the current thread. lsm-tree does nothing if one of the tables is already being compacted.
@@ -178,12 +218,12 @@ impl KeyspaceTree {
     }
 
     pub(super) fn table_path(&self, id: u64) -> PathBuf {
-        self.dir.join(TABLES).join(id.to_string())
+        self.tables.path.join(id.to_string())
     }
 
     /// The table files that do not belong to the current version of the tree.
     pub(super) fn unlisted_tables(&self) -> io::Result<TableIds> {
-        let names = self.files.list(&self.dir.join(TABLES))?;
+        let names = self.files.list(&self.tables.path)?;
         let listed: TableIds = self.lsm.current_version().iter_tables().map(Table::id).collect();
         Ok(names.iter().filter_map(|name| name.parse().ok()).filter(|id| !listed.contains(id)).collect())
     }

@@ -6,6 +6,7 @@ mod damage;
 mod disk_full;
 mod erase;
 mod flushing;
+mod incremental_sync;
 mod killed_process;
 mod random;
 mod row_cache;
