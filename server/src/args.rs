@@ -221,6 +221,9 @@ pub struct Flags {
     /// DynamoDB port each have a separate limit of the same size [default: 10000].
     #[arg(long, env = "ELASTICKV_MAX_CONNECTIONS", value_name = "N")]
     pub max_connections: Option<String>,
+    /// Number of threads that handle connections and replication [default: the number of cores].
+    #[arg(long, env = "ELASTICKV_WORKER_THREADS", value_name = "N")]
+    pub worker_threads: Option<String>,
     /// Allow this node to encrypt data; requires --kek. `elastickv-admin encryption` starts the encryption.
     #[arg(long, env = "ELASTICKV_ENCRYPTION_ENABLED")]
     pub encryption_enabled: bool,

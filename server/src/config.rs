@@ -106,6 +106,8 @@ pub struct Config {
     pub gc_rate: Option<NonZeroU32>,
     pub request_timeout: Duration,
     pub max_connections: usize,
+    /// `None` means one worker per core.
+    pub worker_threads: Option<NonZeroUsize>,
     pub encryption: EncryptionConfig,
     /// The directory of a node that `elastickv dev` has started. Such a node prints a banner when it is ready.
     pub dev_dir: Option<PathBuf>,
@@ -156,6 +158,7 @@ impl Config {
             gc_rate: NonZeroU32::new(settings.parse(SettingName::GcRate)?),
             request_timeout: duration(SettingName::RequestTimeout)?,
             max_connections: settings.parse::<NonZeroUsize>(SettingName::MaxConnections)?.get(),
+            worker_threads: settings.optional(SettingName::WorkerThreads)?,
             encryption: EncryptionConfig::new(settings)?,
             dev_dir: None,
             settings: settings.clone(),

@@ -52,7 +52,11 @@ pub fn run(config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
         protect_memory(config.encryption.enabled);
     }
     periodic::set_tick_period(tick_period(&config));
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(|error| {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    if let Some(workers) = config.worker_threads {
+        builder.worker_threads(workers.get());
+    }
+    let runtime = builder.enable_all().build().map_err(|error| {
         StopReason::refused("NoRuntime", error, "raise the limits for threads and open files")
     })?;
     let result = runtime.block_on(serve(config, logs));

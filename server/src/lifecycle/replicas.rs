@@ -23,6 +23,11 @@ pub(super) struct ReplicaFacts {
 
 impl ReplicaFacts {
     pub fn of(node: &Node) -> Self {
+        elastickv_sys::task::in_place(|| Self::read(node))
+    }
+
+    /// Lists directories and reads the heads of snapshots.
+    fn read(node: &Node) -> Self {
         let replicas = node.hosting.replicas();
         let closed = closed_replicas(node, &replicas);
         let mut rewrite = total_part(&replicas);

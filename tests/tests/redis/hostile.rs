@@ -20,7 +20,8 @@ async fn hostile_clients_get_errors_and_bounded_memory() -> Result<()> {
     let files = getrlimit(Resource::Nofile);
     let max_clients = files.maximum.map_or(MAX_CLIENTS, |limit| MAX_CLIENTS.min(limit / 2));
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
-    let cluster = config("redis-hostile").nodes(1).start().await?;
+    // With one worker, a client that blocks the worker would stop all other clients.
+    let cluster = config("redis-hostile").nodes(1).setting("worker-threads", 1).start().await?;
     let node = &cluster.nodes()[0];
     let mut target = Target { node, bystander: node.redis().await?, writes: 0 };
     let at_start = node.process.resident_bytes()?;

@@ -427,7 +427,7 @@ impl GroupHandle {
 
     /// Disk usage of the store, or `None` if it cannot be determined.
     pub fn store_bytes(&self) -> Option<u64> {
-        self.inner.replica.engine.disk_bytes().ok()
+        elastickv_sys::task::in_place(|| self.inner.replica.engine.disk_bytes()).ok()
     }
 
     pub fn config(&self) -> &GroupConfig {

@@ -17,10 +17,11 @@ use std::sync::Arc;
 use arc_swap::{ArcSwap, Guard};
 use elastickv_crypto::{Dek, FreshNonce, KeyMaterial, NonceSource, Raft, Storage, Usage};
 use elastickv_sys::random::SharedRandom;
+use elastickv_sys::task;
 use elastickv_types::{
     Commitment, GroupId, KekLabel, KeyId, LoadToken, LocalEpoch, LogIndex, Purpose, ShortNodeId, WrappedKey,
 };
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use crate::epoch::{ExhaustedEpochPolicy, WriterRegistration};
@@ -167,6 +168,11 @@ impl Keystore {
         self.published.load().seals_rows
     }
 
+    /// Another thread may hold this lock while it syncs the sidecar.
+    fn lock_state(&self) -> MutexGuard<'_, KeystoreState> {
+        self.state.try_lock().unwrap_or_else(|| task::in_place(|| self.state.lock()))
+    }
+
     /// The load token: a random number that identifies this process. Registering as a writer requires it.
     pub fn load_token(&self) -> LoadToken {
         self.load
@@ -175,7 +181,7 @@ impl Keystore {
     /// Returns the epochs that this process must register with the cluster before it encrypts. If a key has no epochs
     /// left, the key is omitted, and its old registration stays valid.
     pub fn registrations(&self) -> Vec<WriterRegistration> {
-        let state = self.state.lock();
+        let state = self.lock_state();
         let recorded = state.recorded.iter();
         recorded.flat_map(|recorded| recorded.sidecar().registrations(self.load)).collect()
     }
@@ -184,7 +190,7 @@ impl Keystore {
     /// published keys are considered.
     pub fn unregistered(&self) -> Vec<WriterRegistration> {
         let registrations = self.registrations();
-        let state = self.state.lock();
+        let state = self.lock_state();
         let is_missing = |own: &WriterRegistration| {
             let expected = Some(RegisteredEpoch { epoch: own.epoch, token: own.token });
             state.replicated.keys.get(&own.key).is_some_and(|replicated| replicated.registered != expected)
@@ -199,14 +205,14 @@ impl Keystore {
 
     /// Returns the sidecar on disk, or `None` if no key table has been recorded yet.
     pub fn recorded(&self) -> Option<DurableSidecar> {
-        self.state.lock().recorded.clone()
+        self.lock_state().recorded.clone()
     }
 
     /// Writes a key table to the sidecar, if the table is newer than the recorded table. An older table is not written,
     /// because it could bring back an old epoch or key state. The caller may publish the table even if it was not
     /// written, because the table is the current state of the store.
     pub fn record(&self, table: &KeyTable) -> Result<UnpublishedKeyTable> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_state();
         let last = state.recorded.as_ref().map(DurableSidecar::sidecar);
         if last.is_none_or(|last| last.applied < table.index) {
             let mark = LoadMark::Settled { token: self.load };
@@ -219,7 +225,7 @@ impl Keystore {
     /// Publishes a table without writing the sidecar. Use this if only registrations have changed, because the sidecar
     /// does not store them. Ignores a table that is older than the published table, which came from a snapshot.
     pub fn publish_table(&self, table: &KeyTable) {
-        let mut state = self.state.lock();
+        let mut state = self.lock_state();
         if state.replicated.version <= Some(table.index) {
             state.replicated = UnpublishedKeyTable::of(table).0;
             self.publish_keyring(&mut state);
@@ -234,7 +240,7 @@ impl Keystore {
 
     /// Writes the cutover of a group to disk. The cutover is the log index at which encryption begins.
     pub fn record_cutover(&self, group: GroupId, at: LogIndex) -> Result<()> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_state();
         let last = state.recorded.as_ref().ok_or(KeyringError::NotRecorded)?.sidecar();
         match last.raft_cutovers.get(&group) {
             Some(&recorded) if recorded == at => return Ok(()),
@@ -248,14 +254,14 @@ impl Keystore {
 
     /// Shows a recorded change to readers.
     pub fn publish(&self, change: UnpublishedKeyTable) {
-        let mut state = self.state.lock();
+        let mut state = self.lock_state();
         state.replicated = change.0;
         self.publish_keyring(&mut state);
     }
 
     /// The keys that still have to be unwrapped, lowest id first.
     pub fn unopened_keys(&self) -> Vec<UnopenedKey> {
-        let state = self.state.lock();
+        let state = self.lock_state();
         let unopened = |(&key, entry): (&KeyId, &SidecarKey)| {
             let SidecarKey { purpose, wrapped, commitment, kek, .. } = entry.clone();
             UnopenedKey { key, purpose, wrapped, commitment, kek }
@@ -266,7 +272,7 @@ impl Keystore {
     /// Adds an unwrapped key. Adding the same key again has no effect. A different key with the same id is refused.
     pub fn open(&self, material: KeyMaterial) -> Result<()> {
         let (key, purpose) = (material.id(), material.purpose());
-        let mut state = self.state.lock();
+        let mut state = self.lock_state();
         let entry = state.entry(key, purpose)?;
         if material.commitment() != entry.commitment {
             return Err(KeyringError::KekMismatch { key });
@@ -310,7 +316,7 @@ impl Keystore {
 
     /// The state of all keys on this node, for monitoring.
     pub fn status(&self) -> Vec<KeyStatus> {
-        let state = self.state.lock();
+        let state = self.lock_state();
         let status = |(&key, entry): (&KeyId, &SidecarKey)| KeyStatus {
             key,
             purpose: entry.purpose,
@@ -324,7 +330,7 @@ impl Keystore {
 
     /// Replaces an exhausted epoch by the next epoch, unless another thread has already done so.
     pub(crate) fn next_epoch(&self, key: KeyId, purpose: Purpose, exhausted: LocalEpoch) -> Result<()> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_state();
         let recorded = state.recorded.as_ref().ok_or(KeyringError::NotRecorded)?;
         let mut next = recorded.sidecar().clone();
         let entry = next.keys.get_mut(&key).ok_or(KeyLookupError::Unknown { key, purpose })?;

@@ -138,8 +138,8 @@ impl Log {
     pub fn read(&self, from: LogIndex, to: LogIndex, max_bytes: usize) -> Result<Vec<LogEntry>, LogError> {
         let (batches, cached) = self.plan(from, to, max_bytes)?;
         let mut entries = Vec::new();
-        for batch in batches {
-            batch.read(&mut entries)?;
+        if !batches.is_empty() {
+            task::in_place(|| batches.iter().try_for_each(|batch| batch.read(&mut entries)))?;
         }
         entries.extend(cached);
         Ok(entries)
@@ -287,7 +287,7 @@ impl OpenLog {
         };
         // A callback on the writer thread may drop the last handle. The writer thread must not join itself.
         let other_thread = writer.filter(|writer| writer.thread().id() != std::thread::current().id());
-        if other_thread.is_some_and(|writer| writer.join().is_err()) {
+        if other_thread.is_some_and(|writer| task::in_place(|| writer.join()).is_err()) {
             self.shared.fail(&LogError::WriterStopped);
         }
     }

@@ -22,6 +22,8 @@ const QUEUE_BYTES: usize = 64 << 20;
 /// The approximate memory of a queued message, without its data.
 const MESSAGE_OVERHEAD_BYTES: usize = 128;
 const BATCH_BYTES: usize = 1 << 20;
+/// A batch of this size is delivered directly on a worker of the runtime.
+const QUICK_MESSAGES: usize = 32;
 
 #[derive(Clone, PartialEq, prost::Message, derive_more::Debug)]
 #[prost(skip_debug)]
@@ -117,6 +119,8 @@ impl Procedure for Subscribers {
     type Response = u64;
 
     async fn execute(&self, batch: Arc<MessageBatch>, _: CallOrigin) -> Result<u64, StoreError> {
-        Ok(batch.messages.iter().map(|message| self.deliver(message)).sum())
+        let deliver = || batch.messages.iter().map(|message| self.deliver(message)).sum();
+        // Matching many messages against many patterns can take seconds.
+        Ok(if batch.messages.len() <= QUICK_MESSAGES { deliver() } else { task::in_place(deliver) })
     }
 }

@@ -172,7 +172,7 @@ impl Store {
             // A thread of the pool must not wait for another lookup, which may need a thread of the pool too.
             let output = match is_local {
                 true => self.groups().control().read_pool().run(run).await,
-                false => elastickv_sys::task::blocking(run).await.ok(),
+                false => elastickv_sys::task::blocking_for_client(run).await.ok(),
             };
             output.ok_or_else(|| ReadFailure::from(GroupError::Stopped("a read panicked".to_owned())))?
         };

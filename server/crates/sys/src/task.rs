@@ -4,7 +4,12 @@ use std::io;
 use std::pin::pin;
 use std::task::{Context, Waker};
 
+use tokio::sync::Semaphore;
+use tokio::task::JoinError;
 pub use tokio::task::JoinHandle;
+
+/// Half of the threads of Tokio's blocking pool.
+const MAX_THREADS_FOR_CLIENTS: usize = 256;
 
 /// Runs a future on the current runtime.
 pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
@@ -14,6 +19,20 @@ pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static
 /// Runs blocking work on a separate thread pool.
 pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     tokio::task::spawn_blocking(work)
+}
+
+/// Like [`blocking`], for work that clients can request in any amount. Such work must not fill the pool, because Raft
+/// and [`in_place`] need threads of the pool too.
+pub async fn blocking_for_client<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, JoinError> {
+    static THREADS: Semaphore = Semaphore::const_new(MAX_THREADS_FOR_CLIENTS);
+    let permit = THREADS.acquire().await;
+    blocking(move || {
+        let _permit = permit;
+        work()
+    })
+    .await
 }
 
 /// Starts a thread. The name is shortened to 15 bytes, the limit of the kernel.
@@ -26,7 +45,7 @@ where
 }
 
 /// Runs `work` on the current thread, where it may block briefly. On a multi-threaded runtime, other tasks continue to
-/// run. On a single-threaded runtime, all tasks wait.
+/// run. On a single-threaded runtime, all tasks wait. `work` must not wait for an async task.
 pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
     match has_threads() {
         true => tokio::task::block_in_place(work),
@@ -44,4 +63,29 @@ pub fn wake_after_ready_tasks(waker: &Waker) {
 pub fn has_threads() -> bool {
     let flavor = tokio::runtime::Handle::try_current().map(|handle| handle.runtime_flavor());
     matches!(flavor, Ok(tokio::runtime::RuntimeFlavor::MultiThread))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, RwLock};
+
+    use super::*;
+
+    #[test]
+    fn clients_cannot_take_all_threads_of_the_pool() {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.max_blocking_threads(MAX_THREADS_FOR_CLIENTS + 1).build().unwrap();
+        let gate = Arc::new(RwLock::new(()));
+        let closed = gate.write().unwrap();
+        let clients: Vec<_> = (0..2 * MAX_THREADS_FOR_CLIENTS)
+            .map(|_| gate.clone())
+            .map(|gate| runtime.spawn(blocking_for_client(move || drop(gate.read()))))
+            .collect();
+        // Tasks start in order, so all clients have asked for a thread before this task does.
+        let (sender, result) = std::sync::mpsc::channel();
+        runtime.block_on(runtime.spawn(async { drop(blocking(move || sender.send(()))) })).unwrap();
+        result.recv_timeout(std::time::Duration::from_secs(60)).unwrap();
+        drop(closed);
+        clients.into_iter().for_each(|client| runtime.block_on(client).unwrap().unwrap());
+    }
 }

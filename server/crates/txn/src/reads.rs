@@ -232,7 +232,7 @@ impl ReadCoordinator {
         read: &TimestampedView,
         request: &RequestId,
     ) -> Result<Option<CommitPosition>, ReadFailure> {
-        let found = self.group.earlier_result(&read.view, request);
+        let found = elastickv_sys::task::in_place(|| self.group.earlier_result(&read.view, request));
         found.map_err(|error| GroupError::Stopped(error.to_string()).into())
     }
 

@@ -49,7 +49,8 @@ impl ReceivedFiles {
 
     /// Whether this snapshot was received and its file still has an owner.
     pub(super) fn contains(&self, id: SnapshotId) -> bool {
-        let owners = self.owners.lock();
+        // Another thread may hold the lock while it removes a large file.
+        let owners = elastickv_sys::task::in_place(|| self.owners.lock());
         let names = owners.counts.keys().filter_map(|path| path.file_name()?.to_str());
         names.filter_map(finished_id).any(|found| found == id)
     }
@@ -93,6 +94,7 @@ pub(super) struct ReceivedFile {
 
 impl Drop for ReceivedFile {
     fn drop(&mut self) {
-        self.files.release(&self.path);
+        // Removing a large file can take seconds.
+        elastickv_sys::task::in_place(|| self.files.release(&self.path));
     }
 }

@@ -9,14 +9,19 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use elastickv_sys::files::{File, OpenMode};
+use elastickv_sys::task;
 use elastickv_types::LogIndex;
+use scopeguard::ScopeGuard;
 
 use super::key_version::control_position;
 use super::{CHUNK_BYTES, SnapshotFile, SnapshotId, Snapshots, SnapshotsError};
 
+/// Closing a deleted snapshot frees its disk space, which can take seconds. This guard closes it in place.
+type OpenSnapshot = ScopeGuard<Arc<dyn File>, fn(Arc<dyn File>)>;
+
 #[derive(Clone, Debug)]
 pub struct SnapshotBytes {
-    pub(super) file: Arc<dyn File>,
+    pub(super) file: Arc<OpenSnapshot>,
     len: u64,
 }
 
@@ -76,7 +81,8 @@ impl Snapshots {
         // Check again, after `track`, that this snapshot is still current. Otherwise the transfer of an old snapshot
         // could start just after a caller of `oldest_sent` has seen no such transfer.
         let still_current = self.current().as_ref().is_some_and(is_current);
-        Ok(still_current.then_some(SnapshotBytes { file, len: found.bytes }))
+        let file: OpenSnapshot = scopeguard::guard(file, |file| task::in_place(|| drop(file)));
+        Ok(still_current.then_some(SnapshotBytes { file: Arc::new(file), len: found.bytes }))
     }
 
     fn track(&self, index: LogIndex, file: &Arc<dyn File>) {

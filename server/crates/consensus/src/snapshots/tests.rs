@@ -282,7 +282,7 @@ fn cost_of_verifying_rows() {
             let began = Instant::now();
             let mut reader = SnapshotReader::open(&*local.files, &file.path, group()).unwrap();
             while reader.next_section().unwrap().is_some() {}
-            let expected = local.checksum(&*opened.file).unwrap();
+            let expected = local.checksum(&***opened.file).unwrap();
             took[0] = took[0].min(began.elapsed());
             let began = Instant::now();
             assert_eq!(local.verify(&file.path, &opened.file, &sender).unwrap(), expected);

@@ -142,7 +142,9 @@ impl Executor {
         work: impl FnOnce(&Transaction) -> T + Send + 'static,
     ) -> Result<T, StoreError> {
         let pending = self.store.begin_local(freshness).await?;
-        task::blocking(move || Ok(work(&pending.open()?))).await.unwrap_or(Err(StoreError::Stopping))
+        task::blocking_for_client(move || Ok(work(&pending.open()?)))
+            .await
+            .unwrap_or(Err(StoreError::Stopping))
     }
 }
 

@@ -9,6 +9,7 @@ use elastickv_engine::{Batch, BatchOp, Direction, Engine, KeyspaceName, View};
 use elastickv_mvcc::{
     LockKey, OpenedRow, RowDraft, RowError, RowKey, Sealer, first_newer_version, newer_version,
 };
+use elastickv_sys::task;
 use elastickv_types::{LogId, RequestId, Span, Timestamp};
 
 use super::locks::StoredTransactions;
@@ -21,6 +22,9 @@ use crate::state::{
     CommitPosition, GroupState, GroupTables, KeyLock, LockTable, PlannedAction, RangeRecordKey,
     StateRecordKey, TransactionOutcome,
 };
+
+/// This many locks are read directly on a worker of the runtime. They are new, so they are usually in memory.
+const QUICK_LOCKS: usize = 32;
 
 /// Says how the node must update its encryption keys for a batch. An entry that changes the keys must be the last entry
 /// of its batch, because later entries need the new keys.
@@ -205,10 +209,15 @@ impl<'a> ApplyBatch<'a> {
             };
             let held = self.tables.locks.held_by(*start_ts).map(|(key, lock)| lock_key(key, lock));
             let stored: Vec<_> = held.filter(|lock_key| !self.prewritten.contains_key(lock_key)).collect();
-            for lock_key in stored {
-                let opened = self.stored_lock(&lock_key)?;
-                self.prewritten.insert(lock_key, opened);
-            }
+            let is_quick = stored.len() <= QUICK_LOCKS;
+            let open = || {
+                stored.into_iter().try_for_each(|lock_key| {
+                    let opened = self.stored_lock(&lock_key)?;
+                    self.prewritten.insert(lock_key, opened);
+                    Ok::<_, PerformError>(())
+                })
+            };
+            if is_quick { open() } else { task::in_place(open) }?;
         }
         Ok(())
     }
@@ -233,10 +242,12 @@ impl<'a> ApplyBatch<'a> {
     /// The rows are in the store already, because each change of the ownership ends its batch.
     fn delete_rows(&mut self, span: &Span) -> Result<(), PerformError> {
         let view = self.store.engine.view()?;
-        for row in view.range(&self.rows, RowKey::range(&span.start, &span.end), Direction::Forward)? {
-            self.batch.delete(&self.rows, Bytes::copy_from_slice(&row?.0));
-        }
-        Ok(())
+        task::in_place(|| {
+            for row in view.range(&self.rows, RowKey::range(&span.start, &span.end), Direction::Forward)? {
+                self.batch.delete(&self.rows, Bytes::copy_from_slice(&row?.0));
+            }
+            Ok(())
+        })
     }
 
     fn end_transaction(
@@ -353,14 +364,15 @@ impl CommittedData for ApplyBatch<'_> {
     fn newer(&self, key: &[u8], than: Timestamp) -> Result<Option<Timestamp>, RowError> {
         let PendingView { stored, unwritten } = self.pending_view()?;
         match unwritten.newer(key, than) {
-            None => newer_version(&**stored, &self.rows, key, than),
+            None => task::in_place(|| newer_version(&**stored, &self.rows, key, than)),
             newest => Ok(newest),
         }
     }
 
     fn first_newer(&self, span: KeySpan<'_>, than: Timestamp) -> Result<Option<ChangedKey>, RowError> {
         let PendingView { stored, unwritten } = self.pending_view()?;
-        let stored = first_newer_version(&**stored, &self.rows, (span.start, span.end), than)?;
+        let stored =
+            task::in_place(|| first_newer_version(&**stored, &self.rows, (span.start, span.end), than))?;
         Ok(smaller_key(unwritten.first_newer(span, than), stored))
     }
 }

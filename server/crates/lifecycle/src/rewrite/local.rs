@@ -11,7 +11,7 @@ use elastickv_consensus::{GroupHandle, KeyScan, RewriteError, RewritePhase, Rewr
 use elastickv_fsm::{JobPhase, RewriteJob};
 use elastickv_mvcc::rewrite::RewriteBudget;
 use elastickv_sys::clock::{MonotonicTime, SharedClock};
-use elastickv_sys::periodic;
+use elastickv_sys::{periodic, task};
 use elastickv_types::OperationId;
 use parking_lot::Mutex;
 
@@ -238,7 +238,7 @@ impl LocalRewriter {
         let mut throughput = self.take_turn().await;
         let counting = memory.counting.take().filter(|(of, _)| *of == job.id());
         let (group, began) = (self.group.clone(), self.now());
-        let counted = elastickv_sys::task::blocking(move || {
+        let counted = task::blocking(move || {
             let mut scan = counting.map_or_else(|| group.replica().begin_key_scan(), |(_, scan)| scan);
             let result = group.replica().scan_step(&mut scan, ROWS_PER_COUNT_STEP);
             (scan, result)
@@ -250,7 +250,7 @@ impl LocalRewriter {
         let counted = scan.visited;
         self.update_status(job, |status| (status.activity, status.counted) = ("counting", counted));
         let result = result.and_then(|()| match scan.is_over() {
-            true => self.group.replica().begin_rewrite(job.id(), &scan).map(|()| None),
+            true => task::in_place(|| self.group.replica().begin_rewrite(job.id(), &scan)).map(|()| None),
             false => Ok(Some((job.id(), scan))),
         });
         match result {
@@ -272,7 +272,7 @@ impl LocalRewriter {
         let mut throughput = self.take_turn().await;
         let budget = RewriteBudget { rows: ROWS_PER_STEP, bytes: throughput.throttle.step_bytes() };
         let (group, began) = (self.group.clone(), self.now());
-        let done = elastickv_sys::task::blocking(move || group.replica().rewrite_step(at, budget));
+        let done = task::blocking(move || group.replica().rewrite_step(at, budget));
         match done.await {
             Err(error) => self.wait(job, "Fault", error),
             Ok(Err(error)) => self.handle_error(job, &error),

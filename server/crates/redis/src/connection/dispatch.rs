@@ -66,6 +66,14 @@ fn runs_alone(command: &Command) -> bool {
     matches!(command.scheduling, Scheduling::Blocking | Scheduling::Slow)
 }
 
+/// Session commands usually wait for nothing, so a long pipeline of them would block all other tasks. Tokio switches
+/// tasks after 128 units of its budget. So this function yields after 32 small replies, or after one large reply.
+async fn share_the_worker(reply: &[u8]) {
+    for _ in 0..(reply.len() / 1024).clamp(4, 128) {
+        tokio::task::coop::consume_budget().await;
+    }
+}
+
 /// A web page can make a browser send an HTTP request to this port, with commands in the body.
 fn is_http(words: &[Bytes]) -> bool {
     words
@@ -114,6 +122,7 @@ impl<S: Transport> Connection<S> {
         let Some(handler) = command.session else { return self.add_to_pipeline(command, words).await };
         self.execute_pipeline().await?;
         let reply = self.session.run_locally((command, handler), &words, args).await?;
+        share_the_worker(&reply).await;
         self.finish_command(&reply).await
     }
 

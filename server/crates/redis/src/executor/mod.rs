@@ -97,7 +97,9 @@ impl Executor {
             return self.store.read_local(read).await?;
         }
         let pending = self.store.begin_local(Freshness::Settled).await?;
-        task::blocking(move || read(&pending.open()?)).await.map_err(|_| StoreError::outcome_unknown())?
+        task::blocking_for_client(move || read(&pending.open()?))
+            .await
+            .map_err(|_| StoreError::outcome_unknown())?
     }
 }
 

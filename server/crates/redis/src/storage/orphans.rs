@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_store::{Freshness, Store, StoreError, Transaction};
-use elastickv_sys::task::in_place;
+use elastickv_sys::task::blocking;
 
 use super::layout::{CollectionId, InternalTable, RootValue, page_key};
 
@@ -45,30 +45,42 @@ pub async fn collect_orphans(store: Store) {
 async fn check_next_owners(store: &Store, position: &mut Option<Bytes>) -> Result<usize, StoreError> {
     // A stale read is enough to find candidates. In the control group, it never writes to the Raft log.
     let pending = store.begin_local(Freshness::Stale).await?;
-    let candidates = in_place(|| {
+    let start = position.take();
+    let (candidates, next) = on_own_thread(move || {
         let (rows, owners) = (pending.open()?, InternalTable::Owners);
-        let page = rows.scan(&position.take().unwrap_or(owners.key(&[])), &owners.end(), OWNERS_PER_CHECK)?;
-        *position = page.next;
+        let page = rows.scan(&start.unwrap_or(owners.key(&[])), &owners.end(), OWNERS_PER_CHECK)?;
         let ids = page.rows.iter().filter_map(|(key, _)| key.last_chunk().copied().map(CollectionId));
         let orphans =
             ids.filter_map(|id| is_orphaned(&rows, id).map(|found| found.then_some(id)).transpose());
-        orphans.collect::<Result<Vec<_>, _>>()
-    })?;
+        Ok((orphans.collect::<Result<Vec<_>, _>>(), page.next))
+    })
+    .await?;
+    *position = next;
+    let candidates = candidates?;
     let mut remaining: Vec<_> = candidates.iter().map(|id| (*id, page_key(*id, 0))).collect();
     while !remaining.is_empty() {
         let pending = store.begin_local(Freshness::Settled).await?;
-        let rows = in_place(|| {
+        let rows;
+        (rows, remaining) = on_own_thread(move || {
             let rows = pending.open()?;
             while rows.write_size().rows < PAGES_PER_COMMIT.get()
                 && let Some((id, start)) = remaining.pop()
             {
                 remaining.extend(delete_pages(&rows, id, &start)?.map(|next| (id, next)));
             }
-            Ok::<_, StoreError>(rows)
-        })?;
+            Ok((rows, remaining))
+        })
+        .await?;
         store.commit_local(rows).await?;
     }
     Ok(candidates.len())
+}
+
+/// With data groups, a read waits for an async task. So it cannot run in place.
+async fn on_own_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, StoreError> {
+    blocking(work).await.unwrap_or(Err(StoreError::Stopping))
 }
 
 fn is_orphaned(rows: &Transaction, id: CollectionId) -> Result<bool, StoreError> {

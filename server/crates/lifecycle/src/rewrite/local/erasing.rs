@@ -13,6 +13,7 @@ use elastickv_consensus::{EraseError, RewriteProgress};
 use elastickv_fsm::{Generation, RewriteJob};
 use elastickv_sys::failpoint;
 use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_sys::task::in_place;
 use elastickv_types::{KeyId, OperationId};
 
 use super::{LocalRewriter, POLL_INTERVAL, should_continue};
@@ -140,17 +141,19 @@ impl LocalRewriter {
         };
         let replica = self.group.replica();
         match erased {
-            Ok(Erased::Everything { log_sealed }) => match replica.finish_rewrite(at, log_sealed) {
-                Ok(()) => {
-                    tracing::info!(
-                        job = %job.id(),
-                        group = self.group.group().get(), log_sealed,
-                        "this node has completed its part of the rewrite"
-                    );
-                    Duration::ZERO
+            Ok(Erased::Everything { log_sealed }) => {
+                match in_place(|| replica.finish_rewrite(at, log_sealed)) {
+                    Ok(()) => {
+                        tracing::info!(
+                            job = %job.id(),
+                            group = self.group.group().get(), log_sealed,
+                            "this node has completed its part of the rewrite"
+                        );
+                        Duration::ZERO
+                    }
+                    Err(error) => self.handle_error(job, &error),
                 }
-                Err(error) => self.handle_error(job, &error),
-            },
+            }
             Ok(Erased::NotYet) => POLL_INTERVAL,
             Err(error) if error.is_full() => self.wait(job, "StorageFull", error),
             Err(error) => {
