@@ -275,7 +275,11 @@ impl LsmStore {
             checkpoint.extend(pinned);
             return Err(self.context.fault(format!("syncing its directory: {error}")));
         }
-        *checkpoint = pinned;
+        // lsm-tree releases old tables under a lock that blocks all reads and writes. If `replaced` has the last
+        // references, the files are deleted after that lock. The caller repeats the removal and reports any error.
+        let replaced = std::mem::replace(checkpoint, pinned);
+        let _ = self.remove_unused_tables(checkpoint);
+        drop(replaced);
         Ok(())
     }
 
