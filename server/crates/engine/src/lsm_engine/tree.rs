@@ -121,8 +121,12 @@ impl LsmStore {
         let part = format!("{KEYSPACES}/{}", entry.id);
         let failed = |error: io::Error| self.context.opening(&part, error);
         for name in files.list(&dir.join(TABLES)).map_err(failed)? {
-            let checked = check_toc(files, &dir.join(TABLES).join(&name));
-            checked.map_err(|error| self.context.opening(format!("{part}/{TABLES}/{name}"), error))?;
+            // An unfinished table can end with any bytes of a value. lsm-tree removes unlisted tables unread.
+            if let Err(error) = check_toc(files, &dir.join(TABLES).join(&name))
+                && name.parse().is_ok_and(|id| may_list(&entry.list, id))
+            {
+                return Err(self.context.opening(format!("{part}/{TABLES}/{name}"), error));
+            }
         }
         if read_current_list(files, &dir).ok().as_ref() != Some(&entry.list) {
             write_current_list(files, &dir, &entry.list).map_err(failed)?;
@@ -268,6 +272,11 @@ fn write_current_list(files: &dyn Files, dir: &Path, list: &TableList) -> io::Re
 
 fn current_file(list: &TableList) -> Vec<u8> {
     [&list.version.to_le_bytes()[..], &xxh3_128(&list.bytes).to_le_bytes(), &[0]].concat()
+}
+
+/// lsm-tree does not export its parser, so this function searches for the encoded id. It never misses a listed table.
+fn may_list(list: &TableList, id: u64) -> bool {
+    list.bytes.windows(size_of::<u64>()).any(|bytes| bytes == id.to_le_bytes())
 }
 
 /// Verifies the table of contents (toc) of a table file. lsm-tree trusts the number of sections in the toc, and

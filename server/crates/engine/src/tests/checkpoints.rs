@@ -33,6 +33,16 @@ fn an_interrupted_checkpoint_has_no_effect() {
 }
 
 #[test]
+fn an_unfinished_table_is_removed_even_if_its_last_value_looks_like_a_trailer() {
+    let dir = interrupted_checkpoint();
+    let unfinished = dir.path().join("keyspaces/1/tables/77");
+    fs::write(&unfinished, [b"SFA!".as_slice(), &[b'x'; 34]].concat()).unwrap();
+    let engine = LsmEngine::open(dir.path(), small_options()).unwrap();
+    assert_eq!(get(&*engine.view().unwrap(), "a", "key").unwrap(), b"old");
+    assert!(!unfinished.exists());
+}
+
+#[test]
 fn control_without_the_manifest_the_keyspaces_differ() {
     let dir = interrupted_checkpoint();
     let read = |id| open_plain_tree(dir.path(), id).get("key", u64::MAX).unwrap().unwrap();
