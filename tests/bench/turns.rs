@@ -51,11 +51,11 @@ pub async fn alternate(
 }
 
 /// Like [`alternate`], for any two functions that measure a turn.
-pub async fn alternate_with(
-    a: impl AsyncFn() -> Result<Turn>,
-    b: impl AsyncFn() -> Result<Turn>,
+pub async fn alternate_with<T>(
+    a: impl AsyncFn() -> Result<T>,
+    b: impl AsyncFn() -> Result<T>,
     pair_count: usize,
-) -> Result<Vec<(Turn, Turn)>> {
+) -> Result<Vec<(T, T)>> {
     let mut pairs = Vec::new();
     for number in 0..pair_count {
         if number.is_multiple_of(2) {

@@ -1,15 +1,16 @@
 //! The effect of a rate-limited rewrite on clients, and how accurate the rate is.
 //!
-//! The rewrite re-encrypts rows after a key rotation, while clients write other rows. The rewrite is paused and resumed
-//! between the measurements, in this order: paused, running, running, paused.
+//! The rewrite re-encrypts rows after a key rotation, while clients write other rows. For the latency, the rewrite is paused
+//! and resumed in short [`turns`]. So the compactions of the clients' rows affect both sides equally. For the rate, the
+//! rewrite then runs without a pause.
 
 use std::fmt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use elastickv_proto::{DekPurpose, v1};
-use elastickv_tests::cluster::Cluster;
 use elastickv_tests::wait::{self, TIMEOUT};
+use hdrhistogram::Histogram;
 use serde::Serialize;
 use v1::change_job_request::Change;
 
@@ -19,27 +20,25 @@ use crate::load::{LoadGenerator, LoadResult, LoadShape};
 use crate::medium::Medium;
 use crate::resource_usage::mib;
 use crate::store::StoreKind;
-use crate::{elastickv, probe, report};
+use crate::turns::TURN;
+use crate::{elastickv, probe, turns};
 
 /// The rate limit of the rewrite, per second.
 pub const RATE_MIB: u64 = 10;
-
-#[derive(Clone, Debug, Serialize)]
-struct LoadMeasurement {
-    load: LoadResult,
-    /// The speed of each member, as a fraction of the rate limit.
-    rates: Vec<f64>,
-}
+const PAIRS_PER_ROUND: u64 = 32;
+/// Long enough for all members to pause or resume.
+const TURN_WARM_UP: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug, Serialize)]
 pub struct RewriteUnderLoad {
-    /// The median with the rewrite, divided by the median without it.
+    /// All turns with the rewrite, compared with all turns without it.
     throughput_ratio: f64,
     pub p99_ratio: f64,
     /// The largest deviation from the rate limit in any measurement, as a fraction of the limit.
     pub rate_error: f64,
     paused: Vec<LoadResult>,
-    running: Vec<LoadMeasurement>,
+    running: Vec<LoadResult>,
+    rates: Vec<f64>,
 }
 
 impl fmt::Display for RewriteUnderLoad {
@@ -59,8 +58,9 @@ pub async fn measure(options: &RewriteOptions) -> Result<RewriteUnderLoad> {
     let cluster = elastickv::cluster_config(Medium::Disk)?.encrypted().start().await?;
     elastickv::enable_encryption(&cluster).await?;
     let client = elastickv::leader(&cluster).await?.client();
+    let pair_count = (options.rounds * PAIRS_PER_ROUND) as usize;
     // Write enough rows to keep the rewrite running until the last measurement.
-    let rewrite_seconds = 2 * options.rounds * (options.warm_up + options.seconds + 2);
+    let rewrite_seconds = options.rounds * (PAIRS_PER_ROUND + 2 * (options.warm_up + options.seconds + 2));
     job::fill(&client, rewrite_seconds * RATE_MIB * 12 / 10).await?;
     client.rotate(DekPurpose::Storage).await?;
     // Compactions of the new rows must not slow down the first measurement.
@@ -73,44 +73,60 @@ pub async fn measure(options: &RewriteOptions) -> Result<RewriteUnderLoad> {
         Ok(())
     })
     .await?;
-    job.change(Change::Pause(v1::PauseJob {})).await?;
-    let (mut paused, mut running) = (Vec::new(), Vec::new());
-    for _ in 0..options.rounds {
-        paused.push(measure_once(&cluster, &job, options).await?.load);
-        for _ in 0..2 {
-            job.change(Change::Resume(v1::ResumeJob {})).await?;
-            running.push(measure_once(&cluster, &job, options).await?);
-            job.change(Change::Pause(v1::PauseJob {})).await?;
-        }
-        paused.push(measure_once(&cluster, &job, options).await?.load);
+    let leader = elastickv::leader(&cluster).await?.address.to_string();
+    let load = LoadGenerator::connect(StoreKind::Sealed, &leader, LoadShape::default()).await?;
+    let turn = async |change| {
+        job.change(change).await?;
+        let (result, (), ()) = load.run(TURN_WARM_UP, TURN, async || Ok(())).await?;
+        ensure!(result.errors == 0, "calls failed: {result}");
+        Ok(result)
+    };
+    let (pause, resume) = (Change::Pause(v1::PauseJob {}), Change::Resume(v1::ResumeJob {}));
+    let pairs =
+        turns::alternate_with(async || turn(resume).await, async || turn(pause).await, pair_count).await?;
+    job.change(resume).await?;
+    let mut rates = Vec::new();
+    for _ in 0..2 * options.rounds {
+        rates.extend(measure_rates(&load, &job, options).await?);
     }
     job.change(Change::Cancel(v1::CancelJob {})).await?;
     cluster.finish().await?;
 
-    let ratio = |of: fn(&LoadResult) -> f64| {
-        report::median(running.iter().map(|one| of(&one.load))) / report::median(paused.iter().map(of))
+    let (running, paused): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
+    let (with, without) = (all_latencies(&running)?, all_latencies(&paused)?);
+    let measured = RewriteUnderLoad {
+        throughput_ratio: with.len() as f64 / without.len() as f64,
+        p99_ratio: with.value_at_quantile(0.99) as f64 / without.value_at_quantile(0.99) as f64,
+        rate_error: rates.iter().map(|rate| (rate - 1.0).abs()).fold(0.0, f64::max),
+        paused,
+        running,
+        rates,
     };
-    let (throughput_ratio, p99_ratio) = (ratio(|load| load.per_second), ratio(|load| load.p99_us));
-    let rate_error =
-        running.iter().flat_map(|one| &one.rates).map(|rate| (rate - 1.0).abs()).fold(0.0, f64::max);
-    Ok(RewriteUnderLoad { throughput_ratio, p99_ratio, rate_error, paused, running })
+    eprintln!("{measured}");
+    Ok(measured)
 }
 
-async fn measure_once(
-    cluster: &Cluster,
+/// A median of the turns would hide a delay that occurs only in some turns.
+fn all_latencies(turns: &[LoadResult]) -> Result<Histogram<u64>> {
+    let mut all = Histogram::new(3)?;
+    turns.iter().try_for_each(|turn| all.add(&turn.latency_us))?;
+    Ok(all)
+}
+
+/// The speed of each member, as a fraction of the rate limit.
+async fn measure_rates(
+    load: &LoadGenerator,
     job: &RewriteJobClient,
     options: &RewriteOptions,
-) -> Result<LoadMeasurement> {
-    let leader = elastickv::leader(cluster).await?.address.to_string();
-    let generator = LoadGenerator::connect(StoreKind::Sealed, &leader, LoadShape::default()).await?;
+) -> Result<Vec<f64>> {
     let (warm_up, measured) = (Duration::from_secs(options.warm_up), Duration::from_secs(options.seconds));
     let read_progress = async || Ok((job.parts().await?, Instant::now()));
-    let (load, (before, began), (after, ended)) = generator.run(warm_up, measured, read_progress).await?;
+    let (load, (before, began), (after, ended)) = load.run(warm_up, measured, read_progress).await?;
     let expected_mib = RATE_MIB as f64 * (ended - began).as_secs_f64();
     let rewritten_mib =
         before.iter().zip(&after).map(|(before, after)| mib(after.bytes.saturating_sub(before.bytes)));
     let rates: Vec<_> = rewritten_mib.map(|actual| actual / expected_mib).collect();
     ensure!(!rates.is_empty(), "no member reports its rate");
     eprintln!("{load}; speed of each member / rate limit: {rates:.2?}");
-    Ok(LoadMeasurement { load, rates })
+    Ok(rates)
 }
