@@ -1,6 +1,6 @@
 //! Throttles the rewrite to the configured rate, and slows it down further while client latency is high.
 //!
-//! After each step, the rewrite pauses until its average speed is within the rate. If the task wakes up late, it
+//! After each step, the rewrite pauses until its average speed is within the rate. If a step ends late, the rewrite
 //! shortens the next pauses, by at most [`MAX_CATCH_UP`] in total. So the rewrite can briefly exceed the rate. The
 //! excess is at most one step plus [`MAX_CATCH_UP`] × rate.
 //!
@@ -24,7 +24,8 @@ pub trait ClientLatencySource: Send + Sync + std::fmt::Debug + 'static {
 /// A latency up to this value never slows down the work.
 const ACCEPTABLE_LATENCY: Duration = Duration::from_millis(25);
 const INTERVAL: Duration = Duration::from_secs(1);
-const MAX_CATCH_UP: Duration = Duration::from_millis(100);
+/// On a busy disk, several slow syncs in a row can delay the steps by more than 100 ms.
+const MAX_CATCH_UP: Duration = Duration::from_millis(500);
 const MAX_SLOWDOWN: u32 = 16;
 /// The usual latency is the median of this many samples. Samples that caused a slowdown are not included.
 const BASELINE_SAMPLES: usize = 60;
@@ -157,6 +158,19 @@ mod tests {
         }
         let (rate, wanted) = (done as f64 / 10.0, (10 << 20) as f64);
         assert!((rate / wanted - 1.0).abs() < 0.02, "{rate}");
+    }
+
+    /// Steps take 50 ms at this rate. Ten of every 40 steps take 70 ms, so the rewrite falls behind by 200 ms.
+    #[test]
+    fn the_work_catches_up_after_slow_steps() {
+        let (start, mut now) = (MonotonicTime::default(), MonotonicTime::default());
+        let mut throttle = Throttle::new(start);
+        throttle.set_rate(ByteRate::from_u64(10 << 20));
+        for step in 0..200 {
+            let ended = now.after(ms(if step % 40 < 10 { 70 } else { 5 }));
+            now = ended.after(throttle.pause_after(512 << 10, now, ended));
+        }
+        assert_eq!(now.since(start), Duration::from_secs(10));
     }
 
     #[test]
