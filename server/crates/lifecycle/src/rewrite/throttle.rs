@@ -71,8 +71,9 @@ impl Throttle {
         let backoff = took * (self.slowdown - 1);
         let Some(rate) = self.rate else { return backoff };
         let cost = Duration::from_secs_f64(bytes as f64 / rate.get() as f64) * self.slowdown;
-        if began.since(self.busy_until) > MAX_CATCH_UP {
-            self.busy_until = began;
+        // Catching up would undo a slowdown.
+        if began.since(self.busy_until) > MAX_CATCH_UP || self.is_throttled() {
+            self.busy_until = self.busy_until.max(began);
         }
         self.busy_until = self.busy_until.after(cost);
         self.busy_until.since(now).max(backoff)
@@ -171,6 +172,14 @@ mod tests {
             now = ended.after(throttle.pause_after(512 << 10, now, ended));
         }
         assert_eq!(now.since(start), Duration::from_secs(10));
+    }
+
+    #[test]
+    fn the_work_does_not_catch_up_during_a_slowdown() {
+        let late = MonotonicTime::default().after(ms(400));
+        let mut throttle = Throttle { slowdown: 2, ..Throttle::new(MonotonicTime::default()) };
+        throttle.set_rate(ByteRate::from_u64(1000));
+        assert_eq!(throttle.pause_after(50, late, late), ms(100));
     }
 
     #[test]
