@@ -145,8 +145,8 @@ pub trait Caller: Send + 'static {
     fn call(&mut self) -> impl Future<Output = Result<()>> + Send;
 }
 
-/// Run all clients, and count the calls after the warm-up. Also returns the results of `read_counters` from the
-/// beginning and from the end of the measurement.
+/// Run all clients, and count the calls that start after the warm-up. Also returns the results of `read_counters` from
+/// the beginning and from the end of the measurement.
 pub async fn run_clients<T>(
     clients: impl IntoIterator<Item = impl Caller>,
     warm_up: Duration,
@@ -210,11 +210,13 @@ pub fn random_value(bytes: usize, random: &mut StdRng) -> Bytes {
 async fn run_client(mut client: impl Caller, phase: Arc<AtomicU8>) -> Result<ClientResult> {
     let mut result = ClientResult { latency_us: Histogram::new(3)?, errors: 0, first_error: None };
     loop {
-        let begun = Instant::now();
-        let response = client.call().await;
-        match (phase.load(Ordering::Relaxed), response) {
+        // A call belongs to the phase in which it starts. Otherwise a short measurement would miss the longest calls.
+        let (phase, begun) = (phase.load(Ordering::Relaxed), Instant::now());
+        if phase == FINISHED {
+            return Ok(result);
+        }
+        match (phase, client.call().await) {
             (WARMING, _) => {}
-            (FINISHED, _) => return Ok(result),
             (_, Ok(())) => result.latency_us.record(begun.elapsed().as_micros() as u64)?,
             (_, Err(error)) => {
                 result.errors += 1;

@@ -33,7 +33,7 @@ const KILLS_PER_ROUND: usize = 5;
 
 #[derive(clap::Args, Clone, Debug, Serialize)]
 pub struct TargetsOptions {
-    /// Seconds per measurement in the parts `compare` and `rewrite`
+    /// Seconds per measurement in the part `compare`, and for the rate in the part `rewrite`
     #[arg(long, default_value_t = 6)]
     seconds: u64,
     /// Rounds of measurements in each part

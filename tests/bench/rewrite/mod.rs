@@ -36,10 +36,10 @@ pub struct RewriteOptions {
     /// Rounds of load with and without a rewrite
     #[arg(long, default_value_t = 5)]
     rounds: u64,
-    /// Seconds per measurement
+    /// Seconds per measurement of the rate
     #[arg(long, default_value_t = 10)]
     seconds: u64,
-    /// Seconds of load before each measurement
+    /// Seconds of load before each measurement of the rate
     #[arg(long, default_value_t = 3)]
     warm_up: u64,
 }

@@ -1,9 +1,10 @@
 //! The effect of a rate-limited rewrite on clients, and how accurate the rate is.
 //!
-//! The rewrite re-encrypts rows after a key rotation, while clients write other rows. For the latency, the rewrite is paused
-//! and resumed in short [`turns`]. So the compactions of the clients' rows affect both sides equally. For the rate, the
-//! rewrite then runs without a pause.
+//! The rewrite re-encrypts rows after a key rotation, while clients write other rows. For the latency, the rewrite is
+//! paused and resumed in short [`turns`]. So the compactions of the clients' rows affect both sides equally. For the
+//! rate, the rewrite then runs without a pause.
 
+use std::cell::Cell;
 use std::fmt;
 use std::time::{Duration, Instant};
 
@@ -38,7 +39,10 @@ pub struct RewriteUnderLoad {
     pub rate_error: f64,
     paused: Vec<LoadResult>,
     running: Vec<LoadResult>,
-    rates: Vec<f64>,
+    /// The speed of each member during the turns, as a fraction of the rate limit. A slow rewrite flatters `p99_ratio`.
+    turn_rates: Vec<f64>,
+    /// The same for each measurement without a pause.
+    rates: Vec<Vec<f64>>,
 }
 
 impl fmt::Display for RewriteUnderLoad {
@@ -82,28 +86,34 @@ pub async fn measure(options: &RewriteOptions) -> Result<RewriteUnderLoad> {
         Ok(result)
     };
     let (pause, resume) = (Change::Pause(v1::PauseJob {}), Change::Resume(v1::ResumeJob {}));
-    let pairs =
-        turns::alternate_with(async || turn(resume).await, async || turn(pause).await, pair_count).await?;
+    let running_time = Cell::new(Duration::ZERO);
+    let running_turn = async || {
+        let began = Instant::now();
+        turn(resume).await.inspect(|_| running_time.update(|time| time + began.elapsed()))
+    };
+    let before = job.parts().await?;
+    let pairs = turns::alternate_with(running_turn, async || turn(pause).await, pair_count).await?;
+    let turn_rates = relative_rates(&before, &job.parts().await?, running_time.get())?;
+    eprintln!("speed of each member in its turns / rate limit: {turn_rates:.2?}");
     job.change(resume).await?;
     let mut rates = Vec::new();
     for _ in 0..2 * options.rounds {
-        rates.extend(measure_rates(&load, &job, options).await?);
+        rates.push(measure_rates(&load, &job, options).await?);
     }
     job.change(Change::Cancel(v1::CancelJob {})).await?;
     cluster.finish().await?;
 
     let (running, paused): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
     let (with, without) = (all_latencies(&running)?, all_latencies(&paused)?);
-    let measured = RewriteUnderLoad {
+    Ok(RewriteUnderLoad {
         throughput_ratio: with.len() as f64 / without.len() as f64,
         p99_ratio: with.value_at_quantile(0.99) as f64 / without.value_at_quantile(0.99) as f64,
-        rate_error: rates.iter().map(|rate| (rate - 1.0).abs()).fold(0.0, f64::max),
+        rate_error: rates.iter().flatten().map(|rate| (rate - 1.0).abs()).fold(0.0, f64::max),
         paused,
         running,
+        turn_rates,
         rates,
-    };
-    eprintln!("{measured}");
-    Ok(measured)
+    })
 }
 
 /// A median of the turns would hide a delay that occurs only in some turns.
@@ -113,7 +123,6 @@ fn all_latencies(turns: &[LoadResult]) -> Result<Histogram<u64>> {
     Ok(all)
 }
 
-/// The speed of each member, as a fraction of the rate limit.
 async fn measure_rates(
     load: &LoadGenerator,
     job: &RewriteJobClient,
@@ -122,11 +131,18 @@ async fn measure_rates(
     let (warm_up, measured) = (Duration::from_secs(options.warm_up), Duration::from_secs(options.seconds));
     let read_progress = async || Ok((job.parts().await?, Instant::now()));
     let (load, (before, began), (after, ended)) = load.run(warm_up, measured, read_progress).await?;
-    let expected_mib = RATE_MIB as f64 * (ended - began).as_secs_f64();
+    ensure!(load.errors == 0, "calls failed: {load}");
+    let rates = relative_rates(&before, &after, ended - began)?;
+    eprintln!("{load}; speed of each member / rate limit: {rates:.2?}");
+    Ok(rates)
+}
+
+/// The speed of each member, as a fraction of the rate limit.
+fn relative_rates(before: &[v1::JobPart], after: &[v1::JobPart], time: Duration) -> Result<Vec<f64>> {
+    let expected_mib = RATE_MIB as f64 * time.as_secs_f64();
     let rewritten_mib =
-        before.iter().zip(&after).map(|(before, after)| mib(after.bytes.saturating_sub(before.bytes)));
+        before.iter().zip(after).map(|(before, after)| mib(after.bytes.saturating_sub(before.bytes)));
     let rates: Vec<_> = rewritten_mib.map(|actual| actual / expected_mib).collect();
     ensure!(!rates.is_empty(), "no member reports its rate");
-    eprintln!("{load}; speed of each member / rate limit: {rates:.2?}");
     Ok(rates)
 }
