@@ -63,7 +63,7 @@ struct Arguments {
 
 #[derive(Subcommand, Debug)]
 enum Benchmark {
-    /// Check all performance targets, which takes about 19 minutes
+    /// Check all performance targets, which takes about 18 minutes
     Targets(targets::TargetsOptions),
     /// Compare throughput and latency with etcd
     Compare(compare::CompareOptions),

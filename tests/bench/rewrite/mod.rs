@@ -33,7 +33,10 @@ pub struct RewriteOptions {
     /// Amounts of data for rewrites on disk
     #[arg(long, value_name = "MIB", value_delimiter = ',', default_values_t = [1024, 2048, 4096])]
     erase: Vec<u64>,
-    /// Rounds of load with and without a rewrite
+    /// Pairs of turns for the client latency, with the rewrite running and paused
+    #[arg(long, default_value_t = 32)]
+    pairs: usize,
+    /// Rounds, each with two measurements of the rate
     #[arg(long, default_value_t = 5)]
     rounds: u64,
     /// Seconds per measurement of the rate
@@ -47,8 +50,15 @@ pub struct RewriteOptions {
 pub async fn run(mut options: RewriteOptions, file: &Path) -> Result<()> {
     let _slot = test_slots::acquire_all().await?;
     if options.quick {
-        options =
-            RewriteOptions { rows: 64, erase: vec![64, 128], rounds: 1, seconds: 3, warm_up: 1, ..options };
+        options = RewriteOptions {
+            rows: 64,
+            erase: vec![64, 128],
+            pairs: 6,
+            rounds: 1,
+            seconds: 3,
+            warm_up: 1,
+            ..options
+        };
     }
     let mut single_node = vec![single_node::measure(Medium::Tmpfs, options.rows).await?];
     for &mib in &options.erase {

@@ -26,7 +26,6 @@ use crate::{elastickv, probe, turns};
 
 /// The rate limit of the rewrite, per second.
 pub const RATE_MIB: u64 = 10;
-const PAIRS_PER_ROUND: u64 = 32;
 /// Long enough for all members to pause or resume.
 const TURN_WARM_UP: Duration = Duration::from_millis(200);
 
@@ -62,9 +61,8 @@ pub async fn measure(options: &RewriteOptions) -> Result<RewriteUnderLoad> {
     let cluster = elastickv::cluster_config(Medium::Disk)?.encrypted().start().await?;
     elastickv::enable_encryption(&cluster).await?;
     let client = elastickv::leader(&cluster).await?.client();
-    let pair_count = (options.rounds * PAIRS_PER_ROUND) as usize;
     // Write enough rows to keep the rewrite running until the last measurement.
-    let rewrite_seconds = options.rounds * (PAIRS_PER_ROUND + 2 * (options.warm_up + options.seconds + 2));
+    let rewrite_seconds = options.pairs as u64 + 2 * options.rounds * (options.warm_up + options.seconds + 2);
     job::fill(&client, rewrite_seconds * RATE_MIB * 12 / 10).await?;
     client.rotate(DekPurpose::Storage).await?;
     // Compactions of the new rows must not slow down the first measurement.
@@ -92,7 +90,7 @@ pub async fn measure(options: &RewriteOptions) -> Result<RewriteUnderLoad> {
         turn(resume).await.inspect(|_| running_time.update(|time| time + began.elapsed()))
     };
     let before = job.parts().await?;
-    let pairs = turns::alternate_with(running_turn, async || turn(pause).await, pair_count).await?;
+    let pairs = turns::alternate_with(running_turn, async || turn(pause).await, options.pairs).await?;
     let turn_rates = relative_rates(&before, &job.parts().await?, running_time.get())?;
     eprintln!("speed of each member in its turns / rate limit: {turn_rates:.2?}");
     job.change(resume).await?;
