@@ -20,6 +20,7 @@ use crate::audit;
 use crate::config::Config;
 use crate::error_response::ErrorResponse;
 use crate::identity::LocalIdentity;
+use crate::keys::KeyManager;
 use crate::listener::{Authorizer, Caller, Listener, bounded};
 use crate::net;
 use crate::node::{Node, NotReadyReason};
@@ -31,6 +32,7 @@ pub struct Startup {
     data_dir: PathBuf,
     storage_reserve: u64,
     ranges_format: u32,
+    keys: OnceLock<KeyManager>,
     node: OnceLock<Arc<Node>>,
     /// The information that this node gives to other members during its startup.
     starting: Mutex<Option<StartingNode>>,
@@ -45,10 +47,16 @@ impl Startup {
             data_dir,
             storage_reserve,
             ranges_format: crate::ranges::supported_format(config),
+            keys: OnceLock::new(),
             node: OnceLock::new(),
             starting: Mutex::default(),
             waiting: Mutex::default(),
         }
+    }
+
+    /// From now on, a wait for a key is reported with its cause.
+    pub fn set_keys(&self, keys: &KeyManager) {
+        self.keys.get_or_init(|| keys.clone());
     }
 
     pub fn set_node(&self, node: &Arc<Node>) {
@@ -90,7 +98,7 @@ impl Startup {
         match self.node() {
             Some(node) => node.reasons(),
             None => {
-                let waiting = self.waiting.lock().map(NotReadyReason::waiting);
+                let waiting = self.waiting.lock().map(|what| NotReadyReason::waiting(what, self.keys.get()));
                 std::iter::once(NotReadyReason::starting()).chain(waiting).collect()
             }
         }

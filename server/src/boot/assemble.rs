@@ -161,6 +161,7 @@ pub async fn assemble(
         startup.set_start_info(StartInfo { token: store.load_token(), control, members: members.clone() });
         let rebuilds = rebuilds && !SafetyRule::MembersBeforeRebuild.is_disabled();
         let keys = keys.insert(KeyManager::start(store, keks, peers.clone(), members, random.clone()));
+        startup.set_keys(keys);
         startup.set_waiting(rebuilds.then_some(GroupWaitReason::Majority));
         keys.writers.register_before_start(group.last_log(), rebuilds).await?;
     }

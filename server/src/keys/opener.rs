@@ -46,11 +46,14 @@ impl KeyOpener {
 
     /// The keys that are still wrapped, and the last error for each key.
     pub fn unopened_keys(&self) -> Vec<(UnopenedKey, String)> {
-        let failures = self.failures.lock();
         let unopened = self.store.unopened_keys().into_iter();
-        let reason =
-            |key| failures.get(&key).cloned().unwrap_or_else(|| "unwrapping is in progress".to_owned());
+        let reason = |key| self.last_error(key).unwrap_or_else(|| "unwrapping is in progress".to_owned());
         unopened.map(|key| (key.clone(), reason(key.key))).collect()
+    }
+
+    /// Why the last attempt to unwrap the key has failed.
+    pub fn last_error(&self, key: KeyId) -> Option<String> {
+        self.failures.lock().get(&key).cloned()
     }
 
     async fn run(self: Arc<Self>, random: SharedRandom) {

@@ -41,7 +41,9 @@ impl KeyPeers {
     }
 
     pub fn other_members(&self) -> Vec<Member> {
+        // A group reports no members for a moment after its start.
         let membership = self.group.get().map(|group| group.status().membership);
+        let membership = membership.filter(|membership| !membership.members.is_empty());
         let members = membership.as_ref().unwrap_or(&self.stored).members.values();
         members.filter(|member| member.name != self.peers.me).cloned().collect()
     }

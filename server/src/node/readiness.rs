@@ -3,10 +3,12 @@
 use std::sync::atomic::Ordering;
 
 use elastickv_consensus::{GroupRole, GroupWaitReason};
+use elastickv_keyring::KeyLookupError;
 use elastickv_types::Purpose;
 
 use super::Node;
 use crate::convert::index;
+use crate::keys::KeyManager;
 
 /// A node is not ready if it has more unapplied committed entries than this.
 const MAX_LAG: u64 = 10_000;
@@ -27,7 +29,13 @@ impl NotReadyReason {
         Self::new("Starting", "the node is still starting")
     }
 
-    pub fn waiting(what: GroupWaitReason) -> Self {
+    /// If the node waits for a key, the message also says why the key cannot be unwrapped.
+    pub fn waiting(what: GroupWaitReason, keys: Option<&KeyManager>) -> Self {
+        if let GroupWaitReason::Key(KeyLookupError::NotOpen { key, .. }) = what
+            && let Some(cause) = keys.and_then(|keys| keys.opener.last_error(key))
+        {
+            return Self::new("Waiting", format!("{what}: {cause}"));
+        }
         Self::new("Waiting", what)
     }
 }
@@ -54,7 +62,7 @@ impl Node {
         }
         let lag = index(group.committed).saturating_sub(index(group.applied));
         if let Some(waiting) = group.waiting {
-            reasons.push(NotReadyReason::waiting(waiting));
+            reasons.push(NotReadyReason::waiting(waiting, self.keys.as_ref()));
         } else if let Some(key) = self.missing_key() {
             reasons.push(NotReadyReason::new("Waiting", key));
         } else if lag > MAX_LAG {
