@@ -161,8 +161,11 @@ impl RedisResults {
 
     async fn measure_stores(&mut self, ours: &RedisServer, medium: Medium) -> Result<()> {
         const KEYS: u64 = 10_000;
-        let (redis, kvrocks) = (RedisServer::redis(medium).await?, RedisServer::kvrocks(medium).await?);
-        let servers = [("sealed", ours), ("Redis", &redis), ("Kvrocks", &kvrocks)];
+        let (redis, kvrocks) = (RedisServer::redis(medium, 0).await?, RedisServer::kvrocks(medium).await?);
+        // No target refers to this contender. It shows what replication alone costs on this machine.
+        let replicated = RedisServer::redis(medium, 2).await?;
+        let servers =
+            [("sealed", ours), ("Redis", &redis), ("Kvrocks", &kvrocks), ("Redis, 3 nodes", &replicated)];
         for (_, server) in servers {
             workload::fill_strings(&mut server.connect().await?, KEYS).await?;
         }
@@ -172,7 +175,7 @@ impl RedisResults {
                 let load = RedisLoad { pipeline, ..RedisLoad::new(operation, KEYS, CLIENTS) };
                 let workload = format!("{operation:?}, {medium:?}, {CLIENTS} clients, pipeline {pipeline}");
                 let contenders = servers.map(|(name, server)| RedisContender { name, server, load });
-                let [ours, redis, kvrocks] = self.compare(&workload, contenders).await?;
+                let [ours, redis, kvrocks, _] = self.compare(&workload, contenders).await?;
                 if operation == RedisOperation::Get {
                     self.verdicts.push(ours.check_throughput(AtLeast(0.5), &redis)?);
                 } else {

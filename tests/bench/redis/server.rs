@@ -16,7 +16,7 @@ use crate::medium::Medium;
 #[derive(Debug)]
 pub enum RedisServer {
     Elastickv { cluster: Box<Cluster>, leader: SocketAddr },
-    Redis { server: Box<ReferenceServer>, _data: Scratch },
+    Redis { primary: Box<ReferenceServer>, replicas: Vec<ReferenceServer>, _data: Scratch },
     Kvrocks(Kvrocks),
 }
 
@@ -28,13 +28,21 @@ impl RedisServer {
         Ok(Self::Elastickv { cluster: Box::new(cluster), leader })
     }
 
-    /// One server without replicas.
-    pub async fn redis(medium: Medium) -> Result<Self> {
+    pub async fn redis(medium: Medium, replica_count: usize) -> Result<Self> {
         let data = Scratch::under(&medium.dir()?, "redis")?;
-        let dir = data.path().display().to_string();
-        let flags = ["--dir", &dir, "--appendonly", "yes", "--appendfsync", "always"];
-        let server = ReferenceServer::start_with(&flags).await?.context("cannot install Redis")?;
-        Ok(Self::Redis { server: Box::new(server), _data: data })
+        let start = async |name: String, role: &[&str]| {
+            let dir = data.path().join(name).display().to_string();
+            std::fs::create_dir(&dir)?;
+            let flags = ["--dir", &dir, "--appendonly", "yes", "--appendfsync", "always"];
+            ReferenceServer::start_with(&[&flags, role].concat()).await?.context("cannot install Redis")
+        };
+        let primary = Box::new(start("primary".to_owned(), &["--repl-diskless-sync-delay", "0"]).await?);
+        let (port, mut replicas) = (primary.address.port().to_string(), Vec::new());
+        for number in 0..replica_count {
+            replicas.push(start(format!("replica-{number}"), &["--replicaof", "127.0.0.1", &port]).await?);
+        }
+        let server = Self::Redis { primary, replicas, _data: data };
+        server.finish_replication().await.map(|()| server)
     }
 
     pub async fn kvrocks(medium: Medium) -> Result<Self> {
@@ -49,7 +57,7 @@ impl RedisServer {
     pub async fn connect(&self) -> Result<Connection> {
         let address = match self {
             Self::Elastickv { leader, .. } => *leader,
-            Self::Redis { server, .. } => server.address,
+            Self::Redis { primary, .. } => primary.address,
             Self::Kvrocks(kvrocks) => kvrocks.primary,
         };
         Connection::open(address).await
@@ -57,7 +65,21 @@ impl RedisServer {
 
     /// Wait for asynchronous replicas, so that they do not slow down the next measurement.
     pub async fn finish_replication(&self) -> Result<()> {
-        if let Self::Kvrocks(kvrocks) = self { kvrocks.wait_for_replicas().await } else { Ok(()) }
+        match self {
+            Self::Elastickv { .. } => Ok(()),
+            Self::Redis { primary, replicas, .. } => {
+                // `WAIT` covers only the writes up to the last write of its own connection.
+                let mut connection = primary.connect().await?;
+                connection.run("INCR turns").await?.success()?;
+                connection.run(&format!("WAIT {} 0", replicas.len())).await?.success().map(drop)
+            }
+            Self::Kvrocks(kvrocks) => kvrocks.wait_for_replicas().await,
+        }
+    }
+
+    /// Whether a client must send `WAIT` after its writes, so that a majority of the servers has them.
+    pub fn needs_wait(&self) -> bool {
+        matches!(self, Self::Redis { replicas, .. } if !replicas.is_empty())
     }
 
     pub fn process_ids(&self) -> Vec<u32> {
@@ -74,7 +96,9 @@ impl RedisServer {
     fn processes(&self) -> Vec<&Process> {
         match self {
             Self::Elastickv { cluster, .. } => cluster.nodes().iter().map(|node| &node.process).collect(),
-            Self::Redis { server, .. } => vec![&server.process],
+            Self::Redis { primary, replicas, .. } => {
+                replicas.iter().chain([&**primary]).map(|server| &server.process).collect()
+            }
             Self::Kvrocks(kvrocks) => kvrocks.processes.iter().collect(),
         }
     }

@@ -40,6 +40,7 @@ pub struct RedisLoad {
 pub struct RedisClient {
     connection: Connection,
     load: RedisLoad,
+    waits_for_replica: bool,
     number: u64,
     random: StdRng,
 }
@@ -55,11 +56,13 @@ impl RedisLoad {
 
     /// Each round has different random commands. Repeated commands would hit caches, or change nothing.
     pub async fn connect(self, server: &RedisServer, round: u32) -> Result<Vec<RedisClient>> {
+        let waits_for_replica = self.operation == RedisOperation::Set && server.needs_wait();
         let mut clients = Vec::new();
         for number in 0..self.clients as u64 {
             let random =
                 StdRng::seed_from_u64(u64::from(round) << 32 | (self.operation as u64) << 16 | number);
-            clients.push(RedisClient { connection: server.connect().await?, load: self, number, random });
+            let connection = server.connect().await?;
+            clients.push(RedisClient { connection, load: self, waits_for_replica, number, random });
         }
         Ok(clients)
     }
@@ -67,7 +70,10 @@ impl RedisLoad {
 
 impl Caller for RedisClient {
     async fn call(&mut self) -> Result<()> {
-        let commands: Vec<_> = (0..self.load.pipeline).map(|_| self.next_command()).collect();
+        let mut commands: Vec<_> = (0..self.load.pipeline).map(|_| self.next_command()).collect();
+        if self.waits_for_replica {
+            commands.push(vec!["WAIT".into(), "1".into(), "0".into()]);
+        }
         execute(&mut self.connection, &commands).await?;
         if self.load.operation == RedisOperation::PushAndPop {
             let pop = vec!["BRPOP".into(), self.own_key("list"), "0".into()];

@@ -1,10 +1,11 @@
 //! A connection to one server. It does not retry and does not reconnect.
 
-use std::fmt;
+use std::fmt::{self, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use bytes::BytesMut;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
@@ -52,7 +53,7 @@ impl Connection {
 
     /// Send all commands without waiting for replies, and return one reply for each.
     pub async fn pipeline<W: AsRef<[u8]>>(&mut self, commands: &[impl AsRef<[W]>]) -> Result<Vec<Reply>> {
-        let bytes: Vec<_> = commands.iter().flat_map(|words| encode(words.as_ref())).collect();
+        let bytes = encode(commands);
         let (input, mut replies) = (&mut self.input, Vec::new());
         let receive_all = async {
             while replies.len() < commands.len() {
@@ -66,7 +67,7 @@ impl Connection {
     }
 
     pub async fn send(&mut self, words: &[impl AsRef<[u8]>]) -> Result<()> {
-        self.send_raw(&encode(words)).await
+        self.send_raw(&encode(&[words])).await
     }
 
     /// Send bytes that need not be valid commands.
@@ -104,10 +105,16 @@ async fn receive(input: &mut Input) -> Result<Reply> {
     tokio::time::timeout(TIMEOUT, Reply::read(input)).await.context("the server does not answer")?
 }
 
-fn encode(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
-    let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words.iter().map(AsRef::as_ref) {
-        bytes.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
+/// Benchmarks use this function too. It must be fast, or it would limit the throughput of the fastest server.
+fn encode<W: AsRef<[u8]>>(commands: &[impl AsRef<[W]>]) -> Vec<u8> {
+    let mut bytes = BytesMut::new();
+    for words in commands.iter().map(AsRef::as_ref) {
+        let _ = write!(bytes, "*{}\r\n", words.len());
+        for word in words.iter().map(AsRef::as_ref) {
+            let _ = write!(bytes, "${}\r\n", word.len());
+            bytes.extend_from_slice(word);
+            bytes.extend_from_slice(b"\r\n");
+        }
     }
-    bytes
+    bytes.into()
 }
