@@ -10,7 +10,7 @@
 //! needed when a client asks for a timestamp. A higher oldest readable timestamp is needed when there is garbage to
 //! collect.
 //!
-//! Each step of a two-phase transaction is a separate entry.
+//! Each step of a two-phase transaction is a separate entry. Queued steps are proposed together.
 //!
 //! A proposal is valid only in the term in which it got its timestamp. A node may lose leadership and regain
 //! it in a later term. In between, another leader may have served reads at higher timestamps. Committing the
@@ -43,6 +43,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum number of entries in flight. A higher limit would make the entries smaller. A lower limit
 /// would sometimes leave the disk idle.
 const MAX_IN_FLIGHT: usize = 4;
+/// Steps up to this total size count as one entry in flight.
+const STEP_BATCH_BYTES: usize = 64 << 10;
 /// The maximum size of an entry that contains no writes.
 const BOUNDS_BYTES: usize = 64;
 const CLOSED: &str = "it accepts no more writes";
@@ -182,7 +184,7 @@ impl ProposerTask {
                 }
                 Some(step) = steps.recv() => {
                     match self.entry_permit(&mut write_queue).await {
-                        Ok(permit) => self.handle_step(step, permit).await,
+                        Ok(permit) => self.handle_steps(step, &mut steps, permit).await,
                         Err(error) => step.fail(error),
                     }
                 }
@@ -286,14 +288,30 @@ impl ProposerTask {
         self.group.propose(term, &command, Box::new(done)).await;
     }
 
-    async fn handle_step(&self, queued: QueuedStep, permit: OwnedSemaphorePermit) {
+    /// Proposes the queued steps one after the other, so that they are replicated together. They share one permit.
+    async fn handle_steps(
+        &self,
+        first: QueuedStep,
+        queue: &mut mpsc::UnboundedReceiver<QueuedStep>,
+        permit: OwnedSemaphorePermit,
+    ) {
+        let (permit, mut next, mut bytes) = (Arc::new(permit), Some(first), 0);
+        while let Some(step) = next {
+            bytes += step.request.bytes() + WRITE_OVERHEAD_BYTES;
+            self.handle_step(step, bytes, permit.clone()).await;
+            next = if bytes < STEP_BATCH_BYTES { queue.try_recv().ok() } else { None };
+        }
+    }
+
+    /// `bytes` includes the earlier steps of the batch, because the log may not have received them yet.
+    async fn handle_step(&self, queued: QueuedStep, bytes: usize, permit: Arc<OwnedSemaphorePermit>) {
         if queued.is_cancelled() {
             return;
         }
         if !self.has_disk_space(queued.request.disk_use()) {
             return queued.fail(WriteError::StorageFull);
         }
-        let term = match self.may_propose(queued.request.bytes() + WRITE_OVERHEAD_BYTES).await {
+        let term = match self.may_propose(bytes).await {
             Ok(term) => term,
             Err(error) => return queued.fail(error),
         };
