@@ -10,8 +10,8 @@ pub const CLUSTER_HEADER: &str = "x-elastickv-cluster-id";
 pub const REQUEST_ID_HEADER: &str = "x-request-id";
 /// This RPC is meant for operators, but members may also call it.
 pub const SNAPSHOT_RPC: &str = "/elastickv.v1.Cluster/Snapshot";
-/// Members call this RPC on behalf of their clients.
-pub const CALL_RPC: &str = "/elastickv.v1.Peer/Call";
+/// Members call these RPCs on behalf of their clients.
+pub const CALL_RPCS: [&str; 2] = ["/elastickv.v1.Peer/Call", "/elastickv.v1.Peer/StreamCalls"];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AccessClass {
@@ -76,7 +76,7 @@ const CLASSES: &[(&str, AccessClass, &str)] = &[
         "elastickv.v1.Peer",
         AccessClass::Peer,
         "Identify Invite Append StreamAppends Vote PreVote TakeLeadership OfferSnapshot SendSnapshot \
-         InstallSnapshot Capability KeyWraps RegisterWriters Call",
+         InstallSnapshot Capability KeyWraps RegisterWriters Call StreamCalls",
     ),
     ("EncryptionAdmin", AccessClass::State, "GetCapability"),
     // Some of these RPCs return wrapped keys.

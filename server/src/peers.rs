@@ -1,8 +1,9 @@
 //! Calls to other nodes over gRPC.
 
-mod append_stream;
+mod calls;
 mod connections;
 mod forwarding;
+mod request_stream;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,10 +30,9 @@ use crate::error_response::reason;
 use crate::identity::{ClusterIdentity, LocalIdentity, RequiredSnapshots};
 use crate::net;
 
-pub use append_stream::APPEND_STREAM_LIFETIME;
-use append_stream::AppendStream;
-use connections::AppendRoute;
 pub use connections::PeerConnections;
+use connections::{AppendRoute, AppendStream};
+pub use request_stream::{STREAM_LIFETIME, answer_stream};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for a capability request. The member may have to call its KEK provider before it answers.
@@ -231,12 +231,16 @@ impl Peers {
         let route = self.connections.for_append(&to.name, &to.address).map_err(Status::unavailable)?;
         let answered = match route {
             AppendRoute::SingleCall => return peer()?.append(request).await,
-            AppendRoute::Stream(Some(stream)) => stream.send(&request).await,
+            AppendRoute::Stream(Some(stream)) => stream.send(request.clone()).await,
             AppendRoute::Stream(None) => None,
         };
+        // Appends are idempotent, so they can be repeated after any failure.
         let answered = match answered {
-            Some(answered) => Ok(answered),
-            None => AppendStream::open(peer()?, request.clone()).await,
+            Some(Ok(answered)) => Ok(answered),
+            Some(Err(_)) | None => {
+                let mut peer = peer()?;
+                AppendStream::open(request.clone(), |requests| peer.stream_appends(requests)).await
+            }
         };
         if answered.as_ref().is_err_and(|status| status.code() == Code::Unimplemented) {
             self.connections.disable_streams(&to.address);

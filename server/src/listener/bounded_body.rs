@@ -25,7 +25,7 @@ use tonic::{Code, Status};
 
 use super::budget::{MemoryBudget, MemoryCharge};
 use super::connection::ConnectionInfo;
-use crate::access::{AccessClass, CALL_RPC};
+use crate::access::{AccessClass, CALL_RPCS};
 use crate::error_response::ErrorResponse;
 use crate::net::LARGEST_MESSAGE;
 
@@ -45,7 +45,7 @@ type NextFrame = Option<Result<Frame<Bytes>, Status>>;
 /// Limits the memory of a request until its messages are complete.
 pub fn bounded(request: Request<Body>, class: AccessClass) -> Request<Body> {
     // The requests of clients must not use up the budget for replication.
-    let class = if request.uri().path() == CALL_RPC { AccessClass::Write } else { class };
+    let class = if CALL_RPCS.contains(&request.uri().path()) { AccessClass::Write } else { class };
     let info = request.extensions().get::<ConnectionInfo>();
     let Some(budget) = info.and_then(|info| info.budget(class)) else { return request };
     let max_bytes = if class == AccessClass::Open { MAX_OPEN_MESSAGE_BYTES } else { LARGEST_MESSAGE };
@@ -181,12 +181,15 @@ impl http_body::Body for BoundedBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
         loop {
-            if let Some(piece) = self.ready.pop_front() {
+            let piece = self.ready.pop_front();
+            // After the last piece of a message, the next poll may come hours later. So release its memory now.
+            if self.ready.is_empty() {
+                let charged = self.partial.charged;
+                self.charge.shrink_to(charged);
+            }
+            if let Some(piece) = piece {
                 return Poll::Ready(Some(Ok(Frame::data(piece))));
             }
-            // All complete messages were passed on. Only the beginning of the next one is still charged.
-            let charged = self.partial.charged;
-            self.charge.shrink_to(charged);
             let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) else { return self.wait(cx) };
             let data = match frame {
                 Some(Ok(frame)) => match frame.into_data() {
@@ -279,6 +282,19 @@ mod tests {
         let mut passed_on = 0;
         while passed_on < messages.len() {
             passed_on += next(&mut stream).await.unwrap().len();
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_message_is_not_charged_while_it_is_executed() {
+        let budgets = MemoryBudgets::of_node().of_connection();
+        let whole = message(200 << 10, &[0; 200 << 10]);
+        let frames: Vec<_> = whole.chunks(70 << 10).collect();
+        for call in &mut [body(&frames, &budgets), body(&frames, &budgets)] {
+            let mut passed_on = 0;
+            while passed_on < whole.len() {
+                passed_on += next(call).await.unwrap().len();
+            }
         }
     }
 

@@ -8,20 +8,18 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_proto::v1;
 use elastickv_tls::{NodeDialer, ReloadingCertificates};
 use elastickv_types::{NodeName, PeerAddress};
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
-use super::append_stream::AppendStream;
+use super::calls::CallConnections;
+use super::request_stream::RequestStream;
 use crate::net;
 
-/// The maximum number of connections to one node for procedure calls.
-const MAX_CALL_CONNECTIONS: usize = 16;
-/// A cancelled call keeps its stream for a moment. So this limit is below the number of streams.
-const CALLS_PER_CONNECTION: usize = net::MAX_STREAMS as usize - 24;
+pub type AppendStream = RequestStream<v1::AppendRequest, v1::AppendResponse>;
 
 /// The connections by address. Bulk transfers have separate connections, so that they do not delay heartbeats.
 #[derive(Debug)]
@@ -39,8 +37,7 @@ struct PeerConnection {
     dialer: Option<NodeDialer>,
     channel: Channel,
     bulk: Channel,
-    /// The connections for procedure calls, each with its free streams.
-    calls: Vec<(Channel, Arc<Semaphore>)>,
+    calls: Arc<CallConnections>,
     /// Idle streams on `channel`. `None` if the other node runs an older release without streams.
     idle_streams: Option<Vec<AppendStream>>,
     /// When the first of the unanswered calls was made.
@@ -105,27 +102,8 @@ impl PeerConnections {
         self.connection(node, address, |connection| connection.bulk.clone())
     }
 
-    /// A connection with a free stream for a procedure call, or `None` if all streams are in use. The caller keeps the
-    /// permit until the call ends. A call can wait for hours, so it must never queue behind other calls.
-    pub fn for_call(
-        &self,
-        node: &NodeName,
-        address: &PeerAddress,
-    ) -> Result<Option<(Channel, OwnedSemaphorePermit)>, String> {
-        let reserve = |(channel, streams): &(Channel, Arc<Semaphore>)| {
-            streams.clone().try_acquire_owned().ok().map(|permit| (channel.clone(), permit))
-        };
-        self.connection(node, address, |PeerConnection { calls, dialer, .. }| {
-            let reserved = calls.iter().find_map(reserve);
-            if reserved.is_some() || calls.len() >= MAX_CALL_CONNECTIONS {
-                return Ok(reserved);
-            }
-            calls.push((
-                net::channel(address, dialer.clone())?,
-                Arc::new(Semaphore::new(CALLS_PER_CONNECTION)),
-            ));
-            Ok(calls.last().and_then(reserve))
-        })?
+    pub fn for_calls(&self, node: &NodeName, address: &PeerAddress) -> Result<Arc<CallConnections>, String> {
+        self.connection(node, address, |connection| connection.calls.clone())
     }
 
     /// A bulk transfer got no response. The next transfer uses a new connection. The connection for heartbeats is kept,
@@ -167,12 +145,13 @@ impl PeerConnections {
             self.certificates.clone().map(|certificates| NodeDialer { certificates, expected: node.clone() });
         let channel = net::channel(address, dialer.clone())?;
         let bulk = net::channel(address, dialer.clone())?;
+        let calls = Arc::new(CallConnections::new(address.clone(), dialer.clone()));
         let connection = PeerConnection {
             target,
             dialer,
             channel,
             bulk,
-            calls: Vec::new(),
+            calls,
             idle_streams: Some(Vec::new()),
             unanswered_since: None,
         };

@@ -5,7 +5,6 @@
 
 mod messages;
 
-use std::future::ready;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
@@ -23,15 +22,15 @@ use http::uri::PathAndQuery;
 use prost::Message;
 use tonic::client::Grpc;
 use tonic::metadata::MetadataValue;
-use tonic::{Code, Request, Status};
+use tonic::{Request, Status};
 use tonic_prost::ProstCodec;
 
-use super::{Peers, client};
+use super::Peers;
 use crate::access::{CLUSTER_HEADER, FORWARDED_HEADER, REQUEST_ID_HEADER};
 use crate::error_response::remote_error;
 use crate::net;
 
-fn transport_error(status: &Status) -> TransportError {
+pub(super) fn transport_error(status: &Status) -> TransportError {
     match remote_error(status) {
         Some(error) => TransportError::Failed(StoreError::Remote(error.into())),
         None if net::never_sent(status) => TransportError::NotSent,
@@ -76,24 +75,11 @@ impl Peers {
 
 impl Transport for Peers {
     fn serve_call(&self, to: Member, call: EncodedCall) -> TransportFuture<Bytes> {
-        let (channel, permit) = match self.connections.for_call(&to.name, &to.address) {
-            Ok(Some(stream)) => stream,
-            Ok(None) => return Box::pin(ready(Err(TransportError::Failed(StoreError::TooManyCalls)))),
-            Err(_) => return Box::pin(ready(Err(TransportError::NotSent))),
-        };
+        let connections = self.connections.for_calls(&to.name, &to.address);
         let EncodedCall { procedure, request, needs_leader } = call;
         let envelope = Some(self.envelope(GroupId::CONTROL, &to));
-        let request = v1::CallRequest { envelope, procedure: procedure.clone(), request, needs_leader };
-        Box::pin(async move {
-            let _permit = permit;
-            match client(channel).call(request).await {
-                Ok(response) => Ok(response.into_inner().response),
-                Err(status) if status.code() == Code::Unimplemented => {
-                    Err(TransportError::Failed(StoreError::UnknownProcedure(procedure)))
-                }
-                Err(status) => Err(transport_error(&status)),
-            }
-        })
+        let request = v1::CallRequest { envelope, procedure, request, needs_leader };
+        Box::pin(async move { connections.map_err(|_| TransportError::NotSent)?.call(request).await })
     }
 
     fn begin(&self, to: Destination<'_>, at: ReadAt) -> TransportFuture<Timestamp> {

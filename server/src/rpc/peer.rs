@@ -9,7 +9,7 @@ use elastickv_proto::v1;
 use elastickv_proto::v1::peer_server::Peer;
 use elastickv_store::{EncodedCall, replica_store_id};
 use elastickv_types::{ClusterId, GroupId, LoadToken, LogIndex, NodeName, StoreId};
-use futures_util::stream::{self, BoxStream, StreamExt};
+use futures_util::stream::{BoxStream, StreamExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -22,7 +22,7 @@ use crate::identity::{ClusterIdentity, JoinError, LocalIdentity, RequiredSnapsho
 use crate::lifecycle;
 use crate::listener::{Caller, check_is_node, not_a_member};
 use crate::node::Node;
-use crate::peers::APPEND_STREAM_LIFETIME;
+use crate::peers::{STREAM_LIFETIME, answer_stream};
 
 #[derive(Clone, Debug)]
 pub struct PeerService {
@@ -126,12 +126,41 @@ impl PeerService {
         Ok((message, group))
     }
 
-    async fn answer_append(
+    async fn answer_stream<Q: Send + 'static, R: Send + 'static, F>(
         &self,
-        caller: &Caller,
+        request: Request<Streaming<Q>>,
+        answer: fn(Self, Arc<Caller>, Q) -> F,
+    ) -> RpcResult<BoxStream<'static, Result<R, Status>>>
+    where
+        F: Future<Output = Result<R, Status>> + Send + 'static,
+    {
+        let (deadline, mut stopped) = (Instant::now() + STREAM_LIFETIME, self.stopped.clone());
+        let expired = async move { drop(timeout_at(deadline, stopped.wait_for(|stopped| *stopped)).await) };
+        let (service, (caller, requests)) = (self.clone(), Caller::with_message(request));
+        answer_stream(requests, expired, move |request| answer(service.clone(), caller.clone(), request))
+            .await
+    }
+
+    async fn answer_call(
+        self,
+        caller: Arc<Caller>,
+        call: v1::CallRequest,
+    ) -> Result<v1::CallResponse, Status> {
+        let v1::CallRequest { envelope, procedure, request, needs_leader } = call;
+        let (from, group) = self.check(&caller, envelope)?;
+        if group.member(from.full_id()).is_none() {
+            return Err(not_a_member(&caller.actor).into());
+        }
+        let response = self.node.store.serve_call(EncodedCall { procedure, request, needs_leader }).await;
+        Ok(v1::CallResponse { response: response.map_err(|error| self.node.refusal(error))? })
+    }
+
+    async fn answer_append(
+        self,
+        caller: Arc<Caller>,
         mut request: v1::AppendRequest,
     ) -> Result<v1::AppendResponse, Status> {
-        let (_, group) = self.check(caller, request.envelope.take())?;
+        let (_, group) = self.check(&caller, request.envelope.take())?;
         let call = convert::append_from_wire(request).ok_or_else(malformed)?;
         let answer = group.handle_append(call).await.map_err(ErrorResponse::from)?;
         Ok(convert::append_answer_to_wire(answer))
@@ -220,7 +249,7 @@ impl Peer for PeerService {
 
     async fn append(&self, request: Request<v1::AppendRequest>) -> RpcResult<v1::AppendResponse> {
         let (caller, request) = Caller::with_message(request);
-        self.answer_append(&caller, request).await.map(Response::new)
+        self.clone().answer_append(caller, request).await.map(Response::new)
     }
 
     type StreamAppendsStream = BoxStream<'static, Result<v1::AppendResponse, Status>>;
@@ -229,18 +258,7 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<v1::AppendRequest>>,
     ) -> RpcResult<Self::StreamAppendsStream> {
-        let (deadline, mut stopped) = (Instant::now() + APPEND_STREAM_LIFETIME, self.stopped.clone());
-        let expired = async move { drop(timeout_at(deadline, stopped.wait_for(|stopped| *stopped)).await) };
-        let (caller, mut requests) = Caller::with_message(request);
-        // A successful response ends the throttling of the connection. So check the first request before responding.
-        let first = requests.message().await?.ok_or_else(malformed)?;
-        let first = self.answer_append(&caller, first).await?;
-        let service = self.clone();
-        let later = requests.take_until(expired).then(move |request| {
-            let (service, caller) = (service.clone(), caller.clone());
-            async move { service.answer_append(&caller, request?).await }
-        });
-        Ok(Response::new(stream::iter([Ok(first)]).chain(later).boxed()))
+        self.answer_stream(request, Self::answer_append).await
     }
 
     async fn vote(&self, request: Request<v1::VoteRequest>) -> RpcResult<v1::VoteResponse> {
@@ -336,13 +354,15 @@ impl Peer for PeerService {
 
     async fn call(&self, request: Request<v1::CallRequest>) -> RpcResult<v1::CallResponse> {
         let (caller, message) = Caller::with_message(request);
-        let v1::CallRequest { envelope, procedure, request, needs_leader } = message;
-        let (from, group) = self.check(&caller, envelope)?;
-        if group.member(from.full_id()).is_none() {
-            return Err(not_a_member(&caller.actor).into());
-        }
-        let response = self.node.store.serve_call(EncodedCall { procedure, request, needs_leader }).await;
-        let response = response.map_err(|error| self.node.refusal(error))?;
-        Ok(Response::new(v1::CallResponse { response }))
+        self.clone().answer_call(caller, message).await.map(Response::new)
+    }
+
+    type StreamCallsStream = BoxStream<'static, Result<v1::CallResponse, Status>>;
+
+    async fn stream_calls(
+        &self,
+        request: Request<Streaming<v1::CallRequest>>,
+    ) -> RpcResult<Self::StreamCallsStream> {
+        self.answer_stream(request, Self::answer_call).await
     }
 }
