@@ -7,6 +7,7 @@
 //!
 //! The leader of one group is the coordinator. If it fails, [`recovery`] finishes its transactions.
 
+mod outcome_batches;
 mod recovery;
 mod split;
 
@@ -28,6 +29,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::{ErrorKind, Group, GroupProcedure, StepRejection, Store, StoreError};
+pub(crate) use outcome_batches::OutcomeBatches;
 pub(crate) use split::{first_key, split_write};
 
 /// The longest pause before a transaction is tried again, after it had to give way to another one.
@@ -144,6 +146,7 @@ impl Store {
     pub(crate) fn start_transactions(&self) {
         self.register_for_groups(Arc::new(Prepare));
         self.register_for_groups(Arc::new(Settle));
+        self.register_for_groups(Arc::new(outcome_batches::SettleBatch));
         recovery::start(self);
     }
 
@@ -231,10 +234,16 @@ impl Store {
         participants: &[GroupId],
         commit_ts: Option<Timestamp>,
     ) {
-        let request = (id, commit_ts);
-        let existing = participants.iter().filter(|other| !self.was_given_up(**other));
-        let calls = existing.map(|other| self.call_group(&Settle, *other, &request, self.request_timeout()));
-        if join_all(calls).await.iter().all(Result::is_ok) && commit_ts.is_some() {
+        let settle = |participant| async move {
+            if let Some(commit_ts) = commit_ts
+                && self.settle_in_batch(participant, (id, commit_ts)).await
+            {
+                return true;
+            }
+            self.call_group(&Settle, participant, &(id, commit_ts), self.request_timeout()).await.is_ok()
+        };
+        let existing = participants.iter().copied().filter(|other| !self.was_given_up(*other));
+        if !join_all(existing.map(settle)).await.contains(&false) && commit_ts.is_some() {
             group.settled.lock().push(id);
         }
     }

@@ -82,6 +82,7 @@ pub struct Store {
     leader_hints: Arc<leaders::LeaderHints>,
     cluster_clock: Arc<cluster_clock::ClusterClock>,
     read_changes: Arc<watch::ReadChanges>,
+    outcome_batches: across_groups::OutcomeBatches,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -94,8 +95,9 @@ pub struct MemberInfo {
 
 impl Store {
     pub fn new(parts: StoreParts) -> Self {
-        let (procedures, leader_hints, cluster_clock, read_changes) = Default::default();
-        let store = Self { parts: Arc::new(parts), procedures, leader_hints, cluster_clock, read_changes };
+        let (procedures, leader_hints, cluster_clock, read_changes, outcome_batches) = Default::default();
+        let parts = Arc::new(parts);
+        let store = Self { parts, procedures, leader_hints, cluster_clock, read_changes, outcome_batches };
         store.register_leader_calls();
         store.register_clock_calls();
         store.register_for_groups(Arc::new(scans::Hold));

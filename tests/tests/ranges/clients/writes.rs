@@ -15,6 +15,7 @@ const KEYS: [&str; 3] = ["a5", "b5", "c5"];
 const LOCK_TTL_MS: u64 = 120_000;
 
 pub async fn run(gateway: &Gateway) -> Result<()> {
+    frequent_commits(gateway).await.context("frequent commits")?;
     conditions(gateway).await.context("conditions")?;
     read_sets(gateway).await.context("read sets")?;
     repeated_requests(gateway).await.context("repeated requests")?;
@@ -25,6 +26,24 @@ pub async fn run(gateway: &Gateway) -> Result<()> {
 
 fn write_all(value: &'static str) -> v1::CommitRequest {
     commit_of(KEYS.map(|key| put(key, value)))
+}
+
+/// These commits do not wait for each other, so the participants usually get them in batches.
+async fn frequent_commits(gateway: &Gateway) -> Result<()> {
+    let keys_of = |number: u32| ["a", "b", "c"].map(|group| Bytes::from(format!("{group}4-{number}")));
+    let write = |number| gateway.client.commit(commit_of(keys_of(number).map(|key| put(key, "frequent"))));
+    for (number, committed) in (0..).zip(join_all((0..50).map(write)).await) {
+        let commit_ts = committed?.commit_ts;
+        for (ts, is_visible) in [(commit_ts, true), (commit_ts - 1, false)] {
+            let results = gateway.client.read(ts, keys_of(number).to_vec()).await?.results;
+            let found: Vec<_> = results.iter().map(|result| result.found).collect();
+            ensure!(
+                found == [is_visible; 3],
+                "commit {number} at {commit_ts}: a read at {ts} found {found:?}"
+            );
+        }
+    }
+    Ok(())
 }
 
 async fn conditions(gateway: &Gateway) -> Result<()> {

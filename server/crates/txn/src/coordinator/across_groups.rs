@@ -162,6 +162,11 @@ impl Coordinator {
         self.propose_step(TransactionStep::Settle { id, commit_ts }).await.map(drop)
     }
 
+    /// Whether a request has recently waited for a prepared transaction.
+    pub fn had_lock_wait_within(&self, duration: Duration) -> bool {
+        self.reads.had_lock_wait_within(duration)
+    }
+
     /// Deletes the records of transactions that all participants have settled.
     pub async fn forget(&self, ids: Vec<TransactionId>) -> Result<(), TransactionStepError> {
         self.propose_step(TransactionStep::Forget { ids }).await.map(drop)
