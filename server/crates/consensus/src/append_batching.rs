@@ -11,7 +11,7 @@ type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
 
 /// How long to delay a new commit index, so that it can be sent together with new entries. Followers may apply entries
 /// this much later.
-const COMMIT_DELAY: Duration = Duration::from_millis(2);
+const COMMIT_DELAY: Duration = Duration::from_millis(5);
 /// While the entries for a member are delayed, the leader checks this often whether the other members still commit.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(2);
 /// The entries for a member are delayed for at most this many intervals.
@@ -125,6 +125,6 @@ mod tests {
         assert_eq!(sent(&[(0, 1, true), (1, 2, true)]).await, [(0, 1), (1, 2)]);
         assert_eq!(sent(&[(0, 1, false), (1, 2, true), (9, 3, true)]).await, [(1, 2), (9, 3)]);
         let commits = sent(&[(0, 1, false), (1, 2, false), (9, 3, true)]).await;
-        assert_eq!(commits, [(2, 2), (9, 3)], "a newer commit index does not extend the delay");
+        assert_eq!(commits, [(5, 2), (9, 3)], "a newer commit index does not extend the delay");
     }
 }
