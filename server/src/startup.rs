@@ -95,17 +95,22 @@ impl Startup {
 
     /// Why the process is not ready. Empty if it is ready.
     pub fn reasons(&self) -> Vec<NotReadyReason> {
+        self.reasons_with(self.keys.get())
+    }
+
+    fn reasons_with(&self, keys: Option<&KeyManager>) -> Vec<NotReadyReason> {
         match self.node() {
             Some(node) => node.reasons(),
             None => {
-                let waiting = self.waiting.lock().map(|what| NotReadyReason::waiting(what, self.keys.get()));
+                let waiting = self.waiting.lock().map(|what| NotReadyReason::waiting(what, keys));
                 std::iter::once(NotReadyReason::starting()).chain(waiting).collect()
             }
         }
     }
 
-    fn refusal(&self) -> ErrorResponse {
-        let reasons = self.reasons();
+    fn refusal(&self, class: AccessClass) -> ErrorResponse {
+        // The error of a KMS can name accounts and files, so anonymous calls do not get it.
+        let reasons = self.reasons_with(self.keys.get().filter(|_| class != AccessClass::Open));
         let why = reasons.last().map_or("Starting", |reason| reason.name);
         let messages: Vec<_> = reasons.iter().map(|reason| reason.message.as_str()).collect();
         let mut text = format!("this node is not ready: {}", messages.join("; "));
@@ -130,14 +135,14 @@ impl Startup {
         };
         let caller = Caller::new(actor, &request, String::new());
         if class.is_privileged() {
-            audit::log_rejected(&caller, &self.refusal());
+            audit::log_rejected(&caller, &self.refusal(class));
         }
         let starting = self.starting.lock().clone();
         let answer = match starting {
             Some(node) => startup::answer(node, caller.actor, bounded(request, class)).await,
             None => None,
         };
-        answer.unwrap_or_else(|| Status::from(self.refusal()).into_http())
+        answer.unwrap_or_else(|| Status::from(self.refusal(class)).into_http())
     }
 
     /// Answers calls until this future is dropped. Then its connections end, and the listener can be used

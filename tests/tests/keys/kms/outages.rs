@@ -327,8 +327,8 @@ async fn start_after_missed_rewrap(servers: &KmsServers, cluster: &Cluster) -> R
     servers.set_fault(Aws, "cut-off", 0).await?;
     cluster.start(follower)?;
     // The follower must name the cause even after it has received an entry that it cannot decrypt.
-    wait_for_reason(cluster.node(follower), "is not unwrapped yet").await?;
-    wait_for_reason(cluster.node(follower), &KmsProblem::Unreachable.to_string()).await?;
+    let reason = format!("is not unwrapped yet: {}: {}", uri(Aws, KEK), KmsProblem::Unreachable);
+    wait_for_reason(cluster.node(follower), &reason).await?;
     servers.set_fault(Aws, "pass", 0).await?;
     cluster.settle(TIMEOUT).await?;
     admin(cluster, "cluster snapshot --all --purge", 0).await.map(drop)
