@@ -41,7 +41,8 @@ pub struct CallConnections {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum StreamSupport {
-    /// No call has succeeded yet. An older release would close such a connection after many unknown RPCs.
+    /// Each call is a separate RPC until one succeeds. Before that, an older release without TLS closes the connection
+    /// after many unknown RPCs.
     #[default]
     Unknown,
     Assumed,
@@ -64,6 +65,18 @@ impl CallConnections {
 
     /// The member executes the request at most once.
     pub async fn call(&self, request: v1::CallRequest) -> Result<Bytes, TransportError> {
+        let result = self.send(request).await;
+        let mut support = self.support.lock();
+        *support = match (&result, *support) {
+            (Ok(_), StreamSupport::Unknown) => StreamSupport::Assumed,
+            // The member may restart with another release.
+            (Err(TransportError::NotSent | TransportError::ConnectionLost), _) => StreamSupport::Unknown,
+            (_, unchanged) => unchanged,
+        };
+        result
+    }
+
+    async fn send(&self, request: v1::CallRequest) -> Result<Bytes, TransportError> {
         let next_idle = || self.idle.lock().pop();
         while let Some((permit, stream)) = next_idle() {
             if let Some(result) = stream.send(request.clone()).await {
@@ -85,9 +98,6 @@ impl CallConnections {
             Code::Unimplemented => TransportError::Failed(StoreError::UnknownProcedure(procedure)),
             _ => transport_error(&status),
         })?;
-        if let support @ StreamSupport::Unknown = &mut *self.support.lock() {
-            *support = StreamSupport::Assumed;
-        }
         Ok(response.into_inner().response)
     }
 

@@ -162,7 +162,7 @@ impl RedisResults {
     async fn measure_stores(&mut self, ours: &RedisServer, medium: Medium) -> Result<()> {
         const KEYS: u64 = 10_000;
         let (redis, kvrocks) = (RedisServer::redis(medium, 0).await?, RedisServer::kvrocks(medium).await?);
-        // No target refers to this contender. It shows what replication alone costs on this machine.
+        // No target refers to this contender. It shows what replication with `WAIT` costs on this machine.
         let replicated = RedisServer::redis(medium, 2).await?;
         let servers =
             [("sealed", ours), ("Redis", &redis), ("Kvrocks", &kvrocks), ("Redis, 3 nodes", &replicated)];

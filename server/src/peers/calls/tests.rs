@@ -109,7 +109,7 @@ async fn calls_reuse_a_stream_unless_it_has_carried_a_large_message() {
     for _ in 0..100 {
         call(&connections, "echo").await.unwrap();
     }
-    assert!(server.count("StreamCalls") < 100 && server.count("Call") == 0);
+    assert!(server.count("StreamCalls") < 50 && server.count("Call") == 0);
     let request = vec![0; MAX_REUSED_MESSAGE_BYTES + 1].into();
     connections.call(v1::CallRequest { request, ..Default::default() }).await.unwrap();
     assert!(connections.idle.lock().is_empty());
@@ -122,14 +122,15 @@ async fn a_call_is_repeated_only_if_its_stream_has_expired() {
     server.expires.store(true, Ordering::SeqCst);
     call(&connections, "late").await.unwrap();
     assert!(server.count("StreamCalls") >= 2);
-    let crashed = call(&connections, "crash").await;
-    assert!(matches!(crashed, Err(TransportError::ConnectionLost)), "{crashed:?}");
-    call(&connections, "next").await.unwrap();
     let failed = call(&connections, "fail").await;
     assert!(
         matches!(failed, Err(TransportError::Failed(StoreError::Remote(error))) if error.reason == "Conflict")
     );
-    assert_eq!(server.executed(), ["first", "late", "crash", "next", "fail"]);
+    call(&connections, "next").await.unwrap();
+    let crashed = call(&connections, "crash").await;
+    assert!(matches!(crashed, Err(TransportError::ConnectionLost)), "{crashed:?}");
+    assert_eq!(server.executed(), ["first", "late", "fail", "next", "crash"]);
+    assert_eq!(*connections.support.lock(), StreamSupport::Unknown);
 }
 
 #[tokio::test]

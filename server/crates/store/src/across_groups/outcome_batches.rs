@@ -17,13 +17,13 @@ use tokio::time::sleep;
 
 use crate::{Group, GroupProcedure, Store, StoreError};
 
-/// The pause after a batch. The first commit after a longer pause is sent at once.
+/// The pause after a batch. If no commit arrives during the pause, the next commit is sent at once.
 const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 /// Batches stop for this long if a request has waited for a prepared transaction, or if a batch has failed.
 const SUSPENSION: Duration = Duration::from_secs(1);
 
 type Commit = (TransactionId, Timestamp);
-/// Each sender gets a message when its commit is settled. After a failure, it is dropped.
+/// Each sender gets a message when its commit is settled. The sender is dropped if the batch fails or batches stop.
 type Batch = (Vec<Commit>, Vec<oneshot::Sender<()>>);
 
 /// Returns whether a request has recently waited for a prepared transaction.
