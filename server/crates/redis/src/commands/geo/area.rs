@@ -41,7 +41,8 @@ impl Area {
     pub fn score_ranges(self) -> Vec<Range<f64>> {
         let (Point { longitude, latitude }, (half_width, half_height)) = (self.center, self.half_extents());
         let steps = LONGITUDE.steps(half_width).max(LATITUDE.steps(half_height));
-        let level = (steps.log2().ceil() as u32).min(BITS_PER_AXIS);
+        // Scores at longitude 180 are at least 2^53. There, an `f64` cannot represent the end of a cell of level 0.
+        let level = (steps.log2().ceil() as u32).clamp(1, BITS_PER_AXIS);
         let column_of = |degrees| LONGITUDE.index(degrees) >> level;
         let row_of = |degrees| LATITUDE.index(degrees) >> level;
         // An area that crosses the antimeridian continues on the other side of the grid.
@@ -94,6 +95,13 @@ mod tests {
     fn coordinates() -> impl Strategy<Value = (f64, f64)> {
         let axis = |max: f64| prop_oneof![8 => -max..max, 1 => Just(-max), 1 => Just(max)];
         (axis(LONGITUDE.max), axis(LATITUDE.max))
+    }
+
+    #[test]
+    fn a_small_area_at_longitude_180_covers_its_center() {
+        let score = Point::new(180.0, -85.0).unwrap().score();
+        let area = Area { center: Point::from_score(score), shape: Shape::Circle { radius: 0.01 } };
+        assert!(area.score_ranges().iter().any(|range| range.contains(&score)));
     }
 
     proptest! {
