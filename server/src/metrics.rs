@@ -148,6 +148,8 @@ impl Page {
         let help =
             "Transactions across groups that this node has committed as their coordinator since the start";
         self.group_gauge("cross_group_commits", help, coordinator.cross_group_commits());
+        let help = "Commits across groups that needed only one round of replication, since the start";
+        self.group_gauge("parallel_commits", help, coordinator.parallel_commits());
         let help = "Rows examined by garbage collection since the start";
         self.group_gauge("gc_visited_rows", help, gc.visited);
         let help = "Old versions removed by garbage collection since the start";

@@ -81,6 +81,8 @@ enum DisabledRule {
     LeaseNeedsStableVoters,
     RangeOwnership,
     TransactionRecord,
+    StagedRecovery,
+    ContentionFallback,
     Signatures,
     /// The store keeps no writes in memory, so it refuses every write on a full disk.
     Memtables,
@@ -108,6 +110,8 @@ impl DisabledRule {
             DisabledRule::LeaseNeedsStableVoters => &[SafetyRule::LeaseNeedsStableVoters],
             DisabledRule::RangeOwnership => &[SafetyRule::RangeOwnership],
             DisabledRule::TransactionRecord => &[SafetyRule::TransactionRecord],
+            DisabledRule::StagedRecovery => &[SafetyRule::StagedRecovery],
+            DisabledRule::ContentionFallback => &[SafetyRule::ContentionFallback],
             DisabledRule::Signatures => &[SafetyRule::Signatures],
             DisabledRule::ReadValidation
             | DisabledRule::Sessions

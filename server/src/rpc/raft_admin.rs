@@ -180,7 +180,7 @@ impl RaftAdminService {
         }
         if self.node.store.groups().catalog().is_changed() && found.ranges_format < FORMAT_VERSION {
             let text =
-                format!("{name} runs a release without ranges, but this cluster uses them; upgrade {name}");
+                format!("{name} runs a release that cannot read the ranges of this cluster; upgrade {name}");
             return Err(ErrorResponse::precondition("RangesUnsupported", text).with("member", name));
         }
         Ok(Member { name, address, store_id })

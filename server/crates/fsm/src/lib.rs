@@ -67,6 +67,6 @@ pub use state::{
     OperationRecord, OperationResult, Ownership, PlacementSettings, PlannedAction, PreparedTransaction,
     RangeDescriptor, RangeMove, RangeRecordKey, Rejection, Replica, ReplicaState, RequestTable,
     RequiredKeyState, RestoreError, RestoreParameters, RewriteJob, RunningOperation, Segment,
-    StateRecordError, StateRecordKey, TransactionOutcome, TransactionRecord, Transfer, WriteRejection,
-    WriterRegistry,
+    StagedTransaction, StateRecordError, StateRecordKey, TransactionOutcome, TransactionRecord, Transfer,
+    WriteRejection, WriterRegistry,
 };

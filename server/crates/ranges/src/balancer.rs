@@ -40,8 +40,9 @@ pub use manual::{DEFAULT_SETTINGS, MoveTarget};
 pub use status::{GroupHealth, GroupPlacement, NodePlacement, PlacementStatus, ReplicaPlacement, Usage};
 pub use survey::{NodeState, Survey};
 
-/// The version of the format "ranges" that every member must support before the catalog changes.
-pub const FORMAT_VERSION: u32 = 1;
+/// The version of the format "ranges" that every member must support before the catalog changes. Version 2 adds
+/// parallel commits.
+pub const FORMAT_VERSION: u32 = 2;
 
 const HEARTBEATS_PER_IDLE_ROUND: u32 = 6;
 

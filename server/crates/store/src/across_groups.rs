@@ -5,9 +5,11 @@
 //! other groups          ── Prepare ──                                    ── Settle ──
 //! ```
 //!
-//! The leader of one group is the coordinator. If it fails, [`recovery`] finishes its transactions.
+//! The leader of one group is the coordinator. If it fails, [`recovery`] finishes its transactions. Without
+//! contention, the first attempt of a write is a [`parallel`] commit, which needs only one round before the answer.
 
 mod outcome_batches;
+mod parallel;
 mod recovery;
 mod split;
 
@@ -147,6 +149,7 @@ impl Store {
         self.register_for_groups(Arc::new(Prepare));
         self.register_for_groups(Arc::new(Settle));
         self.register_for_groups(Arc::new(outcome_batches::SettleBatch));
+        parallel::start(self);
         recovery::start(self);
     }
 
@@ -168,8 +171,13 @@ impl Store {
         let (store, deadline) = (self.clone(), Instant::now() + self.request_timeout());
         // An attempt must continue if the client goes away, because only the attempt knows its outcome.
         let attempts = task::spawn(async move {
+            let mut parallel_deadline = store.parallel_deadline(&group, &plan);
             loop {
-                match store.attempt(&group, &plan).await {
+                let result = match parallel_deadline.take() {
+                    Some(before) => store.attempt_in_parallel(&group, &plan, before).await,
+                    None => store.attempt(&group, &plan, deadline).await,
+                };
+                match result {
                     Err(error) if plan.may_retry_after(&error) && Instant::now() + MAX_BACKOFF < deadline => {
                     }
                     result => return result,
@@ -180,9 +188,14 @@ impl Store {
         attempts.await.unwrap_or(Err(StoreError::outcome_unknown()))
     }
 
-    async fn attempt(&self, group: &Arc<Group>, plan: &Plan) -> Result<CommittedWrite, StoreError> {
+    async fn attempt(
+        &self,
+        group: &Arc<Group>,
+        plan: &Plan,
+        deadline: Instant,
+    ) -> Result<CommittedWrite, StoreError> {
         let transaction = group.begin_transaction().await?;
-        let (participants, result) = self.prepare_and_decide(group, &transaction, plan).await;
+        let (participants, result) = self.prepare_and_decide(group, &transaction, plan, deadline).await;
         let commit_ts = match &result {
             Ok(done) => (!done.repeated).then_some(done.commit_ts),
             // The participants will ask the next leader.
@@ -205,11 +218,12 @@ impl Store {
         group: &Group,
         transaction: &RunningTransaction,
         plan: &Plan,
+        deadline: Instant,
     ) -> (Vec<GroupId>, Result<CommittedWrite, StoreError>) {
-        let id = transaction.id;
+        let (id, timeout) = (transaction.id, deadline.saturating_duration_since(Instant::now()));
         let prepare = |(participant, share): (&GroupId, &Share)| {
             let (participant, request) = (*participant, (id, group.id(), share.clone()));
-            async move { self.call_group(&Prepare, participant, &request, self.request_timeout()).await }
+            async move { self.call_group(&Prepare, participant, &request, timeout).await }
         };
         let (own, votes) =
             tokio::join!(validate(group, id, &plan.own), join_all(plan.others.iter().map(prepare)));
@@ -234,18 +248,21 @@ impl Store {
         participants: &[GroupId],
         commit_ts: Option<Timestamp>,
     ) {
-        let settle = |participant| async move {
-            if let Some(commit_ts) = commit_ts
-                && self.settle_in_batch(participant, (id, commit_ts)).await
-            {
-                return true;
-            }
-            self.call_group(&Settle, participant, &(id, commit_ts), self.request_timeout()).await.is_ok()
-        };
+        let settle = |participant| self.settle(participant, id, commit_ts);
         let existing = participants.iter().copied().filter(|other| !self.was_given_up(*other));
         if !join_all(existing.map(settle)).await.contains(&false) && commit_ts.is_some() {
             group.settled.lock().push(id);
         }
+    }
+
+    /// Tells one group the outcome, and returns whether the group has stored it.
+    async fn settle(&self, group: GroupId, id: TransactionId, commit_ts: Option<Timestamp>) -> bool {
+        if let Some(commit_ts) = commit_ts
+            && self.settle_in_batch(group, (id, commit_ts)).await
+        {
+            return true;
+        }
+        self.call_group(&Settle, group, &(id, commit_ts), self.request_timeout()).await.is_ok()
     }
 }
 

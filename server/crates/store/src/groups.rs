@@ -36,6 +36,7 @@ pub struct Group {
     /// The transactions whose records are no longer needed.
     pub(crate) settled: Mutex<Vec<TransactionId>>,
     pub(crate) coordinated: AtomicU64,
+    pub(crate) coordinated_in_parallel: AtomicU64,
 }
 
 /// A key that was read or written.
@@ -104,6 +105,7 @@ impl Group {
             samples: Mutex::default(),
             settled: Mutex::default(),
             coordinated: AtomicU64::new(0),
+            coordinated_in_parallel: AtomicU64::new(0),
         })
     }
 
@@ -114,6 +116,11 @@ impl Group {
     /// The number of transactions across groups that this replica has committed as their coordinator.
     pub fn cross_group_commits(&self) -> u64 {
         self.coordinated.load(Ordering::Relaxed)
+    }
+
+    /// How many of these transactions needed only one round of replication.
+    pub fn parallel_commits(&self) -> u64 {
+        self.coordinated_in_parallel.load(Ordering::Relaxed)
     }
 
     /// The samples since the last call.

@@ -25,6 +25,7 @@ mod writes;
 
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use elastickv_consensus::Member;
@@ -83,6 +84,8 @@ pub struct Store {
     cluster_clock: Arc<cluster_clock::ClusterClock>,
     read_changes: Arc<watch::ReadChanges>,
     outcome_batches: across_groups::OutcomeBatches,
+    /// Set once all members are known to support parallel commits.
+    may_stage: Arc<AtomicBool>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -95,9 +98,11 @@ pub struct MemberInfo {
 
 impl Store {
     pub fn new(parts: StoreParts) -> Self {
-        let (procedures, leader_hints, cluster_clock, read_changes, outcome_batches) = Default::default();
+        let (procedures, leader_hints, cluster_clock, read_changes, outcome_batches, may_stage) =
+            Default::default();
         let parts = Arc::new(parts);
-        let store = Self { parts, procedures, leader_hints, cluster_clock, read_changes, outcome_batches };
+        let store =
+            Self { parts, procedures, leader_hints, cluster_clock, read_changes, outcome_batches, may_stage };
         store.register_leader_calls();
         store.register_clock_calls();
         store.register_for_groups(Arc::new(scans::Hold));

@@ -166,6 +166,10 @@ named_enum! {
     RedisCommandExecuted "redis-command-executed",
     /// All participants of a transaction across groups have prepared. The coordinator has not decided yet.
     ParticipantsPrepared "participants-prepared",
+    /// A participant has received its part of a parallel commit, and has not prepared it yet.
+    PartReceived "part-received",
+    /// All groups have prepared a parallel commit, so it is committed. No group has stored this outcome yet.
+    CommittedInParallel "committed-in-parallel",
     /// A transaction across groups is committed. The participants do not know the outcome yet.
     OutcomeRecorded "outcome-recorded",
     /// The leader of a group has received a write, and has not proposed it yet.

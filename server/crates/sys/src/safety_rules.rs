@@ -41,6 +41,17 @@ pub enum SafetyRule {
     RangeOwnership,
     /// If a participant of a transaction has missed the outcome, it gets the outcome from the transaction record.
     TransactionRecord,
+    /// A coordinator stages, commits or aborts a transaction only in the term in which it began the transaction.
+    CoordinatorTerm,
+    /// A group prepares a parallel commit only before its deadline.
+    PrepareDeadline,
+    /// The timestamp that a read reports is below the commits of all prepared transactions that write its keys.
+    ReadsBelowPrepared,
+    /// Recovery commits a staged transaction if all participants have prepared it.
+    StagedRecovery,
+    /// Commits are not parallel while requests wait for locks. This rule protects only speed. Tests disable it to run
+    /// parallel commits under contention.
+    ContentionFallback,
     /// A DynamoDB request must have a valid signature.
     Signatures,
 }

@@ -216,9 +216,8 @@ impl Coordinator {
     ) -> Result<ReadOutput<Option<ReadValue>>, ReadFailure> {
         self.limits.check_key(&key)?;
         let point = self.reads.single_read_point(KeySet::Key(&key), at, consistency).await?;
-        self.look_up(point, move |read| {
-            read.check_owner(KeySet::Key(&key))?;
-            Ok(read.rows().get(&key, read.at)?)
+        self.look_up(move || {
+            read_output(point.open_for(KeySet::Key(&key))?, |read| Ok(read.rows().get(&key, read.at)?))
         })
         .await
     }
@@ -233,8 +232,8 @@ impl Coordinator {
     ) -> Result<ReadOutput<Vec<Option<ReadValue>>>, ReadFailure> {
         self.limits.check_keys(keys)?;
         let (key_set, keys, page_bytes) = (KeySet::Keys(keys), keys.to_vec(), self.limits.page_bytes);
-        let read_page = move |read: &TimestampedView| {
-            read.check_owner(KeySet::Keys(&keys))?;
+        let read_page = move |point: ReadPoint| {
+            let read = point.open_for(KeySet::Keys(&keys))?;
             let (mut found, mut bytes, mut has_expired) = (Vec::with_capacity(keys.len()), 0, false);
             for key in &keys {
                 let value = read.rows().get(key, read.settled)?;
@@ -246,15 +245,16 @@ impl Coordinator {
                 }
                 found.push(value);
             }
-            Ok((found, has_expired))
+            read_output(read, |_| Ok((found, has_expired)))
         };
+        let read_again = read_page.clone();
         let point = self.reads.single_read_point(key_set, at, consistency).await?;
-        let mut output = self.look_up(point, read_page.clone()).await?;
+        let mut output = self.look_up(move || read_page(point)).await?;
         if output.found.1 {
             // The result contains a value that has just expired. Other readers may already have seen the value as
             // expired. So wait for pending writes and read again at a later timestamp.
             let point = self.reads.repeatable_read_point(key_set, at, consistency).await?;
-            output = self.look_up(point, read_page).await?;
+            output = self.look_up(move || read_again(point)).await?;
         }
         let ReadOutput { index, at, found: (found, _) } = output;
         Ok(ReadOutput { index, at, found })
@@ -262,10 +262,9 @@ impl Coordinator {
 
     async fn look_up<T: Send + 'static>(
         &self,
-        point: ReadPoint,
-        lookup: impl FnOnce(&TimestampedView) -> Result<T, ReadFailure> + Send + 'static,
+        lookup: impl FnOnce() -> Result<ReadOutput<T>, ReadFailure> + Send + 'static,
     ) -> Result<ReadOutput<T>, ReadFailure> {
-        let output = self.read_pool.run(move || read_output(point.open()?, lookup)).await;
+        let output = self.read_pool.run(lookup).await;
         output.ok_or_else(|| GroupError::Stopped("a row lookup panicked".to_owned()))?
     }
 

@@ -15,7 +15,7 @@
 //!
 //! A prepared transaction may already be committed in another group. So a read of the newest versions first waits for
 //! the prepared transactions that write its keys. After step 3, every read waits for those that were prepared up to its
-//! timestamp.
+//! timestamp. A transaction that is prepared even later limits the timestamp that the read reports.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +23,7 @@ use std::time::Duration;
 use elastickv_consensus::{GroupError, GroupHandle, GroupTimestamps, ReadView};
 use elastickv_fsm::{AppliedState, CommitPosition, KeySet};
 use elastickv_mvcc::{RowError, RowReader};
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{LogIndex, RequestId, Term, Timestamp, TransactionId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -122,9 +123,22 @@ impl ReadPoint {
         Ok(TimestampedView { at, settled, view })
     }
 
+    /// Opens a view for a read of these keys. Fails unless the group serves them.
+    pub fn open_for(self, keys: KeySet<'_>) -> Result<TimestampedView, ReadFailure> {
+        let mut read = self.open()?;
+        read.check_owner(keys)?;
+        if !SafetyRule::ReadsBelowPrepared.is_disabled() {
+            // These transactions were prepared after the reader had stopped waiting. They can commit below its
+            // timestamp, so the reader must report a timestamp below their commits.
+            let prepared = read.applied().state.transactions.prepared.values();
+            let writers = prepared.filter(|other| other.writes_any(keys));
+            read.settled = writers.map(|writer| writer.at).fold(read.settled, Timestamp::min);
+        }
+        Ok(read)
+    }
+
     fn open_in_place(self, keys: KeySet<'_>) -> Result<TimestampedView, ReadFailure> {
-        let view = elastickv_sys::task::in_place(|| self.open())?;
-        view.check_owner(keys).map(|()| view)
+        elastickv_sys::task::in_place(|| self.open_for(keys))
     }
 }
 

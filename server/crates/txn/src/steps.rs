@@ -14,6 +14,7 @@ use elastickv_fsm::{
     ResolveCommand, TransactionCommand, TransactionPart, TransactionResolution, UnixMillis, WriteRejection,
 };
 use elastickv_mvcc::{ValueExpiry, expiry};
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{GroupId, Term, Timestamp, TransactionId, millis};
 
 use crate::write::{DiskUse, WriteError};
@@ -38,6 +39,10 @@ pub enum TransactionStep {
         id: TransactionId,
         coordinator: GroupId,
         part: TransactionPart,
+        /// The step fails if its timestamp is not below the deadline.
+        deadline: Timestamp,
+        /// Set in the coordinator's group: the term of the coordinator, and the participants.
+        staging: Option<(Term, Vec<GroupId>)>,
     },
     Decide {
         id: TransactionId,
@@ -50,12 +55,17 @@ pub enum TransactionStep {
         id: TransactionId,
         commit_ts: Option<Timestamp>,
     },
+    /// The coordinator discards its staged part.
+    Abort {
+        id: TransactionId,
+        term: Term,
+    },
     Forget {
         ids: Vec<TransactionId>,
     },
 }
 
-/// The result of a step. It is `Some` only for a commit.
+/// The result of a step. It is `Some` only for a commit or a prepare.
 pub type StepOutcome = Option<CommittedWrite>;
 
 /// Why a step had no effect.
@@ -85,7 +95,7 @@ impl TransactionStep {
             | Self::Prepare { part: Locks { keys, .. }, .. }
             | Self::Decide { part: Locks { keys, .. }, .. } => keys.iter().map(<[u8]>::len).sum(),
             Self::Forget { ids } => size_of_val(&ids[..]),
-            Self::RollBack { .. } | Self::Settle { .. } => 0,
+            Self::RollBack { .. } | Self::Settle { .. } | Self::Abort { .. } => 0,
         }
     }
 
@@ -97,7 +107,9 @@ impl TransactionStep {
             // A commit writes the locked values again. Their size is not known here.
             Self::Commit { .. } | Self::Prepare { .. } | Self::Decide { .. } => DiskUse::Grows,
             // A transaction that is decided must be settled, even on a nearly full disk.
-            Self::RollBack { .. } | Self::Settle { .. } | Self::Forget { .. } => DiskUse::Frees,
+            Self::RollBack { .. } | Self::Settle { .. } | Self::Abort { .. } | Self::Forget { .. } => {
+                DiskUse::Frees
+            }
         }
     }
 
@@ -108,7 +120,11 @@ impl TransactionStep {
             | Self::Commit { start_ts, .. }
             | Self::RollBack { start_ts }
             | Self::Prepare { part: TransactionPart::Locks { start_ts, .. }, .. } => Some(*start_ts),
-            Self::Prepare { .. } | Self::Decide { .. } | Self::Settle { .. } | Self::Forget { .. } => None,
+            Self::Prepare { .. }
+            | Self::Decide { .. }
+            | Self::Settle { .. }
+            | Self::Abort { .. }
+            | Self::Forget { .. } => None,
         }
     }
 
@@ -123,12 +139,31 @@ impl TransactionStep {
             }
             Self::Commit { start_ts, keys } => resolve(start_ts, true, keys),
             Self::RollBack { start_ts } => resolve(start_ts, false, KeyList::default()),
-            Self::Prepare { id, coordinator, part } => {
+            // Another leader may already have told the participants a different outcome.
+            Self::Prepare { staging: Some((term, _)), .. }
+            | Self::Decide { term, .. }
+            | Self::Abort { term, .. }
+                if term != current_term && !SafetyRule::CoordinatorTerm.is_disabled() =>
+            {
+                return Err(GroupError::NotLeader { leader: None }.into());
+            }
+            Self::Prepare { deadline, .. }
+                if at >= deadline && !SafetyRule::PrepareDeadline.is_disabled() =>
+            {
+                return Err(WriteError::Busy);
+            }
+            Self::Prepare { id, coordinator, part, staging: None, .. } => {
                 Command::Transaction(TransactionCommand::Prepare { id, at, coordinator, part })
             }
-            // Another leader may have told a participant that the transaction is aborted.
-            Self::Decide { term, .. } if term != current_term => {
-                return Err(GroupError::NotLeader { leader: None }.into());
+            Self::Prepare { id, coordinator, part, deadline, staging: Some((_, participants)) } => {
+                Command::Transaction(TransactionCommand::Stage {
+                    id,
+                    at,
+                    coordinator,
+                    part,
+                    participants,
+                    deadline,
+                })
             }
             Self::Decide { first_expiry: Some(first), .. } if expiry::is_expired(first.at, at) => {
                 return Err(WriteError::Conflict {
@@ -141,6 +176,9 @@ impl TransactionStep {
             }
             Self::Settle { id, commit_ts } => {
                 Command::Transaction(TransactionCommand::Settle { id, at, commit_ts })
+            }
+            Self::Abort { id, .. } => {
+                Command::Transaction(TransactionCommand::Settle { id, at, commit_ts: None })
             }
             Self::Forget { ids } => Command::Transaction(TransactionCommand::Forget { ids }),
         })

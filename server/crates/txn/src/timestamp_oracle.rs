@@ -67,7 +67,8 @@ impl TimestampOracle {
         self.state.send_if_modified(|state| {
             let is_new = state.ceiling.start_term(term, inherited);
             if is_new {
-                self.clock.advance_to(inherited);
+                // A parallel commit can have the timestamp after that of the last entry (ADR 59).
+                self.clock.advance_to(inherited.saturating_next());
             }
             is_new
         });

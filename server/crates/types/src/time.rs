@@ -55,6 +55,11 @@ impl Timestamp {
         self.checked_add(1)
     }
 
+    /// The next timestamp. Saturates at the maximum timestamp.
+    pub const fn saturating_next(self) -> Self {
+        Self(self.0.saturating_add(1))
+    }
+
     /// The previous timestamp. Saturates at zero.
     pub const fn previous(self) -> Self {
         Self(self.0.saturating_sub(1))

@@ -31,8 +31,10 @@ const FAULTS: [FaultKind; 4] = [
 async fn histories_are_serializable_while_ranges_change_and_leaders_fail() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let (seed, operations, changes) = (nemesis::seed(), scale::pick(1_000, 50_000), scale::pick(2, 20));
-    let cluster =
-        ClusterConfig::for_ranges("range-histories").with_links().start_with_learners(NODES).await?;
+    // The clients conflict so often that hardly any commit would be parallel otherwise. Retries still take two rounds.
+    let config =
+        ClusterConfig::for_ranges("range-histories").setting("testing-without", "contention-fallback");
+    let cluster = config.with_links().start_with_learners(NODES).await?;
     let groups = spread_ranges(&cluster).await?;
 
     let nodes = cluster.nodes().iter().map(|node| node.new_client()).collect::<Result<_>>()?;
@@ -52,8 +54,11 @@ async fn histories_are_serializable_while_ranges_change_and_leaders_fail() -> Re
 
     let (summary, findings) = (RunSummary::of(&record.entries, &injected), record.check_across_groups());
     let across_groups = cluster.sum_of_metric("elastickv_cross_group_commits").await?;
+    let parallel = cluster.sum_of_metric("elastickv_parallel_commits").await?;
     println!("{summary}\n{}\n{counts:?}\n{:?}", record.describe(), record.two_phase);
-    println!("{across_groups} commits across groups since the last restarts\n{findings}");
+    println!(
+        "{across_groups} commits across groups since the last restarts, {parallel} of them parallel\n{findings}"
+    );
     ensure!(findings.is_clean(), "{findings}");
     ensure!(record.unread.is_none(), "the final read failed: {:?}", record.unread);
     summary.require(&RequiredMinimums {

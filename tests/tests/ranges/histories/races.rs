@@ -1,4 +1,4 @@
-//! The two races that the safety rules for ranges prevent. Random faults rarely cause them, so these tests pause the
+//! The races that the safety rules for ranges prevent. Random faults rarely cause them, so these tests pause the
 //! server at the critical step. The checker of the random histories judges the results.
 
 use anyhow::{Result, ensure};
@@ -17,6 +17,7 @@ const NODES: [&str; 3] = ["n1", "n2", "n3"];
 /// Each test appends one element to empty lists. Only the second list leaves the control group.
 const COORDINATOR_LIST: Key = Key(1);
 const MOVING_LIST: Key = Key(2);
+const BOTH_LISTS: [Key; 2] = [COORDINATOR_LIST, MOVING_LIST];
 const ELEMENT: Element = Element(7);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -47,6 +48,40 @@ async fn control_without_the_transaction_record_half_a_transaction_is_lost() -> 
     let cluster = start_without("transaction-record").await?;
     let findings = kill_coordinator_after_commit(&cluster).await?;
     require(cluster, &findings, Anomaly::ReadSkew)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recovery_finishes_the_parallel_commits_of_a_killed_coordinator() -> Result<()> {
+    let cluster = start(ClusterConfig::for_ranges("staged")).await?;
+    let findings = kill_coordinator_after_parallel_commit(&cluster).await?;
+    ensure!(findings.is_clean(), "{findings}");
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn control_without_the_recovery_of_staged_transactions_a_commit_is_lost() -> Result<()> {
+    let cluster = start_without("staged-recovery").await?;
+    let findings = kill_coordinator_after_parallel_commit(&cluster).await?;
+    require(cluster, &findings, Anomaly::LostAppend)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_staged_transaction_is_atomic_if_a_participant_never_prepares() -> Result<()> {
+    let cluster = start(ClusterConfig::for_ranges("unprepared")).await?;
+    let (group, point) = (enable_parallel_commits(&cluster).await?, PausePoint::PartReceived.name());
+    let (coordinator, participant) = (cluster.leader(TIMEOUT).await?, cluster.group_leader(group).await?);
+    cluster.node(participant).fault_points.pause_at(point, 1)?;
+    let kill = async {
+        cluster.node(participant).fault_points.wait_for_pause(point, 1, TIMEOUT).await?;
+        cluster.kill(&[coordinator])
+    };
+    let client = cluster.node(coordinator).client();
+    tokio::join!(append(&client, &BOTH_LISTS), kill).1?;
+    let survivor = cluster.node(cluster.others(coordinator)[0]).client();
+    let findings = judge(&survivor, &BOTH_LISTS, CommitOutcome::Unknown).await?;
+    ensure!(findings.is_clean(), "{findings}");
+    cluster.node(participant).fault_points.release(point)?;
+    cluster.finish().await
 }
 
 async fn start_without(rule: &str) -> Result<Cluster> {
@@ -94,11 +129,43 @@ async fn kill_coordinator_after_commit(cluster: &Cluster) -> Result<Findings> {
         leader.fault_points.wait_for_pause(point, 1, TIMEOUT).await?;
         cluster.kill(&[leader.index])
     };
-    let (client, lists) = (leader.client(), [COORDINATOR_LIST, MOVING_LIST]);
+    let (client, lists) = (leader.client(), BOTH_LISTS);
     let (appended, killed) = tokio::join!(append(&client, &lists), kill);
     killed?;
     let outcome = if appended.is_ok() { CommitOutcome::Committed } else { CommitOutcome::Unknown };
     judge(&cluster.node(cluster.others(leader.index)[0]).client(), &lists, outcome).await
+}
+
+/// The client has its answer, and the coordinator dies before any group has stored the outcome.
+async fn kill_coordinator_after_parallel_commit(cluster: &Cluster) -> Result<Findings> {
+    enable_parallel_commits(cluster).await?;
+    let (leader, point) =
+        (cluster.node(cluster.leader(TIMEOUT).await?), PausePoint::CommittedInParallel.name());
+    leader.fault_points.pause_at(point, 1)?;
+    append(&leader.client(), &BOTH_LISTS).await?;
+    leader.fault_points.wait_for_pause(point, 1, TIMEOUT).await?;
+    cluster.kill(&[leader.index])?;
+    judge(&cluster.node(cluster.others(leader.index)[0]).client(), &BOTH_LISTS, CommitOutcome::Committed)
+        .await
+}
+
+/// Moves the second list, and waits until commits across groups are parallel. Returns the new group.
+async fn enable_parallel_commits(cluster: &Cluster) -> Result<u64> {
+    let group = cluster.ranges().move_key(key_of(MOVING_LIST), &NODES).await?;
+    let client = cluster.node(cluster.leader(TIMEOUT).await?).client();
+    let is_zero = async |metric| Ok::<_, anyhow::Error>(cluster.sum_of_metric(metric).await? == 0);
+    wait::until("a parallel commit", TIMEOUT, || async {
+        let keys = BOTH_LISTS.map(|list| format!("{list}/unrelated"));
+        client.commit(commit_of(keys.map(|key| put(key, "")))).await?;
+        wait::until("the commit to be settled", TIMEOUT, || async {
+            ensure!(is_zero("elastickv_prepared_transactions").await?, "it is still prepared");
+            Ok(())
+        })
+        .await?;
+        ensure!(!is_zero("elastickv_parallel_commits").await?, "all commits took two rounds");
+        Ok(group)
+    })
+    .await
 }
 
 fn key_of(list: Key) -> Bytes {

@@ -1,4 +1,4 @@
-//! The steps of a transaction that spans several groups (ADR 48).
+//! The steps of a transaction that spans several groups (ADR 48, ADR 59).
 
 use elastickv_types::{GroupId, RequestId, Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
@@ -21,8 +21,19 @@ pub enum TransactionCommand {
     Prepare { id: TransactionId, at: Timestamp, coordinator: GroupId, part: TransactionPart },
     /// The coordinator's group commits its own part at `at`, and stores the transaction record.
     Commit { id: TransactionId, at: Timestamp, participants: Vec<GroupId>, part: TransactionPart },
-    /// A participant commits its part at `commit_ts`, or discards it.
+    /// A group commits its prepared part at `commit_ts`, or discards it. If the transaction is staged in this group, a
+    /// commit also stores the transaction record.
     Settle { id: TransactionId, at: Timestamp, commit_ts: Option<Timestamp> },
     /// Deletes the records of transactions that all participants have settled.
     Forget { ids: Vec<TransactionId> },
+    /// The coordinator's group prepares its own part of a parallel commit. The transaction is committed as soon as all
+    /// `participants` have prepared it too. They do so only below `deadline`.
+    Stage {
+        id: TransactionId,
+        at: Timestamp,
+        coordinator: GroupId,
+        part: TransactionPart,
+        participants: Vec<GroupId>,
+        deadline: Timestamp,
+    },
 }

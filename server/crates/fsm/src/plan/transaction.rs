@@ -1,4 +1,4 @@
-//! Two-phase commit across groups (ADR 48).
+//! Two-phase commit across groups (ADR 48), and its parallel form (ADR 59).
 //!
 //! The commit timestamp of a prepared transaction is not known yet, but it will be above the timestamp of its `Prepare`
 //! entry. Until the transaction is settled, no other write may change the keys that it reads or writes, and no other
@@ -19,7 +19,7 @@ use crate::command::{
 };
 use crate::state::{
     CommitPosition, CrossGroupTransactions, GroupState, KeyLock, PlannedAction, PreparedTransaction,
-    TransactionOutcome, TransactionRecord, WriteRejection,
+    StagedTransaction, TransactionOutcome, TransactionRecord, WriteRejection,
 };
 
 /// Fails if the group does not serve the keys of a write, or if a prepared transaction protects them.
@@ -61,8 +61,11 @@ pub fn plan(
     let planner = Planner { state, data, rules, index };
     let planned = match command {
         TransactionCommand::Prepare { id, at, coordinator, part } => {
-            planner.prepare(id, at, coordinator, part)?.map(|(actions, ())| (actions, None))
+            planner.prepare(id, at, coordinator, part)?.map(|(actions, done)| (actions, Some(done)))
         }
+        TransactionCommand::Stage { id, at, coordinator, part, participants, deadline } => planner
+            .stage(id, at, coordinator, part, (participants, deadline))?
+            .map(|(actions, done)| (actions, Some(done))),
         TransactionCommand::Commit { id, at, participants, part } => {
             planner.commit(id, at, participants, part)?.map(|(actions, done)| (actions, Some(done)))
         }
@@ -102,13 +105,14 @@ impl Planner<'_> {
         }
     }
 
+    /// The result contains the position of this entry.
     fn prepare(
         &self,
         id: TransactionId,
         at: Timestamp,
         coordinator: GroupId,
         part: TransactionPart,
-    ) -> Planned<()> {
+    ) -> Planned<CommittedWrite> {
         if self.state.transactions.prepared.contains_key(&id) {
             return Ok(Err(WriteRejection::Prepared(id).into()));
         }
@@ -127,6 +131,7 @@ impl Planner<'_> {
         let (start_ts, writes, read_keys, read_spans) = Default::default();
         let mut prepared = PreparedTransaction { at, coordinator, start_ts, writes, read_keys, read_spans };
         match part {
+            TransactionPart::Write { .. } if done.repeated => return Ok(Ok((Vec::new(), done))),
             TransactionPart::Write { reads, mutations, .. } => {
                 let owner = prepared.lock_owner(id);
                 if lock::exceeds_limits(self.data.locks(), owner, &mutations) {
@@ -154,7 +159,34 @@ impl Planner<'_> {
             return Ok(Err(LockRejection::TooManyLocks));
         }
         actions.push(PlannedAction::SetPrepared(id, Some(Arc::new(prepared))));
-        Ok(Ok((actions, ())))
+        Ok(Ok((actions, done)))
+    }
+
+    fn stage(
+        &self,
+        id: TransactionId,
+        at: Timestamp,
+        coordinator: GroupId,
+        part: TransactionPart,
+        (participants, deadline): (Vec<GroupId>, Timestamp),
+    ) -> Planned<CommittedWrite> {
+        if !self.state.transactions.has_room_for_record() {
+            return Ok(Err(LockRejection::TooManyLocks));
+        }
+        let request = match &part {
+            TransactionPart::Write { request_id, .. } => {
+                write_batch::idempotent_request(self.rules, *request_id)
+            }
+            TransactionPart::Locks { .. } => None,
+        };
+        let mut planned = self.prepare(id, at, coordinator, part)?;
+        // If an earlier attempt has committed the request, this attempt is not staged and is aborted.
+        if let Ok((actions, CommittedWrite { repeated: false, .. })) = &mut planned {
+            let request = request.map(|request| (request, self.index));
+            let staged = StagedTransaction { deadline, participants, request };
+            actions.push(PlannedAction::SetStaged(id, Some(Arc::new(staged))));
+        }
+        Ok(planned)
     }
 
     fn commit(
@@ -164,7 +196,7 @@ impl Planner<'_> {
         participants: Vec<GroupId>,
         part: TransactionPart,
     ) -> Planned<CommittedWrite> {
-        if self.state.transactions.records.len() >= CrossGroupTransactions::MAX_RECORDS {
+        if !self.state.transactions.has_room_for_record() {
             return Ok(Err(LockRejection::TooManyLocks));
         }
         let mut planned = self.commit_alone(at, part, participants.is_empty())?;
@@ -191,6 +223,17 @@ impl Planner<'_> {
             // The client keeps its locks, and can try the commit again.
             (Some(_), None) => None,
         });
+        if let Some(staged) = self.state.transactions.staged.get(&id) {
+            actions.push(PlannedAction::SetStaged(id, None));
+            if let Some(commit_ts) = commit_ts {
+                let record = TransactionRecord { commit_ts, participants: staged.participants.clone() };
+                actions.push(PlannedAction::SetRecord(id, Some(Arc::new(record))));
+                actions.extend(staged.request.map(|(request, index)| PlannedAction::RememberRequest {
+                    request,
+                    first: CommitPosition { commit_ts, index },
+                }));
+            }
+        }
         let to = self.state.last_commit_ts.max(at).max(commit_ts.unwrap_or_default());
         actions.push(PlannedAction::AdvanceTimestamp { to });
         actions

@@ -50,6 +50,11 @@ pub(super) fn plan_single(
     Ok(planner.plan_write(write)?.map(|done| (planner.finish(), done)))
 }
 
+/// The id under which the result of a write is stored.
+pub(super) fn idempotent_request(rules: PlanningRules, id: Option<RequestId>) -> Option<RequestId> {
+    id.filter(|id| rules.is_enabled(PlanningRule::Idempotency) && request_created_at(id).is_some())
+}
+
 /// Tracks the effects of the earlier writes in the batch.
 struct BatchPlanner<'a> {
     state: &'a GroupState,
@@ -96,8 +101,7 @@ impl<'a> BatchPlanner<'a> {
     }
 
     fn plan_write(&mut self, write: Write) -> Result<Result<CommittedWrite, WriteRejection>, RowError> {
-        let is_idempotent = self.rules.is_enabled(PlanningRule::Idempotency);
-        let request = write.request_id.filter(|id| is_idempotent && request_created_at(id).is_some());
+        let request = idempotent_request(self.rules, write.request_id);
         if let Some(CommitPosition { commit_ts, index }) = request.and_then(|id| self.commit_position(&id)) {
             return Ok(Ok(CommittedWrite { commit_ts, index, repeated: true }));
         }

@@ -8,7 +8,7 @@ use elastickv_types::{KeyId, LogIndex, RequestId, Span, Timestamp, TransactionId
 use super::{
     CatalogChange, CommitPosition, ControlState, EncryptionStage, GroupState, KeyLock, KeyRow, LogEncryption,
     OperationRecord, Ownership, PreparedTransaction, RangeRecordKey, RewriteJob, RunningOperation,
-    StateRecordKey, TransactionOutcome, TransactionRecord, put_or_remove,
+    StagedTransaction, StateRecordKey, TransactionOutcome, TransactionRecord, put_or_remove,
 };
 use crate::command::{Mutations, UnixMillis, WriterRegistryRow};
 
@@ -122,6 +122,7 @@ pub enum PlannedAction {
         commit_ts: Option<Timestamp>,
     },
     SetPrepared(TransactionId, Option<Arc<PreparedTransaction>>),
+    SetStaged(TransactionId, Option<Arc<StagedTransaction>>),
     SetRecord(TransactionId, Option<Arc<TransactionRecord>>),
     SetOwnership(Arc<Ownership>),
     /// Removes all versions of these keys.
@@ -149,6 +150,10 @@ impl GroupState {
             PlannedAction::SetPrepared(id, prepared) => {
                 put_or_remove(&mut Arc::make_mut(&mut self.transactions).prepared, *id, prepared.clone());
                 touched.insert(StateRecordKey::Ranges(RangeRecordKey::Prepared(*id)));
+            }
+            PlannedAction::SetStaged(id, staged) => {
+                put_or_remove(&mut Arc::make_mut(&mut self.transactions).staged, *id, staged.clone());
+                touched.insert(StateRecordKey::Ranges(RangeRecordKey::Staged(*id)));
             }
             PlannedAction::SetRecord(id, record) => {
                 put_or_remove(&mut Arc::make_mut(&mut self.transactions).records, *id, record.clone());

@@ -51,7 +51,7 @@ pub use rejection::{Rejection, RequiredKeyState, WriteRejection};
 pub use request_table::{CommitPosition, RequestTable};
 pub use restored::{FreshKey, RestoreError, RestoreParameters};
 pub use stage::{EncryptionMilestone, EncryptionStage, MilestoneReached};
-pub use transactions::{CrossGroupTransactions, PreparedTransaction, TransactionRecord};
+pub use transactions::{CrossGroupTransactions, PreparedTransaction, StagedTransaction, TransactionRecord};
 
 /// The tables that planning reads. They are not part of [`GroupState`], because they are too large to copy
 /// for every batch.

@@ -1,11 +1,11 @@
-//! The state of unfinished transactions that span several groups (ADR 48).
+//! The state of unfinished transactions that span several groups (ADR 48, ADR 59).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use elastickv_types::{GroupId, KeySpan, SpanSet, Timestamp, TransactionId};
+use elastickv_types::{GroupId, KeySpan, LogIndex, RequestId, SpanSet, Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::KeySet;
@@ -24,6 +24,16 @@ pub struct PreparedTransaction {
     pub read_spans: SpanSet,
 }
 
+/// A parallel commit whose outcome the coordinator's group has not stored yet. That group has also prepared it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StagedTransaction {
+    /// No group prepares the transaction at or above this timestamp.
+    pub deadline: Timestamp,
+    pub participants: Vec<GroupId>,
+    /// The request whose result the commit stores, and the index that its client gets.
+    pub request: Option<(RequestId, LogIndex)>,
+}
+
 /// Proof that a transaction has committed. A transaction that has ended without a record is aborted.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TransactionRecord {
@@ -34,6 +44,7 @@ pub struct TransactionRecord {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CrossGroupTransactions {
     pub prepared: BTreeMap<TransactionId, Arc<PreparedTransaction>>,
+    pub staged: BTreeMap<TransactionId, Arc<StagedTransaction>>,
     /// The transactions that this group has coordinated, until all participants have settled them.
     pub records: BTreeMap<TransactionId, Arc<TransactionRecord>>,
 }
@@ -51,6 +62,11 @@ impl PreparedTransaction {
     /// with the start timestamp of a client.
     pub(crate) fn lock_owner(&self, id: TransactionId) -> Timestamp {
         self.start_ts.unwrap_or(Timestamp::from_u64(id.get() | 1 << 63))
+    }
+
+    /// A parallel commit gets the highest of these timestamps from all its groups.
+    pub fn earliest_commit(&self) -> Timestamp {
+        self.at.saturating_next()
     }
 
     pub fn writes_any(&self, keys: KeySet<'_>) -> bool {
@@ -79,6 +95,17 @@ impl CrossGroupTransactions {
     /// No prepared transaction can commit at or below this timestamp.
     pub fn settled_up_to(&self) -> Timestamp {
         self.prepared.values().map(|prepared| prepared.at).min().unwrap_or(Timestamp::MAX)
+    }
+
+    /// The staged transaction that is an attempt of this request.
+    pub fn staged_for(&self, request: RequestId) -> Option<TransactionId> {
+        let is_attempt = |staged: &StagedTransaction| staged.request.is_some_and(|(id, _)| id == request);
+        self.staged.iter().find(|(_, staged)| is_attempt(staged)).map(|(id, _)| *id)
+    }
+
+    /// A staged transaction counts as a record, because its commit must not fail.
+    pub(crate) fn has_room_for_record(&self) -> bool {
+        self.records.len() + self.staged.len() < Self::MAX_RECORDS
     }
 
     pub(crate) fn find(&self, wanted: impl Fn(&PreparedTransaction) -> bool) -> Option<TransactionId> {

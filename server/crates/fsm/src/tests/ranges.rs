@@ -46,6 +46,12 @@ fn prepare(at: u64, part: TransactionPart) -> TransactionCommand {
     TransactionCommand::Prepare { id: TRANSACTION, at: timestamp(at), coordinator: data_group(), part }
 }
 
+fn stage(at: u64, part: TransactionPart) -> TransactionCommand {
+    let (id, at, deadline) = (TRANSACTION, timestamp(at), timestamp(at + 100));
+    let (coordinator, participants) = (GroupId::CONTROL, vec![data_group()]);
+    TransactionCommand::Stage { id, at, coordinator, part, participants, deadline }
+}
+
 fn settle(at: u64, commit_ts: Option<u64>) -> TransactionCommand {
     TransactionCommand::Settle { id: TRANSACTION, at: timestamp(at), commit_ts: commit_ts.map(timestamp) }
 }
@@ -54,11 +60,12 @@ fn split(key: &'static str, expected_version: Option<LogIndex>) -> CatalogComman
     CatalogCommand::Split { key: key.into(), at: Timestamp::ZERO, expected_version }
 }
 
-pub(crate) fn samples() -> [(&'static str, Command); 3] {
+pub(crate) fn samples() -> [(&'static str, Command); 4] {
     [
         ("split", Command::Catalog(split("m", Some(LogIndex::new(7))))),
         ("freeze", Command::Ownership(OwnershipCommand::Freeze { id: MOVE, span: span("m", "") })),
         ("prepare", Command::Transaction(prepare(300, part(None, "k")))),
+        ("stage", Command::Transaction(stage(300, part(None, "k")))),
     ]
 }
 
@@ -148,10 +155,12 @@ fn commands_and_records_match_the_documented_bytes() {
         "older releases must read this state"
     );
     control.catalog(split("m", None)).unwrap();
+    control.step(stage(300, part(None, "k"))).unwrap();
     let record =
         |key: &[u8]| control.state().records().find(|(found, _)| found == key).map(|(_, value)| value);
     assert_eq!(record(b"e/x/c"), Some(documented("catalog")));
     assert_eq!(record(b"e/x/r\0\0\0\0\0\0\0\x02"), Some(documented("range")));
+    assert_eq!(record(b"e/x/s\0\0\0\0\0\0\0\x05"), Some(documented("staged")));
 }
 
 #[test]
@@ -276,6 +285,30 @@ fn a_prepared_transaction_protects_its_keys_until_it_is_settled() {
     group.step(settle(31, Some(15))).unwrap();
     assert_eq!(group.rows(), ["other@20", "written@15"]);
     group.write(write("duplicate", 32)).unwrap();
+}
+
+#[test]
+fn a_staged_transaction_gets_a_record_and_a_result_only_if_it_commits() {
+    let (mut group, now) = (Group::new(GroupId::CONTROL), 1 << 60);
+    let part = || TransactionPart::Write { request_id: Some(request(1)), reads: None, mutations: put("k") };
+    group.step(stage(now, part())).unwrap();
+    group.step(settle(now + 1, None)).unwrap();
+    // Recovery may decide again. Only the first outcome counts.
+    group.step(settle(now + 2, Some(now + 1))).unwrap();
+    assert_eq!(*group.state().transactions, CrossGroupTransactions::default());
+
+    let staged = group.step(stage(now + 10, part())).unwrap().unwrap();
+    assert_eq!(group.write(write("k", now + 11)), Err(WriteRejection::Prepared(TRANSACTION)));
+    group.step(settle(now + 20, Some(now + 15))).unwrap();
+    group.step(settle(now + 21, None)).unwrap();
+    let commit_ts = timestamp(now + 15);
+    let record = TransactionRecord { commit_ts, participants: vec![data_group()] };
+    assert_eq!(*group.state().transactions.records[&TRANSACTION], record);
+
+    let repeated = CommittedWrite { commit_ts, repeated: true, ..staged };
+    assert_eq!(group.step(stage(now + 30, part())), Ok(Some(repeated)));
+    assert!(group.state().transactions.staged.is_empty() && group.state().transactions.prepared.is_empty());
+    assert_eq!(group.rows(), [format!("k@{commit_ts}")]);
 }
 
 #[test]

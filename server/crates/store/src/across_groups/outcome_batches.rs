@@ -20,7 +20,7 @@ use crate::{Group, GroupProcedure, Store, StoreError};
 /// The pause after a batch. If no commit arrives during the pause, the next commit is sent at once.
 const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 /// Batches stop for this long if a request has waited for a prepared transaction, or if a batch has failed.
-const SUSPENSION: Duration = Duration::from_secs(1);
+pub(super) const SUSPENSION: Duration = Duration::from_secs(1);
 
 type Commit = (TransactionId, Timestamp);
 /// Each sender gets a message when its commit is settled. The sender is dropped if the batch fails or batches stop.
@@ -53,6 +53,10 @@ impl GroupProcedure for SettleBatch {
 pub(crate) struct OutcomeBatches(Arc<Mutex<HashMap<GroupId, Option<Batch>>>>);
 
 impl OutcomeBatches {
+    pub(super) fn is_suspended(&self, participant: GroupId) -> bool {
+        self.0.lock().get(&participant).is_some_and(Option::is_none)
+    }
+
     /// Returns whether the commit is settled. If it is not, the caller must send it alone.
     async fn add<F>(
         &self,

@@ -2,7 +2,7 @@
 //!
 //! Each leader regularly does three things. As a participant, it asks for the outcome of old prepared transactions. As
 //! a coordinator, it sends the outcome of recorded transactions again, and it deletes the records that have been
-//! settled everywhere.
+//! settled everywhere. It also determines the outcome of staged transactions whose coordinator has failed.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -135,7 +135,12 @@ async fn finish(store: Store, group: Arc<Group>, id: TransactionId) {
         store.settle_all(&group, id, &record.participants, Some(record.commit_ts)).await;
     }
     if let Some(prepared) = transactions.prepared.get(&id) {
-        let commit_ts = match store.ask_status(prepared.coordinator, id).await {
+        let status = match transactions.staged.get(&id) {
+            Some(_) if group.is_coordinating(id) => return,
+            Some(staged) => store.collect_final_votes(id, staged, prepared.earliest_commit()).await,
+            None => store.ask_status(prepared.coordinator, id).await,
+        };
+        let commit_ts = match status {
             Ok(TransactionStatus::Committed(commit_ts)) => Some(commit_ts),
             Ok(TransactionStatus::Aborted) => None,
             Ok(TransactionStatus::Running) | Err(_) => return,

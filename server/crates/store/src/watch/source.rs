@@ -128,7 +128,7 @@ impl LocalFeed {
 
 impl Store {
     /// Waits until this node has applied all entries of the control group up to a timestamp. Returns that timestamp.
-    pub(super) async fn catch_up(&self, request_id: &str, at: ReadAt) -> Result<Timestamp, StoreError> {
+    pub(crate) async fn catch_up(&self, request_id: &str, at: ReadAt) -> Result<Timestamp, StoreError> {
         let read = self.get_many(Requester { request_id, ..Requester::INTERNAL }, &[], at).await?;
         let applied = self.groups().control().group().wait_applied(read.index);
         let applied = timeout(self.request_timeout(), applied).await;

@@ -1,4 +1,5 @@
-//! The part of one group in transactions that span several groups (ADR 48). The store sends the calls between groups.
+//! The part of one group in transactions that span several groups (ADR 48, ADR 59). The store sends the calls
+//! between groups.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -6,7 +7,7 @@ use std::time::Duration;
 
 use elastickv_consensus::GroupError;
 use elastickv_fsm::{CommittedWrite, KeySet, TransactionPart};
-use elastickv_mvcc::ValueExpiry;
+use elastickv_mvcc::{ValueExpiry, expiry};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::{random, task};
 use elastickv_types::{GroupId, Term, Timestamp, TransactionId};
@@ -29,7 +30,7 @@ const SHORT_WAIT: Duration = Duration::from_millis(20);
 pub(super) struct RunningTransactions(Arc<Mutex<HashSet<TransactionId>>>);
 
 /// Permission to commit a transaction, in one term. Keep it until the outcome of the commit is known. Once it is
-/// dropped, a transaction without a record counts as aborted.
+/// dropped, a transaction that is not staged and has no record counts as aborted.
 #[derive(Debug)]
 pub struct RunningTransaction {
     pub id: TransactionId,
@@ -77,9 +78,12 @@ impl Coordinator {
         let unfinished =
             if self.is_coordinating(id) { TransactionStatus::Running } else { TransactionStatus::Aborted };
         self.leader_time().await?;
-        let commit_ts = self.group.with_state(|state| Some(state.transactions.records.get(&id)?.commit_ts));
-        let commit_ts = commit_ts.filter(|_| !SafetyRule::TransactionRecord.is_disabled());
-        Ok(commit_ts.map_or(unfinished, TransactionStatus::Committed))
+        let transactions = self.group.with_state(|state| state.transactions.clone());
+        Ok(match transactions.records.get(&id).filter(|_| !SafetyRule::TransactionRecord.is_disabled()) {
+            Some(record) => TransactionStatus::Committed(record.commit_ts),
+            None if transactions.staged.contains_key(&id) => TransactionStatus::Running,
+            None => unfinished,
+        })
     }
 
     /// Turns the conditions of a write into reads. If `is_summarized`, the caller already knows when the values in the
@@ -128,8 +132,83 @@ impl Coordinator {
         coordinator: GroupId,
         part: TransactionPart,
     ) -> Result<Timestamp, TransactionStepError> {
-        self.step_of(id, TransactionStep::Prepare { id, coordinator, part }).await?;
+        let step =
+            TransactionStep::Prepare { id, coordinator, part, deadline: Timestamp::MAX, staging: None };
+        self.step_of(id, step).await?;
         Ok(self.clock().now())
+    }
+
+    /// Prepares a part of a parallel commit, and returns the earliest commit timestamp for this group. Fails with
+    /// [`WriteError::Busy`] after the deadline, or if a value that the part has read expires before the deadline.
+    pub async fn prepare_before(
+        &self,
+        deadline: Timestamp,
+        id: TransactionId,
+        coordinator: GroupId,
+        part: ValidatedPart,
+    ) -> Result<Timestamp, TransactionStepError> {
+        Ok(self.prepare_parallel(deadline, id, coordinator, part, None).await?.commit_ts)
+    }
+
+    /// Like [`Self::prepare_before`], for the coordinator's own part. The transaction is committed as soon as all
+    /// participants have prepared it too. Do not cancel this call.
+    ///
+    /// If the result is `repeated`, it belongs to an earlier attempt, and nothing is staged. Otherwise, its timestamp
+    /// is the earliest commit timestamp for this group.
+    pub async fn stage(
+        &self,
+        deadline: Timestamp,
+        transaction: &RunningTransaction,
+        participants: Vec<GroupId>,
+        part: ValidatedPart,
+    ) -> Result<CommittedWrite, TransactionStepError> {
+        let staging = Some((transaction.term, participants));
+        self.prepare_parallel(deadline, transaction.id, self.group.group(), part, staging).await
+    }
+
+    async fn prepare_parallel(
+        &self,
+        deadline: Timestamp,
+        id: TransactionId,
+        coordinator: GroupId,
+        ValidatedPart { part, first_expiry }: ValidatedPart,
+        staging: Option<(Term, Vec<GroupId>)>,
+    ) -> Result<CommittedWrite, TransactionStepError> {
+        if first_expiry.is_some_and(|first| expiry::is_expired(first.at, deadline)) {
+            return Err(WriteError::Busy.into());
+        }
+        let step = TransactionStep::Prepare { id, coordinator, part, deadline, staging };
+        let mut done = self.step_of(id, step).await?.ok_or(WriteError::OutcomeUnknown)?;
+        if !done.repeated {
+            done.commit_ts = done.commit_ts.saturating_next();
+            self.clock().advance_to(done.commit_ts);
+        }
+        Ok(done)
+    }
+
+    /// The earliest commit timestamp of a parallel commit for this group. `None` proves that this group has not
+    /// prepared the transaction and never will, or that it has already settled the transaction.
+    pub async fn final_vote(
+        &self,
+        id: TransactionId,
+        deadline: Timestamp,
+    ) -> Result<Option<Timestamp>, ReadFailure> {
+        let vote =
+            || self.group.with_state(|state| Some(state.transactions.prepared.get(&id)?.earliest_commit()));
+        if let Some(vote) = vote() {
+            return Ok(Some(vote));
+        }
+        // After a read at the deadline, all new entries get higher timestamps, even from a later leader.
+        self.clock().advance_to(deadline);
+        let at = ReadAt::Timestamp(deadline);
+        self.reads.repeatable_read_point(KeySet::NONE, at, Consistency::Linearizable).await?;
+        Ok(vote())
+    }
+
+    /// Aborts a staged transaction. If this fails, the transaction may still commit.
+    pub async fn abort(&self, transaction: &RunningTransaction) -> Result<(), TransactionStepError> {
+        let RunningTransaction { id, term, .. } = *transaction;
+        self.propose_step(TransactionStep::Abort { id, term }).await.map(drop)
     }
 
     /// Commits the transaction above `prepared_at`, together with the part of this group. Do not cancel this call.

@@ -130,12 +130,15 @@ impl Coordinator {
     }
 
     /// The result of an earlier attempt of a request. If the group no longer serves `keys`, another group may have
-    /// committed that attempt.
+    /// committed that attempt. If the attempt is still staged, this function waits for its outcome.
     pub async fn look_up_result(
         &self,
         request: Option<RequestId>,
         keys: KeySet<'_>,
     ) -> Result<Option<CommittedWrite>, WriteError> {
+        self.reads.wait_for_leadership().await?;
+        let staged = self.group.with_state(|state| state.transactions.staged_for(request?));
+        self.reads.wait_until_settled(staged.as_slice()).await?;
         let read = self.reads.single_read(KeySet::NONE, ReadAt::Newest, Consistency::Linearizable).await?;
         read.check_owner(keys)?;
         self.earlier_result(&read, request)

@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
 mod leases;
+mod parallel_commits;
 mod ranges;
 mod support;
 mod two_phase;

@@ -17,6 +17,7 @@ pub enum RangeRecordKey {
     Ownership,
     Prepared(TransactionId),
     Range(RangeId),
+    Staged(TransactionId),
     Transaction(TransactionId),
 }
 
@@ -28,6 +29,7 @@ impl RangeRecordKey {
             Self::Ownership => b"o".to_vec(),
             Self::Prepared(id) => numbered(b'p', id.get()),
             Self::Range(id) => numbered(b'r', id.get()),
+            Self::Staged(id) => numbered(b's', id.get()),
             Self::Transaction(id) => numbered(b't', id.get()),
         }
     }
@@ -39,6 +41,7 @@ impl RangeRecordKey {
             b"o" => Some(Self::Ownership),
             [b'p', rest @ ..] => id(rest).map(TransactionId::new).map(Self::Prepared),
             [b'r', rest @ ..] => id(rest).map(RangeId::new).map(Self::Range),
+            [b's', rest @ ..] => id(rest).map(TransactionId::new).map(Self::Staged),
             [b't', rest @ ..] => id(rest).map(TransactionId::new).map(Self::Transaction),
             _ => None,
         }
@@ -53,6 +56,7 @@ impl GroupState {
         (catalog.into_iter().chain(ownership))
             .chain(self.transactions.prepared.keys().copied().map(RangeRecordKey::Prepared))
             .chain(self.catalog.stored_ranges().map(RangeRecordKey::Range))
+            .chain(self.transactions.staged.keys().copied().map(RangeRecordKey::Staged))
             .chain(self.transactions.records.keys().copied().map(RangeRecordKey::Transaction))
     }
 
@@ -65,6 +69,7 @@ impl GroupState {
                 serialized::encode(Some(&*self.ownership).filter(|own| own.is_shared())?)
             }
             RangeRecordKey::Prepared(id) => serialized::encode(&**self.transactions.prepared.get(&id)?),
+            RangeRecordKey::Staged(id) => serialized::encode(&**self.transactions.staged.get(&id)?),
             RangeRecordKey::Transaction(id) => serialized::encode(&**self.transactions.records.get(&id)?),
         })
     }
@@ -84,7 +89,7 @@ fn decode<T: DeserializeOwned>(value: &[u8]) -> FieldResult<T> {
 
 impl RangeLoader {
     pub fn read_record(&mut self, key: RangeRecordKey, value: &[u8]) -> FieldResult<()> {
-        let CrossGroupTransactions { prepared, records } = &mut self.transactions;
+        let CrossGroupTransactions { prepared, staged, records } = &mut self.transactions;
         match key {
             RangeRecordKey::Catalog => {
                 self.catalog = Some(Some(decode(value)?).filter(Catalog::is_changed).ok_or("has no version")?)
@@ -94,6 +99,7 @@ impl RangeLoader {
                     Some(Some(decode(value)?).filter(Ownership::is_shared).ok_or("names no move")?)
             }
             RangeRecordKey::Prepared(id) => drop(prepared.insert(id, Arc::new(decode(value)?))),
+            RangeRecordKey::Staged(id) => drop(staged.insert(id, Arc::new(decode(value)?))),
             RangeRecordKey::Transaction(id) => drop(records.insert(id, Arc::new(decode(value)?))),
             RangeRecordKey::Range(id) => {
                 let range = Some(decode::<RangeDescriptor>(value)?).filter(|range| range.id == id);

@@ -1,0 +1,221 @@
+//! Parallel commits: the client of a transaction across groups waits for one round of replication (ADR 59).
+//!
+//! ```text
+//! coordinator's group   ── Stage ──── answer ── Settle (with the record) ──────────── Forget
+//! other groups          ── Prepare ──                                    ── Settle ──
+//! ```
+//!
+//! A staged transaction is committed as soon as all participants have prepared it. The participants settle it only after
+//! the coordinator's group has stored the outcome. So until then, recovery can compute the outcome from their votes.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use elastickv_fsm::{CommittedWrite, StagedTransaction};
+use elastickv_mvcc::expiry;
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_sys::{pause_point, periodic, task};
+use elastickv_txn::{ReadAt, TransactionStatus, WriteError};
+use elastickv_types::{GroupId, Timestamp, TransactionId, millis};
+use futures_util::future::{join_all, try_join_all};
+
+use super::outcome_batches::SUSPENSION;
+use super::{Plan, Share, validate};
+use crate::{ErrorKind, Group, GroupProcedure, MemberProcedure, Store, StoreError};
+
+/// All groups must prepare within this time. It also limits how long a slow participant keeps the keys of the
+/// coordinator's group locked.
+const PREPARE_WINDOW: Duration = Duration::from_secs(1);
+/// Larger transactions use two rounds. They would often miss the deadline, and their own part would be stored twice.
+const MAX_BYTES: usize = 256 << 10;
+const SUPPORT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Returns the earliest commit timestamp for the group.
+struct PrepareBefore;
+
+impl GroupProcedure for PrepareBefore {
+    const NAME: &'static str = "transaction.prepare-before";
+    const IS_IDEMPOTENT: bool = false;
+    type Request = (Timestamp, TransactionId, GroupId, Share);
+    type Response = Timestamp;
+
+    async fn execute(
+        &self,
+        _: &Store,
+        group: &Arc<Group>,
+        (deadline, id, coordinator, share): &Self::Request,
+    ) -> Result<Timestamp, StoreError> {
+        pause_point!(PartReceived);
+        let part = validate(group, *id, share).await?;
+        Ok(group.prepare_before(*deadline, *id, *coordinator, part).await?)
+    }
+}
+
+/// What the coordinator knows about the votes of all participants.
+enum Tally {
+    /// The earliest commit timestamp that suits all of them.
+    Prepared(Timestamp),
+    /// A participant has not prepared the transaction, and never will.
+    Refused(StoreError),
+    Unknown,
+}
+
+fn tally(votes: Vec<Result<Timestamp, StoreError>>) -> Tally {
+    let is_refusal = |error: &&StoreError| {
+        error.is_moved() || !matches!(error.kind(), ErrorKind::OutcomeUnknown | ErrorKind::Unavailable)
+    };
+    if let Some(refusal) = votes.iter().filter_map(|vote| vote.as_ref().err()).find(is_refusal) {
+        return Tally::Refused(refusal.clone());
+    }
+    let latest = votes.into_iter().try_fold(Timestamp::ZERO, |latest, vote| vote.map(|at| latest.max(at)));
+    latest.map_or(Tally::Unknown, Tally::Prepared)
+}
+
+struct FinalVote;
+
+impl GroupProcedure for FinalVote {
+    const NAME: &'static str = "transaction.final-vote";
+    type Request = (TransactionId, Timestamp);
+    type Response = Option<Timestamp>;
+
+    async fn execute(
+        &self,
+        _: &Store,
+        group: &Arc<Group>,
+        (id, deadline): &Self::Request,
+    ) -> Result<Option<Timestamp>, StoreError> {
+        Ok(group.final_vote(*id, *deadline).await?)
+    }
+}
+
+/// An older release does not know this procedure.
+struct SupportsStaging;
+
+impl MemberProcedure for SupportsStaging {
+    const NAME: &'static str = "transaction.supports-staging";
+    type Request = ();
+    type Response = ();
+
+    async fn execute(&self, _: &Store, (): &()) -> Result<(), StoreError> {
+        Ok(())
+    }
+}
+
+pub(super) fn start(store: &Store) {
+    store.register_for_groups(Arc::new(PrepareBefore));
+    store.register_for_groups(Arc::new(FinalVote));
+    store.register_for_members(Arc::new(SupportsStaging));
+    task::spawn(wait_for_support(store.clone()));
+}
+
+/// An older release cannot apply a staged transaction. One successful check is enough, because such a release cannot
+/// join a cluster that uses ranges.
+async fn wait_for_support(store: Store) {
+    while !store.is_stopping() {
+        // A node that has just restarted may not know all members yet.
+        if store.groups().catalog().is_changed() && store.catch_up("", ReadAt::Newest).await.is_ok() {
+            let members = store.members().into_iter().map(|member| member.name.full_id());
+            let ask = |member| store.call_member(&SupportsStaging, member, &(), store.request_timeout());
+            if try_join_all(members.map(ask)).await.is_ok() {
+                return store.may_stage.store(true, Ordering::Relaxed);
+            }
+        }
+        periodic::sleep(SUPPORT_CHECK_INTERVAL).await;
+    }
+}
+
+impl Store {
+    /// The deadline for a parallel commit, or `None` if the transaction should use two rounds.
+    pub(super) fn parallel_deadline(&self, group: &Group, plan: &Plan) -> Option<Timestamp> {
+        let deadline = group.clock().now().saturating_add_ms(millis(PREPARE_WINDOW));
+        let expires_soon =
+            plan.first_expiry.as_ref().is_some_and(|first| expiry::is_expired(first.at, deadline));
+        // A parallel commit locks more keys for longer, and two of them can deadlock.
+        let is_contended = group.had_lock_wait_within(SUSPENSION)
+            || plan.others.keys().any(|other| self.outcome_batches.is_suspended(*other));
+        let bytes = plan.others.values().chain([&plan.own]).map(|share| match share {
+            Share::Write { request, .. } => Some(request.mutations.encoded_len()),
+            Share::Locks { .. } => None,
+        });
+        let is_suitable = bytes.sum::<Option<usize>>().is_some_and(|bytes| bytes <= MAX_BYTES)
+            && !expires_soon
+            && (!is_contended || SafetyRule::ContentionFallback.is_disabled());
+        (is_suitable && self.may_stage.load(Ordering::Relaxed)).then_some(deadline)
+    }
+
+    pub(super) async fn attempt_in_parallel(
+        &self,
+        group: &Arc<Group>,
+        plan: &Plan,
+        deadline: Timestamp,
+    ) -> Result<CommittedWrite, StoreError> {
+        let transaction = group.begin_transaction().await?;
+        let (id, participants) = (transaction.id, Vec::from_iter(plan.others.keys().copied()));
+        let stage = async {
+            let part = validate(group, id, &plan.own).await?;
+            Ok::<_, StoreError>(group.stage(deadline, &transaction, participants.clone(), part).await?)
+        };
+        let prepare = |(participant, share): (&GroupId, &Share)| {
+            let (participant, request) = (*participant, (deadline, id, group.id(), share.clone()));
+            async move { self.call_group(&PrepareBefore, participant, &request, PREPARE_WINDOW).await }
+        };
+        let (staged, votes) = tokio::join!(stage, join_all(plan.others.iter().map(prepare)));
+        let is_staged = matches!(staged, Ok(CommittedWrite { repeated: false, .. }));
+        let result = match (staged, tally(votes)) {
+            // Recovery determines the outcome.
+            (Err(error), _) if error.kind() == ErrorKind::OutcomeUnknown => return Err(error),
+            (Ok(earlier), _) if earlier.repeated => Ok(earlier),
+            (Err(error), _) | (_, Tally::Refused(error)) => Err(error),
+            (Ok(own), Tally::Prepared(latest)) => {
+                Ok(CommittedWrite { commit_ts: own.commit_ts.max(latest), ..own })
+            }
+            (Ok(_), Tally::Unknown) => {
+                // All participants may have prepared the transaction. Only a stored abort prevents its commit.
+                group.abort(&transaction).await.map_err(|_| StoreError::outcome_unknown())?;
+                Err(WriteError::Busy.into())
+            }
+        };
+        let commit_ts = result.as_ref().ok().filter(|done| !done.repeated).map(|done| done.commit_ts);
+        if let Some(commit_ts) = commit_ts {
+            group.clock().advance_to(commit_ts);
+            group.coordinated.fetch_add(1, Ordering::Relaxed);
+            group.coordinated_in_parallel.fetch_add(1, Ordering::Relaxed);
+        }
+        let (store, group) = (self.clone(), group.clone());
+        task::spawn(async move {
+            pause_point!(CommittedInParallel, if commit_ts.is_some());
+            if !is_staged || store.settle(group.id(), id, commit_ts).await {
+                pause_point!(OutcomeRecorded, if commit_ts.is_some());
+                store.settle_all(&group, id, &participants, commit_ts).await;
+            }
+            drop(transaction);
+        });
+        result
+    }
+
+    /// The outcome of a staged transaction, unless the coordinator's group has already stored one. `own_vote` is the
+    /// earliest commit timestamp for that group.
+    pub(super) async fn collect_final_votes(
+        &self,
+        id: TransactionId,
+        staged: &StagedTransaction,
+        own_vote: Timestamp,
+    ) -> Result<TransactionStatus, StoreError> {
+        let request = &(id, staged.deadline);
+        let ask = async |participant: &GroupId| match self.was_given_up(*participant) {
+            true => Ok(None),
+            false => self.call_group(&FinalVote, *participant, request, self.request_timeout()).await,
+        };
+        let votes = join_all(staged.participants.iter().map(ask)).await;
+        // One missing prepare decides the outcome, even if other participants do not answer.
+        let commit_ts = match votes.iter().any(|vote| matches!(vote, Ok(None))) {
+            true => None,
+            false => {
+                votes.into_iter().try_fold(Some(own_vote), |latest, vote| vote.map(|at| latest.max(at)))?
+            }
+        };
+        let commit_ts = commit_ts.filter(|_| !SafetyRule::StagedRecovery.is_disabled());
+        Ok(commit_ts.map_or(TransactionStatus::Aborted, TransactionStatus::Committed))
+    }
+}
