@@ -177,6 +177,7 @@ pub async fn assemble(
         clock: clock.clone(),
         hybrid_clock,
         admission,
+        lock_waits: Default::default(),
         read_pool: ReadPool::start().map_err(|error| refusal::threads(&error))?,
         rewrite: NodeRewrite::new(group.clone(), clock.clone(), metrics.clone()),
         retention: config.gc_retention,

@@ -9,7 +9,7 @@ use elastickv_lifecycle::{LocalRewriter, NodeRewrite, RowCounter};
 use elastickv_store::Group;
 use elastickv_sys::clock::SharedClock;
 use elastickv_txn::{
-    AdmissionCheck, Coordinator, CoordinatorParts, HybridClock, Limits, ReadPool, ReadSafetyRules,
+    AdmissionCheck, Coordinator, CoordinatorParts, HybridClock, Limits, LockWaits, ReadPool, ReadSafetyRules,
 };
 use elastickv_types::ReplicaId;
 
@@ -36,6 +36,7 @@ pub struct ReplicaServices {
     pub hybrid_clock: HybridClock,
     pub admission: AdmissionCheck,
     pub read_pool: ReadPool,
+    pub lock_waits: LockWaits,
     pub rewrite: Arc<NodeRewrite>,
     pub retention: Duration,
     pub gc_rate: Option<NonZeroU32>,
@@ -52,6 +53,7 @@ impl ReplicaServices {
             retention: self.retention,
             gc_rate: self.gc_rate,
             read_pool: self.read_pool.clone(),
+            lock_waits: self.lock_waits.clone(),
             rules: self.rules,
         })
     }

@@ -148,7 +148,7 @@ impl Store {
     pub(crate) fn start_transactions(&self) {
         self.register_for_groups(Arc::new(Prepare));
         self.register_for_groups(Arc::new(Settle));
-        self.register_for_groups(Arc::new(outcome_batches::SettleBatch));
+        outcome_batches::start(self);
         parallel::start(self);
         recovery::start(self);
     }

@@ -26,6 +26,7 @@ use crate::gc_scheduler::{GarbageCollector, GcStats};
 use crate::holds::{HoldId, HoldStats, Holds};
 use crate::limits::{LimitError, Limits};
 use crate::lock_cleanup;
+use crate::lock_waits::LockWaits;
 use crate::proposer::{AdmissionCheck, Proposer};
 use crate::read_pool::ReadPool;
 use crate::reads::{Consistency, ReadAt, ReadCoordinator, ReadFailure, ReadPoint, TimestampedView};
@@ -93,6 +94,7 @@ pub struct CoordinatorParts {
     /// The rate of garbage collection in rows per second; `None` disables it.
     pub gc_rate: Option<NonZeroU32>,
     pub read_pool: ReadPool,
+    pub lock_waits: LockWaits,
     pub rules: ReadSafetyRules,
 }
 
@@ -115,8 +117,17 @@ pub struct Coordinator {
 
 impl Coordinator {
     pub fn start(parts: CoordinatorParts) -> Self {
-        let CoordinatorParts { group, clock, limits, admission, retention, gc_rate, read_pool, rules } =
-            parts;
+        let CoordinatorParts {
+            group,
+            clock,
+            limits,
+            admission,
+            retention,
+            gc_rate,
+            read_pool,
+            lock_waits,
+            rules,
+        } = parts;
         let oracle = TimestampOracle::new(clock);
         let pins = ReadPins::new(group.timestamps().oldest);
         let holds = Holds::new(pins.clone(), oracle.clock().clone(), retention);
@@ -128,7 +139,7 @@ impl Coordinator {
             pins.clone(),
             holds.clone(),
         );
-        let reads = ReadCoordinator::new(group.clone(), oracle.clone(), proposer.clone(), rules);
+        let reads = ReadCoordinator::new(group.clone(), oracle.clone(), proposer.clone(), rules, lock_waits);
         let collector = GarbageCollector::start(group.clone(), pins.clone(), gc_rate, admission.clone());
         let _lock_cleaner = lock_cleanup::start(group.clone(), oracle.clock().clone(), proposer.clone());
         Self {

@@ -17,19 +17,15 @@
 //! the prepared transactions that write its keys. After step 3, every read waits for those that were prepared up to its
 //! timestamp. A transaction that is prepared even later limits the timestamp that the read reports.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use elastickv_consensus::{GroupError, GroupHandle, GroupTimestamps, ReadView};
 use elastickv_fsm::{AppliedState, CommitPosition, KeySet};
 use elastickv_mvcc::{RowError, RowReader};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{LogIndex, RequestId, Term, Timestamp, TransactionId};
-use parking_lot::Mutex;
-use tokio::time::Instant;
 
 use crate::ceiling::latest_readable;
 use crate::limits::LimitError;
+use crate::lock_waits::LockWaits;
 use crate::proposer::Proposer;
 use crate::safety_rules::ReadSafetyRules;
 use crate::timestamp_oracle::TimestampOracle;
@@ -182,8 +178,7 @@ pub struct ReadCoordinator {
     oracle: TimestampOracle,
     proposer: Proposer,
     rules: ReadSafetyRules,
-    /// When a request last began to wait for a prepared transaction.
-    last_lock_wait: Arc<Mutex<Option<Instant>>>,
+    pub lock_waits: LockWaits,
 }
 
 impl ReadCoordinator {
@@ -192,8 +187,9 @@ impl ReadCoordinator {
         oracle: TimestampOracle,
         proposer: Proposer,
         rules: ReadSafetyRules,
+        lock_waits: LockWaits,
     ) -> Self {
-        Self { group, oracle, proposer, rules, last_lock_wait: Arc::default() }
+        Self { group, oracle, proposer, rules, lock_waits }
     }
 
     /// Prepares a single read. A read of the newest versions is not repeatable.
@@ -312,15 +308,14 @@ impl ReadCoordinator {
         prepared.filter(|(_, other)| other.at <= up_to && other.writes_any(keys)).map(|(id, _)| *id).collect()
     }
 
-    pub fn had_lock_wait_within(&self, duration: Duration) -> bool {
-        self.last_lock_wait.lock().is_some_and(|began| began.elapsed() < duration)
-    }
-
     pub async fn wait_until_settled(&self, ids: &[TransactionId]) -> Result<(), GroupError> {
         if ids.is_empty() {
             return Ok(());
         }
-        *self.last_lock_wait.lock() = Some(Instant::now());
+        let transactions = self.group.with_state(|state| state.transactions.clone());
+        let awaited = ids.iter().filter_map(|id| transactions.prepared.get(id));
+        awaited.for_each(|prepared| self.lock_waits.add(prepared.coordinator));
+        drop(transactions);
         // The future is boxed to keep the futures of all reads and writes small.
         let are_settled = |state: &elastickv_fsm::GroupState| {
             ids.iter().all(|id| !state.transactions.prepared.contains_key(id))

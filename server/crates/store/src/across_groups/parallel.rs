@@ -20,7 +20,6 @@ use elastickv_txn::{ReadAt, TransactionStatus, WriteError};
 use elastickv_types::{GroupId, Timestamp, TransactionId, millis};
 use futures_util::future::{join_all, try_join_all};
 
-use super::outcome_batches::SUSPENSION;
 use super::{Plan, Share, validate};
 use crate::{ErrorKind, Group, GroupProcedure, MemberProcedure, Store, StoreError};
 
@@ -132,8 +131,7 @@ impl Store {
         let expires_soon =
             plan.first_expiry.as_ref().is_some_and(|first| expiry::is_expired(first.at, deadline));
         // A parallel commit locks more keys for longer, and two of them can deadlock.
-        let is_contended = group.had_lock_wait_within(SUSPENSION)
-            || plan.others.keys().any(|other| self.outcome_batches.is_suspended(*other));
+        let is_contended = self.outcome_batches.is_suspended();
         let bytes = plan.others.values().chain([&plan.own]).map(|share| match share {
             Share::Write { request, .. } => Some(request.mutations.encoded_len()),
             Share::Locks { .. } => None,

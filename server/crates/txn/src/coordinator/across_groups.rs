@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Coordinator;
 use crate::conditions;
+use crate::lock_waits::LockWaits;
 use crate::reads::{Consistency, ReadAt, ReadFailure};
 use crate::steps::{StepOutcome, TransactionStep, TransactionStepError};
 use crate::write::{WriteError, WriteRequest};
@@ -241,9 +242,8 @@ impl Coordinator {
         self.propose_step(TransactionStep::Settle { id, commit_ts }).await.map(drop)
     }
 
-    /// Whether a request has recently waited for a prepared transaction.
-    pub fn had_lock_wait_within(&self, duration: Duration) -> bool {
-        self.reads.had_lock_wait_within(duration)
+    pub fn lock_waits(&self) -> &LockWaits {
+        &self.reads.lock_waits
     }
 
     /// Deletes the records of transactions that all participants have settled.

@@ -107,6 +107,7 @@ async fn a_staged_transaction_is_undecided_until_it_is_settled() {
         group.settle(id, Some(done.commit_ts))
     );
     settled.unwrap();
+    assert_eq!(group.lock_waits().next_coordinators().await, [GroupId::CONTROL].into());
     let repeated = CommittedWrite { repeated: true, ..done };
     assert_eq!(earlier, Ok(Some(repeated)));
     assert_eq!(group.transaction_status(id).await.unwrap(), TransactionStatus::Committed(done.commit_ts));

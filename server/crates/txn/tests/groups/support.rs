@@ -237,6 +237,7 @@ impl InProcessCluster {
             retention,
             gc_rate,
             read_pool: ReadPool::start().unwrap(),
+            lock_waits: LockWaits::default(),
             rules,
         });
         self.nodes.push(InProcessNode { member, clock, coordinator, engine, dir });
