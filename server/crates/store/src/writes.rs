@@ -103,7 +103,7 @@ impl GroupProcedure for CommitTransaction {
 }
 
 impl Store {
-    /// Returns after a majority has stored the write and the leader has applied it.
+    /// Returns after a majority has stored the write, and later reads are certain to see it.
     pub async fn write(
         &self,
         requester: Requester<'_>,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use elastickv_types::GroupId;
 use parking_lot::Mutex;
@@ -15,12 +16,28 @@ pub struct LockWaits {
 }
 
 impl LockWaits {
-    pub(crate) fn add(&self, coordinator: GroupId) {
-        self.coordinators.lock().insert(coordinator);
-        self.added.notify_one();
+    /// The time between two reports of one wait. A commit can need several rounds until it is settled.
+    pub const REPORT_INTERVAL: Duration = Duration::from_millis(10);
+    /// Longer waits are not caused by batching, and their timers would only cost CPU time.
+    const MAX_REPORTS: usize = 10;
+
+    pub(crate) async fn report_during<T>(
+        &self,
+        coordinators: &[GroupId],
+        wait: impl Future<Output = T>,
+    ) -> T {
+        tokio::pin!(wait);
+        for _ in 0..Self::MAX_REPORTS {
+            self.coordinators.lock().extend(coordinators);
+            self.added.notify_one();
+            if let Ok(output) = tokio::time::timeout(Self::REPORT_INTERVAL, &mut wait).await {
+                return output;
+            }
+        }
+        wait.await
     }
 
-    /// Waits until a request begins to wait. Returns the coordinators that were added since the last call.
+    /// Waits for a report. Returns the coordinators that were reported since the last call.
     pub async fn next_coordinators(&self) -> BTreeSet<GroupId> {
         self.added.notified().await;
         std::mem::take(&mut self.coordinators.lock())

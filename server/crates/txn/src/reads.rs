@@ -15,7 +15,7 @@
 //!
 //! A prepared transaction may already be committed in another group. So a read of the newest versions first waits for
 //! the prepared transactions that write its keys. After step 3, every read waits for those that were prepared up to its
-//! timestamp. A transaction that is prepared even later limits the timestamp that the read reports.
+//! timestamp. If a transaction is prepared after this wait, the read reports a timestamp below its commit.
 
 use elastickv_consensus::{GroupError, GroupHandle, GroupTimestamps, ReadView};
 use elastickv_fsm::{AppliedState, CommitPosition, KeySet};
@@ -312,15 +312,18 @@ impl ReadCoordinator {
         if ids.is_empty() {
             return Ok(());
         }
-        let transactions = self.group.with_state(|state| state.transactions.clone());
-        let awaited = ids.iter().filter_map(|id| transactions.prepared.get(id));
-        awaited.for_each(|prepared| self.lock_waits.add(prepared.coordinator));
-        drop(transactions);
         // The future is boxed to keep the futures of all reads and writes small.
+        Box::pin(self.report_and_wait(ids)).await
+    }
+
+    async fn report_and_wait(&self, ids: &[TransactionId]) -> Result<(), GroupError> {
+        let coordinators: Vec<_> = self.group.with_state(|state| {
+            ids.iter().filter_map(|id| Some(state.transactions.prepared.get(id)?.coordinator)).collect()
+        });
         let are_settled = |state: &elastickv_fsm::GroupState| {
             ids.iter().all(|id| !state.transactions.prepared.contains_key(id))
         };
-        Box::pin(self.group.wait_for_state(are_settled)).await
+        self.lock_waits.report_during(&coordinators, self.group.wait_for_state(are_settled)).await
     }
 
     /// Waits until the clock of this node is at or above all acknowledged commits of the keys. Returns the term.

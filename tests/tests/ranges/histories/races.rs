@@ -10,7 +10,7 @@ use elastickv_tests::client::Client;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::wait::{self, TIMEOUT};
 
-use crate::requests::{commit_of, put};
+use crate::requests::{commit_of, delete, put};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
@@ -19,6 +19,8 @@ const COORDINATOR_LIST: Key = Key(1);
 const MOVING_LIST: Key = Key(2);
 const BOTH_LISTS: [Key; 2] = [COORDINATOR_LIST, MOVING_LIST];
 const ELEMENT: Element = Element(7);
+
+const PREPARED: &str = "elastickv_prepared_transactions";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_that_a_move_overtakes_reaches_the_new_group() -> Result<()> {
@@ -68,19 +70,27 @@ async fn control_without_the_recovery_of_staged_transactions_a_commit_is_lost() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_staged_transaction_is_atomic_if_a_participant_never_prepares() -> Result<()> {
     let cluster = start(ClusterConfig::for_ranges("unprepared")).await?;
-    let (group, point) = (enable_parallel_commits(&cluster).await?, PausePoint::PartReceived.name());
-    let (coordinator, participant) = (cluster.leader(TIMEOUT).await?, cluster.group_leader(group).await?);
-    cluster.node(participant).fault_points.pause_at(point, 1)?;
-    let kill = async {
-        cluster.node(participant).fault_points.wait_for_pause(point, 1, TIMEOUT).await?;
-        cluster.kill(&[coordinator])
-    };
-    let client = cluster.node(coordinator).client();
-    tokio::join!(append(&client, &BOTH_LISTS), kill).1?;
-    let survivor = cluster.node(cluster.others(coordinator)[0]).client();
+    cluster.ranges().move_key(key_of(MOVING_LIST), &NODES).await?;
+    let coordinator = cluster.node(cluster.leader(TIMEOUT).await?);
+    append_in_parallel(&cluster, &coordinator.client()).await?;
+    empty_both_lists(&cluster, &coordinator.client()).await?;
+    let point = PausePoint::PartReceived.name();
+    cluster.nodes().iter().try_for_each(|node| node.fault_points.pause_at(point, 1))?;
+    let staged = wait::until("the staged transaction", TIMEOUT, || async {
+        ensure!(cluster.sum_of_metric(PREPARED).await? > 0, "nothing is prepared");
+        Ok(())
+    });
+    let client = coordinator.client();
+    tokio::select! {
+        // On a very slow machine, the coordinator gives up first and commits in two rounds.
+        _ = append(&client, &BOTH_LISTS) => {}
+        staged = staged => staged?,
+    }
+    cluster.kill(&[coordinator.index])?;
+    let survivor = cluster.node(cluster.others(coordinator.index)[0]).client();
     let findings = judge(&survivor, &BOTH_LISTS, CommitOutcome::Unknown).await?;
     ensure!(findings.is_clean(), "{findings}");
-    cluster.node(participant).fault_points.release(point)?;
+    cluster.nodes().iter().try_for_each(|node| node.fault_points.release(point).map(drop))?;
     cluster.finish().await
 }
 
@@ -130,7 +140,9 @@ async fn kill_coordinator_after_commit(cluster: &Cluster) -> Result<Findings> {
         cluster.kill(&[leader.index])
     };
     let (client, lists) = (leader.client(), BOTH_LISTS);
-    let (appended, killed) = tokio::join!(append(&client, &lists), kill);
+    // Values of this size are committed in two rounds.
+    let request = commit_of(lists.map(|list| put(key_of(list), vec![0; 200 << 10])));
+    let (appended, killed) = tokio::join!(client.commit(request), kill);
     killed?;
     let outcome = if appended.is_ok() { CommitOutcome::Committed } else { CommitOutcome::Unknown };
     judge(&cluster.node(cluster.others(leader.index)[0]).client(), &lists, outcome).await
@@ -138,34 +150,39 @@ async fn kill_coordinator_after_commit(cluster: &Cluster) -> Result<Findings> {
 
 /// The client has its answer, and the coordinator dies before any group has stored the outcome.
 async fn kill_coordinator_after_parallel_commit(cluster: &Cluster) -> Result<Findings> {
-    enable_parallel_commits(cluster).await?;
+    cluster.ranges().move_key(key_of(MOVING_LIST), &NODES).await?;
     let (leader, point) =
         (cluster.node(cluster.leader(TIMEOUT).await?), PausePoint::CommittedInParallel.name());
     leader.fault_points.pause_at(point, 1)?;
-    append(&leader.client(), &BOTH_LISTS).await?;
+    append_in_parallel(cluster, &leader.client()).await?;
     leader.fault_points.wait_for_pause(point, 1, TIMEOUT).await?;
     cluster.kill(&[leader.index])?;
     judge(&cluster.node(cluster.others(leader.index)[0]).client(), &BOTH_LISTS, CommitOutcome::Committed)
         .await
 }
 
-/// Moves the second list, and waits until commits across groups are parallel. Returns the new group.
-async fn enable_parallel_commits(cluster: &Cluster) -> Result<u64> {
-    let group = cluster.ranges().move_key(key_of(MOVING_LIST), &NODES).await?;
-    let client = cluster.node(cluster.leader(TIMEOUT).await?).client();
-    let is_zero = async |metric| Ok::<_, anyhow::Error>(cluster.sum_of_metric(metric).await? == 0);
+/// The first commits can take two rounds, because the nodes have not checked each other's support yet.
+async fn append_in_parallel(cluster: &Cluster, client: &Client) -> Result<()> {
     wait::until("a parallel commit", TIMEOUT, || async {
-        let keys = BOTH_LISTS.map(|list| format!("{list}/unrelated"));
-        client.commit(commit_of(keys.map(|key| put(key, "")))).await?;
-        wait::until("the commit to be settled", TIMEOUT, || async {
-            ensure!(is_zero("elastickv_prepared_transactions").await?, "it is still prepared");
-            Ok(())
-        })
-        .await?;
-        ensure!(!is_zero("elastickv_parallel_commits").await?, "all commits took two rounds");
-        Ok(group)
+        empty_both_lists(cluster, client).await?;
+        append(client, &BOTH_LISTS).await?;
+        ensure!(cluster.sum_of_metric("elastickv_parallel_commits").await? > 0, "it took two rounds");
+        Ok(())
     })
     .await
+}
+
+/// Avoids waiting for a lock, because the next commit would then take two rounds.
+async fn empty_both_lists(cluster: &Cluster, client: &Client) -> Result<()> {
+    wait::until("all commits to be settled", TIMEOUT, || async {
+        ensure!(cluster.sum_of_metric(PREPARED).await? == 0, "a transaction is still prepared");
+        Ok(())
+    })
+    .await?;
+    for list in BOTH_LISTS {
+        client.commit(commit_of([delete(key_of(list))])).await?;
+    }
+    Ok(())
 }
 
 fn key_of(list: Key) -> Bytes {

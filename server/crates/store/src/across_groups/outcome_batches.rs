@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_sys::task;
+use elastickv_txn::LockWaits;
 use elastickv_types::{GroupId, Timestamp, TransactionId};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -21,8 +22,6 @@ use crate::{Group, GroupProcedure, Store, StoreError};
 const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a report of contention stops the batches.
 const SUSPENSION: Duration = Duration::from_millis(20);
-/// The shortest time between two reports from one node to one coordinator.
-const REPORT_INTERVAL: Duration = Duration::from_millis(10);
 
 type Commit = (TransactionId, Timestamp);
 /// Each sender gets a message when its commit is settled. The sender is dropped if the batch fails.
@@ -61,12 +60,12 @@ pub(super) fn start(store: &Store) {
     task::spawn(report_contention(store.clone()));
 }
 
-/// A lost report only delays the waiting request until the next batch.
+/// Combines the reports of all waiting requests. A lost report only delays the waiting request until the next batch.
 async fn report_contention(store: Store) {
     let mut reported = HashMap::<GroupId, Instant>::new();
     while !store.is_stopping() {
         let coordinators = store.groups().control().lock_waits().next_coordinators().await;
-        reported.retain(|_, at| at.elapsed() < REPORT_INTERVAL);
+        reported.retain(|_, at| at.elapsed() < LockWaits::REPORT_INTERVAL);
         for coordinator in coordinators {
             reported.entry(coordinator).or_insert_with(|| {
                 let store = store.clone();
@@ -91,7 +90,7 @@ fn is_recent(suspended_at: &Option<Instant>) -> bool {
 }
 
 impl OutcomeBatches {
-    /// Also sends the waiting batches.
+    /// Stops batching for a short time, and sends the waiting batches.
     fn suspend(&self) {
         self.suspended_at.send_replace(Some(Instant::now()));
     }

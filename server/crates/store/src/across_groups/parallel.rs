@@ -53,7 +53,7 @@ impl GroupProcedure for PrepareBefore {
 
 /// What the coordinator knows about the votes of all participants.
 enum Tally {
-    /// The earliest commit timestamp that suits all of them.
+    /// The highest of their earliest commit timestamps.
     Prepared(Timestamp),
     /// A participant has not prepared the transaction, and never will.
     Refused(StoreError),
@@ -160,7 +160,15 @@ impl Store {
         };
         let (staged, votes) = tokio::join!(stage, join_all(plan.others.iter().map(prepare)));
         let is_staged = matches!(staged, Ok(CommittedWrite { repeated: false, .. }));
-        let result = match (staged, tally(votes)) {
+        let tally = tally(votes);
+        if is_staged && !matches!(tally, Tally::Prepared(_)) {
+            let aborted = group.abort(&transaction).await;
+            // All participants may have prepared the transaction. Then only a stored abort prevents its commit.
+            if aborted.is_err() && matches!(tally, Tally::Unknown) {
+                return Err(StoreError::outcome_unknown());
+            }
+        }
+        let result = match (staged, tally) {
             // Recovery determines the outcome.
             (Err(error), _) if error.kind() == ErrorKind::OutcomeUnknown => return Err(error),
             (Ok(earlier), _) if earlier.repeated => Ok(earlier),
@@ -168,11 +176,7 @@ impl Store {
             (Ok(own), Tally::Prepared(latest)) => {
                 Ok(CommittedWrite { commit_ts: own.commit_ts.max(latest), ..own })
             }
-            (Ok(_), Tally::Unknown) => {
-                // All participants may have prepared the transaction. Only a stored abort prevents its commit.
-                group.abort(&transaction).await.map_err(|_| StoreError::outcome_unknown())?;
-                Err(WriteError::Busy.into())
-            }
+            (Ok(_), Tally::Unknown) => Err(WriteError::Busy.into()),
         };
         let commit_ts = result.as_ref().ok().filter(|done| !done.repeated).map(|done| done.commit_ts);
         if let Some(commit_ts) = commit_ts {
@@ -192,8 +196,9 @@ impl Store {
         result
     }
 
-    /// The outcome of a staged transaction, unless the coordinator's group has already stored one. `own_vote` is the
-    /// earliest commit timestamp for that group.
+    /// The outcome of a staged transaction. `own_vote` is the earliest commit timestamp for the coordinator's group.
+    ///
+    /// If that group has already stored a commit, the result may wrongly be `Aborted`. Settling it has no effect.
     pub(super) async fn collect_final_votes(
         &self,
         id: TransactionId,

@@ -1,8 +1,8 @@
 //! Finishes the transactions whose coordinator has failed, or could not reach a participant.
 //!
-//! Each leader regularly does three things. As a participant, it asks for the outcome of old prepared transactions. As
-//! a coordinator, it sends the outcome of recorded transactions again, and it deletes the records that have been
-//! settled everywhere. It also determines the outcome of staged transactions whose coordinator has failed.
+//! Each leader checks its transactions regularly. As a participant, it asks for the outcome of old prepared
+//! transactions. As a coordinator, it determines the outcome of abandoned staged transactions, and sends recorded
+//! outcomes again. It also deletes the records that have been settled everywhere.
 
 use std::collections::HashMap;
 use std::sync::Arc;
