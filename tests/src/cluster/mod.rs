@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use futures_util::future::join_all;
 
 pub use agreement::control_group;
@@ -287,8 +287,11 @@ impl Cluster {
             let status = status?;
             ensure!(status.success(), "{} ended with {} after SIGTERM", node.name, describe_exit(status));
         }
-        if let Some(node) = self.nodes.iter().find(|node| node.process.log().contains("panicked at")) {
-            bail!("{} panicked", node.name);
+        for node in &self.nodes {
+            let log = node.process.log();
+            let panic: Vec<_> =
+                log.lines().skip_while(|line| !line.contains("panicked at")).take(40).collect();
+            ensure!(panic.is_empty(), "{} panicked:\n{}", node.name, panic.join("\n"));
         }
         if self.records_nonces() {
             let report = self.nonces()?;

@@ -269,10 +269,14 @@ impl Store {
 /// Returns the coordinator's part with the earliest expiry of all parts, and the latest prepare timestamp.
 fn count_votes(
     own: Result<ValidatedPart, StoreError>,
-    votes: Vec<Result<Vote, StoreError>>,
+    mut votes: Vec<Result<Vote, StoreError>>,
     mut earliest: Option<ValueExpiry>,
 ) -> Result<(ValidatedPart, Timestamp), StoreError> {
     let (own, mut prepared_at) = (own?, Timestamp::ZERO);
+    // A key can move after its expired lock was rolled back. Then only its former group knows why it is not locked.
+    votes.sort_by_key(
+        |vote| matches!(vote, Ok(Vote::Rejected(all)) if all.iter().any(StepRejection::is_not_locked)),
+    );
     for vote in votes {
         match vote {
             Ok(Vote::Prepared { at, first_expiry }) => {

@@ -34,6 +34,14 @@ pub struct StepRejection {
     pub until_ms: u64,
 }
 
+const NOT_LOCKED: &str = "NotLocked";
+
+impl StepRejection {
+    pub(crate) fn is_not_locked(&self) -> bool {
+        self.reason == NOT_LOCKED
+    }
+}
+
 /// Releases the locks of a transaction that the control group has rolled back.
 pub(crate) struct RollBack;
 
@@ -193,7 +201,7 @@ impl From<&LockRejection> for StepRejection {
             LockRejection::Expired { .. } => error("TransactionExpired", false),
             LockRejection::StartsAhead { .. } => error("StartsAhead", false),
             LockRejection::NotUnderWay { .. } => error("NotUnderWay", false),
-            LockRejection::NotLocked { key } => Self { key: key.clone(), ..error("NotLocked", false) },
+            LockRejection::NotLocked { key } => Self { key: key.clone(), ..error(NOT_LOCKED, false) },
         }
     }
 }

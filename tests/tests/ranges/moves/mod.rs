@@ -1,6 +1,7 @@
 //! Moves of ranges between groups.
 
 mod contents;
+mod expired_lock;
 mod interruptions;
 mod second_attempt;
 
