@@ -5,8 +5,8 @@
 //! other groups          ── Prepare ──                                    ── Settle ──
 //! ```
 //!
-//! A staged transaction is committed as soon as all participants have prepared it. The participants settle it only after
-//! the coordinator's group has stored the outcome. So until then, recovery can compute the outcome from their votes.
+//! A staged transaction is committed as soon as all participants have prepared it. The participants settle it only
+//! after the coordinator's group has stored the outcome. Until then, recovery can compute the outcome from their votes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
