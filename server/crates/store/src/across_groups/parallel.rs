@@ -26,7 +26,7 @@ use crate::{ErrorKind, Group, GroupProcedure, MemberProcedure, Store, StoreError
 /// All groups must prepare within this time. It also limits how long a slow participant keeps the keys of the
 /// coordinator's group locked.
 const PREPARE_WINDOW: Duration = Duration::from_secs(1);
-/// Larger transactions use two rounds. They would often miss the deadline, and their own part would be stored twice.
+/// Larger transactions use two rounds. They could miss the deadline, and their own part would be stored twice.
 const MAX_BYTES: usize = 256 << 10;
 const SUPPORT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
