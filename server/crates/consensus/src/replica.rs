@@ -267,7 +267,7 @@ impl Replica {
     pub(crate) fn begin_batch(&self) -> Option<ApplyBatch<'_>> {
         let tables = self.tables.lock().take()?;
         self.key_versions.lock().batch = Some(self.node_key_version());
-        Some(ApplyBatch::new(self.store(), self.applied(), tables))
+        Some(ApplyBatch::new(self.store(), self.applied(), tables).with_recent_changes(&self.recent_changes))
     }
 
     /// Takes the tables back from a batch that was written.

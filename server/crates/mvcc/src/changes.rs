@@ -21,11 +21,12 @@ use elastickv_engine::{Batch, BatchOp, Direction, KeyRange, KeyspaceName};
 use elastickv_types::{Span, Timestamp};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::feed_position::FeedPosition;
 use crate::history::KeyVersion;
 use crate::row_reader::RowReader;
-use crate::rowkey::{RowKey, TOO_SHORT};
+use crate::rowkey::{RowKey, TIMESTAMP_BYTES, TOO_SHORT};
 use crate::{Result, RowError};
 
 /// A commit timestamp and a row key. Sorting these pairs puts the changes in commit order.
@@ -53,6 +54,22 @@ struct ChangeIndex {
     complete_after: Timestamp,
     rows: VecDeque<ChangedRow>,
     bytes: usize,
+    /// Created by the first conflict check, so that plain writes do not have to update it.
+    last_commits: Option<LastCommits>,
+}
+
+/// Upper bounds for the timestamps of the last commits of all keys. Keys with the same hash share a bound.
+struct LastCommits(Box<[Timestamp; Self::SLOTS]>);
+
+impl LastCommits {
+    /// If 1,000 other keys were written since a read, about 6 % of the checks still need the store.
+    const SLOTS: usize = 1 << 14;
+
+    #[expect(clippy::indexing_slicing, reason = "the index is below the length")]
+    fn of(&mut self, row_key: &[u8]) -> &mut Timestamp {
+        let prefix = row_key.split_last_chunk::<TIMESTAMP_BYTES>().map_or(row_key, |(prefix, _)| prefix);
+        &mut self.0[xxh3_64(prefix) as usize % Self::SLOTS]
+    }
 }
 
 /// The keys of the new rows in a batch.
@@ -83,7 +100,8 @@ impl AddedRows {
 
 impl RecentChanges {
     pub fn new(last_commit_ts: Timestamp, max_bytes: usize) -> Self {
-        let index = ChangeIndex { complete_after: last_commit_ts, rows: VecDeque::new(), bytes: 0 };
+        let (rows, bytes, last_commits) = Default::default();
+        let index = ChangeIndex { complete_after: last_commit_ts, rows, bytes, last_commits };
         Self { max_bytes, index: Mutex::new(index) }
     }
 
@@ -92,6 +110,10 @@ impl RecentChanges {
         let mut index = self.index.lock();
         index.bytes += added.0.iter().map(memory_of).sum::<usize>();
         for row in added.0 {
+            if let Some(last_commits) = &mut index.last_commits {
+                let last_commit = last_commits.of(&row.1);
+                *last_commit = row.0.max(*last_commit);
+            }
             // A transaction across groups can commit below the newest timestamp.
             match index.rows.back().is_none_or(|(last, _)| *last <= row.0) {
                 true => index.rows.push_back(row),
@@ -112,7 +134,18 @@ impl RecentChanges {
     /// Call this after a snapshot was installed, or after keys were adopted. Records that the index lacks the
     /// changes up to `last_commit_ts`.
     pub fn skip_to(&self, last_commit_ts: Timestamp) {
-        self.index.lock().complete_after = last_commit_ts;
+        let mut index = self.index.lock();
+        (index.complete_after, index.last_commits) = (last_commit_ts, None);
+    }
+
+    /// If this function returns `false`, the store has no version of the key after the timestamp.
+    pub fn may_have_changed(&self, key: &[u8], after: Timestamp) -> bool {
+        let ChangeIndex { complete_after, rows, last_commits, .. } = &mut *self.index.lock();
+        let last_commits = last_commits.get_or_insert_with(|| {
+            let newest = rows.back().map_or(*complete_after, |(commit_ts, _)| *commit_ts.max(complete_after));
+            LastCommits(Box::new([newest; LastCommits::SLOTS]))
+        });
+        *last_commits.of(&RowKey::encode(key, after)) > after
     }
 
     /// The user keys that have changed after a timestamp. Returns `None` if they are unknown or exceed `limit`.

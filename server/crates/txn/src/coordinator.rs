@@ -273,8 +273,8 @@ impl Coordinator {
 
     async fn look_up<T: Send + 'static>(
         &self,
-        lookup: impl FnOnce() -> Result<ReadOutput<T>, ReadFailure> + Send + 'static,
-    ) -> Result<ReadOutput<T>, ReadFailure> {
+        lookup: impl FnOnce() -> Result<T, ReadFailure> + Send + 'static,
+    ) -> Result<T, ReadFailure> {
         let output = self.read_pool.run(lookup).await;
         output.ok_or_else(|| GroupError::Stopped("a row lookup panicked".to_owned()))?
     }

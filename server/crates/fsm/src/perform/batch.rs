@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use elastickv_engine::{Batch, BatchOp, Direction, Engine, KeyspaceName, View};
 use elastickv_mvcc::{
-    LockKey, OpenedRow, RowDraft, RowError, RowKey, Sealer, first_newer_version, newer_version,
+    LockKey, OpenedRow, RecentChanges, RowDraft, RowError, RowKey, Sealer, first_newer_version, newer_version,
 };
 use elastickv_sys::task;
 use elastickv_types::{LogId, RequestId, Span, Timestamp};
@@ -61,6 +61,7 @@ pub struct ApplyBatch<'a> {
     /// engine's view yet.
     prewritten: BTreeMap<Bytes, OpenedRow>,
     pending_view: OnceCell<PendingView>,
+    recent_changes: Option<&'a RecentChanges>,
     touched: BTreeSet<StateRecordKey>,
     keyring_updates: KeyringUpdates,
 }
@@ -97,9 +98,15 @@ impl<'a> ApplyBatch<'a> {
             row_values: BytesMut::new(),
             prewritten,
             pending_view,
+            recent_changes: None,
             touched,
             keyring_updates,
         }
+    }
+
+    /// Lets most conflict checks skip the store. The index must contain the rows of all earlier batches.
+    pub fn with_recent_changes(self, index: &'a RecentChanges) -> Self {
+        Self { recent_changes: Some(index), ..self }
     }
 
     /// Starts a batch that replaces the whole state, for example to install a snapshot. The batch deletes all records
@@ -363,8 +370,13 @@ impl CommittedData for ApplyBatch<'_> {
 
     fn newer(&self, key: &[u8], than: Timestamp) -> Result<Option<Timestamp>, RowError> {
         let PendingView { stored, unwritten } = self.pending_view()?;
+        let search = || task::in_place(|| newer_version(&**stored, &self.rows, key, than));
         match unwritten.newer(key, than) {
-            None => task::in_place(|| newer_version(&**stored, &self.rows, key, than)),
+            None if self.recent_changes.is_some_and(|index| !index.may_have_changed(key, than)) => {
+                debug_assert!(!matches!(search(), Ok(Some(_))), "the index of recent changes lacks a commit");
+                Ok(None)
+            }
+            None => search(),
             newest => Ok(newest),
         }
     }

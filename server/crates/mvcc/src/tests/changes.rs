@@ -107,6 +107,30 @@ proptest! {
 }
 
 #[test]
+fn the_index_rules_out_a_conflict_only_if_the_key_is_unchanged() {
+    for index_bytes in [0, 1 << 20] {
+        let recent = RecentChanges::new(ts(10), index_bytes);
+        let commit = |key: &[u8], at| {
+            let mut batch = Batch::default();
+            batch.put(&ROWS, RowKey::encode(key, ts(at)), "");
+            recent.record(AddedRows::of(&batch, &ROWS));
+        };
+        let changed_after =
+            |key: &[u8], times: [u64; 2]| times.map(|at| recent.may_have_changed(key, ts(at)));
+        commit(b"a", 20);
+        commit(b"b", 15);
+        assert_eq!(changed_after(b"a", [19, 20]), [true, false], "a commit before the first check");
+        commit(b"a", 30);
+        assert_eq!(changed_after(b"a", [29, 30]), [true, false]);
+        assert_eq!(changed_after(b"b", [14, 20]), [true, false], "other keys do not matter");
+        commit(b"a", 25);
+        assert_eq!(changed_after(b"a", [29, 30]), [true, false], "commits can arrive out of order");
+        recent.skip_to(ts(40));
+        assert_eq!(changed_after(b"b", [39, 40]), [true, false], "a snapshot can change any key");
+    }
+}
+
+#[test]
 fn a_feed_fails_once_garbage_collection_has_overtaken_it() {
     let (engine, recent) = (engine(), RecentChanges::new(ts(20), 0));
     put(&engine, b"a", ts(11), Some(b"1"), 0);

@@ -147,9 +147,17 @@ impl Coordinator {
     /// Summarizes the read set of a write, and ensures that the write gets a higher timestamp than its reads.
     pub(super) async fn summarize_read_set(&self, reads: &ReadSet) -> Result<ReadSummary, ReadFailure> {
         self.reads.order_writes_after(reads.at()).await?;
-        let read = self.reads.single_read(KeySet::Reads(reads), ReadAt::Newest, Consistency::Stale).await?;
-        let (spans, limit) = (reads.spans().map(|span| (span.start, span.end)), self.limits.validated_rows);
-        Ok(task::in_place(|| summarize_reads(&read.rows(), spans, reads.keys(), reads.at(), limit))?)
+        let point =
+            self.reads.single_read_point(KeySet::Reads(reads), ReadAt::Newest, Consistency::Stale).await?;
+        let (has_spans, reads, limit) =
+            (reads.spans().next().is_some(), reads.clone(), self.limits.validated_rows);
+        let summarize = move || {
+            let read = point.open_for(KeySet::Reads(&reads))?;
+            let spans = reads.spans().map(|span| (span.start, span.end));
+            Ok(summarize_reads(&read.rows(), spans, reads.keys(), reads.at(), limit)?)
+        };
+        // Spans can have many rows, and would delay the lookups of other clients.
+        if has_spans { task::in_place(summarize) } else { self.look_up(summarize).await }
     }
 
     /// `first_expiry` is the earliest expiry in the read set.
