@@ -61,7 +61,7 @@ pub fn run(config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     })?;
     let result = runtime.block_on(serve(config, logs));
     // Do not wait for tasks that are still running.
-    runtime.shutdown_timeout(Duration::from_secs(1));
+    elastickv_sys::task::shut_down(runtime, Duration::from_secs(1));
     result
 }
 

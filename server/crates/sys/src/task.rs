@@ -1,9 +1,11 @@
 //! Starts tasks and threads.
 
-use std::io;
 use std::pin::pin;
 use std::task::{Context, Waker};
+use std::time::Duration;
+use std::{io, panic};
 
+use tokio::runtime::Runtime;
 use tokio::sync::Semaphore;
 use tokio::task::JoinError;
 pub use tokio::task::JoinHandle;
@@ -65,11 +67,53 @@ pub fn has_threads() -> bool {
     matches!(flavor, Ok(tokio::runtime::RuntimeFlavor::MultiThread))
 }
 
+/// Ends all tasks, and waits up to `timeout` for blocking work.
+///
+/// A task that is inside [`in_place`] continues after the timers have stopped. If it then uses a timer, Tokio ends the
+/// task with a panic. This is no defect, so the panic is not reported.
+pub fn shut_down(runtime: Runtime, timeout: Duration) {
+    let report = panic::take_hook();
+    panic::set_hook(Box::new(move |info| {
+        if !info.payload_as_str().is_some_and(|text| text.ends_with("it is being shutdown.")) {
+            report(info);
+        }
+    }));
+    runtime.shutdown_timeout(timeout);
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, RwLock};
 
     use super::*;
+
+    /// The number of reported panics, if a task uses a timer while `stop` ends its runtime.
+    fn panics_during(stop: fn(Runtime, Duration)) -> usize {
+        let (reported, panics) = std::sync::mpsc::channel();
+        let report = panic::take_hook();
+        panic::set_hook(Box::new(move |info| match std::thread::current().name() {
+            Some("stopped-worker") => drop(reported.send(())),
+            _ => report(info),
+        }));
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        let runtime = builder.thread_name("stopped-worker").enable_time().build().unwrap();
+        let (handle, (entered, is_inside)) = (runtime.handle().clone(), std::sync::mpsc::channel());
+        runtime.spawn(async move {
+            in_place(|| {
+                entered.send(()).unwrap();
+                handle.block_on(tokio::time::sleep(Duration::from_secs(3600)));
+            });
+        });
+        is_inside.recv().unwrap();
+        stop(runtime, Duration::from_secs(60));
+        panics.try_iter().count()
+    }
+
+    #[test]
+    fn a_shutdown_reports_no_panic() {
+        assert_eq!(panics_during(Runtime::shutdown_timeout), 1, "control: Tokio's own shutdown");
+        assert_eq!(panics_during(shut_down), 0);
+    }
 
     #[test]
     fn clients_cannot_take_all_threads_of_the_pool() {
@@ -84,7 +128,7 @@ mod tests {
         // Tasks start in order, so all clients have asked for a thread before this task does.
         let (sender, result) = std::sync::mpsc::channel();
         runtime.block_on(runtime.spawn(async { drop(blocking(move || sender.send(()))) })).unwrap();
-        result.recv_timeout(std::time::Duration::from_secs(60)).unwrap();
+        result.recv_timeout(Duration::from_secs(60)).unwrap();
         drop(closed);
         clients.into_iter().for_each(|client| runtime.block_on(client).unwrap().unwrap());
     }
