@@ -28,6 +28,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let bytes = protox::prost::Message::encode_to_vec(&descriptors);
     std::fs::write(out.join("descriptors.bin"), bytes)?;
     tonic_prost_build::configure()
+        .codec_path("crate::codec::MessageCodec")
         .bytes(".")
         .skip_debug(["."])
         .enum_attribute(".elastickv.v1.Role", "#[derive(Debug)]")

@@ -7,6 +7,7 @@
 
 tonic::include_proto!("_");
 
+mod codec;
 mod pre_write;
 
 pub use pre_write::PreWriteRequest;

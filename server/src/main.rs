@@ -31,6 +31,7 @@ mod ranges;
 mod recorder;
 mod redis;
 mod revalidate;
+mod router;
 mod rpc;
 mod serve;
 mod slow_requests;

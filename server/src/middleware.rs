@@ -1,12 +1,12 @@
 //! The middleware around all RPCs. It identifies the caller, assigns a request id, checks permissions and
 //! collects metrics.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use elastickv_store::Identity;
 use elastickv_sys::random;
-use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::BodyExt;
 use tonic::body::Body;
@@ -18,17 +18,18 @@ use crate::error_response::ErrorResponse;
 use crate::listener::{Caller, ConnectionInfo, MemoryCharge, bounded, charge_watcher, not_a_member};
 use crate::node::Node;
 use crate::revalidate::revalidation;
+use crate::router::{ResponseFuture, Router};
 use crate::slow_requests::RequestTimer;
 
 const MAX_REQUEST_ID_BYTES: usize = 128;
 
 #[derive(Clone, Debug)]
-pub struct AccessMiddleware<S> {
-    pub inner: S,
+pub struct AccessMiddleware {
+    pub router: Arc<Router>,
     pub node: Arc<Node>,
 }
 
-impl<S> AccessMiddleware<S> {
+impl AccessMiddleware {
     fn admit(
         &self,
         request: &Request<Body>,
@@ -50,18 +51,13 @@ impl<S> AccessMiddleware<S> {
     }
 }
 
-impl<S> tower::Service<Request<Body>> for AccessMiddleware<S>
-where
-    S: tower::Service<Request<Body>, Response = Response<Body>> + Clone + Send + 'static,
-    S::Future: Send,
-    S::Error: Send,
-{
+impl tower::Service<Request<Body>> for AccessMiddleware {
     type Response = Response<Body>;
-    type Error = S::Error;
-    type Future = BoxFuture<'static, Result<Response<Body>, S::Error>>;
+    type Error = Infallible;
+    type Future = ResponseFuture;
 
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.inner.poll_ready(cx)
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
@@ -88,12 +84,9 @@ where
         let audit = is_audited.then(|| audit::PendingAudit::new(caller.clone()));
         request.extensions_mut().insert(caller.clone());
         let timer = RequestTimer::start(self.node.clone(), class, caller.clone());
-        // Tower requires that the call goes to the instance on which `poll_ready` was called. So take that instance,
-        // and leave a clone in `self`.
-        let clone = self.inner.clone();
-        let mut inner = std::mem::replace(&mut self.inner, clone);
+        let response = self.router.call(bounded(request, class));
         Box::pin(async move {
-            let result = inner.call(bounded(request, class)).await;
+            let result = response.await;
             timer.finish(result.as_ref().ok().map(Response::headers));
             result.map(|mut response| {
                 // The headers contain `grpc-status` only if the call has failed.

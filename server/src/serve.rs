@@ -34,6 +34,7 @@ use crate::logging::Logs;
 use crate::middleware::AccessMiddleware;
 use crate::node::Node;
 use crate::redis::RedisServer;
+use crate::router::Router;
 use crate::rpc::dynamodb::TableService;
 use crate::rpc::operations::OperationRunner;
 use crate::rpc::peer::PeerService;
@@ -200,35 +201,31 @@ async fn grpc(
     // Close the listener, so that new clients are refused immediately and try another node.
     drop(listener);
     let (node, operations) = (runner.node.clone(), runner.operations.clone());
-    let middleware_node = node.clone();
-    net::server()
-        .layer(tower::layer::layer_fn(move |inner| AccessMiddleware { inner, node: middleware_node.clone() }))
-        .add_service(large!(RawKvServer::from_arc(node.clone())))
-        .add_service(large!(TransactionalKvServer::from_arc(node.clone())))
-        .add_service(large!(PeerServer::new(PeerService {
+    let router = Router::default()
+        .with(large!(RawKvServer::from_arc(node.clone())))
+        .with(large!(TransactionalKvServer::from_arc(node.clone())))
+        .with(large!(PeerServer::new(PeerService {
             node: node.clone(),
             operations: operations.clone(),
             stopped: stopped.clone(),
         })))
-        .add_service(RaftAdminServer::new(RaftAdminService { node: node.clone(), operations }))
-        .add_service(AdminServer::from_arc(node.clone()))
-        .add_service(DistributionServer::from_arc(node.clone()))
-        .add_service(large!(RangesServer::from_arc(node.clone())))
-        .add_service(large!(TxnServer::new(rpc::txn::TxnService { node: node.clone() })))
-        .add_service(ClusterServer::new(rpc::cluster::ClusterService { node: node.clone(), logs }))
-        .add_service(dynamodb_server::DynamodbServer::new(tables))
-        .add_service(JobsServer::new(runner.clone()))
-        .add_service(large!(BackupServer::new(rpc::backup::BackupService::new(runner.clone()))))
-        .add_service(EncryptionServer::new(runner.clone()))
-        .add_service(EncryptionAdminServer::new(runner))
-        .add_service(rpc::health::service(node))
-        .add_service(v1)
-        .add_service(v1alpha)
-        .serve_with_incoming_shutdown(connections, async move {
-            drop(stopped.wait_for(|stopped| *stopped).await);
-        })
-        .await?;
-    Ok(())
+        .with(RaftAdminServer::new(RaftAdminService { node: node.clone(), operations }))
+        .with(AdminServer::from_arc(node.clone()))
+        .with(DistributionServer::from_arc(node.clone()))
+        .with(large!(RangesServer::from_arc(node.clone())))
+        .with(large!(TxnServer::new(rpc::txn::TxnService { node: node.clone() })))
+        .with(ClusterServer::new(rpc::cluster::ClusterService { node: node.clone(), logs }))
+        .with(dynamodb_server::DynamodbServer::new(tables))
+        .with(JobsServer::new(runner.clone()))
+        .with(large!(BackupServer::new(rpc::backup::BackupService::new(runner.clone()))))
+        .with(EncryptionServer::new(runner.clone()))
+        .with(EncryptionAdminServer::new(runner))
+        .with(rpc::health::service(node.clone()))
+        .with(v1)
+        .with(v1alpha);
+    let service = AccessMiddleware { router: Arc::new(router), node };
+    let stop = async move { drop(stopped.wait_for(|stopped| *stopped).await) };
+    Ok(net::server().serve_with_incoming_shutdown(service, connections, stop).await?)
 }
 
 /// Rejects new calls, finishes running ones, transfers the leadership, and closes the groups.

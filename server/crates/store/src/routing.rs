@@ -213,9 +213,11 @@ impl<'a> Route<'a> {
         if self.id != GroupId::CONTROL && self.kind != RequestKind::StaleRead && !group.group().is_leader() {
             return Err(not_leader(&group));
         }
+        // Without the box, this large future would be a part of all enclosing futures. Each of them would copy it.
+        let attempt = Box::pin(local(group.clone()));
         tokio::select! {
             biased;
-            result = local(group.clone()) => result,
+            result = attempt => result,
             () = group.quorum_lost() => Err(self.interrupted("the quorum was lost")),
             () = self.time_limit() => Err(self.interrupted("the deadline passed")),
         }
