@@ -169,7 +169,9 @@ impl TestingSettings {
 
     pub fn store_options(&self, options: LsmOptions) -> LsmOptions {
         match self.without {
-            Some(DisabledRule::Memtables) => LsmOptions { memtable_bytes: 0, ..options },
+            Some(DisabledRule::Memtables) => {
+                LsmOptions { memtable_bytes: 0, max_memtable_bytes: 0, ..options }
+            }
             _ => options,
         }
     }

@@ -98,8 +98,13 @@ pub fn temp_dir() -> tempfile::TempDir {
 
 /// Options with limits so small that a few batches cause flushes and compactions.
 pub fn small_options() -> LsmOptions {
+    options_with_memtable(4 * 1024)
+}
+
+pub fn options_with_memtable(memtable_bytes: u64) -> LsmOptions {
     LsmOptions {
-        memtable_bytes: 4 * 1024,
+        memtable_bytes,
+        max_memtable_bytes: 5 * memtable_bytes,
         caches: StoreCaches::new(256 * 1024, 256 * 1024),
         open_files: 10,
         reserve_bytes: 0,

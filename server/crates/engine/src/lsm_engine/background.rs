@@ -25,11 +25,9 @@ use crate::{Batch, EngineError, Result};
 
 /// The limit for a write that runs directly on a worker thread of the async runtime.
 const QUICK_WRITE_BYTES: u64 = 256 * 1024;
-/// Writers wait when the unflushed data has this many times the size of a normal flush. Below this limit, writes succeed
-/// even on a full disk. So after a crash, a node can always apply the lost writes again.
-const MAX_MEMTABLES: u64 = 5;
-/// If disk space is low, flushes are smaller by this factor. `persist` then needs little space when the disk is full.
-const LOW_SPACE_DIVISOR: u64 = 16;
+/// If disk space is low, a flush starts at this fraction of `max_memtable_bytes`. `persist` then needs little space when
+/// the disk is full.
+const LOW_SPACE_DIVISOR: u64 = 80;
 /// Background flushes wait for compactions when level 0 has this many sorted runs.
 const MAX_LEVEL0_RUNS: usize = 12;
 /// How often to check whether an erasure has released a keyspace that needs compaction.
@@ -93,8 +91,7 @@ impl LsmStore {
     }
 
     fn has_memory_for(&self, batch: &Batch) -> bool {
-        self.memtable_bytes.load(Ordering::Relaxed) + memory_of(batch)
-            <= MAX_MEMTABLES * self.options.memtable_bytes
+        self.memtable_bytes.load(Ordering::Relaxed) + memory_of(batch) <= self.options.max_memtable_bytes
     }
 
     /// Waits until the memtables have room for a batch. Fails if they cannot be flushed.
@@ -131,12 +128,13 @@ impl LsmStore {
     }
 
     fn is_space_low(&self, spare_bytes: u64) -> bool {
-        spare_bytes < MAX_MEMTABLES * self.options.memtable_bytes
+        spare_bytes < self.options.max_memtable_bytes
     }
 
     pub(super) fn flush_if_due(self: &Arc<Self>) {
         let (bytes, normal) = (self.memtable_bytes.load(Ordering::Relaxed), self.options.memtable_bytes);
-        if bytes < normal / LOW_SPACE_DIVISOR || self.background.flusher.is_running() {
+        if bytes < self.options.max_memtable_bytes / LOW_SPACE_DIVISOR || self.background.flusher.is_running()
+        {
             return;
         }
         // If the disk is full, the reserve is kept for `persist`.

@@ -27,9 +27,11 @@ impl StoreCaches {
 
 #[derive(Clone, Debug)]
 pub struct LsmOptions {
-    /// How many written bytes are kept in memory before they are flushed to tables. If flushes are too slow, writers
-    /// wait when the memory holds five times this size.
+    /// How many written bytes are kept in memory before they are flushed to tables.
     pub memtable_bytes: u64,
+    /// Writers wait if this many bytes are not flushed yet. Below this limit, writes succeed even on a full disk. So
+    /// after a crash, a node can always apply the lost writes again.
+    pub max_memtable_bytes: u64,
     /// The first flush starts this many bytes before `memtable_bytes` is reached. Each member should use a different
     /// value. All members receive the same writes, so with equal values they would all flush and slow down at the same
     /// time.
@@ -50,6 +52,7 @@ impl Default for LsmOptions {
     fn default() -> Self {
         Self {
             memtable_bytes: 16 * MIB,
+            max_memtable_bytes: 80 * MIB,
             first_flush_early: 0,
             caches: StoreCaches::new(32 * MIB, 32 * MIB),
             open_files: 256,

@@ -81,7 +81,7 @@ impl Drop for SmallFileSystem {
 }
 
 fn options(reserve: u64) -> LsmOptions {
-    LsmOptions { memtable_bytes: MIB, reserve_bytes: reserve, ..small_options() }
+    LsmOptions { reserve_bytes: reserve, ..options_with_memtable(MIB) }
 }
 
 fn write(engine: &LsmEngine, number: u64, bytes: usize) -> crate::Result<()> {

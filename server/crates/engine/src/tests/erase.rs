@@ -127,7 +127,7 @@ fn bytes_are_erased_during_frequent_compactions() {
 
 #[test]
 fn bytes_in_tables_are_erased() {
-    assert_erases_only_old_values(LsmOptions { memtable_bytes: 8 << 20, ..small_options() }, ERASABLE / 2);
+    assert_erases_only_old_values(options_with_memtable(8 << 20), ERASABLE / 2);
 }
 
 /// Compression must be off: it would hide existing values from the search.
@@ -268,7 +268,7 @@ impl ValueRewriter for CopyCounter {
 #[test]
 fn a_rewrite_copies_most_values_only_once() {
     let dir = temp_dir();
-    let engine = open_with(dir.path(), LsmOptions { memtable_bytes: 8 << 20, ..small_options() }, &["rows"]);
+    let engine = open_with(dir.path(), options_with_memtable(8 << 20), &["rows"]);
     let rows = 12_000;
     for number in 0..rows {
         put(&engine, "rows", format!("{:05}", number * 7919 % rows), [1; 1000]);
@@ -286,7 +286,7 @@ fn a_rewrite_copies_most_values_only_once() {
 /// A store that flushes every 512 KiB, with canaries to erase.
 fn store_to_erase() -> (tempfile::TempDir, Arc<LsmEngine>, Vec<Canary>) {
     let dir = temp_dir();
-    let options = LsmOptions { memtable_bytes: 512 << 10, erase_deadline: TIMEOUT, ..small_options() };
+    let options = LsmOptions { erase_deadline: TIMEOUT, ..options_with_memtable(512 << 10) };
     let engine = open_with(dir.path(), options, &["rows"]);
     let erasable = random_canaries(ERASABLE);
     write(&engine, "rows", 0, &erasable);

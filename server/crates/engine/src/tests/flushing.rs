@@ -22,7 +22,7 @@ fn values_until_a_flush(engine: &LsmEngine) -> u64 {
 fn only_the_first_flush_starts_early() {
     let dir = temp_dir();
     let (memtable_bytes, first_flush_early) = (FULL * VALUE as u64, FULL * 3 / 4 * VALUE as u64);
-    let options = LsmOptions { memtable_bytes, first_flush_early, ..small_options() };
+    let options = LsmOptions { first_flush_early, ..options_with_memtable(memtable_bytes) };
     let engine = open_with(dir.path(), options, &["rows"]);
     assert_eq!(values_until_a_flush(&engine), FULL / 4);
     assert_eq!(values_until_a_flush(&engine), FULL);

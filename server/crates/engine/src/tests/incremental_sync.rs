@@ -11,7 +11,7 @@ const VALUE_BYTES: usize = 16 * 1024;
 
 fn store_with_failing_files() -> (TempLsmEngine, FailureRules) {
     let (files, failures) = FailingFiles::over(SystemFiles::shared());
-    let store = TempLsmEngine::with(LsmOptions { files, memtable_bytes: 64 << 20, ..small_options() });
+    let store = TempLsmEngine::with(LsmOptions { files, ..options_with_memtable(64 << 20) });
     create(store.engine(), &["rows"]);
     (store, failures)
 }

@@ -21,7 +21,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use lsm_tree::AbstractTree;
 
-use crate::test_support::{TempLsmEngine, TestEngine, open_store, small_options, temp_dir};
+use crate::test_support::{
+    TempLsmEngine, TestEngine, open_store, options_with_memtable, small_options, temp_dir,
+};
 use crate::*;
 
 /// A test fails if one step takes longer than this.
