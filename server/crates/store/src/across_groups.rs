@@ -202,14 +202,29 @@ impl Store {
             Err(error) if error.kind() == ErrorKind::OutcomeUnknown => return result,
             Err(_) => None,
         };
+        self.settle_in_background(group, (transaction, participants), commit_ts, false);
+        result
+    }
+
+    /// Counts a commit, and tells all groups the outcome. The coordinator's group must store the outcome of a staged
+    /// transaction before any participant does.
+    fn settle_in_background(
+        &self,
+        group: &Arc<Group>,
+        (transaction, participants): (RunningTransaction, Vec<GroupId>),
+        commit_ts: Option<Timestamp>,
+        is_staged: bool,
+    ) {
         group.coordinated.fetch_add(commit_ts.is_some().into(), Ordering::Relaxed);
         let (store, group) = (self.clone(), group.clone());
         task::spawn(async move {
-            pause_point!(OutcomeRecorded, if commit_ts.is_some());
-            store.settle_all(&group, transaction.id, &participants, commit_ts).await;
+            pause_point!(CommittedInParallel, if is_staged && commit_ts.is_some());
+            if !is_staged || store.settle(group.id(), transaction.id, commit_ts).await {
+                pause_point!(OutcomeRecorded, if commit_ts.is_some());
+                store.settle_all(&group, transaction.id, &participants, commit_ts).await;
+            }
             drop(transaction);
         });
-        result
     }
 
     /// Also returns the groups that may have prepared the transaction.

@@ -181,18 +181,9 @@ impl Store {
         let commit_ts = result.as_ref().ok().filter(|done| !done.repeated).map(|done| done.commit_ts);
         if let Some(commit_ts) = commit_ts {
             group.clock().advance_to(commit_ts);
-            group.coordinated.fetch_add(1, Ordering::Relaxed);
             group.coordinated_in_parallel.fetch_add(1, Ordering::Relaxed);
         }
-        let (store, group) = (self.clone(), group.clone());
-        task::spawn(async move {
-            pause_point!(CommittedInParallel, if commit_ts.is_some());
-            if !is_staged || store.settle(group.id(), id, commit_ts).await {
-                pause_point!(OutcomeRecorded, if commit_ts.is_some());
-                store.settle_all(&group, id, &participants, commit_ts).await;
-            }
-            drop(transaction);
-        });
+        self.settle_in_background(group, (transaction, participants), commit_ts, is_staged);
         result
     }
 
