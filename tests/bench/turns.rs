@@ -3,7 +3,7 @@
 //! Each pair of consecutive turns gives one ratio. The two turns are at most a second or two apart, so a change in
 //! machine speed affects both. The spread of many ratios shows how reliable their median is.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use serde::Serialize;
@@ -16,6 +16,9 @@ use crate::store::{StoreCluster, StoreKind};
 /// Warm-up time before each turn. All clients start together, so their first calls are not representative.
 const WARM_UP: Duration = Duration::from_millis(100);
 pub const TURN: Duration = Duration::from_millis(500);
+/// The servers count as idle if they use less than a third of a core for this time.
+const IDLE_TIME: Duration = Duration::from_millis(50);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Turn {
@@ -93,6 +96,21 @@ impl Turn {
             p99_us: outcome.p99_us,
             servers_cpu_us,
         })
+    }
+
+    /// Waits for the flushes and compactions that this turn has started, and adds their CPU time to it. Otherwise, they
+    /// would slow down the turn of the other cluster.
+    pub async fn finish_background_work(mut self, servers: &[u32]) -> Result<Self> {
+        let (deadline, operations) = (Instant::now() + IDLE_TIMEOUT, self.per_second * TURN.as_secs_f64());
+        loop {
+            let before = cpu_seconds(servers)?;
+            tokio::time::sleep(IDLE_TIME).await;
+            let used = cpu_seconds(servers)? - before;
+            if used < IDLE_TIME.as_secs_f64() / 3.0 || Instant::now() > deadline {
+                return Ok(self);
+            }
+            self.servers_cpu_us += used * 1e6 / operations;
+        }
     }
 }
 

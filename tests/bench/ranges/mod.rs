@@ -43,6 +43,9 @@ pub struct RangesOptions {
     #[arg(long, value_delimiter = ',', default_value = "1,8,64,512")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=IDLE.ranges))]
     ranges: Vec<u64>,
+    /// Workloads in the parts `one-group` and `three-groups`
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "get,put,transaction")]
+    workloads: Vec<Workload>,
     /// Pairs of turns for each comparison
     #[arg(long, default_value_t = 10, default_value_if("quick", "true", "1"))]
     pairs: usize,
@@ -77,7 +80,7 @@ enum Entry {
     AllNodes,
 }
 
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(clap::ValueEnum, Clone, Copy, Debug, Serialize)]
 enum Workload {
     Put,
     Get,
@@ -151,7 +154,7 @@ impl Results {
         entry: Entry,
         options: &RangesOptions,
     ) -> Result<()> {
-        for workload in [Workload::Get, Workload::Put, Workload::Transaction] {
+        for &workload in &options.workloads {
             let turn = workload.turns(cluster, entry, options.keys).await?;
             let baseline_turn = workload.turns(baseline, entry, options.keys).await?;
             let pairs = turns::alternate_with(turn, baseline_turn, options.pairs).await?;
@@ -264,15 +267,23 @@ impl Workload {
             nodes.iter().cycle().take(shape.connections).map(|node| Ok(Client::new(node)?.channel()));
         let channels = channels.collect::<Result<Vec<_>>>()?;
         let (servers, share) = (layout::processes(cluster), keys / shape.clients as u64);
-        Ok(async move || match self {
-            Self::Put | Self::Get => Turn::measure(load.clients(shape.clients), &servers).await,
-            Self::Transaction => {
-                let clients =
-                    (0..).zip(channels.iter().cycle().take(shape.clients)).map(|(number, channel)| {
-                        TransactionClient::new(channel.clone(), number * share..(number + 1) * share, 0, true)
-                    });
-                Turn::measure(clients, &servers).await
-            }
+        Ok(async move || {
+            let turn = match self {
+                Self::Put | Self::Get => Turn::measure(load.clients(shape.clients), &servers).await,
+                Self::Transaction => {
+                    let clients =
+                        (0..).zip(channels.iter().cycle().take(shape.clients)).map(|(number, channel)| {
+                            TransactionClient::new(
+                                channel.clone(),
+                                number * share..(number + 1) * share,
+                                0,
+                                true,
+                            )
+                        });
+                    Turn::measure(clients, &servers).await
+                }
+            };
+            turn?.finish_background_work(&servers).await
         })
     }
 }
