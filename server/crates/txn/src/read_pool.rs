@@ -49,7 +49,7 @@ struct SharedQueue {
     not_empty: Condvar,
 }
 
-/// The queue needs no size limit, because each caller waits until its lookup has finished.
+/// The queue needs no size limit. Each caller waits for its lookup, and a lookup is skipped if its caller is gone.
 #[derive(Default)]
 struct LookupQueue {
     waiting: VecDeque<Lookup>,
@@ -78,7 +78,11 @@ impl ReadPool {
             return Some(lookup());
         }
         let (found, answer) = oneshot::channel();
-        self.0.shared.queue.lock().waiting.push_back(Box::new(move || drop(found.send(lookup()))));
+        self.0.shared.queue.lock().waiting.push_back(Box::new(move || {
+            if !found.is_closed() {
+                drop(found.send(lookup()));
+            }
+        }));
         task::wake_after_ready_tasks(&self.0.waker);
         answer.await.ok()
     }

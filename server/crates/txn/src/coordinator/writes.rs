@@ -19,6 +19,8 @@ use crate::write_queue::{MAX_ATTEMPTS, WRITE_OVERHEAD_BYTES};
 
 /// A conditional write without a read set is retried after a conflict. This is the maximum number of attempts.
 const MAX_CONDITION_CHECKS: u8 = 5;
+/// A read set with more keys is not read in the read pool, because it would delay the lookups of other clients.
+const MAX_POOLED_KEYS: usize = 32;
 
 /// The result of deleting some keys of a range.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
@@ -149,15 +151,14 @@ impl Coordinator {
         self.reads.order_writes_after(reads.at()).await?;
         let point =
             self.reads.single_read_point(KeySet::Reads(reads), ReadAt::Newest, Consistency::Stale).await?;
-        let (has_spans, reads, limit) =
-            (reads.spans().next().is_some(), reads.clone(), self.limits.validated_rows);
+        let is_small = reads.spans().next().is_none() && reads.keys().nth(MAX_POOLED_KEYS).is_none();
+        let (reads, limit) = (reads.clone(), self.limits.validated_rows);
         let summarize = move || {
             let read = point.open_for(KeySet::Reads(&reads))?;
             let spans = reads.spans().map(|span| (span.start, span.end));
             Ok(summarize_reads(&read.rows(), spans, reads.keys(), reads.at(), limit)?)
         };
-        // Spans can have many rows, and would delay the lookups of other clients.
-        if has_spans { task::in_place(summarize) } else { self.look_up(summarize).await }
+        if is_small { self.look_up(summarize).await } else { task::in_place(summarize) }
     }
 
     /// `first_expiry` is the earliest expiry in the read set.

@@ -12,10 +12,10 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use elastickv_consensus::{AppendCall, GroupError};
-use elastickv_fsm::{KeySpan, ReadSet};
+use elastickv_fsm::{Command, KeySpan, OwnershipCommand, ReadSet, Write, Writes};
 use elastickv_log::Vote;
 use elastickv_txn::*;
-use elastickv_types::{Term, Timestamp};
+use elastickv_types::{MoveId, Term, Timestamp};
 
 use support::*;
 
@@ -169,6 +169,34 @@ async fn a_write_conflicts_if_its_read_set_has_changed() {
     let sum = coordinator.write(on(read_set(at, &["a"], Some(("b2", ""))))).await;
     assert!(matches!(sum, Err(WriteError::Conflict { key, .. }) if key == "sum"), "the range has no end");
     coordinator.write(on(read_set(at, &["a"], Some(("c", "d"))))).await.unwrap();
+}
+
+/// Imported rows are not in the index of recent changes, which answers most conflict checks.
+#[tokio::test(start_paused = true)]
+async fn a_write_conflicts_with_a_version_from_another_group() {
+    let cluster = InProcessCluster::one().await;
+    let coordinator = cluster.coordinator();
+    let write_after_reading_k = async |at| {
+        coordinator.write(put("other", "1")).await.unwrap();
+        coordinator.write(WriteRequest { reads: read_set(at, &["k"], None), ..put("sum", "1") }).await
+    };
+    write_after_reading_k(coordinator.begin(ReadAt::Newest).await.unwrap()).await.unwrap();
+
+    let at = coordinator.begin(ReadAt::Newest).await.unwrap();
+    let (commit_ts, span) = (at.checked_add(1).unwrap(), || KeySpan { start: b"k", end: b"l" }.to_span());
+    let version = Write { commit_ts, request_id: None, reads: None, mutations: put("k", "1").mutations };
+    let (away, back) = (MoveId::new(1), MoveId::new(2));
+    for step in [
+        OwnershipCommand::Freeze { id: away, span: span() },
+        OwnershipCommand::EndExport { id: away, span: span(), moved: true },
+        OwnershipCommand::Clear { span: span() },
+        OwnershipCommand::BeginImport { id: back, span: span() },
+        OwnershipCommand::Import { id: back, writes: Writes::of(&[version]) },
+        OwnershipCommand::Adopt { id: back, up_to: commit_ts, oldest: Timestamp::ZERO, horizon: None },
+    ] {
+        coordinator.propose(&Command::Ownership(step)).await.unwrap();
+    }
+    assert_eq!(write_after_reading_k(at).await, Err(WriteError::Conflict { key: "k".into(), commit_ts }));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
