@@ -26,8 +26,6 @@ const SEGMENTS_PER_DISK: u64 = 256;
 /// With larger flushes, compactions copy each row less often (ADR 60). Data groups use the default size, because a node
 /// has several of them.
 const CONTROL_MEMTABLE_BYTES: u64 = 32 << 20;
-/// A smaller disk uses the default size too, because larger compactions need more free space.
-const LARGE_DISK_BYTES: u64 = 2 << 30;
 
 #[derive(Debug)]
 pub struct GroupOpener {
@@ -94,14 +92,10 @@ impl GroupOpener {
         })?)
     }
 
-    fn disk_bytes(&self) -> u64 {
-        self.files.space(&self.config.data_dir).map_or(u64::MAX, |space| space.total)
-    }
-
     fn store_options(&self, group: GroupId) -> LsmOptions {
         let defaults = LsmOptions::default();
-        let is_large = group == GroupId::CONTROL && self.disk_bytes() >= LARGE_DISK_BYTES;
-        let memtable_bytes = if is_large { CONTROL_MEMTABLE_BYTES } else { defaults.memtable_bytes };
+        let memtable_bytes =
+            if group == GroupId::CONTROL { CONTROL_MEMTABLE_BYTES } else { defaults.memtable_bytes };
         self.config.testing.store_options(LsmOptions {
             memtable_bytes,
             first_flush_early: self.random.u64() % memtable_bytes,
@@ -116,11 +110,12 @@ impl GroupOpener {
     fn group_config(&self, group: GroupId) -> GroupConfig {
         let defaults = GroupConfig::default();
         let divisor = if group == GroupId::CONTROL { 1 } else { DATA_LOG_DIVISOR };
+        let disk_bytes = self.files.space(&self.config.data_dir).map_or(u64::MAX, |space| space.total);
         let max_segment_bytes = defaults.log.max_segment_bytes / divisor;
         GroupConfig {
             log: LogOptions {
                 first_segment_bytes: defaults.log.first_segment_bytes / divisor,
-                max_segment_bytes: max_segment_bytes.min(self.disk_bytes() / SEGMENTS_PER_DISK),
+                max_segment_bytes: max_segment_bytes.min(disk_bytes / SEGMENTS_PER_DISK),
                 cache_bytes: defaults.log.cache_bytes / divisor,
                 stopwatch: self.stopwatch.clone(),
                 ..defaults.log

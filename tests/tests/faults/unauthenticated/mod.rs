@@ -37,8 +37,8 @@ const CONTROL_TIMEOUT: Duration = Duration::from_secs(30);
 const MIB: u64 = 1 << 20;
 /// A call takes more memory in a debug build.
 const MAX_MEMORY_GROWTH: u64 = if cfg!(debug_assertions) { 130 * MIB } else { 100 * MIB };
-/// The allocator keeps some freed memory for later use.
-const MAX_MEMORY_KEPT: u64 = 25 * MIB;
+/// The memtables of two nodes can differ by 32 MiB, and the allocator keeps some freed memory for later use.
+const MAX_MEMORY_KEPT: u64 = 41 * MIB;
 const MAX_SLOWDOWN: f64 = 2.0;
 const MAX_LOG_GROWTH: usize = 1 << 20;
 const SAMPLING_INTERVAL: Duration = Duration::from_millis(50);

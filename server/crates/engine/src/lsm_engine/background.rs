@@ -25,9 +25,11 @@ use crate::{Batch, EngineError, Result};
 
 /// The limit for a write that runs directly on a worker thread of the async runtime.
 const QUICK_WRITE_BYTES: u64 = 256 * 1024;
-/// If disk space is low, a flush starts at this fraction of `max_memtable_bytes`. `persist` then needs little space when
-/// the disk is full.
+/// If disk space is low, a flush starts at `max_memtable_bytes` divided by this number. `persist` then needs little
+/// space when the disk is full.
 const LOW_SPACE_DIVISOR: u64 = 80;
+/// A flush starts early unless the disk has room for this many flushes. Level 0 needs room for its compaction too.
+const SPARE_FLUSHES: u64 = 16;
 /// Background flushes wait for compactions when level 0 has this many sorted runs.
 const MAX_LEVEL0_RUNS: usize = 12;
 /// How often to check whether an erasure has released a keyspace that needs compaction.
@@ -139,7 +141,8 @@ impl LsmStore {
         }
         // If the disk is full, the reserve is kept for `persist`.
         let Ok(Some(spare)) = self.disk_reserve.spare_bytes() else { return };
-        let is_due = self.is_space_low(spare) || bytes >= self.background.flush_at.load(Ordering::Relaxed);
+        let flush_at = self.background.flush_at.load(Ordering::Relaxed).min(spare / SPARE_FLUSHES);
+        let is_due = self.is_space_low(spare) || bytes >= flush_at;
         let found_disk_full = self.background.found_disk_full.load(Ordering::Relaxed);
         if !is_due || (found_disk_full && spare < 2 * bytes) {
             return;

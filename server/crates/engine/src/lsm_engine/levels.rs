@@ -6,9 +6,9 @@ use std::sync::Arc;
 use lsm_tree::compaction::{CompactionStrategy, Leveled, MoveDown, PullDown};
 use lsm_tree::{AbstractTree, AnyTree};
 
-/// The target size of a table, equal to the size of a flush. With this size, level 1 holds about as much data as level
-/// 0. With lsm-tree's default of 64 MiB, level 1 would be much larger. Each compaction of level 0 rewrites all of level 1,
-/// so a large level 1 is expensive. Tests use small tables to reach every level.
+/// The target size of a table. With this size, level 1 holds at most as much data as a full level 0. With lsm-tree's
+/// default of 64 MiB, level 1 would be much larger. Each compaction of level 0 rewrites all of level 1, so a large
+/// level 1 is expensive. Tests use small tables to reach every level.
 pub(super) const TABLE_BYTES: u64 = if cfg!(test) { 128 * 1024 } else { 16 * 1024 * 1024 };
 /// Level 0 is compacted into the next level when it has this many sorted runs.
 pub(super) const LEVEL0_TRIGGER_RUNS: u8 = 4;
