@@ -96,7 +96,8 @@ struct ThroughputCell {
     per_second: f64,
     baseline_per_second: f64,
     throughput: Ratio,
-    servers_cpu: Ratio,
+    /// CPU time per operation, for all turns together. A median would ignore the few turns with a large compaction.
+    servers_cpu: f64,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -158,8 +159,8 @@ impl Results {
             let turn = workload.turns(cluster, entry, options.keys).await?;
             let baseline_turn = workload.turns(baseline, entry, options.keys).await?;
             let pairs = turns::alternate_with(turn, baseline_turn, options.pairs).await?;
-            let ratio = |of: fn(&Turn) -> f64| Ratio::of(pairs.iter().map(|(new, old)| of(new) / of(old)));
-            let throughput = ratio(|turn| turn.per_second)?;
+            let throughput = Ratio::of(pairs.iter().map(|(new, old)| new.per_second / old.per_second))?;
+            let (turns, baseline_turns): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
             if let Some((_, limit)) =
                 [(1, 0.98), (64, 0.95)].into_iter().find(|(ranges, _)| *ranges == layout.ranges)
             {
@@ -170,10 +171,10 @@ impl Results {
                 layout,
                 entry,
                 workload,
-                per_second: report::median(pairs.iter().map(|(new, _)| new.per_second)),
-                baseline_per_second: report::median(pairs.iter().map(|(_, old)| old.per_second)),
+                per_second: report::median(turns.iter().map(|turn| turn.per_second)),
+                baseline_per_second: report::median(baseline_turns.iter().map(|turn| turn.per_second)),
                 throughput,
-                servers_cpu: ratio(|turn| turn.servers_cpu_us)?,
+                servers_cpu: cpu_per_operation(&turns) / cpu_per_operation(&baseline_turns),
             });
         }
         Ok(())
@@ -240,6 +241,11 @@ impl Results {
     }
 }
 
+fn cpu_per_operation(turns: &[Turn]) -> f64 {
+    let cpu: f64 = turns.iter().map(|turn| turn.servers_cpu_us * turn.per_second).sum();
+    cpu / turns.iter().map(|turn| turn.per_second).sum::<f64>()
+}
+
 impl Entry {
     async fn addresses(self, cluster: &Cluster) -> Result<Vec<String>> {
         let nodes: Vec<&Node> = match self {
@@ -297,7 +303,7 @@ impl ThroughputCell {
             ("PER SECOND", format!("{:.0}", self.per_second)),
             ("BASELINE", format!("{:.0}", self.baseline_per_second)),
             ("THROUGHPUT", self.throughput.text()),
-            ("SERVER CPU", self.servers_cpu.text()),
+            ("SERVER CPU", format!("{:.2}", self.servers_cpu)),
         ]
     }
 }
