@@ -1,4 +1,4 @@
-//! The protobuf codec of all RPCs.
+//! The protobuf codec of the generated clients and services.
 //!
 //! The default codec of tonic allocates 8 KiB for each request and each response. It enlarges the buffer step by step
 //! for a larger message, and each step copies the message.
@@ -10,9 +10,9 @@ use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, EncodeBuf, Encoder};
 use tonic_prost::ProstDecoder;
 
-/// Enough for most responses to writes. A larger message gets a buffer of its own size.
+/// Enough for most responses to writes. The buffer grows for a larger message.
 const FIRST_BUFFER_BYTES: usize = 64;
-/// A stream sends its buffer at this size, even if more messages are ready. This is the default of tonic.
+/// A stream sends its buffer at this size, even if more messages are ready. tonic uses the same size by default.
 const SEND_BYTES: usize = 32 << 10;
 
 fn buffer_settings() -> BufferSettings {

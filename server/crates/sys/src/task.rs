@@ -70,7 +70,7 @@ pub fn has_threads() -> bool {
 /// Ends all tasks, and waits up to `timeout` for blocking work.
 ///
 /// A task that is inside [`in_place`] continues after the timers have stopped. If it then uses a timer, Tokio ends the
-/// task with a panic. This is no defect, so the panic is not reported.
+/// task with a panic. This panic is expected, so it is not reported.
 pub fn shut_down(runtime: Runtime, timeout: Duration) {
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
