@@ -15,8 +15,9 @@ use elastickv_types::KeyId;
 use super::{BUILDING, SnapshotFile, SnapshotId, Snapshots, SnapshotsError};
 use crate::replica::{ReadView, Replica};
 
-/// How many bytes to write between two checks of the free disk space.
-const CHECK_BYTES: u64 = 4 << 20;
+/// After this many bytes, a build syncs its file and checks the free disk space. A single sync of a large snapshot
+/// would block the syncs of the log.
+const STEP_BYTES: u64 = 4 << 20;
 const STATE_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Clears `in_progress` when a build ends.
@@ -124,8 +125,9 @@ impl Snapshots {
         for pair in read.view.range(&read.rows, KeyRange::ALL, Direction::Forward)? {
             let (key, value) = pair?;
             writer.row(&key, &row_for_snapshot(&read, &key, value, is_known)?)?;
-            if writer.bytes() >= checked + CHECK_BYTES {
+            if writer.bytes() >= checked + STEP_BYTES {
                 checked = writer.bytes();
+                writer.sync()?;
                 self.check_free_space(0, reserve)?;
             }
         }

@@ -9,7 +9,7 @@ use elastickv_engine::model::ModelEngine;
 use elastickv_fsm::GroupTables;
 use elastickv_sys::files::SystemFiles;
 use elastickv_sys::random::{Random, SystemRandom};
-use elastickv_test_support::failing_files::{FailingFiles, FailureRule};
+use elastickv_test_support::failing_files::{ENOSPC, FailingFiles, FailureRule, FileCall};
 use elastickv_test_support::test_keys;
 use elastickv_types::Timestamp;
 use tempfile::TempDir;
@@ -80,6 +80,25 @@ fn single_file(dir: &Path) -> PathBuf {
     let mut files = files(dir);
     assert_eq!(files.len(), 1, "{files:?}");
     files.remove(0)
+}
+
+/// Without steps, a build would not reach the failing sync.
+#[test]
+fn a_build_syncs_in_steps_and_leaves_no_file_after_a_failed_step() {
+    let (dir, (failing, failures)) =
+        (tempfile::tempdir().unwrap(), FailingFiles::over(SystemFiles::shared()));
+    let local = Snapshots::open(group(), dir.path(), failing, SystemRandom::shared(), 0).unwrap();
+    let member = replica(NodeKeys::none());
+    let mut applied = member.applied();
+    applied.last = Some(log_id(1, 5));
+    member.switch(applied, member.membership(), GroupTables::default()).unwrap();
+    for key in 0..12 {
+        put(&member, &[key], &vec![0; 1 << 20]);
+    }
+    failures.add(FailureRule::once(FileCall::Sync, ENOSPC).on(BUILDING).after(2));
+    assert!(local.build(&member, 0).is_err());
+    assert!(files(dir.path()).is_empty());
+    local.build(&member, 0).unwrap();
 }
 
 #[test]

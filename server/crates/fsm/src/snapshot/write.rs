@@ -86,12 +86,17 @@ impl SnapshotWriter {
         self.offset
     }
 
+    /// Syncs the sections that are complete.
+    pub fn sync(&self) -> Result<(), SnapshotError> {
+        self.file.sync_data().map_err(|error| io_error(&self.path, error))
+    }
+
     /// Writes the end section and syncs the file.
     pub fn finish(mut self) -> Result<SnapshotSummary, SnapshotError> {
         self.flush()?;
         let sections = self.sections + 1;
         self.section(TAG_END, &[self.rows.to_be_bytes(), sections.to_be_bytes()].concat())?;
-        self.file.sync_data().map_err(|error| io_error(&self.path, error))?;
+        self.sync()?;
         Ok(SnapshotSummary { rows: self.rows, bytes: self.offset, crc32c: self.crc32c })
     }
 
