@@ -25,10 +25,10 @@ use crate::{Batch, EngineError, Result};
 
 /// The limit for a write that runs directly on a worker thread of the async runtime.
 const QUICK_WRITE_BYTES: u64 = 256 * 1024;
-/// If disk space is low, a flush starts at `max_memtable_bytes` divided by this number. `persist` then needs little
-/// space when the disk is full.
-const LOW_SPACE_DIVISOR: u64 = 80;
-/// A flush starts early unless the disk has room for this many flushes. Level 0 needs room for its compaction too.
+/// The smallest background flush is `max_memtable_bytes` divided by this number.
+const MIN_FLUSH_DIVISOR: u64 = 80;
+/// A flush starts early unless the disk has room for this many flushes, and for full memtables. So `persist` needs little
+/// space when the disk is full, and level 0 has room for its compaction.
 const SPARE_FLUSHES: u64 = 16;
 /// Background flushes wait for compactions when level 0 has this many sorted runs.
 const MAX_LEVEL0_RUNS: usize = 12;
@@ -123,26 +123,22 @@ impl LsmStore {
         self.flush()?;
         self.background.found_disk_full.store(false, Ordering::Relaxed);
         // A compaction would use the space that is reserved for deletes. So it waits until level 0 delays flushes.
-        if self.disk_reserve.spare_bytes()?.is_some_and(|spare| !self.is_space_low(spare)) {
+        if self.disk_reserve.spare_bytes()?.is_some_and(|spare| spare >= self.options.max_memtable_bytes) {
             self.start_compaction();
         }
         Ok(())
     }
 
-    fn is_space_low(&self, spare_bytes: u64) -> bool {
-        spare_bytes < self.options.max_memtable_bytes
-    }
-
     pub(super) fn flush_if_due(self: &Arc<Self>) {
         let (bytes, normal) = (self.memtable_bytes.load(Ordering::Relaxed), self.options.memtable_bytes);
-        if bytes < self.options.max_memtable_bytes / LOW_SPACE_DIVISOR || self.background.flusher.is_running()
+        if bytes < self.options.max_memtable_bytes / MIN_FLUSH_DIVISOR || self.background.flusher.is_running()
         {
             return;
         }
         // If the disk is full, the reserve is kept for `persist`.
         let Ok(Some(spare)) = self.disk_reserve.spare_bytes() else { return };
-        let flush_at = self.background.flush_at.load(Ordering::Relaxed).min(spare / SPARE_FLUSHES);
-        let is_due = self.is_space_low(spare) || bytes >= flush_at;
+        let max_flush = spare.saturating_sub(self.options.max_memtable_bytes) / SPARE_FLUSHES;
+        let is_due = bytes >= self.background.flush_at.load(Ordering::Relaxed).min(max_flush);
         let found_disk_full = self.background.found_disk_full.load(Ordering::Relaxed);
         if !is_due || (found_disk_full && spare < 2 * bytes) {
             return;

@@ -291,3 +291,12 @@ fn reads_are_not_affected_by_a_full_disk() {
     });
     assert_holds(&engine, next, 50_000);
 }
+
+#[test]
+fn a_flush_starts_earlier_if_less_space_is_free() {
+    for (mib, values) in [(32, 16), (13, 8), (4, 1)] {
+        let Some(disk) = SmallFileSystem::new(mib * MIB) else { return };
+        let engine = disk.open_store(options_with_memtable(MIB));
+        assert_eq!(flushing::values_until_a_flush(&engine), values, "{mib} MiB");
+    }
+}

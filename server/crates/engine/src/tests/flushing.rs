@@ -6,7 +6,7 @@ const VALUE: usize = 64 * 1024;
 const FULL: u64 = 16;
 
 /// The number of values written until a flush starts.
-fn values_until_a_flush(engine: &LsmEngine) -> u64 {
+pub fn values_until_a_flush(engine: &LsmEngine) -> u64 {
     wait_for_flush(engine);
     let tables = engine.known_tables();
     for written in 1..=2 * FULL {
