@@ -169,6 +169,23 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_lookup_is_skipped_if_its_caller_is_gone() {
+        // Without threads, the lookups stay in the queue.
+        let shared = Arc::<SharedQueue>::default();
+        let pool = ReadPool(Arc::new(PoolGuard { waker: shared.clone().into(), shared: shared.clone() }));
+        let (sender, results) = std::sync::mpsc::channel();
+        let [abandoned, _awaited] = ["abandoned", "awaited"].map(|name| {
+            let sender = sender.clone();
+            let mut call = Box::pin(pool.run(move || sender.send(name)));
+            assert!(call.as_mut().poll(&mut std::task::Context::from_waker(Waker::noop())).is_pending());
+            call
+        });
+        drop(abandoned);
+        shared.queue.lock().waiting.drain(..).for_each(|lookup| lookup());
+        assert_eq!(results.try_iter().collect::<Vec<_>>(), ["awaited"]);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn the_threads_end_when_the_last_clone_of_the_pool_is_dropped() {
         let pool = ReadPool::start().unwrap();
         let shared = Arc::downgrade(&pool.0.shared);
