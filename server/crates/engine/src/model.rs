@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use crate::{
     Batch, BatchOp, Cancellation, CancellationCheck, Direction, Engine, EngineError, KeyRange, KeyValueIter,
-    KeyspaceName, Result, SharedValueRewriter, View,
+    KeyspaceName, Result, SharedValueRewriter, UrgencyCheck, View,
 };
 
 const DIR: &str = "memory";
@@ -206,6 +206,11 @@ struct ModelView {
 }
 
 impl View for ModelView {
+    fn scan<'s>(self: Arc<Self>, keyspace: &KeyspaceName, _: UrgencyCheck<'s>) -> Result<KeyValueIter<'s>> {
+        let pairs: Vec<_> = self.range(keyspace, KeyRange::ALL, Direction::Forward)?.collect();
+        Ok(Box::new(pairs.into_iter()))
+    }
+
     fn get(&self, keyspace: &KeyspaceName, key: &[u8]) -> Result<Option<Bytes>> {
         let rows = self.keyspaces.get(keyspace).ok_or_else(|| no_keyspace(keyspace))?;
         Ok(rows.get(key).cloned())

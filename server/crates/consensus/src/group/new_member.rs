@@ -60,6 +60,7 @@ impl GroupHandle {
             loop {
                 tokio::select! {
                     () = wanted.notified() => {
+                        let _urgency = handle.inner.snapshots.hurry();
                         if !handle.snapshot_and_purge(0).await {
                             tokio::time::sleep(RETRY_DELAY).await;
                         }

@@ -8,16 +8,17 @@ use elastickv_crypto::Storage;
 use elastickv_engine::{Direction, KeyRange};
 use elastickv_fsm::{SnapshotHead, SnapshotWriter, StoredRequests, StoredTransactions};
 use elastickv_keyring::KeyState;
+use elastickv_mvcc::Sealer;
 use elastickv_mvcc::rewrite::sealing_key;
 use elastickv_sys::pause_point;
 use elastickv_types::KeyId;
 
 use super::{BUILDING, SnapshotFile, SnapshotId, Snapshots, SnapshotsError};
-use crate::replica::{ReadView, Replica};
+use crate::replica::Replica;
 
 /// After this many bytes, a build syncs its file and checks the free disk space. A single sync of a large snapshot
 /// would block the syncs of the log.
-const STEP_BYTES: u64 = 4 << 20;
+const STEP_BYTES: u64 = 1 << 20;
 const STATE_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Clears `in_progress` when a build ends.
@@ -30,6 +31,12 @@ impl Drop for BuildGuard<'_> {
 }
 
 impl Snapshots {
+    /// Builds run at full speed while the returned guard exists. Otherwise, they give way to writes.
+    #[must_use]
+    pub fn hurry(&self) -> impl Send + use<> {
+        self.urgency.clone()
+    }
+
     /// Writes the current state to a new snapshot file, which becomes the current snapshot. At least
     /// `reserve` bytes of the disk stay free. On failure, the unfinished file is removed and nothing else
     /// changes.
@@ -119,12 +126,13 @@ impl Snapshots {
         let locks = keyspaces.locks(generation);
         for pair in read.view.range(&locks, KeyRange::ALL, Direction::Forward)? {
             let (key, value) = pair?;
-            writer.lock(&key, &row_for_snapshot(&read, &key, value, is_known)?)?;
+            writer.lock(&key, &row_for_snapshot(&*read.sealer, &key, value, is_known)?)?;
         }
+        let is_urgent = || Arc::strong_count(&self.urgency) > 1;
         let mut checked = 0;
-        for pair in read.view.range(&read.rows, KeyRange::ALL, Direction::Forward)? {
+        for pair in read.view.scan(&read.rows, &is_urgent)? {
             let (key, value) = pair?;
-            writer.row(&key, &row_for_snapshot(&read, &key, value, is_known)?)?;
+            writer.row(&key, &row_for_snapshot(&*read.sealer, &key, value, is_known)?)?;
             if writer.bytes() >= checked + STEP_BYTES {
                 checked = writer.bytes();
                 writer.sync()?;
@@ -139,12 +147,12 @@ impl Snapshots {
 /// Returns the bytes of a row for the snapshot. A plaintext row may have to be encrypted first, with the latest key.
 /// Fails if the receiver may not know that key.
 fn row_for_snapshot(
-    read: &ReadView,
+    sealer: &dyn Sealer,
     row_key: &[u8],
     value: Bytes,
     is_known: impl Fn(KeyId) -> bool,
 ) -> Result<Bytes, SnapshotsError> {
-    let value = read.sealer.prepare_outgoing(row_key, value)?;
+    let value = sealer.prepare_outgoing(row_key, value)?;
     match sealing_key(&value)? {
         Some(key) if !is_known(key) => Err(SnapshotsError::NewerKey { key }),
         _ => Ok(value),

@@ -20,6 +20,7 @@ use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAcces
 use parking_lot::Mutex;
 
 use super::incremental_sync::{IncrementalSync, TableDir};
+use super::pacing::{PacedWork, Pacer, StoreLoad};
 use crate::{KeyspaceName, SharedValueRewriter};
 
 /// How often a throttled compaction checks whether it was cancelled.
@@ -93,6 +94,7 @@ pub(super) struct ControlFilterFactory {
     pub(super) dropped: Arc<AtomicBool>,
     /// Set as soon as the tree is open.
     pub(super) tables: Arc<OnceLock<TableDir>>,
+    pub(super) load: Arc<StoreLoad>,
 }
 
 /// A panic cannot leave any field in an inconsistent state.
@@ -104,10 +106,11 @@ impl Factory for ControlFilterFactory {
     }
 
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        let Self { control, keyspace, dropped, tables } = self.clone();
+        let Self { control, keyspace, dropped, tables, load } = self.clone();
         let rewriter = control.rewriter.lock().clone();
         let sync = tables.get().cloned().map(IncrementalSync::new);
-        Box::new(ControlFilter { control, keyspace, dropped, rewriter, erases: THREAD_ERASES.get(), sync })
+        let (erases, pacer) = (THREAD_ERASES.get(), Pacer::new(PacedWork::Compaction, load));
+        Box::new(ControlFilter { control, keyspace, dropped, rewriter, erases, sync, pacer })
     }
 }
 
@@ -118,6 +121,7 @@ struct ControlFilter {
     rewriter: Option<SharedValueRewriter>,
     erases: bool,
     sync: Option<IncrementalSync>,
+    pacer: Pacer<'static>,
 }
 
 impl ControlFilter {
@@ -149,6 +153,10 @@ impl CompactionFilter for ControlFilter {
         let value = item.value()?;
         if let Some(sync) = &mut self.sync {
             sync.count(item.key(), &value)?;
+        }
+        // An erasure has its own throttle.
+        if !self.erases {
+            self.pacer.count(item.key(), &value);
         }
         let Some(rewriter) = &self.rewriter else { return Ok(Verdict::Keep) };
         if self.erases {

@@ -3,7 +3,7 @@
 //! An overwritten value stays in a table until that table is compacted and no view uses it. Erasing therefore has these
 //! steps:
 //!
-//! 1. Wait until all older views are closed, and flush the memtables.
+//! 1. Wait until all older views and scans are closed, and flush the memtables.
 //! 2. Compact all tables of each keyspace into new tables without the overwritten values
 //!    ([`super::full_compaction`]).
 //! 3. Wait until the old tables are removed.
@@ -48,7 +48,9 @@ impl LsmStore {
         self.disk_reserve.require(0)?;
         let start = self.sequence.next() + 1;
         self.wait_until(cancellation, || {
-            let views = self.views.lock().count_before(start);
+            let mut views = self.views.lock().count_before(start);
+            // A scan opens before its view closes, so the scans are counted last.
+            views += self.trees().values().map(|tree| tree.scans.lock().count_before(start)).sum::<usize>();
             Ok((views > 0).then(|| format!("{views} open views")))
         })?;
         self.flush()?;
@@ -93,7 +95,8 @@ impl LsmStore {
         self.control.set_rewriter(None);
         if is_rewriting && cancellation() != Cancellation::StoreClosing {
             // Wait for background compactions that still rewrite values.
-            self.trees().values().for_each(|tree| drop(tree.compaction_lock.lock()));
+            self.load
+                .hurry_during(|| self.trees().values().for_each(|tree| drop(tree.compaction_lock.lock())));
         }
         old_tables
     }
@@ -118,14 +121,16 @@ impl LsmStore {
         waits_for: impl Fn() -> Result<Option<String>>,
     ) -> Result<()> {
         let deadline = self.options.clock.now().after(self.options.erase_deadline);
-        loop {
-            self.check_cancelled(cancellation)?;
-            let Some(reason) = waits_for()? else { return Ok(()) };
-            if self.options.clock.now() >= deadline {
-                return Err(self.context.timed_out(reason));
+        self.load.hurry_during(|| {
+            loop {
+                self.check_cancelled(cancellation)?;
+                let Some(reason) = waits_for()? else { return Ok(()) };
+                if self.options.clock.now() >= deadline {
+                    return Err(self.context.timed_out(reason));
+                }
+                std::thread::sleep(CHECK_INTERVAL);
             }
-            std::thread::sleep(CHECK_INTERVAL);
-        }
+        })
     }
 
     pub(super) fn check_cancelled(&self, cancellation: CancellationCheck<'_>) -> Result<()> {

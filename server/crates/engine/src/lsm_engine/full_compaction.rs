@@ -24,7 +24,9 @@ use lsm_tree::AbstractTree;
 use parking_lot::MutexGuard;
 
 use super::compaction_filter::mark_thread_as_erasing;
-use super::levels::{CompactionStep, LAST_LEVEL, TableIds, max_level_bytes};
+use super::levels::{
+    CompactionStep, LAST_LEVEL, LEVEL0_BACKLOG_RUNS, LEVEL0_TRIGGER_RUNS, TableIds, max_level_bytes,
+};
 use super::store::LsmStore;
 use super::tree::KeyspaceTree;
 use crate::{Cancellation, CancellationCheck, Result};
@@ -32,8 +34,6 @@ use crate::{Cancellation, CancellationCheck, Result};
 /// If a step compacts this level or a deeper level, the levels above it are free. Newly flushed tables can then be
 /// compacted in parallel.
 const MIN_CONCURRENT_LEVEL: u8 = 2;
-/// While a step runs, level 0 is compacted when it has this many sorted runs. At twelve runs, writers are blocked.
-const MAX_RUNS_DURING_STEP: usize = 8;
 /// How often to check whether the compaction is still wanted, and how full level 0 is.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -56,7 +56,7 @@ impl FullCompaction<'_> {
 
     /// Runs a step on all `tables`. The lock keeps background compactions from moving them meanwhile.
     fn replace_tables(&self, tables: impl Fn() -> TableIds, step: impl Fn() -> CompactionStep) -> Result<()> {
-        let _locked = self.lock_keyspace()?;
+        let _locked = self.store.load.hurry_during(|| self.lock_keyspace())?;
         if tables().is_empty() {
             return Ok(());
         }
@@ -116,9 +116,9 @@ impl FullCompaction<'_> {
     /// sooner.
     fn compact_new_tables(&self, step: CompactionStep) -> Result<()> {
         let (CompactionStep::Merge(level) | CompactionStep::Move(level)) = step;
-        let level0_is_full = self.tree.lsm.l0_run_count() >= MAX_RUNS_DURING_STEP;
-        self.store.control.disable_throttle(level0_is_full && level < MIN_CONCURRENT_LEVEL);
-        if level < MIN_CONCURRENT_LEVEL || !level0_is_full {
+        let runs = self.tree.lsm.l0_run_count();
+        self.store.control.disable_throttle(runs >= LEVEL0_BACKLOG_RUNS && level < MIN_CONCURRENT_LEVEL);
+        if level < MIN_CONCURRENT_LEVEL || runs < usize::from(LEVEL0_TRIGGER_RUNS) {
             return Ok(());
         }
         let large = |level: &u8| self.bytes_on(*level) > max_level_bytes(*level);

@@ -11,6 +11,7 @@
 //! - `row_cache` keeps the results of recent lookups.
 //! - `compaction_filter` cancels and throttles compactions, so that closing the store does not wait for them.
 //! - `incremental_sync` syncs new tables in small steps, so that they do not delay the Raft log.
+//! - `pacing` slows down compactions and long scans while the store receives writes.
 
 mod background;
 mod compaction_filter;
@@ -23,6 +24,7 @@ mod incremental_sync;
 mod levels;
 mod manifest;
 mod options;
+mod pacing;
 mod row_cache;
 mod store;
 mod table_checksums;
@@ -41,6 +43,9 @@ use elastickv_sys::files::Files;
 use elastickv_sys::task;
 
 pub use options::{LsmOptions, StoreCaches};
+
+#[cfg(test)]
+pub(crate) use pacing::StoreLoad;
 
 use erase::SpacePolicy;
 use store::LsmStore;

@@ -26,6 +26,7 @@ use super::incremental_sync::{IncrementalSync, TableDir};
 use super::levels::TableIds;
 use super::manifest::{self, ManifestEntry, TableList};
 use super::store::LsmStore;
+use super::view::OpenViews;
 use crate::{KeyspaceName, Result};
 
 pub(super) const KEYSPACES: &str = "keyspaces";
@@ -50,6 +51,8 @@ pub(super) struct KeyspaceTree {
     writing_tables: RwLock<()>,
     /// Whether a failed flush or compaction may have left tables that are not listed.
     has_orphans: AtomicBool,
+    /// The open scans of this tree, each with the sequence number of its view.
+    pub(super) scans: Mutex<OpenViews>,
     /// The memtables that wait for a flush. lsm-tree has the same list, but does not export it.
     sealed: Mutex<Vec<Arc<Memtable>>>,
     tables: TableDir,
@@ -78,6 +81,7 @@ impl LsmStore {
             keyspace: name.clone(),
             dropped: dropped.clone(),
             tables: filter_tables.clone(),
+            load: self.load.clone(),
         };
         // A read may have to ask each table of level 0, so these tables get more precise filters.
         let blooms =
@@ -92,7 +96,7 @@ impl LsmStore {
             .with_compaction_filter_factory(Some(Arc::new(filter)))
             .open()?;
         self.sequence.fetch_max(lsm.get_highest_persisted_seqno().map_or(0, |highest| highest + 1));
-        let (compaction_lock, writing_tables, has_orphans, sealed) = Default::default();
+        let (compaction_lock, writing_tables, has_orphans, scans, sealed) = Default::default();
         let files = self.options.files.clone();
         let AnyTree::Standard(standard) = &lsm else { return Err(lsm_tree::Error::Unrecoverable) };
         let next_id = standard.table_id_counter.clone();
@@ -107,6 +111,7 @@ impl LsmStore {
             dropped,
             writing_tables,
             has_orphans,
+            scans,
             sealed,
             tables,
             dir,
@@ -211,8 +216,12 @@ impl KeyspaceTree {
             self.lsm.get_version_history_lock().maintenance(&self.dir, watermark)?;
         }
         let Some(_idle) = self.writing_tables.try_write() else { return Ok(()) };
-        // While a view uses an older version, an unlisted table may belong to that version.
-        if self.has_orphans.load(Ordering::Acquire) && self.lsm.version_free_list_len() == 0 {
+        // An unlisted table may belong to the older version of a view or a scan. A scan opens before its view closes,
+        // so the scans are checked last.
+        if self.has_orphans.load(Ordering::Acquire)
+            && self.lsm.version_free_list_len() == 0
+            && self.scans.lock().oldest().is_none()
+        {
             for id in self.unlisted_tables()?.difference(&pinned.iter().map(Table::id).collect()) {
                 ignore_missing(self.files.remove(&self.table_path(*id)))?;
             }

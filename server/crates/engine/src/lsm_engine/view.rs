@@ -6,17 +6,33 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use lsm_tree::{AbstractTree, Guard, SeqNo};
+use lsm_tree::{AbstractTree, Guard, IterGuardImpl, SeqNo};
 
+use super::pacing::{PacedWork, Pacer};
 use super::store::LsmStore;
 use super::tree::{KeyspaceTree, TreesByName};
-use crate::{Direction, KeyRange, KeyValue, KeyValueIter, KeyspaceName, MAX_KEY_BYTES, Result, View};
+use crate::{
+    Direction, KeyRange, KeyValue, KeyValueIter, KeyspaceName, MAX_KEY_BYTES, Result, UrgencyCheck, View,
+};
 
 /// The number of open views at each sequence number.
 #[derive(Default)]
 pub(super) struct OpenViews(BTreeMap<SeqNo, usize>);
 
 impl OpenViews {
+    fn add(&mut self, sequence: SeqNo) {
+        *self.0.entry(sequence).or_default() += 1;
+    }
+
+    fn remove(&mut self, sequence: SeqNo) {
+        if let Entry::Occupied(mut count) = self.0.entry(sequence) {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
+    }
+
     pub(super) fn oldest(&self) -> Option<SeqNo> {
         self.0.keys().next().copied()
     }
@@ -39,7 +55,7 @@ impl LsmView {
     pub(super) fn open(store: &Arc<LsmStore>) -> Self {
         let (trees, mut views) = (store.trees.read(), store.views.lock());
         let sequence = store.sequence.get();
-        *views.0.entry(sequence).or_default() += 1;
+        views.add(sequence);
         Self { sequence, trees: trees.clone(), store: store.clone() }
     }
 
@@ -50,12 +66,7 @@ impl LsmView {
 
 impl Drop for LsmView {
     fn drop(&mut self) {
-        if let Entry::Occupied(mut count) = self.store.views.lock().0.entry(self.sequence) {
-            *count.get_mut() -= 1;
-            if *count.get() == 0 {
-                count.remove();
-            }
-        }
+        self.store.views.lock().remove(self.sequence);
     }
 }
 
@@ -96,21 +107,74 @@ impl View for LsmView {
         let mut pairs = self.store.context.guard(|| Ok(tree.lsm.range(bounds, self.sequence, None)))?;
         let mut ended = false;
         Ok(Box::new(std::iter::from_fn(move || {
-            if ended {
-                return None;
-            }
-            let next = self.store.context.guard(|| {
-                let next = match direction {
-                    Direction::Forward => pairs.next(),
-                    Direction::Backward => pairs.next_back(),
-                };
-                let Some(next) = next else { return Ok(None) };
-                let (key, value) = next.into_inner().map_err(|error| self.store.read_error(tree, &error))?;
-                Ok(Some((Bytes::from(key), Bytes::from(value))))
-            });
-            ended = !matches!(next, Ok(Some(_)));
-            next.transpose()
+            self.store.read_pair(tree, &mut ended, || match direction {
+                Direction::Forward => pairs.next(),
+                Direction::Backward => pairs.next_back(),
+            })
         })))
+    }
+
+    fn scan<'s>(
+        self: Arc<Self>,
+        keyspace: &KeyspaceName,
+        is_urgent: UrgencyCheck<'s>,
+    ) -> Result<KeyValueIter<'s>> {
+        let (store, tree, sequence) = (self.store.clone(), self.tree(keyspace)?.clone(), self.sequence);
+        let pairs = store.context.guard(|| Ok(tree.lsm.iter(sequence, None)))?;
+        let pacer = Pacer::new(PacedWork::Scan { is_urgent }, store.load.clone());
+        tree.scans.lock().add(sequence);
+        Ok(Box::new(LsmScan { pairs, ended: false, pacer, sequence, tree, store }))
+    }
+}
+
+/// A view makes lsm-tree keep every later version of each tree, with its memtables. A scan keeps only the version that
+/// it reads, because the iterator owns that version.
+struct LsmScan<'s> {
+    pairs: Box<dyn DoubleEndedIterator<Item = IterGuardImpl> + Send>,
+    ended: bool,
+    pacer: Pacer<'s>,
+    sequence: SeqNo,
+    tree: Arc<KeyspaceTree>,
+    /// This field comes last, so that the store stays locked until the old tables are removed.
+    store: Arc<LsmStore>,
+}
+
+impl Iterator for LsmScan<'_> {
+    type Item = Result<KeyValue>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let pair = self.store.read_pair(&self.tree, &mut self.ended, || self.pairs.next())?;
+        Some(pair.inspect(|(key, value)| self.pacer.count(key, value)))
+    }
+}
+
+impl Drop for LsmScan<'_> {
+    fn drop(&mut self) {
+        self.pairs = Box::new(std::iter::empty());
+        self.tree.scans.lock().remove(self.sequence);
+        // The scan may have delayed the cleanup after a failed compaction. The next checkpoint reports any error.
+        let _ = self.store.record_compactions();
+    }
+}
+
+impl LsmStore {
+    /// Reads the next pair of an iterator. Sets `ended` at the end of the iterator, and after an error.
+    fn read_pair(
+        &self,
+        tree: &KeyspaceTree,
+        ended: &mut bool,
+        next: impl FnOnce() -> Option<IterGuardImpl>,
+    ) -> Option<Result<KeyValue>> {
+        if *ended {
+            return None;
+        }
+        let pair = self.context.guard(|| {
+            let Some(next) = next() else { return Ok(None) };
+            let (key, value) = next.into_inner().map_err(|error| self.read_error(tree, &error))?;
+            Ok(Some((Bytes::from(key), Bytes::from(value))))
+        });
+        *ended = !matches!(pair, Ok(Some(_)));
+        pair.transpose()
     }
 }
 

@@ -8,8 +8,10 @@ mod erase;
 mod flushing;
 mod incremental_sync;
 mod killed_process;
+mod pacing;
 mod random;
 mod row_cache;
+mod scans;
 mod upgrade;
 
 use std::collections::BTreeMap;

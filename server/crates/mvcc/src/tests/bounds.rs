@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use elastickv_engine::{Direction, Engine, KeyRange, KeyValueIter, KeyspaceName, View};
+use elastickv_engine::{Direction, Engine, KeyRange, KeyValueIter, KeyspaceName, UrgencyCheck, View};
 
 use super::support::*;
 use crate::{DeleteRangeLimit, PageLimit, ScanRequest};
@@ -31,6 +31,14 @@ impl View for CountingView {
             self.rows.fetch_add(1, Ordering::Relaxed);
         };
         Ok(Box::new(self.view.range(keyspace, range, direction)?.inspect(counted)))
+    }
+
+    fn scan<'s>(
+        self: Arc<Self>,
+        _: &KeyspaceName,
+        _: UrgencyCheck<'s>,
+    ) -> elastickv_engine::Result<KeyValueIter<'s>> {
+        panic!("a scan has no bound")
     }
 }
 
