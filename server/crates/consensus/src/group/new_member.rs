@@ -60,7 +60,7 @@ impl GroupHandle {
             loop {
                 tokio::select! {
                     () = wanted.notified() => {
-                        let _urgency = handle.inner.snapshots.hurry();
+                        let _urgency = handle.inner.snapshots.mark_urgent();
                         if !handle.snapshot_and_purge(0).await {
                             tokio::time::sleep(RETRY_DELAY).await;
                         }

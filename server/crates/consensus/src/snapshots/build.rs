@@ -31,9 +31,9 @@ impl Drop for BuildGuard<'_> {
 }
 
 impl Snapshots {
-    /// Builds run at full speed while the returned guard exists. Otherwise, they give way to writes.
+    /// Builds run at full speed while the returned guard exists. Otherwise, they slow down while clients write.
     #[must_use]
-    pub fn hurry(&self) -> impl Send + use<> {
+    pub fn mark_urgent(&self) -> impl Send + use<> {
         self.urgency.clone()
     }
 

@@ -27,8 +27,8 @@ use crate::{Batch, EngineError, Result};
 const QUICK_WRITE_BYTES: u64 = 256 * 1024;
 /// The smallest background flush is `max_memtable_bytes` divided by this number.
 const MIN_FLUSH_DIVISOR: u64 = 80;
-/// A flush starts early unless the disk has room for this many flushes, and for full memtables. So `persist` needs little
-/// space when the disk is full, and level 0 has room for its compaction.
+/// A flush starts early if the spare space is less than `max_memtable_bytes` plus this many flushes. So `persist` needs
+/// little space when the disk is full, and level 0 has room for its compaction.
 const SPARE_FLUSHES: u64 = 16;
 /// Background flushes wait for compactions when level 0 has this many sorted runs.
 const MAX_LEVEL0_RUNS: usize = 12;

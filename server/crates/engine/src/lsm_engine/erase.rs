@@ -95,8 +95,7 @@ impl LsmStore {
         self.control.set_rewriter(None);
         if is_rewriting && cancellation() != Cancellation::StoreClosing {
             // Wait for background compactions that still rewrite values.
-            self.load
-                .hurry_during(|| self.trees().values().for_each(|tree| drop(tree.compaction_lock.lock())));
+            self.load.urgently(|| self.trees().values().for_each(|tree| drop(tree.compaction_lock.lock())));
         }
         old_tables
     }
@@ -121,7 +120,7 @@ impl LsmStore {
         waits_for: impl Fn() -> Result<Option<String>>,
     ) -> Result<()> {
         let deadline = self.options.clock.now().after(self.options.erase_deadline);
-        self.load.hurry_during(|| {
+        self.load.urgently(|| {
             loop {
                 self.check_cancelled(cancellation)?;
                 let Some(reason) = waits_for()? else { return Ok(()) };

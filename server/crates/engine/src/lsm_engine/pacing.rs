@@ -1,7 +1,7 @@
 //! Slows down compactions and long scans while the store receives writes.
 //!
-//! At full speed, such work uses a whole core and most of the disk, and delays the clients. With pauses, it does the same
-//! work over a longer time. It runs at full speed in these cases:
+//! At full speed, such work uses a whole core and most of the disk, and delays the clients. With pauses, it does the
+//! same work over a longer time. It runs at full speed in these cases:
 //!
 //! - The store receives no writes.
 //! - The work falls behind the writes.
@@ -23,12 +23,12 @@ const MAX_PAUSE_FACTOR: usize = 3;
 const MAX_PAUSE: Duration = Duration::from_millis(100);
 const STEP_BYTES: u64 = if cfg!(test) { 4 * 1024 } else { 256 * 1024 };
 
-/// The state of a store that decides about pauses.
+/// The measurements of a store that determine the pauses.
 #[derive(Debug)]
 pub(crate) struct StoreLoad {
     clock: SharedClock,
     written_bytes: AtomicU64,
-    /// The highest number of all keyspaces, because they share the compaction thread.
+    /// The most sorted runs in level 0 of any keyspace. All keyspaces share the compaction thread.
     level0_runs: AtomicUsize,
     is_space_low: AtomicBool,
     is_erasure_waiting: AtomicBool,
@@ -44,21 +44,21 @@ impl StoreLoad {
         self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// `spare_bytes` is the free disk space without the reserve.
+    /// `spare_bytes` is the free disk space minus the reserve.
     pub(super) fn record_checkpoint(&self, level0_runs: usize, table_bytes: u64, spare_bytes: u64) {
         self.level0_runs.store(level0_runs, Ordering::Relaxed);
         self.is_space_low.store(spare_bytes / 2 < table_bytes, Ordering::Relaxed);
     }
 
     /// Only the erasing task calls this function. No work pauses during `wait`.
-    pub(super) fn hurry_during<T>(&self, wait: impl FnOnce() -> T) -> T {
+    pub(super) fn urgently<T>(&self, wait: impl FnOnce() -> T) -> T {
         self.is_erasure_waiting.store(true, Ordering::Relaxed);
         let result = wait();
         self.is_erasure_waiting.store(false, Ordering::Relaxed);
         result
     }
 
-    pub(crate) fn is_hurried(&self) -> bool {
+    pub(crate) fn is_urgent(&self) -> bool {
         self.is_erasure_waiting.load(Ordering::Relaxed) || self.is_space_low.load(Ordering::Relaxed)
     }
 }
@@ -67,7 +67,7 @@ impl StoreLoad {
 pub(super) enum PacedWork<'a> {
     /// Its pauses become shorter while level 0 approaches a backlog.
     Compaction,
-    /// It pauses only while it has read twice as much as the store has received meanwhile.
+    /// It pauses only if it has read more than twice the bytes that were written since its start.
     Scan { is_urgent: UrgencyCheck<'a> },
 }
 
@@ -100,7 +100,7 @@ impl<'a> Pacer<'a> {
             return;
         }
         let (clock, written_bytes) = (&self.load.clock, self.load.written_bytes.load(Ordering::Relaxed));
-        if written_bytes > self.step.written_bytes && !self.load.is_hurried() {
+        if written_bytes > self.step.written_bytes && !self.load.is_urgent() {
             let pause = clock.now().since(self.step.time) * self.pause_factor(written_bytes) as u32;
             clock.sleep(pause.min(MAX_PAUSE));
         }

@@ -86,6 +86,7 @@ impl LsmStore {
             options,
         };
         store.context.guard_opening(|| store.load())?;
+        store.update_load(&store.trees());
         store
             .highest_id
             .store(store.trees().values().map(|tree| tree.id).max().unwrap_or(0), Ordering::Relaxed);
@@ -266,12 +267,16 @@ impl LsmStore {
         })
     }
 
-    fn write_manifest(&self, trees: &TreesByName, checkpoint: &mut Vec<PinnedTree>) -> Result<()> {
+    fn update_load(&self, trees: &TreesByName) {
         self.load.record_checkpoint(
             trees.values().map(|tree| tree.lsm.l0_run_count()).max().unwrap_or(0),
             trees.values().map(|tree| tree.lsm.disk_space()).sum(),
             self.disk_reserve.spare_bytes().ok().flatten().unwrap_or(0),
         );
+    }
+
+    fn write_manifest(&self, trees: &TreesByName, checkpoint: &mut Vec<PinnedTree>) -> Result<()> {
+        self.update_load(trees);
         if is_unchanged(trees, checkpoint) {
             return Ok(());
         }

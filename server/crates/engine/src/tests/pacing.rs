@@ -53,7 +53,6 @@ impl PacedStore {
         write_run(&engine);
         drop(engine);
         let engine = open_store(dir.path(), LsmOptions { reserve_bytes, ..options });
-        engine.persist().unwrap();
         clock.load.set(Arc::downgrade(engine.load())).unwrap();
         Self { engine, clock, _dir: dir }
     }
@@ -87,6 +86,14 @@ fn a_scan_pauses_only_while_it_is_ahead_of_the_writes() {
 }
 
 #[test]
+fn a_write_to_the_store_causes_a_pause() {
+    assert!(PacedStore::new(0).pauses(0, |engine| {
+        let rows = engine.view().unwrap().scan(&name("rows"), &|| false).unwrap();
+        rows.for_each(|_| put(engine, "rows", "key", "value"));
+    }));
+}
+
+#[test]
 fn a_scan_does_not_pause_if_disk_space_is_low() {
     let total = SystemFiles.space(temp_dir().path()).unwrap().total;
     assert!(!PacedStore::new(total).pauses(1, |engine| scan(engine, false)));
@@ -98,7 +105,7 @@ fn a_scan_does_not_pause_while_an_erasure_waits_for_it() {
     let rows = store.engine.view().unwrap().scan(&name("rows"), &|| false).unwrap();
     std::thread::scope(|scope| {
         let erasing = scope.spawn(|| store.engine.erase());
-        while !store.engine.load().is_hurried() {
+        while !store.engine.load().is_urgent() {
             assert!(!erasing.is_finished());
             std::thread::yield_now();
         }

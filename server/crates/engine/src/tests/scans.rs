@@ -66,6 +66,8 @@ fn the_cleanup_after_a_failed_flush_keeps_the_tables_of_a_scan() {
     assert!(matches!(engine.persist(), Err(EngineError::Full { .. })));
     overwrite(&engine);
     assert_first_rows(rows);
+    let files = std::fs::read_dir(dir.path().join("keyspaces/1/tables")).unwrap();
+    assert_eq!(files.count(), engine.known_tables(), "the end of the scan completes the cleanup");
 }
 
 #[test]
