@@ -63,7 +63,7 @@ pub async fn measure(medium: Medium, operation: LoadOperation, pair_count: usize
     let shape = LoadShape { operation, ..LoadShape::default() };
     let (sealed_store, sealed) = start(StoreKind::Sealed, medium, shape).await?;
     let (clear_store, clear) = start(StoreKind::Elastickv, medium, shape).await?;
-    let pairs = turns::alternate(&sealed, &clear, pair_count).await?;
+    let pairs = turns::interleave(&sealed, &clear, pair_count).await?;
     let pairs: Vec<_> = pairs.into_iter().map(|(sealed, clear)| Pair { sealed, clear }).collect();
     sealed_store.end().await?;
     clear_store.end().await?;

@@ -68,6 +68,16 @@ pub struct LoadResult {
     pub latency_us: Histogram<u64>,
 }
 
+impl LoadResult {
+    /// Combines the latencies of several results. A median of their percentiles would hide a delay that occurs only in
+    /// some of them.
+    pub fn all_latencies<'a>(results: impl IntoIterator<Item = &'a Self>) -> Result<Histogram<u64>> {
+        let mut all = Histogram::new(3)?;
+        results.into_iter().try_for_each(|result| all.add(&result.latency_us))?;
+        Ok(all)
+    }
+}
+
 impl fmt::Display for LoadResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(

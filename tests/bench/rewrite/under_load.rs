@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use elastickv_proto::{DekPurpose, v1};
 use elastickv_tests::wait::{self, TIMEOUT};
-use hdrhistogram::Histogram;
 use serde::Serialize;
 use v1::change_job_request::Change;
 
@@ -102,7 +101,7 @@ pub async fn measure(options: &RewriteOptions) -> Result<RewriteUnderLoad> {
     cluster.finish().await?;
 
     let (running, paused): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
-    let (with, without) = (all_latencies(&running)?, all_latencies(&paused)?);
+    let (with, without) = (LoadResult::all_latencies(&running)?, LoadResult::all_latencies(&paused)?);
     Ok(RewriteUnderLoad {
         throughput_ratio: with.len() as f64 / without.len() as f64,
         p99_ratio: with.value_at_quantile(0.99) as f64 / without.value_at_quantile(0.99) as f64,
@@ -112,13 +111,6 @@ pub async fn measure(options: &RewriteOptions) -> Result<RewriteUnderLoad> {
         turn_rates,
         rates,
     })
-}
-
-/// A median of the turns would hide a delay that occurs only in some turns.
-fn all_latencies(turns: &[LoadResult]) -> Result<Histogram<u64>> {
-    let mut all = Histogram::new(3)?;
-    turns.iter().try_for_each(|turn| all.add(&turn.latency_us))?;
-    Ok(all)
 }
 
 async fn measure_rates(
