@@ -155,6 +155,9 @@ impl Page {
         let help = "Old versions removed by garbage collection since the start";
         self.group_gauge("gc_collected_rows", help, gc.deleted);
         let help =
+            "Written rows that are older than the retention and wait for garbage collection (an estimate)";
+        self.group_gauge("gc_pending_rows", help, gc.pending);
+        let help =
             "Old versions that the last pass of garbage collection kept because they cannot be decrypted";
         self.group_gauge("gc_unopened_rows", help, gc.unopened);
     }

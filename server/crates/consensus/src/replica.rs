@@ -12,7 +12,7 @@ mod rewrite;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use elastickv_engine::{Batch, EngineError, KeyspaceName, SharedEngine, View};
 use elastickv_fsm::{
@@ -23,7 +23,7 @@ use elastickv_keyring::KeyLookupError;
 use elastickv_mvcc::{AddedRows, RecentChanges, RowLatch, SealedOnly, SharedSealer};
 use elastickv_sys::clock::{MonotonicTime, SharedClock};
 use elastickv_sys::task;
-use elastickv_types::{FullNodeId, GroupId, LogIndex, Purpose};
+use elastickv_types::{FullNodeId, GroupId, LogIndex, Purpose, Timestamp};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 
@@ -99,6 +99,9 @@ pub struct Replica {
     /// installation.
     pub(crate) latch: RowLatch,
     gc_progress: Mutex<GcProgress>,
+    written_rows: AtomicU64,
+    /// `written_rows` may lack the rows up to this timestamp. They come from an earlier process or from a snapshot.
+    uncounted_until: Mutex<Timestamp>,
     /// Progress of the last rewrite job. It may belong to an older generation of rows.
     rewrite_progress: Mutex<Option<RewriteProgress>>,
     compaction: RunningCompaction,
@@ -165,6 +168,8 @@ impl Replica {
             clock,
             latch: RowLatch::default(),
             gc_progress: Mutex::new(gc_progress),
+            written_rows: AtomicU64::default(),
+            uncounted_until: Mutex::new(applied.state.last_commit_ts),
             rewrite_progress: Mutex::new(rewrite_progress),
             compaction: RunningCompaction::default(),
             open_reads: OpenReads::default(),
@@ -253,6 +258,7 @@ impl Replica {
         let ready = batch.finish();
         // The new rows may contain plaintext.
         self.sealed_only.set(false);
+        *self.uncounted_until.lock() = ready.applied.state.last_commit_ts;
         self.write(ready.batch, ready.applied, Some(membership))?;
         self.return_tables(ready.tables);
         Ok(())
@@ -285,7 +291,8 @@ impl Replica {
         membership: Option<MembershipRecord>,
     ) -> Result<(), EngineError> {
         let end = LogIndex::after(applied.last);
-        let mut added = AddedRows::of(&batch, &self.keyspaces.rows(applied.generation));
+        let rows = self.keyspaces.rows(applied.generation);
+        let (mut added, written_rows) = (AddedRows::of(&batch, &rows), gc::count_rows(&batch, &rows));
         let ownership = &applied.state.ownership;
         // Imported rows are old versions, not new changes.
         if let Some(import) = &ownership.import {
@@ -294,6 +301,7 @@ impl Replica {
         {
             let mut state = self.state.try_write().unwrap_or_else(|| task::in_place(|| self.state.write()));
             self.engine.write(batch)?;
+            self.written_rows.fetch_add(written_rows, Ordering::Relaxed);
             let has_adopted = state.state.ownership.import.is_some() && ownership.import.is_none();
             match applied.generation == state.generation && !has_adopted {
                 true => self.recent_changes.record(added),

@@ -1,13 +1,15 @@
 //! Garbage collection of old versions, independently on every replica.
 //!
 //! The collector works in small steps. Pauses between the steps throttle the collector to the configured rate
-//! and leave the store available for other work.
+//! and leave the store available for other work. A large store also pauses between rounds ([`threshold`]).
+
+mod threshold;
 
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_consensus::GroupHandle;
+use elastickv_consensus::{GcStepResult, GroupHandle};
 use elastickv_engine::EngineError;
 use elastickv_mvcc::gc::GcBudget;
 use elastickv_mvcc::{ReadPins, RowError};
@@ -18,6 +20,7 @@ use tokio::time::Instant;
 use crate::background::BackgroundTask;
 use crate::proposer::AdmissionCheck;
 use crate::write::{AdmissionError, DiskUse};
+use threshold::{RoundThreshold, WriteSample};
 
 /// The size of one step. A step holds the row latch and writes one batch.
 const STEP_BUDGET: GcBudget = GcBudget { rows: NonZeroUsize::new(1_000).unwrap(), bytes: 1 << 20 };
@@ -35,6 +38,9 @@ pub struct GcStats {
     pub deleted: u64,
     /// The number of rows that could not be decrypted. Each pass counts these rows again.
     pub unopened: u64,
+    /// The estimated number of written rows that the watermark has reached since the last complete round began. A large
+    /// row counts as several rows.
+    pub pending: u64,
 }
 
 /// The collector runs until the last clone of this handle is dropped.
@@ -71,11 +77,24 @@ async fn collect(
     admission: AdmissionCheck,
 ) {
     let mut last: Option<Compaction> = None;
+    let mut threshold = RoundThreshold::new(rate, Instant::now());
     loop {
+        let needs_gc = group.replica().needs_gc(&pins);
+        let (last_commit_ts, rows) = (group.timestamps().last_commit_ts, group.replica().written_rows());
+        threshold.record_writes(WriteSample { last_commit_ts, rows }, pins.oldest());
+        stats.lock().pending = threshold.pending_rows();
         let deleted = stats.lock().deleted;
         let is_full = || admission(DiskUse::Grows) == Err(AdmissionError::StorageFull);
-        if group.replica().needs_gc(&pins) {
-            tokio::time::sleep(step(&group, &pins, rate, &stats).await).await;
+        let may_wait = || group.replica().has_counted_all_writes() && !is_full();
+        if needs_gc && (threshold.is_reached(Instant::now()) || !may_wait()) {
+            let pause = match step(&group, &pins, &stats).await {
+                Ok(step) => {
+                    threshold.record_step(&step, Instant::now());
+                    time_for(step.visited as u64, rate)
+                }
+                Err(backoff) => backoff,
+            };
+            tokio::time::sleep(pause).await;
         } else {
             // Compact even if this process has deleted nothing yet: versions that were deleted before a
             // restart may still use disk space.
@@ -129,13 +148,17 @@ async fn reclaim(group: &GroupHandle, admission: &AdmissionCheck) -> bool {
     }
 }
 
-/// Runs one step and returns the pause before the next step.
-async fn step(group: &GroupHandle, pins: &ReadPins, rate: NonZeroU32, stats: &Mutex<GcStats>) -> Duration {
+/// Runs one step. If the step fails, the result is the backoff before the next attempt.
+async fn step(
+    group: &GroupHandle,
+    pins: &ReadPins,
+    stats: &Mutex<GcStats>,
+) -> Result<GcStepResult, Duration> {
     let (step_group, step_pins) = (group.clone(), pins.clone());
     let Ok(result) =
         elastickv_sys::task::blocking(move || step_group.replica().gc_step(&step_pins, STEP_BUDGET)).await
     else {
-        return FAILURE_BACKOFF;
+        return Err(FAILURE_BACKOFF);
     };
     match result {
         Ok(step) => {
@@ -148,18 +171,18 @@ async fn step(group: &GroupHandle, pins: &ReadPins, rate: NonZeroU32, stats: &Mu
                 let (group, rows) = (group.group().get(), step.unopened);
                 tracing::warn!(group, rows, "old versions cannot be decrypted and are kept");
             }
-            pause_after(step.visited, rate)
+            Ok(step)
         }
-        Err(RowError::Engine(EngineError::Full { .. })) => DISK_FULL_BACKOFF,
+        Err(RowError::Engine(EngineError::Full { .. })) => Err(DISK_FULL_BACKOFF),
         Err(error) => {
             tracing::error!(group = group.group().get(), %error, "cannot remove old versions");
-            FAILURE_BACKOFF
+            Err(FAILURE_BACKOFF)
         }
     }
 }
 
-fn pause_after(visited: usize, rate: NonZeroU32) -> Duration {
-    Duration::from_secs_f64(visited as f64 / f64::from(rate.get()))
+fn time_for(rows: u64, rate: NonZeroU32) -> Duration {
+    Duration::from_secs_f64(rows as f64 / f64::from(rate.get()))
 }
 
 #[cfg(test)]
@@ -169,8 +192,8 @@ mod tests {
     #[test]
     fn the_length_of_the_pause_matches_the_rate_limit() {
         let rate = NonZeroU32::new(50_000).unwrap();
-        assert_eq!(pause_after(1_000, rate), Duration::from_millis(20));
-        assert_eq!(pause_after(0, rate), Duration::ZERO);
-        assert_eq!(pause_after(10, NonZeroU32::MIN), Duration::from_secs(10));
+        assert_eq!(time_for(1_000, rate), Duration::from_millis(20));
+        assert_eq!(time_for(0, rate), Duration::ZERO);
+        assert_eq!(time_for(10, NonZeroU32::MIN), Duration::from_secs(10));
     }
 }

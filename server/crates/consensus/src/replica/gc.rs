@@ -10,8 +10,10 @@
 //! that value for all rows. `collected` is the watermark of the last complete round. A snapshot does not contain this
 //! record. So after a snapshot is installed, garbage collection starts from the beginning.
 
+use std::sync::atomic::Ordering;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use elastickv_engine::{Batch, View};
+use elastickv_engine::{Batch, BatchOp, KeyspaceName, View};
 use elastickv_fsm::{Generation, GroupKeyspaces, PerformError};
 use elastickv_mvcc::gc::{self, GcBudget, GcCursor};
 use elastickv_mvcc::{ReadPins, RowError, Watermark};
@@ -22,6 +24,8 @@ use super::Replica;
 pub const RECORD: &[u8] = b"gc";
 const VERSION: u8 = 1;
 const FIXED_BYTES: usize = 17;
+/// See [`Replica::written_rows`].
+const BYTES_PER_COUNTED_ROW: usize = 4 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct GcStepResult {
@@ -30,6 +34,8 @@ pub struct GcStepResult {
     pub deleted: usize,
     /// The number of obsolete rows that were kept because they cannot be decrypted.
     pub unopened: usize,
+    /// Whether this step has reached the last row.
+    pub ends_round: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -114,8 +120,23 @@ impl Replica {
             batch.put(self.keyspaces.meta(), RECORD, after.encode());
         };
         let step = gc::step(&latch, &*self.engine, &rows, &*self.sealer, &cursor, budget, add_progress)?;
+        let (deleted, ends_round) = (step.deletions.len(), step.cursor.is_none());
         *progress = progress.after(cursor.watermark(), step.cursor);
-        Ok(GcStepResult { visited: step.visited, deleted: step.deletions.len(), unopened: step.unopened })
+        Ok(GcStepResult { visited: step.visited, deleted, unopened: step.unopened, ends_round })
+    }
+
+    /// The number of rows that log entries have written since this replica was opened, including tombstones. A large
+    /// row counts as several rows, because it can leave more garbage.
+    pub fn written_rows(&self) -> u64 {
+        self.written_rows.load(Ordering::Relaxed)
+    }
+
+    /// Whether [`Self::written_rows`] includes all rows that no round has examined yet. If not, the amount of garbage
+    /// is unknown.
+    pub fn has_counted_all_writes(&self) -> bool {
+        let (generation, uncounted_until) = (self.applied().generation, *self.uncounted_until.lock());
+        let progress = self.gc_progress.lock();
+        progress.generation == generation && progress.collected >= uncounted_until
     }
 
     pub fn needs_gc(&self, pins: &ReadPins) -> bool {
@@ -125,6 +146,16 @@ impl Replica {
         let has_garbage = other_generation || progress.next(pins.raise(applied.state.oldest)).is_some();
         has_garbage && !is_importing(&applied.state)
     }
+}
+
+pub(super) fn count_rows(batch: &Batch, rows: &KeyspaceName) -> u64 {
+    let counts = batch.ops().iter().map(|op| match op {
+        BatchOp::Put { keyspace, value, .. } if keyspace == rows => {
+            value.len().div_ceil(BYTES_PER_COUNTED_ROW)
+        }
+        _ => 0,
+    });
+    counts.sum::<usize>() as u64
 }
 
 /// The versions of a key may arrive in several entries. If a tombstone were collected between them, the older versions

@@ -1,9 +1,11 @@
 //! Tests operations on ranges: paged scans, holds, deletion, garbage collection and digests.
 
-use std::num::NonZeroUsize;
+use std::num::{NonZeroU32, NonZeroUsize};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use elastickv_engine::Direction;
+use elastickv_fsm::{Mutation, Mutations};
 use elastickv_mvcc::gc::GcBudget;
 use elastickv_mvcc::{ReadPins, RowError};
 use elastickv_txn::*;
@@ -146,6 +148,64 @@ async fn versions_older_than_the_retention_are_unreadable_and_collected() {
     cluster.advance(Duration::from_secs(100));
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert_eq!(cluster.last_index(), settled, "nothing is left to collect");
+}
+
+fn put_many(count: u64) -> WriteRequest {
+    let keys: Vec<_> = (0..count).map(u64::to_be_bytes).collect();
+    let mutations = Mutations::of(keys.iter().map(|key| Mutation::Put { key, value: b"v", expire_at: 0 }));
+    WriteRequest { mutations: mutations.unwrap(), ..WriteRequest::default() }
+}
+
+/// Runs in simulated time. A round over all keys takes three seconds, so the longest pause after it is 40 seconds.
+#[tokio::test(start_paused = true)]
+async fn a_large_store_is_collected_after_many_writes_or_on_a_full_disk_or_after_a_pause() {
+    const KEYS: u64 = 3_000;
+    static IS_FULL: AtomicBool = AtomicBool::new(false);
+    let admission =
+        |_| if IS_FULL.load(Ordering::Relaxed) { Err(AdmissionError::StorageFull) } else { Ok(()) };
+    let settings = CoordinatorSettings { gc_rate: NonZeroU32::new(1_000), admission, ..retaining(1) };
+    let cluster = InProcessCluster::start(1, settings).await;
+    let write_old_rows = async |count: u64| {
+        cluster.coordinator().write(put_many(count)).await.unwrap();
+        cluster.advance(Duration::from_secs(10));
+    };
+    let deleted_and_pending_after = async |seconds| {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        let stats = cluster.coordinator().gc_stats();
+        (stats.deleted, stats.pending)
+    };
+    write_old_rows(KEYS).await;
+    write_old_rows(KEYS).await;
+    assert_eq!(deleted_and_pending_after(15).await, (KEYS, 0), "many writes");
+
+    write_old_rows(1).await;
+    assert_eq!(deleted_and_pending_after(10).await, (KEYS, 1), "one write must not start a round");
+    IS_FULL.store(true, Ordering::Relaxed);
+    assert_eq!(deleted_and_pending_after(5).await, (KEYS + 1, 0), "full disk");
+    IS_FULL.store(false, Ordering::Relaxed);
+
+    write_old_rows(1).await;
+    assert_eq!(deleted_and_pending_after(50).await, (KEYS + 2, 0), "pause");
+}
+
+/// Runs in simulated time. The first round after the restart finds no garbage, and would justify a pause of 40 seconds.
+#[tokio::test(start_paused = true)]
+async fn garbage_from_before_a_restart_is_collected_without_a_pause() {
+    let settings = CoordinatorSettings { gc_rate: NonZeroU32::new(1_000), ..retaining(100) };
+    let mut cluster = InProcessCluster::start(1, settings).await;
+    for _ in 0..2 {
+        cluster.coordinator().write(put_many(1_500)).await.unwrap();
+    }
+    cluster.restart_at(START_MS).await;
+    cluster.coordinator().write(put("k", "starts the term")).await.unwrap();
+    // A new leader waits one minute before it advances the watermark.
+    cluster.advance(Duration::from_secs(70));
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    let GcStats { visited, deleted, .. } = cluster.coordinator().gc_stats();
+    assert!(visited >= 3_000 && deleted == 0, "{visited}, {deleted}");
+    cluster.advance(Duration::from_secs(200));
+    tokio::time::sleep(Duration::from_secs(15)).await;
+    assert_eq!(cluster.coordinator().gc_stats().deleted, 1_500);
 }
 
 /// Only one replica collects garbage, and the oldest readable timestamp advances between the two digests.

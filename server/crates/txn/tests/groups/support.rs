@@ -147,6 +147,7 @@ pub struct InProcessNode {
 pub struct CoordinatorSettings {
     pub retention: Duration,
     pub gc_rate: Option<NonZeroU32>,
+    pub admission: fn(DiskUse) -> Result<(), AdmissionError>,
     pub limits: Limits,
     pub new_clock: fn(SharedClock) -> HybridClock,
     pub rules: ReadSafetyRules,
@@ -158,6 +159,7 @@ impl Default for CoordinatorSettings {
         Self {
             retention: Duration::from_secs(600),
             gc_rate: NonZeroU32::new(1_000_000),
+            admission: |_| Ok(()),
             limits: Limits::default(),
             new_clock: HybridClock::new,
             rules: ReadSafetyRules::default(),
@@ -227,13 +229,14 @@ impl InProcessCluster {
         });
         let group = prepared.unwrap().start().await.unwrap();
         self.network.members.lock().insert(member.id(), group.clone());
-        let CoordinatorSettings { retention, gc_rate, limits, new_clock, rules, .. } = self.settings;
+        let CoordinatorSettings { retention, gc_rate, admission, limits, new_clock, rules, .. } =
+            self.settings;
         let clock = ManualClock::at_unix_ms(unix_ms);
         let coordinator = Coordinator::start(CoordinatorParts {
             group,
             clock: new_clock(clock.clone()),
             limits,
-            admission: Arc::new(|_| Ok(())),
+            admission: Arc::new(admission),
             retention,
             gc_rate,
             read_pool: ReadPool::start().unwrap(),

@@ -65,13 +65,13 @@ fn garbage_collection_resumes_after_a_restart_and_does_not_repeat_a_round() {
     raise(&replica, 6);
     assert!(replica.needs_gc(&pins));
     let step = replica.gc_step(&pins, budget(4)).unwrap();
-    assert_eq!(step, GcStepResult { visited: 4, deleted: 1, unopened: 0 });
+    assert_eq!(step, GcStepResult { visited: 4, deleted: 1, unopened: 0, ends_round: false });
     drop(replica);
 
     let replica = open(&engine);
     let pins = ReadPins::new(ts(0));
     let step = replica.gc_step(&pins, budget(99)).unwrap();
-    assert_eq!(step, GcStepResult { visited: 5, deleted: 2, unopened: 0 });
+    assert_eq!(step, GcStepResult { visited: 5, deleted: 2, unopened: 0, ends_round: true });
     assert_eq!((rows_left(&replica), replica.needs_gc(&pins)), (6, false));
     drop(replica);
 
@@ -106,6 +106,33 @@ fn collection_restarts_for_a_new_generation_of_rows() {
     put(&replica, b"k", 2);
     replica.gc_step(&pins, budget(99)).unwrap();
     assert_eq!(rows_left(&replica), 1);
+}
+
+#[test]
+fn rows_of_a_snapshot_are_uncounted_until_a_round_has_reached_them() {
+    let (_engine, replica) = filled();
+    let pins = ReadPins::new(ts(0));
+    assert!(replica.has_counted_all_writes());
+    let mut applied = AppliedState { generation: replica.applied().generation.next(), ..replica.applied() };
+    applied.state.last_commit_ts = ts(9);
+    replica.engine.create_keyspace(&replica.keyspaces.rows(applied.generation)).unwrap();
+    replica.switch(applied, MembershipRecord::default(), GroupTables::default()).unwrap();
+    for oldest in [8, 9] {
+        assert!(!replica.has_counted_all_writes());
+        raise(&replica, oldest);
+        replica.gc_step(&pins, budget(99)).unwrap();
+    }
+    assert!(replica.has_counted_all_writes());
+}
+
+#[test]
+fn a_large_row_counts_as_several_written_rows() {
+    let (_engine, replica) = filled();
+    let mut batch = Batch::default();
+    batch.put(&rows(&replica), "small", vec![0; BYTES_PER_COUNTED_ROW]);
+    batch.put(&rows(&replica), "large", vec![0; 2 * BYTES_PER_COUNTED_ROW + 1]);
+    batch.put(replica.keyspaces.meta(), "not a row", "value");
+    assert_eq!(count_rows(&batch, &rows(&replica)), 1 + 3);
 }
 
 #[test]
