@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use bytes::Bytes;
 use elastickv_tests::cluster::Node;
 use elastickv_tests::wait::{self, TIMEOUT};
 use futures_util::future::select_ok;
 
 use crate::medium::Medium;
-use crate::{elastickv, load};
+use crate::{elastickv, load, metrics};
 
 /// The server's default. The benchmark also sets it as a flag, because it is the unit of the results.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,6 +25,7 @@ pub async fn measure(kills: usize) -> Result<Vec<f64>> {
     let mut failovers = Vec::new();
     for _ in 0..kills {
         let leader = cluster.settle(TIMEOUT).await?;
+        let term_before = term(cluster.node(leader)).await?;
         // This write restarts the election timers of the followers, which is the worst case.
         write(cluster.node(leader)).await?;
         let killed = Instant::now();
@@ -32,13 +33,19 @@ pub async fn measure(kills: usize) -> Result<Vec<f64>> {
         let writes = cluster.others(leader).into_iter().map(|index| Box::pin(write(cluster.node(index))));
         select_ok(writes).await.map(drop)?;
         let took = killed.elapsed();
-        eprintln!("first write {took:.2?} after the kill");
+        let elections = term(elastickv::leader(&cluster).await?).await? - term_before;
+        eprintln!("first write {took:.2?} after the kill; elections: {elections}");
         failovers.push(took.div_duration_f64(ELECTION_TIMEOUT));
         cluster.start(leader)?;
     }
     cluster.settle(TIMEOUT).await?;
     cluster.finish().await?;
     Ok(failovers)
+}
+
+async fn term(node: &Node) -> Result<f64> {
+    metrics::value(&node.http("/metrics").await?.body, "elastickv_raft_term")
+        .context("the server reports no term")
 }
 
 /// Retry until the node acknowledges a write.

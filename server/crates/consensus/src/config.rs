@@ -82,6 +82,11 @@ impl GroupConfig {
         self.read_lease.min(self.vote_delay() / 2)
     }
 
+    /// How long a candidate waits for the votes of other members, after it has learned of a second candidate.
+    pub(crate) fn split_vote_delay(&self) -> Duration {
+        self.election_timeout * 3 / 20
+    }
+
     pub fn longest_election_timeout(&self) -> Duration {
         self.election_timeout * 2
     }

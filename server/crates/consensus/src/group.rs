@@ -38,6 +38,7 @@ use crate::config::GroupConfig;
 use crate::convert::{self, TypeConfig};
 use crate::log_space;
 use crate::member::Member;
+use crate::peer_transport::SharedTransport;
 use crate::quorum::Quorum;
 use crate::replica::{ReadView, Replica};
 use crate::snapshots::Snapshots;
@@ -96,6 +97,7 @@ struct GroupInner {
     files: SharedFiles,
     dir: PathBuf,
     raft: RaftHandle,
+    transport: SharedTransport,
     log: Log,
     replica: Arc<Replica>,
     snapshots: Arc<Snapshots>,

@@ -86,7 +86,34 @@ impl GroupHandle {
         if !SafetyRule::VoteDelay.is_disabled() {
             tokio::time::sleep_until(self.inner.votes_from).await;
         }
-        self.inner.raft.vote(vote_request(call)).await.map(vote_answer).map_err(stopped)
+        let answer = self.inner.raft.vote(vote_request(call)).await.map(vote_answer).map_err(stopped)?;
+        let vote = Vote { term: call.vote.term, voted_for: Some(self.me()), committed: false };
+        let is_better = (answer.last_log, vote.voted_for) > (call.last_log, call.vote.voted_for);
+        if answer.vote == vote && is_better {
+            let candidacy = VoteCall { vote, last_log: answer.last_log, leadership_transfer: false };
+            task::spawn(self.clone().retry_after_split_vote(candidacy, call.vote));
+        }
+        Ok(answer)
+    }
+
+    /// If two candidates have the same term, both can lose. The Raft library would then wait for another timeout. To
+    /// save this time, the candidate with the newer log or the higher id starts the next election early.
+    async fn retry_after_split_vote(self, candidacy: VoteCall, rival: Vote) {
+        let delay = self.config().split_vote_delay();
+        tokio::time::sleep(delay).await;
+        // On a slow disk, the rival may have won but not yet sent a message. Another election would depose it.
+        let members = self.status().membership.members;
+        let Some(member) = rival.voted_for.and_then(|id| members.get(&id)) else { return };
+        let answer = self.inner.transport.pre_vote(self.group(), member, candidacy, delay).await;
+        let is_undecided =
+            answer.is_ok_and(|answer| answer.vote == rival) && self.current_vote() == candidacy.vote;
+        if is_undecided && !self.is_draining() {
+            tracing::info!(group = self.group().get(), "the vote is split; starting another election");
+            // The pre-vote protects a leader that this node does not know yet.
+            let pre_vote = true;
+            // The call fails only if the group has stopped.
+            drop(self.inner.raft.trigger().elect(pre_vote).await);
+        }
     }
 
     /// Answers whether this node would grant its vote. This changes nothing.

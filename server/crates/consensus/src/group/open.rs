@@ -226,7 +226,7 @@ impl PreparedGroup {
         let declined_successor = watch::Sender::new(None);
         let peers = PeerClients {
             group,
-            transport,
+            transport: transport.clone(),
             snapshots: snapshots.clone(),
             replica: replica.clone(),
             snapshot_wanted: snapshot_wanted.clone(),
@@ -250,6 +250,7 @@ impl PreparedGroup {
                 files,
                 dir,
                 raft,
+                transport,
                 log,
                 replica,
                 snapshots,

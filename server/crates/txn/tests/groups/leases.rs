@@ -4,7 +4,9 @@
 
 use std::time::Duration;
 
-use elastickv_consensus::{GroupHandle, LeaderTransferError, TakeLeadershipCall, VoteCall};
+use elastickv_consensus::{
+    GroupHandle, GroupRole, GroupStatus, LeaderTransferError, TakeLeadershipCall, VoteCall,
+};
 use elastickv_log::Vote;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::ReadAt;
@@ -103,6 +105,47 @@ async fn a_failed_transfer_starts_no_election_during_the_lease_of_another_leader
         // The lease of the new leader depends on the answers of the old leader. A higher term shows an election.
         assert_eq!(old.status().term > term, disabled);
     }
+}
+
+/// Returns the leader first. All logs are durable, because a follower would otherwise delay its election.
+async fn start_with_sorted_followers() -> (InProcessCluster, [GroupHandle; 3]) {
+    let (cluster, mut groups) = start::<3>(Duration::MAX).await;
+    sleep(groups[0].config().heartbeat).await;
+    groups[1..].sort_by_key(GroupHandle::me);
+    (cluster, groups)
+}
+
+/// Makes both followers candidates in the same term. Returns before an election timeout can expire.
+async fn start_two_elections(old: &GroupStatus, followers: [&GroupHandle; 2]) {
+    let start_election = async |group: &GroupHandle| {
+        let from = Vote { term: old.term, voted_for: old.leader, committed: true };
+        let call = TakeLeadershipCall { from, to: group.me(), last_log: old.last_log };
+        group.handle_take_leadership(call).await.unwrap().unwrap();
+    };
+    tokio::join!(start_election(followers[0]), start_election(followers[1]));
+    sleep(followers[0].config().election_timeout * 3 / 10).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_split_vote_is_resolved_before_the_next_election_timeout() {
+    let (cluster, [old, lower, higher]) = start_with_sorted_followers().await;
+    let status = old.status();
+    cluster.drop_calls_to(&old);
+    start_two_elections(&status, [&lower, &higher]).await;
+    assert_eq!((higher.is_leader(), higher.status().term.get()), (true, status.term.get() + 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_candidate_does_not_depose_a_winner_whose_first_message_is_late() {
+    let (cluster, [old, lower, higher]) = start_with_sorted_followers().await;
+    let status = old.status();
+    cluster.drop_appends();
+    let vote = Vote { term: Term::new(status.term.get() + 1), voted_for: Some(lower.me()), committed: false };
+    let call = VoteCall { vote, last_log: status.last_log, leadership_transfer: true };
+    assert!(old.handle_vote(call).await.unwrap().granted);
+    start_two_elections(&status, [&lower, &higher]).await;
+    let roles_and_terms = [lower, higher].map(|group| (group.status().role, group.status().term));
+    assert_eq!(roles_and_terms, [(GroupRole::Leader, vote.term), (GroupRole::Candidate, vote.term)]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -38,6 +38,7 @@ pub struct SimulatedNetwork {
     members: Mutex<BTreeMap<FullNodeId, GroupHandle>>,
     calls: AtomicUsize,
     drops_transfers: AtomicBool,
+    drops_appends: AtomicBool,
 }
 
 impl SimulatedNetwork {
@@ -65,6 +66,9 @@ impl PeerTransport for SimulatedNetwork {
         call: AppendCall,
         _: Duration,
     ) -> TransportFuture<'a, AppendAnswer> {
+        if self.drops_appends.load(Ordering::Relaxed) {
+            return Box::pin(std::future::pending());
+        }
         Box::pin(self.to(to, move |group| async move { group.handle_append(call).await }))
     }
 
@@ -274,6 +278,10 @@ impl InProcessCluster {
         self.network.calls.load(Ordering::Relaxed)
     }
 
+    pub fn drop_calls_to(&self, group: &GroupHandle) {
+        self.network.members.lock().remove(&group.me());
+    }
+
     pub fn cut_all(&self) {
         self.network.members.lock().clear();
     }
@@ -281,6 +289,11 @@ impl InProcessCluster {
     /// From now on, calls that transfer the leadership are lost and get no answer.
     pub fn drop_transfers(&self) {
         self.network.drops_transfers.store(true, Ordering::Relaxed);
+    }
+
+    /// From now on, appends and heartbeats are lost and get no answer.
+    pub fn drop_appends(&self) {
+        self.network.drops_appends.store(true, Ordering::Relaxed);
     }
 
     pub fn advance(&self, by: Duration) {
