@@ -113,7 +113,13 @@ async fn check_all_problems(test: &RetirementTest, old: u32) -> Result<JoinHandl
     let found = test.simulate(old).await?;
     let working = on_all_members(REWRITE_CHECK, "RewriteAtWork");
     let others: BTreeSet<_> = found.difference(&working).cloned().collect();
-    ensure!(others == expected, "found {found:?}, expected {expected:?} and the rewrite");
+    // A member that completes its part also takes a new snapshot.
+    let missing_is_old_snapshot =
+        expected.difference(&others).all(|(_, _, problem)| problem == "SnapshotFromBefore");
+    ensure!(
+        others.is_subset(&expected) && missing_is_old_snapshot,
+        "found {found:?}, expected {expected:?} and the rewrite"
+    );
     ensure!(found.len() > others.len(), "the rewrite is not reported");
     Ok(snapshot_task)
 }
