@@ -84,6 +84,18 @@ enum DisabledRule {
     StagedRecovery,
     ContentionFallback,
     Signatures,
+    CommitTerm,
+    UnraisedExpiry,
+    MajorityClock,
+    StatusWithoutLease,
+    SenderMembership,
+    ClusterCertificates,
+    DataGroupMarks,
+    SameKek,
+    FullDiskStepDown,
+    ReservedKeys,
+    WriterWatchdog,
+    MemoryBudget,
     /// The store keeps no writes in memory, so it refuses every write on a full disk.
     Memtables,
 }
@@ -113,6 +125,18 @@ impl DisabledRule {
             DisabledRule::StagedRecovery => &[SafetyRule::StagedRecovery],
             DisabledRule::ContentionFallback => &[SafetyRule::ContentionFallback],
             DisabledRule::Signatures => &[SafetyRule::Signatures],
+            DisabledRule::CommitTerm => &[SafetyRule::CommitTerm],
+            DisabledRule::UnraisedExpiry => &[SafetyRule::UnraisedExpiry],
+            DisabledRule::MajorityClock => &[SafetyRule::MajorityClock],
+            DisabledRule::StatusWithoutLease => &[SafetyRule::StatusWithoutLease],
+            DisabledRule::SenderMembership => &[SafetyRule::SenderMembership],
+            DisabledRule::ClusterCertificates => &[SafetyRule::ClusterCertificates],
+            DisabledRule::DataGroupMarks => &[SafetyRule::DataGroupMarks],
+            DisabledRule::SameKek => &[SafetyRule::SameKek],
+            DisabledRule::FullDiskStepDown => &[SafetyRule::FullDiskStepDown],
+            DisabledRule::ReservedKeys => &[SafetyRule::ReservedKeys],
+            DisabledRule::WriterWatchdog => &[SafetyRule::WriterWatchdog],
+            DisabledRule::MemoryBudget => &[SafetyRule::MemoryBudget],
             DisabledRule::ReadValidation
             | DisabledRule::Sessions
             | DisabledRule::FreshReads

@@ -150,6 +150,8 @@ named_enum! {
     Misbehavior:
     /// Propose writes in plaintext, like a leader that does not know about the cutover.
     ProposeClear "propose-clear",
+    /// The writer of an adapter panics.
+    WriterPanic "writer-panic",
 }
 
 named_enum! {

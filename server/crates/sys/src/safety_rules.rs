@@ -54,16 +54,40 @@ pub enum SafetyRule {
     ContentionFallback,
     /// A DynamoDB request must have a valid signature.
     Signatures,
+    /// A transaction of an adapter commits only while the leader that executed it is still in the same term.
+    CommitTerm,
+    /// Values expire by the wall time of the leader, not by timestamps, which can be ahead of the wall time.
+    UnraisedExpiry,
+    /// A node whose clock is far from the clocks of the majority does not lead.
+    MajorityClock,
+    /// A coordinator's group reports a transaction as aborted only after a majority has confirmed its leader.
+    StatusWithoutLease,
+    /// A node accepts Raft messages only from members.
+    SenderMembership,
+    /// A node accepts only node certificates of its own cluster.
+    ClusterCertificates,
+    /// A node refuses an old copy of the directory of a data group.
+    DataGroupMarks,
+    /// The DEKs are wrapped again only if all members use the same KEK.
+    SameKek,
+    /// A leader with a full disk transfers its leadership.
+    FullDiskStepDown,
+    /// Clients of gRPC cannot reach the rows of the adapters.
+    ReservedKeys,
+    /// A leader whose writer makes no progress transfers its leadership.
+    WriterWatchdog,
+    /// Requests, running reads and unsent responses share one memory budget.
+    MemoryBudget,
 }
 
 #[cfg(feature = "testing")]
 mod disabled {
     use std::cell::Cell;
-    use std::sync::atomic::{AtomicU32, Ordering};
+    use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::SafetyRule;
 
-    static DISABLED: AtomicU32 = AtomicU32::new(0);
+    static DISABLED: AtomicU64 = AtomicU64::new(0);
 
     thread_local! {
         static DISABLED_IN_THREAD: Cell<Option<SafetyRule>> = const { Cell::new(None) };
@@ -71,7 +95,7 @@ mod disabled {
 
     impl SafetyRule {
         pub fn disable(self) {
-            DISABLED.fetch_or(1 << self as u32, Ordering::SeqCst);
+            DISABLED.fetch_or(1 << self as u64, Ordering::SeqCst);
         }
 
         /// For tests with a single-threaded runtime. Other tests in the same process keep the rule.
@@ -80,7 +104,7 @@ mod disabled {
         }
 
         pub fn is_disabled(self) -> bool {
-            DISABLED.load(Ordering::SeqCst) & (1 << self as u32) != 0
+            DISABLED.load(Ordering::SeqCst) & (1 << self as u64) != 0
                 || DISABLED_IN_THREAD.get() == Some(self)
         }
     }
