@@ -1,7 +1,7 @@
 //! Monitors the free disk space, and decides what is allowed:
 //!
 //! ```text
-//! below the storage reserve     puts are rejected; deletes and log purges continue
+//! below the storage reserve     the node steps down or rejects puts; deletes and log purges continue
 //! below the floor for deletes   deletes are rejected, too
 //! below the store reserve       the store applies no entries, so that flushes and compactions have space
 //! ```
@@ -14,9 +14,10 @@ use std::time::Duration;
 use elastickv_log::LogSpace;
 use elastickv_sys::files::{DiskSpace, SharedFiles};
 use elastickv_sys::periodic;
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::DiskUse;
 
-use crate::hosting::Hosting;
+use crate::hosting::{Hosting, LeadershipObstacle};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// If this many bytes above the reserve are free, a check may wait for the next tick of [`periodic`].
@@ -86,6 +87,8 @@ impl DiskSpaceMonitor {
                     Ok(true) => tracing::info!(free = monitor.space().free, "writes are accepted again"),
                     Err(error) => tracing::warn!(%error, "cannot read the free disk space"),
                 }
+                let steps_down = monitor.is_full() && !SafetyRule::FullDiskStepDown.is_disabled();
+                hosting.set_obstacle(LeadershipObstacle::FullDisk, steps_down);
             }
         });
     }

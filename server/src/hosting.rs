@@ -6,6 +6,7 @@
 mod catalog;
 mod directory;
 mod founding;
+mod leadership;
 mod lifetime;
 mod replica;
 
@@ -22,6 +23,7 @@ use tokio::sync::{Notify, OnceCell, watch};
 
 use crate::boot::GroupOpener;
 
+pub use leadership::LeadershipObstacle;
 pub use replica::{HostedReplica, ReplicaServices};
 
 /// A replica that the catalog assigns to this node, but that is missing or cannot be opened.
@@ -52,7 +54,7 @@ pub struct Hosting {
     slots: Mutex<BTreeMap<GroupId, ReplicaSlot>>,
     slot_freed: Notify,
     /// Locked before `slots`, so that a replica that starts meanwhile cannot miss a change.
-    is_draining: Mutex<bool>,
+    obstacles: Arc<leadership::Obstacles>,
     /// Set once this node has applied all entries that the control group had committed when the process started.
     catalog_confirmed: OnceCell<()>,
     /// The first fault of a data group.
@@ -77,12 +79,14 @@ impl Hosting {
             services,
             slots: Mutex::default(),
             slot_freed: Notify::new(),
-            is_draining: Mutex::new(false),
+            obstacles: Arc::default(),
             catalog_confirmed: OnceCell::new(),
             fault: watch::Sender::new(None),
         });
         existing.into_iter().for_each(|group| hosting.ensure_task(group));
+        hosting.store.register_for_members(hosting.obstacles.clone());
         task::spawn(hosting.clone().follow_catalog());
+        task::spawn(hosting.clone().step_down_while_unfit());
         Ok(hosting)
     }
 
@@ -150,17 +154,10 @@ impl Hosting {
         self.slots.lock().iter().filter_map(|(group, slot)| pick(*group, slot)).collect()
     }
 
-    /// While draining, no replica becomes a leader. This includes replicas that start later.
-    pub fn set_draining(&self, draining: bool) {
-        let mut is_draining = self.is_draining.lock();
-        *is_draining = draining;
-        self.replicas().iter().for_each(|replica| replica.handle().set_draining(draining));
-    }
-
     /// Starts draining, and hands over the leadership of all groups in parallel. Returns the result for each group that
     /// this node led. A data group with a single voter is skipped, because only the balancer can give it a successor.
     pub async fn drain(&self) -> Vec<(GroupHandle, Result<FullNodeId, LeaderTransferError>)> {
-        self.set_draining(true);
+        self.set_obstacle(LeadershipObstacle::Draining, true);
         let transfer = |replica: Arc<HostedReplica>| async move {
             let (group, is_control) = (replica.handle(), replica.id.is_none());
             let is_alone = group.status().membership.voters.iter().all(|voters| voters.len() == 1);

@@ -32,7 +32,7 @@ impl LocalNode for BalancerHost {
             format: self.format,
             zone: self.zone.clone(),
             drains_replicas: state.drains_replicas(),
-            accepts_work: !(state.is_draining() || state.is_stopping() || self.space.is_full()),
+            accepts_work: !state.is_stopping() && self.hosting.obstacle().is_none(),
             free_bytes: self.space.space().free,
             reserved_bytes: self.space.reserve,
             problems: problems.map(|problem| ((problem.group, problem.replica), problem.reason)).collect(),

@@ -113,8 +113,8 @@ impl Hosting {
 
     /// Lets peers and clients reach the replica.
     fn publish(&self, handle: GroupHandle, id: ReplicaId) -> Arc<HostedReplica> {
-        let is_draining = self.is_draining.lock();
-        handle.set_draining(*is_draining);
+        let obstacles = self.obstacles.0.borrow();
+        handle.set_electable(super::leadership::is_electable(&obstacles));
         let group = self.store.groups().insert(self.services.coordinator(handle));
         let replica = self.services.replica(Some(id), group);
         self.slots.lock().insert(replica.handle().group(), ReplicaSlot::Running(replica.clone()));

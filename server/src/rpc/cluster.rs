@@ -15,6 +15,7 @@ use crate::build;
 use crate::convert::{self, index, millis, role};
 use crate::disk_space::delete_floor;
 use crate::error_response::ErrorResponse;
+use crate::hosting::LeadershipObstacle;
 use crate::logging::Logs;
 use crate::metrics;
 use crate::node::{Node, NotReadyReason};
@@ -69,7 +70,7 @@ async fn drain(node: Arc<Node>) -> Result<v1::DrainResponse, ErrorResponse> {
     for (group, result) in node.hosting.drain().await {
         if let Err(error) = result {
             // This node is still a leader, so undo the drain.
-            node.hosting.set_draining(false);
+            node.hosting.set_obstacle(LeadershipObstacle::Draining, false);
             node.serving_state.set_draining(false);
             return Err(ErrorResponse::transfer(&group, error));
         }
@@ -162,7 +163,7 @@ impl Cluster for ClusterService {
 
     async fn undrain(&self, _request: Request<v1::UndrainRequest>) -> RpcResult<v1::UndrainResponse> {
         let was_draining = self.node.serving_state.set_draining(false);
-        self.node.hosting.set_draining(false);
+        self.node.hosting.set_obstacle(LeadershipObstacle::Draining, false);
         Ok(Response::new(v1::UndrainResponse { unchanged: !was_draining }))
     }
 

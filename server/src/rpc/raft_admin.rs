@@ -95,6 +95,19 @@ impl RaftAdminService {
         Err(ErrorResponse::group(self.node.control_group(), error))
     }
 
+    /// Refuses a successor that would decline the leadership or hand it back. If the successor does not answer, the
+    /// transfer itself reports that.
+    async fn require_fit_to_lead(&self, name: &NodeName) -> Result<(), ErrorResponse> {
+        let hosting = &self.node.hosting;
+        match hosting.obstacle_of(name.full_id()).await {
+            Ok(Some(obstacle)) if Some(obstacle) > hosting.obstacle() => {
+                let text = format!("{name} cannot lead now, because {obstacle}");
+                Err(ErrorResponse::precondition("NoCandidate", text).with("member", name))
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn to_response(&self, result: Result<LogIndex, MembershipChangeError>) -> Result<Changed, ErrorResponse> {
         let index = result.map_err(|error| ErrorResponse::change(self.node.control_group(), error))?.get();
         Ok(Response::new(RaftAdminConfigurationChangeResponse { index, unchanged: false }))
@@ -426,6 +439,7 @@ impl RaftAdmin for RaftAdminService {
                     self.wait_until_caught_up(&name, min_index, BATCHING_TIMEOUT).await?;
                 }
                 if name != self.node.config.node_name {
+                    self.require_fit_to_lead(&name).await?;
                     self.node.control_group().transfer_leadership_to(name.full_id()).await.map_err(refuse)?;
                 }
                 name.full_id()

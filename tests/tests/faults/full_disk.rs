@@ -42,8 +42,8 @@ const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_READ_GAP: Duration = Duration::from_secs(3);
 /// Maximum time until writes succeed after space was freed.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(20);
-/// While the leader's disk is full, this many writes must be rejected. While only a follower's disk is full, this many
-/// writes must be acknowledged.
+/// While most disks are full, this many writes must be rejected. While only one disk is full, this many writes must be
+/// acknowledged.
 const WRITES_WHILE_FULL: u64 = 60;
 /// How long to wait for the next file of the log.
 const NEXT_SEGMENT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -265,18 +265,23 @@ async fn wait_until_reported(
     Ok(victims.len())
 }
 
-/// If only one follower's disk is full, wait for acknowledged writes. Otherwise, wait for rejected writes. If a node
-/// frees space, fill its disk again.
+/// If only one disk is full, wait for acknowledged writes, because a full leader steps down. Otherwise, wait for rejected
+/// writes. If a node frees space, fill its disk again.
 async fn check_writes_while_full(
     cluster: &Cluster,
     disks: &[Tmpfs],
     victims: &[NodeIndex],
     progress: &WorkloadProgress,
 ) -> Result<()> {
-    let leader = cluster.leader_among(&cluster.node_indexes(), TIMEOUT).await?;
-    if victims.len() == 1 && !victims.contains(&leader) {
+    if let [victim] = victims {
+        wait::until("a node with space to lead", TIMEOUT, || async {
+            disks[victim.0].fill()?;
+            ensure!(cluster.leader(TIMEOUT).await? != *victim, "the full node leads");
+            Ok(())
+        })
+        .await?;
         let acknowledged = progress.wait_for_acknowledged(WRITES_WHILE_FULL, RECOVERY_TIMEOUT).await;
-        return acknowledged.context("while a follower's disk is full");
+        return acknowledged.context("while one disk is full");
     }
     let rejected = || progress.finished() - progress.acknowledged();
     let goal = rejected() + WRITES_WHILE_FULL;

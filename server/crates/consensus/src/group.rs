@@ -120,7 +120,7 @@ struct GroupInner {
     /// The number of proposed cutover entries whose outcome is not known yet.
     pending_cutovers: Arc<AtomicUsize>,
     config: GroupConfig,
-    draining: AtomicBool,
+    is_electable: AtomicBool,
     /// If this node is a new member, the minimum index of its first snapshot. 0 means that there is no minimum.
     required_snapshot: AtomicU64,
     quorum: Arc<Quorum>,
@@ -402,14 +402,14 @@ impl GroupHandle {
         self.inner.replica.was_removed(id)
     }
 
-    /// While draining, this node does not become leader.
-    pub fn set_draining(&self, draining: bool) {
-        self.inner.draining.store(draining, Ordering::SeqCst);
-        self.inner.raft.runtime_config().elect(!draining);
+    /// A node that is not electable starts no elections, and declines transfers of the leadership.
+    pub fn set_electable(&self, is_electable: bool) {
+        self.inner.is_electable.store(is_electable, Ordering::SeqCst);
+        self.inner.raft.runtime_config().elect(is_electable);
     }
 
-    pub fn is_draining(&self) -> bool {
-        self.inner.draining.load(Ordering::SeqCst)
+    pub fn is_electable(&self) -> bool {
+        self.inner.is_electable.load(Ordering::SeqCst)
     }
 
     /// Whether the log definitely has space for a command of `bytes` encoded bytes.

@@ -26,7 +26,7 @@ pub struct NodeFacts {
     pub zone: String,
     /// An operator has asked to move the replicas away.
     pub drains_replicas: bool,
-    /// False if the node is out of service or its disk is full. It then gets no new replicas or leaders.
+    /// False if the node is unfit to lead, for example with a full disk. It then gets no new replicas or leaders.
     pub accepts_work: bool,
     pub free_bytes: u64,
     /// The node rejects puts if it has fewer free bytes.

@@ -107,7 +107,7 @@ impl GroupHandle {
         let answer = self.inner.transport.pre_vote(self.group(), member, candidacy, delay).await;
         let is_undecided =
             answer.is_ok_and(|answer| answer.vote == rival) && self.current_vote() == candidacy.vote;
-        if is_undecided && !self.is_draining() {
+        if is_undecided && self.is_electable() {
             tracing::info!(group = self.group().get(), "the vote is split; starting another election");
             // The pre-vote protects a leader that this node does not know yet.
             let pre_vote = true;
@@ -121,14 +121,14 @@ impl GroupHandle {
         self.inner.raft.pre_vote(vote_request(call)).await.map(vote_answer).map_err(stopped)
     }
 
-    /// Handles a leadership transfer. The chosen successor starts an election, unless it is draining. Every other node
+    /// Handles a leadership transfer. The chosen successor starts an election, if it is electable. Every other node
     /// only stops waiting for the old leader.
     pub async fn handle_take_leadership(
         &self,
         call: TakeLeadershipCall,
     ) -> Result<Result<(), String>, InboundError> {
-        if self.is_draining() && call.to == self.me() {
-            return Ok(Err("the node is draining".to_owned()));
+        if !self.is_electable() && call.to == self.me() {
+            return Ok(Err("the node must not lead now".to_owned()));
         }
         let last_log = call.last_log.map(convert::raft_log_id);
         let request = TransferLeaderRequest::new(convert::raft_vote(call.from), call.to.get(), last_log);

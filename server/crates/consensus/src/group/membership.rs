@@ -356,7 +356,7 @@ impl GroupHandle {
     }
 
     /// Tries the candidates in order until one of them accepts the leadership.
-    pub(super) async fn transfer_to_first(
+    pub async fn transfer_to_first(
         &self,
         candidates: &[FullNodeId],
     ) -> Result<FullNodeId, LeaderTransferError> {

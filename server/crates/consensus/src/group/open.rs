@@ -263,7 +263,7 @@ impl PreparedGroup {
                 encoding_lock: tokio::sync::RwLock::default(),
                 pending_cutovers: Arc::default(),
                 config,
-                draining: AtomicBool::new(false),
+                is_electable: AtomicBool::new(true),
                 required_snapshot: AtomicU64::new(0),
                 quorum,
                 faults,

@@ -154,10 +154,10 @@ async fn a_leader_that_removed_itself_does_not_use_its_lease() {
         let (cluster, [removed, remaining]) = start::<2>(Duration::MAX).await;
         SafetyRule::LeaseNeedsStableVoters.set_disabled_in_thread(disabled);
         // Delay the election until the network is cut, so that the removed leader cannot learn the new term.
-        remaining.set_draining(true);
+        remaining.set_electable(false);
         removed.remove(removed.me(), None).await.unwrap();
         cluster.cut_all();
-        remaining.set_draining(false);
+        remaining.set_electable(true);
         until(|| remaining.is_leader()).await;
         assert_eq!(serves_reads(&removed).await, disabled);
     }

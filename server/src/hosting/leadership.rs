@@ -1,0 +1,130 @@
+//! Lets a node give up the leadership of all its groups while it is unfit to lead (ADR 70).
+//!
+//! Any part of the node can report an obstacle with [`Hosting::set_obstacle`]. The balancer then gives the node no
+//! work. For each group that the node leads, it asks the other voters for their obstacles. It transfers the leadership
+//! only to a voter that is in a better state. So the leadership never moves back and forth between unfit nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use elastickv_consensus::{GroupHandle, LeaderTransferError};
+use elastickv_fsm::ReplicaState;
+use elastickv_store::{MemberProcedure, Store, StoreError};
+use elastickv_types::FullNodeId;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::Hosting;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// A voter that does not report its obstacles within this time is not chosen.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Why a node should not lead. The variants are ordered from the mildest to the most severe.
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, derive_more::Display, Serialize, Deserialize,
+)]
+pub enum LeadershipObstacle {
+    #[display("its disk is full")]
+    FullDisk,
+    #[display("it is draining")]
+    Draining,
+}
+
+impl LeadershipObstacle {
+    /// Whether the node starts no elections and declines transfers. Otherwise, such a leader is better than no leader.
+    fn forbids_election(self) -> bool {
+        match self {
+            Self::FullDisk => false,
+            Self::Draining => true,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Obstacles(pub watch::Sender<BTreeSet<LeadershipObstacle>>);
+
+pub(super) fn is_electable(obstacles: &BTreeSet<LeadershipObstacle>) -> bool {
+    !obstacles.iter().any(|obstacle| obstacle.forbids_election())
+}
+
+impl MemberProcedure for Obstacles {
+    const NAME: &'static str = "hosting.obstacle";
+    type Request = ();
+    type Response = Option<LeadershipObstacle>;
+
+    async fn execute(&self, _: &Store, (): &()) -> Result<Self::Response, StoreError> {
+        Ok(self.0.borrow().last().copied())
+    }
+}
+
+impl Hosting {
+    /// Adds or removes an obstacle. It also applies to replicas that start later.
+    pub fn set_obstacle(&self, obstacle: LeadershipObstacle, is_present: bool) {
+        self.obstacles.0.send_if_modified(|all| {
+            let has_changed = if is_present { all.insert(obstacle) } else { all.remove(&obstacle) };
+            if has_changed {
+                self.replicas().iter().for_each(|replica| replica.handle().set_electable(is_electable(all)));
+            }
+            has_changed
+        });
+    }
+
+    /// The most severe obstacle of this node.
+    pub fn obstacle(&self) -> Option<LeadershipObstacle> {
+        self.obstacles.0.borrow().last().copied()
+    }
+
+    /// The most severe obstacle of a member.
+    pub async fn obstacle_of(&self, node: FullNodeId) -> Result<Option<LeadershipObstacle>, StoreError> {
+        self.store.call_member(&*self.obstacles, node, &(), ANSWER_TIMEOUT).await
+    }
+
+    pub(super) async fn step_down_while_unfit(self: Arc<Self>) {
+        let mut changes = self.obstacles.0.subscribe();
+        while changes.wait_for(|all| !all.is_empty()).await.is_ok() {
+            // A drain transfers the leaderships itself, because it reports the results.
+            if let Some(own) = self.obstacle().filter(|own| *own != LeadershipObstacle::Draining) {
+                let replicas = self.replicas();
+                let led = replicas.iter().map(|replica| replica.handle()).filter(|group| group.is_leader());
+                join_all(led.map(|group| self.step_down(group, own))).await;
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn step_down(&self, handle: &GroupHandle, own: LeadershipObstacle) {
+        let group = handle.group().get();
+        match handle.transfer_to_first(&self.successors(handle, own).await).await {
+            Ok(to) => tracing::warn!(group, %to, "this node handed over the leadership, because {own}"),
+            Err(LeaderTransferError::NoCandidate) => {}
+            Err(error) => tracing::warn!(group, %error, "this node could not step down, although {own}"),
+        }
+    }
+
+    /// The voters that are better leaders than this node. The best one comes first.
+    async fn successors(&self, group: &GroupHandle, own: LeadershipObstacle) -> Vec<FullNodeId> {
+        let mut candidates = group.transfer_candidates();
+        let ask = |&node: &FullNodeId| async move { Some((node, self.obstacle_of(node).await.ok()?)) };
+        let mut fitter: BTreeMap<_, _> =
+            join_all(candidates.iter().map(ask)).await.into_iter().flatten().collect();
+        fitter.retain(|_, obstacle| *obstacle != Some(own));
+        // A commit needs space on a majority. Without it, a leader with space would accept puts until the other voters
+        // have used up their reserves, and then even deletes would fail.
+        let is_minority = |voters: &BTreeSet<FullNodeId>| {
+            voters.iter().filter(|voter| fitter.contains_key(voter)).count() <= voters.len() / 2
+        };
+        if own == LeadershipObstacle::FullDisk && group.status().membership.voters.iter().any(is_minority) {
+            return Vec::new();
+        }
+        // The balancer would take the leadership away from a replica that is leaving.
+        let catalog = self.store.groups().catalog();
+        let is_leaving =
+            |node| catalog.replica(group.group(), node).is_some_and(|it| it.state == ReplicaState::Leaving);
+        candidates.retain(|node| fitter.get(node).is_some_and(|it| *it < Some(own)) && !is_leaving(*node));
+        candidates.sort_by_key(|node| fitter.get(node).copied());
+        candidates
+    }
+}
