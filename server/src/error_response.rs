@@ -221,7 +221,9 @@ impl ErrorResponse {
             StoreError::NoLeader | StoreError::Unreachable => {
                 Self::new(Code::Unavailable, "NoLeader", message)
             }
-            StoreError::ReadInterrupted(_) => Self::new(Code::Unavailable, "NoQuorum", message),
+            StoreError::ReadInterrupted(_) | StoreError::DataGroupUnavailable => {
+                Self::new(Code::Unavailable, "NoQuorum", message)
+            }
             StoreError::WriteInterrupted(_) => Self::new(Code::DeadlineExceeded, "OutcomeUnknown", message),
             StoreError::Stopping => Self::not_ready("Stopping", message),
             StoreError::Lagging => Self::not_ready("Lagging", message),

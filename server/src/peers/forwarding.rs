@@ -76,9 +76,9 @@ impl Peers {
 impl Transport for Peers {
     fn serve_call(&self, to: Member, call: EncodedCall) -> TransportFuture<Bytes> {
         let connections = self.connections.for_calls(&to.name, &to.address);
-        let EncodedCall { procedure, request, needs_leader } = call;
+        let EncodedCall { procedure, request, needs_leader, is_repeated } = call;
         let envelope = Some(self.envelope(GroupId::CONTROL, &to));
-        let request = v1::CallRequest { envelope, procedure, request, needs_leader };
+        let request = v1::CallRequest { envelope, procedure, request, needs_leader, is_repeated };
         Box::pin(async move { connections.map_err(|_| TransportError::NotSent)?.call(request).await })
     }
 

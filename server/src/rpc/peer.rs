@@ -146,12 +146,13 @@ impl PeerService {
         caller: Arc<Caller>,
         call: v1::CallRequest,
     ) -> Result<v1::CallResponse, Status> {
-        let v1::CallRequest { envelope, procedure, request, needs_leader } = call;
+        let v1::CallRequest { envelope, procedure, request, needs_leader, is_repeated } = call;
         let (from, group) = self.check(&caller, envelope)?;
         if group.member(from.full_id()).is_none() {
             return Err(not_a_member(&caller.actor).into());
         }
-        let response = self.node.store.serve_call(EncodedCall { procedure, request, needs_leader }).await;
+        let response =
+            self.node.store.serve_call(EncodedCall { procedure, request, needs_leader, is_repeated }).await;
         Ok(v1::CallResponse { response: response.map_err(|error| self.node.refusal(error))? })
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use elastickv_proto::v1;
 
-use super::{Cluster, ClusterConfig, ReplicaDigest};
+use super::{Cluster, ClusterConfig, Node, ReplicaDigest};
 use crate::client::{CONTROL_GROUP, RangeAdmin};
 use crate::links::NodeIndex;
 use crate::wait::{self, TIMEOUT};
@@ -67,6 +67,14 @@ impl Cluster {
     /// A client of the `Ranges` service. It knows only the nodes that exist now.
     pub fn ranges(&self) -> RangeAdmin {
         RangeAdmin::new(self.nodes().iter().map(|node| node.client()).collect())
+    }
+
+    /// Move the only range to a data group whose only replica is on this node.
+    pub async fn move_all_keys_to(&self, node: &Node) -> Result<()> {
+        let settings =
+            v1::ConfigurePlacementRequest { replicas: Some(1), paused: Some(true), ..Default::default() };
+        self.ranges().configure(settings).await?;
+        self.ranges().move_key("", &[&node.name]).await.map(drop)
     }
 
     /// The sum over all nodes and labels.

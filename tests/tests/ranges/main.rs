@@ -8,6 +8,7 @@
     reason = "tests use the clock, the file system and the terminal directly"
 )]
 
+mod adapters;
 mod bank;
 mod capacity;
 mod catalog;

@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use elastickv_fsm::{
-    CommittedWrite, CrossGroupTransactions, KeyList, KeySet, LockRejection, LockTable, ReadSet,
+    Catalog, CommittedWrite, CrossGroupTransactions, KeyList, KeySet, LockRejection, LockTable, ReadSet,
     TransactionPart,
 };
 use elastickv_mvcc::ValueExpiry;
@@ -78,6 +78,7 @@ impl GroupProcedure for Prepare {
         request: &Self::Request,
     ) -> Result<Vote, StoreError> {
         let (id, coordinator, share) = request;
+        pause_point!(WriteRouted);
         let ValidatedPart { part, first_expiry } = validate(group, *id, share).await?;
         match group.prepare(*id, *coordinator, part).await {
             Ok(at) => Ok(Vote::Prepared { at, first_expiry }),
@@ -137,9 +138,26 @@ fn check_size(request: &WriteRequest) -> Result<(), LimitError> {
 }
 
 impl Plan {
+    /// The plan for a [`Transaction`](crate::Transaction). The control group coordinates it, even without a key.
+    pub fn for_control_group(
+        catalog: &Catalog,
+        request: &WriteRequest,
+        first_expiry: Option<ValueExpiry>,
+    ) -> Result<Self, LimitError> {
+        let share = |request| Share::Write { request, is_summarized: true };
+        let mut parts = split_write(catalog, request)?;
+        let own = share(parts.remove(&GroupId::CONTROL).unwrap_or_default());
+        Ok(Self {
+            own,
+            others: parts.into_iter().map(|(id, part)| (id, share(part))).collect(),
+            first_expiry,
+        })
+    }
+
     /// Whether a new attempt may succeed. Without a read set, conditions are checked again at a later time.
     fn may_retry_after(&self, error: &StoreError) -> bool {
-        let has_no_read_set = matches!(&self.own, Share::Write { request, .. } if request.reads.is_none());
+        let has_no_read_set =
+            matches!(&self.own, Share::Write { request, is_summarized: false } if request.reads.is_none());
         error.kind() == ErrorKind::Busy || (has_no_read_set && error.is_changed_read())
     }
 }

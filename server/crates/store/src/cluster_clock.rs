@@ -84,12 +84,16 @@ impl Store {
         let clock = &self.cluster_clock;
         let too_early = clock.begun.load(Ordering::SeqCst);
         self.groups().control().wait_for_leadership().await?;
-        let mut last = clock.last.lock().await;
-        if last.0 <= too_early {
-            let number = clock.begun.fetch_add(1, Ordering::SeqCst) + 1;
-            *last = (number, Box::pin(self.exchange_times()).await?);
-        }
-        Ok(last.1)
+        let exchange = async {
+            let mut last = clock.last.lock().await;
+            if last.0 <= too_early {
+                let number = clock.begun.fetch_add(1, Ordering::SeqCst) + 1;
+                *last = (number, Box::pin(self.exchange_times()).await?);
+            }
+            Ok(last.1)
+        };
+        // The limit includes the wait for the lock. Otherwise, each caller would wait for the timeouts of all others.
+        tokio::time::timeout(self.request_timeout(), exchange).await.unwrap_or(Err(StoreError::NoLeader))
     }
 
     async fn exchange_times(&self) -> Result<Timestamp, StoreError> {

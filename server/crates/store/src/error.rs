@@ -45,6 +45,8 @@ pub enum StoreError {
     Denied { identity: Identity, needs: Role },
     #[error("no leader can be reached; try again")]
     NoLeader,
+    #[error("a data group has no leader or no quorum; try again, or run `elastickv-admin doctor`")]
+    DataGroupUnavailable,
     #[error("{0} before the read was confirmed")]
     ReadInterrupted(&'static str),
     #[error("{0} after the write was accepted; its outcome is unknown")]
@@ -100,6 +102,7 @@ impl StoreError {
             Self::Rejected(_) => ErrorKind::Invalid,
             Self::Denied { .. } => ErrorKind::Denied,
             Self::NoLeader
+            | Self::DataGroupUnavailable
             | Self::ReadInterrupted(_)
             | Self::Stopping
             | Self::Lagging

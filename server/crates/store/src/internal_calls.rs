@@ -59,6 +59,7 @@ impl<P: GroupProcedure> EncodedProcedure for ForGroups<P> {
         &'a self,
         store: &'a Store,
         request: Bytes,
+        _: CallOrigin,
     ) -> BoxFuture<'a, Result<Bytes, StoreError>> {
         Box::pin(async move {
             let (id, request): (GroupId, P::Request) = decode(&request)?;
@@ -75,6 +76,7 @@ impl<P: MemberProcedure> EncodedProcedure for ForMembers<P> {
         &'a self,
         store: &'a Store,
         request: Bytes,
+        _: CallOrigin,
     ) -> BoxFuture<'a, Result<Bytes, StoreError>> {
         Box::pin(async move { Ok(serialized::encode(&self.0.execute(store, &decode(&request)?).await?)) })
     }
@@ -147,7 +149,8 @@ impl Store {
         name: &str,
         request: Bytes,
     ) -> TransportFuture<T> {
-        let call = EncodedCall { procedure: name.to_owned(), request, needs_leader: false };
+        let call =
+            EncodedCall { procedure: name.to_owned(), request, needs_leader: false, is_repeated: false };
         let response = self.parts.transport.serve_call(to, call);
         response.map(|response| decode(&response?).map_err(|_| TransportError::ConnectionLost)).boxed()
     }

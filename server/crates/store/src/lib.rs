@@ -107,7 +107,6 @@ impl Store {
         store.register_clock_calls();
         store.register_for_groups(Arc::new(scans::Hold));
         store.register_for_groups(Arc::new(two_phase::RollBack));
-        store.register_for_groups(Arc::new(writes::CommitTransaction));
         store.register_for_groups(store.read_changes.clone());
         store.start_transactions();
         store

@@ -5,6 +5,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -41,7 +42,7 @@ pub enum CallKind {
     /// The call has no effect, so it can always be repeated.
     Read,
     /// A forwarded call is repeated within [`REPEAT_WINDOW`](crate::REPEAT_WINDOW). So the procedure must deduplicate
-    /// calls with the origin [`CallOrigin::Forwarded`].
+    /// all calls whose origin is not [`CallOrigin::Local`].
     Write,
     /// Like `Write`, but the call may block indefinitely before it writes. So the window does not apply.
     BlockingWrite,
@@ -55,6 +56,8 @@ pub struct EncodedCall {
     pub request: Bytes,
     /// The receiver must refuse the call unless it is the leader.
     pub needs_leader: bool,
+    /// See [`CallOrigin::Repeated`].
+    pub is_repeated: bool,
 }
 
 #[derive(Default)]
@@ -75,6 +78,7 @@ pub(crate) trait EncodedProcedure: Send + Sync {
         &'a self,
         store: &'a Store,
         request: Bytes,
+        origin: CallOrigin,
     ) -> BoxFuture<'a, Result<Bytes, StoreError>>;
 }
 
@@ -83,9 +87,10 @@ impl<P: Procedure> EncodedProcedure for P {
         &'a self,
         _: &'a Store,
         request: Bytes,
+        origin: CallOrigin,
     ) -> BoxFuture<'a, Result<Bytes, StoreError>> {
         Box::pin(async move {
-            let response = self.execute(Arc::new(decode(request)?), CallOrigin::Forwarded).await?;
+            let response = self.execute(Arc::new(decode(request)?), origin).await?;
             Ok(response.encode_to_vec().into())
         })
     }
@@ -93,7 +98,8 @@ impl<P: Procedure> EncodedProcedure for P {
 
 impl EncodedCall {
     fn new<P: Procedure>(request: &P::Request, needs_leader: bool) -> Self {
-        Self { procedure: P::NAME.to_owned(), request: request.encode_to_vec().into(), needs_leader }
+        let request = request.encode_to_vec().into();
+        Self { procedure: P::NAME.to_owned(), request, needs_leader, is_repeated: false }
     }
 }
 
@@ -118,15 +124,28 @@ impl Store {
         kind: CallKind,
     ) -> Result<P::Response, StoreError> {
         let request = &request;
-        let local = |_, origin| async move {
-            self.leading_term().ok_or(StoreError::NoLeader)?;
-            procedure.execute(request.clone(), origin).await
-        };
+        let local = |_, origin| self.as_leader(procedure.execute(request.clone(), origin));
+        let was_sent = AtomicBool::new(false);
         let remote = |leader| {
-            let response = self.parts.transport.serve_call(leader, EncodedCall::new::<P>(request, true));
+            let is_repeated = was_sent.swap(true, Ordering::Relaxed);
+            let call = EncodedCall { is_repeated, ..EncodedCall::new::<P>(request, true) };
+            let response = self.parts.transport.serve_call(leader, call);
             response.map(|response| decode(response?).map_err(|_| TransportError::ConnectionLost)).boxed()
         };
         self.route_to_control(Requester::INTERNAL, RequestKind::Procedure(kind)).run(local, remote).await
+    }
+
+    /// Runs a procedure if this node leads the control group. If the procedure then finds no leader, it was looking for
+    /// the leader of a data group. Its caller must not retry, because it has already waited for the full timeout.
+    async fn as_leader<T>(
+        &self,
+        procedure: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        let term = self.leading_term().ok_or(StoreError::NoLeader)?;
+        procedure.await.map_err(|error| match error {
+            StoreError::NoLeader if self.leading_term() == Some(term) => StoreError::DataGroupUnavailable,
+            error => error,
+        })
     }
 
     /// Executes a procedure on all other members in parallel, and returns the responses that arrive in time.
@@ -167,13 +186,14 @@ impl Store {
     pub async fn serve_call(&self, call: EncodedCall) -> Result<Bytes, StoreError> {
         let procedure = self.procedures.by_name.read().get(call.procedure.as_str()).cloned();
         let procedure = procedure.ok_or(StoreError::UnknownProcedure(call.procedure))?;
+        let origin = if call.is_repeated { CallOrigin::Repeated } else { CallOrigin::Forwarded };
+        let response = procedure.execute_encoded(self, call.request, origin);
         if !call.needs_leader {
-            return procedure.execute_encoded(self, call.request).await;
+            return response.await;
         }
-        self.leading_term().ok_or(StoreError::NoLeader)?;
         tokio::select! {
             biased;
-            response = procedure.execute_encoded(self, call.request) => response,
+            response = self.as_leader(response) => response,
             () = self.groups().control.quorum_lost() => Err(StoreError::WriteInterrupted("the quorum was lost")),
         }
     }

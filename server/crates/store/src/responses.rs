@@ -4,6 +4,9 @@
 //! response in the same transaction as the effects. The follower sends the request to the next leader, which returns
 //! the stored response if there is one. The client notices only a delay.
 //!
+//! The first attempt may still be on its way when the request is repeated. So the response to a repeated request is
+//! stored even if the request wrote nothing. The first attempt then conflicts with it, or finds it.
+//!
 //! Each connection has one row. It contains the sequence number of the last request that has written, and its response.
 
 use std::cmp::Ordering;

@@ -26,14 +26,16 @@ pub const REPEAT_WINDOW: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// The delay before a retry that is likely to succeed.
 const SHORT_RETRY_DELAY: Duration = Duration::from_millis(2);
-/// If a procedure fails after it has run for this time, the search for a leader gets a new deadline.
+/// If a blocking procedure fails after it has run for this time, the search for a leader gets a new deadline.
 const LONG_ATTEMPT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CallOrigin {
     Local,
-    /// Another member has sent the request, or the request is a repetition of a forwarded request.
+    /// Another member has sent the request.
     Forwarded,
+    /// An earlier attempt of this procedure call was forwarded, and may still take effect.
+    Repeated,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -167,7 +169,7 @@ impl<'a> Route<'a> {
         let mut delay = if self.id == GroupId::CONTROL { RETRY_DELAY } else { SHORT_RETRY_DELAY };
         loop {
             let began = Instant::now();
-            let origin = if self.in_doubt_since.is_some() { CallOrigin::Forwarded } else { self.origin };
+            let origin = if self.in_doubt_since.is_some() { CallOrigin::Repeated } else { self.origin };
             let mut refusal = match self.attempt_locally(|group| local(group, origin)).await {
                 Ok(done) => return Ok(done),
                 Err(error) if self.origin == CallOrigin::Forwarded => return Err(error),
@@ -257,7 +259,7 @@ impl<'a> Route<'a> {
     }
 
     fn classify(&self, error: StoreError, origin: CallOrigin) -> Failure {
-        let is_repeatable = self.is_procedure() && origin == CallOrigin::Forwarded;
+        let is_repeatable = self.is_procedure() && origin != CallOrigin::Local;
         match error.kind() {
             _ if error.needs_leader() || (error.is_moved() && self.catalog_version.is_some()) => {
                 Failure::Refused(error)
@@ -277,7 +279,9 @@ impl<'a> Route<'a> {
         refusal: StoreError,
     ) -> Result<(), StoreError> {
         let now = Instant::now();
-        if self.is_procedure() && now - began >= LONG_ATTEMPT && !matches!(failure, Failure::Unreachable) {
+        // A client may be blocked through any number of leader changes. All other requests have one deadline.
+        let may_block = self.kind == RequestKind::Procedure(CallKind::BlockingWrite);
+        if may_block && now - began >= LONG_ATTEMPT && !matches!(failure, Failure::Unreachable) {
             self.deadline = None;
         }
         match failure {

@@ -24,9 +24,8 @@ use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::{Consistency, LimitError, Limits, ReadFailure, ReadPoint, WriteError, WriteRequest};
 use elastickv_types::Timestamp;
 
-use crate::across_groups::first_key;
+use crate::across_groups::Plan;
 use crate::snapshot::{ClusterSnapshot, Snapshot};
-use crate::writes::{CommitTransaction, ReadSummary};
 use crate::{Requester, Role, Store, StoreError};
 
 /// The maximum number of rows that the open savepoints may change together.
@@ -103,6 +102,7 @@ struct RecordedReads {
 #[debug("Transaction(at {})", view.timestamp())]
 pub struct Transaction {
     view: Snapshot,
+    now_ms: u64,
     limits: Limits,
     /// If false, the transaction does not record the keys that it reads.
     may_commit: bool,
@@ -114,6 +114,8 @@ pub struct Transaction {
 #[derive(Debug)]
 pub struct PendingTransaction {
     source: Source,
+    /// If the ceiling cannot be raised, the snapshot is older than this time. A TTL must not start in the past then.
+    wall_time: Timestamp,
     limits: Limits,
 }
 
@@ -135,7 +137,8 @@ impl PendingTransaction {
             }
             Source::Cluster(store, at) => (Snapshot::Cluster(ClusterSnapshot::new(store, at)), self.limits),
         };
-        Ok(Transaction { view, limits, may_commit: true, layers, reads: RefCell::default() })
+        let now_ms = view.now().max(self.wall_time).unix_ms();
+        Ok(Transaction { view, now_ms, limits, may_commit: true, layers, reads: RefCell::default() })
     }
 }
 
@@ -143,6 +146,11 @@ impl Store {
     /// Begins a transaction on this node. Unless it is stale, this node must be the leader.
     pub async fn begin_local(&self, freshness: Freshness) -> Result<PendingTransaction, StoreError> {
         let coordinator = self.groups().control();
+        if freshness != Freshness::Stale {
+            // Before this, the clock may not be synchronized.
+            coordinator.wait_for_leadership().await?;
+        }
+        let wall_time = coordinator.clock().wall_time();
         let cluster = |at| Source::Cluster(self.clone(), at);
         let source = match freshness {
             Freshness::Stale if self.is_distributed() => cluster(coordinator.clock().now()),
@@ -153,7 +161,7 @@ impl Store {
             }
             Freshness::Settled => Source::Local(coordinator.settled_read_point().await?),
         };
-        Ok(PendingTransaction { source, limits: *coordinator.limits() })
+        Ok(PendingTransaction { source, wall_time, limits: *coordinator.limits() })
     }
 
     /// Runs a short, linearizable, read-only transaction on this node, which must be the leader.
@@ -183,34 +191,36 @@ impl Store {
     }
 
     /// Commits a transaction, and waits until a majority has stored it. A transaction without writes needs no commit.
+    ///
+    /// The commit is an entry in the log of the control group, even if the keys are in data groups. So it fails if
+    /// this node is no longer the leader, and a later leader sees it in its first snapshot or never (ADR 65).
     pub async fn commit_local(&self, transaction: Transaction) -> Result<(), StoreError> {
         transaction.view.check_reads()?;
         let (reads, first_expiry, mutations) = transaction.into_write()?;
         if mutations.is_empty() {
             return Ok(());
         }
-        let write =
-            &(WriteRequest { reads, mutations, ..WriteRequest::default() }, ReadSummary::Known(first_expiry));
+        let (control, timeout) = (self.groups().control(), self.request_timeout());
+        let (write, first_expiry) =
+            (&WriteRequest { reads, mutations, ..WriteRequest::default() }, &first_expiry);
         let commit = self.with_catalog(Requester::INTERNAL, Role::Write, |catalog| async move {
-            match catalog.is_distributed() {
-                true => {
-                    let group = catalog.range_of(first_key(&write.0)).group;
-                    self.call_group(&CommitTransaction, group, write, self.request_timeout()).await
-                }
-                false => {
-                    self.write_on_leader(self.groups().control(), write.0.clone(), write.1.clone()).await
-                }
-            }
+            let committed = if catalog.is_distributed() {
+                let plan = Plan::for_control_group(&catalog, write, first_expiry.clone())?;
+                // The participants get the full timeout. If they miss it, the transaction is certainly aborted.
+                tokio::time::timeout(2 * timeout, self.commit_across_groups(control.clone(), plan)).await
+            } else {
+                tokio::time::timeout(timeout, control.write_alone(write.clone(), first_expiry.clone())).await
+            };
+            committed.unwrap_or(Err(StoreError::outcome_unknown()))
         });
-        let written = tokio::time::timeout(self.request_timeout(), commit).await;
-        written.unwrap_or(Err(StoreError::outcome_unknown())).map(drop)
+        commit.await.map(drop)
     }
 }
 
 impl Transaction {
     /// The leader's time at the start of the transaction, in Unix milliseconds.
     pub fn now_ms(&self) -> u64 {
-        self.view.now().unix_ms()
+        self.now_ms
     }
 
     /// The timestamp of the snapshot.

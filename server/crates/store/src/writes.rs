@@ -13,7 +13,7 @@ use elastickv_types::RequestId;
 
 use crate::across_groups::{Plan, Share, first_key, split_write};
 use crate::routing::RequestKind;
-use crate::{CallOrigin, ErrorKind, Group, GroupProcedure, Requester, Role, Store, StoreError};
+use crate::{CallOrigin, ErrorKind, Group, Requester, Role, Store, StoreError};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Expiry {
@@ -74,31 +74,17 @@ impl Write<'_> {
     }
 }
 
-/// What is known about the values in the read set of a write.
-#[derive(Clone, serde::Serialize, serde::Deserialize)]
-pub(crate) enum ReadSummary {
-    Unknown,
-    /// The earliest expiry that matters. The caller has also checked all limits.
-    Known(Option<ValueExpiry>),
-}
-
-/// Commits a [`Transaction`](crate::Transaction) that has read from several nodes.
-pub(crate) struct CommitTransaction;
-
-impl GroupProcedure for CommitTransaction {
-    const NAME: &'static str = "transaction.commit";
-    const IS_IDEMPOTENT: bool = false;
-    type Request = (WriteRequest, ReadSummary);
-    type Response = CommittedWrite;
-
-    async fn execute(
+impl Group {
+    /// Commits a write whose limits are checked, and whose reads are known to be valid until `first_expiry`.
+    pub(crate) async fn write_alone(
         &self,
-        store: &Store,
-        group: &Arc<Group>,
-        write: &Self::Request,
+        request: WriteRequest,
+        first_expiry: Option<ValueExpiry>,
     ) -> Result<CommittedWrite, StoreError> {
-        let (request, summary) = write.clone();
-        store.write_on_leader(group, request, summary).await
+        pause_point!(WriteRouted);
+        let done = self.write_summarized(request.reads, first_expiry, request.mutations.clone()).await?;
+        self.sample_writes(&request.mutations);
+        Ok(done)
     }
 }
 
@@ -115,36 +101,30 @@ impl Store {
         let local = |group: Arc<Group>, _| async move {
             let request = match write.changes.iter().any(Change::has_ttl) {
                 true => {
-                    // The clock of a new leader can be seconds behind until it is ready. Values would expire too early.
+                    // The clock of a new leader can be wrong until it is ready. Values would expire too early.
                     group.wait_for_leadership().await?;
                     write.request(&group)?
                 }
                 false => request.clone(),
             };
-            self.write_on_leader(&group, request, ReadSummary::Unknown).await
+            self.write_on_leader(&group, request).await
         };
         let remote = |leader| self.parts.transport.write(requester.via(leader), write);
         self.run_at_key(requester, first_key(request), RequestKind::Write, local, remote).await
     }
 
     /// Commits a write whose first key belongs to `group`.
-    pub(crate) async fn write_on_leader(
+    async fn write_on_leader(
         &self,
         group: &Arc<Group>,
         request: WriteRequest,
-        summary: ReadSummary,
     ) -> Result<CommittedWrite, StoreError> {
         if !Self::serves_alone(group, &request) {
-            return Box::pin(self.write_across_groups(group, request, summary)).await;
+            return Box::pin(self.write_across_groups(group, request)).await;
         }
         pause_point!(WriteRouted);
         let mutations = request.mutations.clone();
-        let done = match summary {
-            ReadSummary::Unknown => group.write(request).await?,
-            ReadSummary::Known(expiry) => {
-                group.write_summarized(request.reads, expiry, request.mutations).await?
-            }
-        };
+        let done = group.write(request).await?;
         group.sample_writes(&mutations);
         Ok(done)
     }
@@ -153,20 +133,16 @@ impl Store {
         &self,
         group: &Arc<Group>,
         request: WriteRequest,
-        summary: ReadSummary,
     ) -> Result<CommittedWrite, StoreError> {
         group.wait_for_leadership().await?;
         let catalog = self.groups().catalog();
         let mut parts = split_write(&catalog, &request)?;
         let is_coordinator = catalog.range_of(first_key(&request)).group == group.id() && parts.len() > 1;
         let own = parts.remove(&group.id()).filter(|_| is_coordinator).ok_or(WriteError::NotOwner)?;
-        let (is_summarized, first_expiry) = match summary {
-            ReadSummary::Unknown => (false, None),
-            ReadSummary::Known(first_expiry) => (true, first_expiry),
-        };
-        let share = |request| Share::Write { request, is_summarized };
+        let share = |request| Share::Write { request, is_summarized: false };
         let others = parts.into_iter().map(|(id, part)| (id, share(part))).collect();
-        match self.commit_across_groups(group.clone(), Plan { own: share(own), others, first_expiry }).await {
+        let plan = Plan { own: share(own), others, first_expiry: None };
+        match self.commit_across_groups(group.clone(), plan).await {
             // An earlier attempt of the request may have caused the error.
             Err(error) if request.request_id.is_some() && error.kind() != ErrorKind::OutcomeUnknown => {
                 group.look_up_result(request.request_id, KeySet::Key(first_key(&request))).await?.ok_or(error)

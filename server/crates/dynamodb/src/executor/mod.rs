@@ -191,7 +191,7 @@ impl ParsedCall {
         let run = || rows.savepoint(|| self.run(rows, shared)).into();
         match origin {
             CallOrigin::Local => run(),
-            CallOrigin::Forwarded => {
+            CallOrigin::Forwarded | CallOrigin::Repeated => {
                 rows.savepoint(|| self.at_most_once(rows, run)).unwrap_or_else(Response::from)
             }
         }

@@ -256,7 +256,7 @@ impl Writer {
         }
         match self.run_steps(rows, &job, batch) {
             Ok(Ok(response)) => batch.responses.push((job, response)),
-            Ok(Err(Interruption::Blocked(blocked))) => self.block(job, *blocked, batch),
+            Ok(Err(Interruption::Blocked(blocked))) => self.block(rows, job, *blocked, batch),
             Ok(Err(Interruption::ScriptTimedOut)) if std::mem::take(&mut job.passed_trial) => {
                 job.finish_with(&CommandError::TimedOut.into_reply());
             }
@@ -272,7 +272,7 @@ impl Writer {
         job: &Job,
         batch: &mut Batch,
     ) -> Result<Result<Response, Interruption>, StoreError> {
-        let is_forwarded = job.origin == CallOrigin::Forwarded;
+        let is_forwarded = job.origin != CallOrigin::Local;
         if is_forwarded && let Some(response) = earlier_response(rows, &job.request)? {
             return Ok(Ok(response));
         }
@@ -300,18 +300,23 @@ impl Writer {
                 break;
             }
         }
-        if is_forwarded && has_written {
+        if job.origin == CallOrigin::Repeated || (is_forwarded && has_written) {
             store_response(rows, &job.request, &execution.response)?;
         }
         Ok(Ok(execution.response))
     }
 
-    fn block(&mut self, mut job: Job, blocked: BlockedCommand, batch: &mut Batch) {
+    fn block(&mut self, rows: &Transaction, mut job: Job, blocked: BlockedCommand, batch: &mut Batch) {
         let BlockedCommand { keys, key_type, timeout, timeout_reply, repeat_as } = blocked;
         let now = Instant::now();
         job.deadline = job.deadline.or_else(|| now.checked_add(timeout?));
         if job.deadline.is_some_and(|deadline| deadline <= now) {
             let response = single_reply(&job.request, &timeout_reply);
+            if job.origin == CallOrigin::Repeated
+                && let Err(error) = store_response(rows, &job.request, &response)
+            {
+                return job.finish(Err(error));
+            }
             return batch.responses.push((job, response));
         }
         if let Some(words) = repeat_as

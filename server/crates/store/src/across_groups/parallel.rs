@@ -13,7 +13,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use elastickv_fsm::{CommittedWrite, StagedTransaction};
-use elastickv_mvcc::expiry;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::{pause_point, periodic, task};
 use elastickv_txn::{ReadAt, TransactionStatus, WriteError};
@@ -128,16 +127,14 @@ impl Store {
     /// The deadline for a parallel commit, or `None` if the transaction should use two rounds.
     pub(super) fn parallel_deadline(&self, group: &Group, plan: &Plan) -> Option<Timestamp> {
         let deadline = group.clock().now().saturating_add_ms(millis(PREPARE_WINDOW));
-        let expires_soon =
-            plan.first_expiry.as_ref().is_some_and(|first| expiry::is_expired(first.at, deadline));
         // A parallel commit locks more keys for longer, and two of them can deadlock.
         let is_contended = self.outcome_batches.is_suspended();
         let bytes = plan.others.values().chain([&plan.own]).map(|share| match share {
-            Share::Write { request, .. } => Some(request.mutations.encoded_len()),
-            Share::Locks { .. } => None,
+            Share::Write { request, is_summarized: false } => Some(request.mutations.encoded_len()),
+            // The transaction of an adapter must not commit after the term of its leader. A late prepare could do that.
+            Share::Write { is_summarized: true, .. } | Share::Locks { .. } => None,
         });
         let is_suitable = bytes.sum::<Option<usize>>().is_some_and(|bytes| bytes <= MAX_BYTES)
-            && !expires_soon
             && (!is_contended || SafetyRule::ContentionFallback.is_disabled());
         (is_suitable && self.may_stage.load(Ordering::Relaxed)).then_some(deadline)
     }

@@ -1,0 +1,106 @@
+//! Redis and DynamoDB requests while a commit is delayed, and while a data group is down.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use elastickv_sys::failpoints::PausePoint;
+use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
+use elastickv_tests::redis::Reply;
+use elastickv_tests::test_slots;
+use elastickv_tests::wait::{self, TIMEOUT};
+use futures_util::future::try_join_all;
+use serde_json::json;
+
+const CLIENTS_PER_NODE: usize = 10;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn delayed_commits_lose_nothing_and_requests_fail_while_a_data_group_is_down() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let config = ClusterConfig::on_tmpfs("adapters")
+        .election_timeout(Duration::from_secs(2))
+        .encrypted()
+        .with_redis()
+        .with_dynamodb();
+    let cluster = config.with_fault_points().start_with_learners(4).await?;
+    cluster.encrypt().await?;
+    let leader = cluster.node(cluster.leader(TIMEOUT).await?);
+    delay_push(&cluster, leader, "1").await.context("one group")?;
+    let learner = cluster.named("n4")?;
+    cluster.move_all_keys_to(learner).await?;
+    delay_push(&cluster, learner, "1").await.context("BLPOP with a timeout")?;
+    delay_push(&cluster, learner, "0").await.context("BLPOP without a timeout")?;
+    fail_without(&cluster, learner).await?;
+    cluster.finish().await
+}
+
+/// One batch of the leader pushes an element and pops it for a client of a follower. `storing` delays its commit while
+/// the leadership moves. If `storing` is the old leader, it gets the leadership back before the commit continues.
+async fn delay_push(cluster: &Cluster, storing: &Node, timeout: &'static str) -> Result<()> {
+    let old = cluster.node(cluster.leader(TIMEOUT).await?);
+    let [follower, new] = [0, 1].map(|n| cluster.node(cluster.others(old.index)[n]));
+    let (points, point) = (&storing.fault_points, PausePoint::WriteRouted.name());
+    let (mut waiter, mut pusher) = (follower.redis().await?, old.redis().await?);
+    let pop = tokio::spawn(async move { waiter.call(&["BLPOP", "queue", timeout]).await });
+    let has_blocked = async |node: &Node| {
+        let info = async { node.redis().await?.run("INFO clients").await?.text() };
+        info.await.is_ok_and(|info| info.contains("blocked_clients:1"))
+    };
+    wait::until_true("the client to block", TIMEOUT, || async {
+        pop.is_finished() || has_blocked(old).await
+    })
+    .await?;
+    let pauses = points.count(point, "held")?;
+    points.pause_at(point, 1)?;
+    pusher.send(&["RPUSH", "queue", "job"]).await?;
+    points.wait_for_pause(point, pauses + 1, TIMEOUT).await?;
+    cluster.transfer_leadership(new.index, TIMEOUT).await?;
+    wait::until_true("the new leader to execute BLPOP", TIMEOUT, || async {
+        let stores_response = points.count(point, "held").is_ok_and(|count| count > pauses + 1);
+        pop.is_finished() || stores_response || (timeout == "0" && has_blocked(new).await)
+    })
+    .await?;
+    if storing.index == old.index {
+        cluster.transfer_leadership(old.index, TIMEOUT).await?;
+    }
+    points.release(point)?;
+
+    let pushed = pusher.receive().await?;
+    ensure!(pushed == Reply::Integer(1), "RPUSH: {pushed:?}");
+    let popped = tokio::time::timeout(TIMEOUT, pop).await.context("BLPOP is still blocked")???;
+    let left = pusher.run("LPOP queue").await?;
+    let expected = Reply::Array(vec![Reply::bulk("queue"), Reply::bulk("job")]);
+    let is_delivered_once =
+        (popped == expected && left == Reply::Nil) || (popped == Reply::Nil && left == Reply::bulk("job"));
+    ensure!(is_delivered_once, "BLPOP: {popped:?}, LPOP: {left:?}");
+    Ok(())
+}
+
+async fn fail_without(cluster: &Cluster, storing: &Node) -> Result<()> {
+    cluster.kill(&[storing.index])?;
+    let redis = async |node: &Node, line: &str| {
+        let reply = node.redis().await?.call(&line.split(' ').collect::<Vec<_>>()).await?;
+        ensure!(reply.is_error("CLUSTERDOWN a data group"), "{line} on {}: {reply:?}", node.name);
+        Ok(())
+    };
+    let dynamodb = async |node: &Node, operation: &str| {
+        let request = json!({"TableName": "table", "Key": {"id": {"S": "a"}}});
+        let response = node.dynamodb().call(operation, &request).await?;
+        ensure!(response.exception() == Some("ServiceUnavailable"), "{operation}: {response:?}");
+        Ok(())
+    };
+    let all_requests = async |node: &Node| {
+        let (get, set, pop) = (redis(node, "GET a"), redis(node, "SET a 1"), redis(node, "BLPOP a 0"));
+        tokio::try_join!(get, set, pop, dynamodb(node, "GetItem"), dynamodb(node, "DeleteItem"))
+    };
+    let nodes = cluster.others(storing.index).repeat(CLIENTS_PER_NODE);
+    let requests = try_join_all(nodes.into_iter().map(|index| all_requests(cluster.node(index))));
+    tokio::time::timeout(TIMEOUT, requests).await.context("requests hang")??;
+    cluster.start(storing.index)?;
+    cluster.settle(TIMEOUT).await?;
+    wait::until("a write to succeed", TIMEOUT, || async {
+        let reply = storing.redis().await?.run("SETNX a 2").await?;
+        ensure!(reply == Reply::Integer(1), "{reply:?}");
+        Ok(())
+    })
+    .await
+}
