@@ -79,7 +79,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "the wall clock of {{ $labels.instance }} has jumped by more than a second since the node started"
+          summary: "the wall clock of {{ $labels.instance }} differs from the cluster's time by more than a second"
           action: "Fix the time synchronization of that machine. No data is lost, but encryption operations may be refused"
 
   - name: elastickv-encryption

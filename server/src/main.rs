@@ -42,6 +42,7 @@ mod testing;
 #[cfg(not(feature = "testing"))]
 #[path = "no_testing.rs"]
 mod testing;
+mod time_sync;
 
 use elastickv_sys::process;
 use mimalloc::MiMalloc;

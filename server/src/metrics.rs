@@ -102,7 +102,7 @@ impl Page {
         self.gauge("access_file_refused", help, access);
         let help = "1 if the certificate files are invalid and the previous ones remain in use";
         self.gauge("certificates_refused", help, certificates);
-        let help = "How far the wall clock has moved since the start";
+        let help = "How far the system clock is ahead of the time of a majority of the voters";
         self.gauge("clock_skew_ms", help, node.store.groups().control().clock().skew_ms());
         let help = "1 while writes are rejected because the disk is nearly full";
         self.gauge("disk_full", help, node.space.is_full());

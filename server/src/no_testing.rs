@@ -27,7 +27,7 @@ impl TestingSettings {
     }
 
     pub fn hybrid_clock(&self, clock: SharedClock) -> HybridClock {
-        HybridClock::new(clock)
+        HybridClock::unsynchronized(clock)
     }
 
     pub fn store_options(&self, options: LsmOptions) -> LsmOptions {

@@ -84,10 +84,8 @@ enum DisabledRule {
     StagedRecovery,
     ContentionFallback,
     Signatures,
-    CommitTerm,
-    UnraisedExpiry,
+    ShortCeiling,
     MajorityClock,
-    StatusWithoutLease,
     SenderMembership,
     ClusterCertificates,
     DataGroupMarks,
@@ -125,10 +123,8 @@ impl DisabledRule {
             DisabledRule::StagedRecovery => &[SafetyRule::StagedRecovery],
             DisabledRule::ContentionFallback => &[SafetyRule::ContentionFallback],
             DisabledRule::Signatures => &[SafetyRule::Signatures],
-            DisabledRule::CommitTerm => &[SafetyRule::CommitTerm],
-            DisabledRule::UnraisedExpiry => &[SafetyRule::UnraisedExpiry],
+            DisabledRule::ShortCeiling => &[SafetyRule::ShortCeiling],
             DisabledRule::MajorityClock => &[SafetyRule::MajorityClock],
-            DisabledRule::StatusWithoutLease => &[SafetyRule::StatusWithoutLease],
             DisabledRule::SenderMembership => &[SafetyRule::SenderMembership],
             DisabledRule::ClusterCertificates => &[SafetyRule::ClusterCertificates],
             DisabledRule::DataGroupMarks => &[SafetyRule::DataGroupMarks],
@@ -187,7 +183,8 @@ impl TestingSettings {
     pub fn hybrid_clock(&self, clock: SharedClock) -> HybridClock {
         match self.without {
             Some(DisabledRule::Ceiling) => HybridClock::following_wall_clock(clock),
-            _ => HybridClock::new(clock),
+            Some(DisabledRule::MajorityClock) => HybridClock::new(clock),
+            _ => HybridClock::unsynchronized(clock),
         }
     }
 

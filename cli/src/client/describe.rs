@@ -76,6 +76,7 @@ impl From<v1::DescribeResponse> for NodeDescription {
                 full: disk.full,
             }),
             unix_ms: wire.unix_ms,
+            cluster_time_ms: Some(wire.cluster_time_ms).filter(|ms| *ms > 0),
             certificate_ends_ms: Some(wire.certificate_ends_ms).filter(|at| *at > 0),
             rejected_files: files.iter().filter(|(_, rejected)| *rejected).map(|(file, _)| *file).collect(),
             log: wire.log.map(LogView::from).unwrap_or_default(),

@@ -27,6 +27,8 @@ pub struct NodeDescription {
     pub disk: Option<DiskView>,
     /// The node's wall-clock time when it answered. Zero if the node's build does not report the time.
     pub unix_ms: u64,
+    /// The cluster's time when the node answered, if the node knows it.
+    pub cluster_time_ms: Option<u64>,
     /// When the node's certificate expires. `None` if the node has no certificate.
     pub certificate_ends_ms: Option<u64>,
     /// Configuration files that the node could not reload. The node still uses their previous content.

@@ -113,7 +113,7 @@ codes! {
         TargetNotEmpty
     }
     findings {
-        DigestsDiffer LeakFound BadCanaries StageFailed PatientIll ClocksApart CertificateEnds JobStands
+        DigestsDiffer LeakFound BadCanaries StageFailed PatientIll ClocksApart ClusterTimeWrong CertificateEnds JobStands
         OperationStands BackupOld NoSpareVoter NotAllSealed NotLookedAt FilesRejected
     }
     ranges {

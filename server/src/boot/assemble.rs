@@ -13,7 +13,7 @@ use elastickv_sys::latency::Stopwatch;
 use elastickv_sys::random::SystemRandom;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task::in_place;
-use elastickv_txn::{ReadPool, watch_clock_skew};
+use elastickv_txn::ReadPool;
 use elastickv_types::{GroupId, StoreId};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
@@ -172,7 +172,6 @@ pub async fn assemble(
     let serving_state = Arc::new(ServingState::default());
     let admission = serving_state.admission(&space);
     let hybrid_clock = config.testing.hybrid_clock(clock.clone());
-    watch_clock_skew(hybrid_clock.clone());
     let services = ReplicaServices {
         clock: clock.clone(),
         hybrid_clock,
@@ -196,6 +195,7 @@ pub async fn assemble(
     let hosting = Hosting::start(store.clone(), opener, node_keys, services);
     let hosting = hosting.map_err(|error| refusal::data_dir(&dir, &error))?;
     space.start(hosting.clone());
+    crate::time_sync::start(store.clone(), hosting.clone(), clock.clone());
     let balancer_host = BalancerHost {
         format: ranges::supported_format(&config),
         zone: config.locality.clone().unwrap_or_default(),

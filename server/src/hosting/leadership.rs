@@ -27,8 +27,12 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, derive_more::Display, Serialize, Deserialize,
 )]
 pub enum LeadershipObstacle {
+    #[display("its clock is far from the clocks of the voters")]
+    WrongClock,
     #[display("its disk is full")]
     FullDisk,
+    #[display("it does not know the cluster's time")]
+    UnknownTime,
     #[display("it is draining")]
     Draining,
 }
@@ -37,7 +41,7 @@ impl LeadershipObstacle {
     /// Whether the node starts no elections and declines transfers. Otherwise, such a leader is better than no leader.
     fn forbids_election(self) -> bool {
         match self {
-            Self::FullDisk => false,
+            Self::WrongClock | Self::FullDisk | Self::UnknownTime => false,
             Self::Draining => true,
         }
     }

@@ -59,6 +59,9 @@ impl Node {
             reasons.push(NotReadyReason::new("NoLeader", "no quorum: no leader is known"));
         } else if !state.serving.load(Ordering::SeqCst) {
             reasons.push(NotReadyReason::starting());
+        } else if !self.store.groups().control().clock().is_synchronized() {
+            let text = "the cluster's time is unknown: the clocks of a majority of the voters must agree";
+            reasons.push(NotReadyReason::new("UnknownTime", text));
         }
         let lag = index(group.committed).saturating_sub(index(group.applied));
         if let Some(waiting) = group.waiting {

@@ -79,6 +79,16 @@ async fn drain(node: Arc<Node>) -> Result<v1::DrainResponse, ErrorResponse> {
     Ok(v1::DrainResponse { transferred, unchanged })
 }
 
+/// The time from which this node would continue as the leader of its groups.
+fn cluster_time(node: &Node) -> Timestamp {
+    let clock = node.store.groups().control().clock();
+    if !clock.is_synchronized() {
+        return Timestamp::ZERO;
+    }
+    let groups = node.store.groups().all();
+    groups.iter().map(|group| group.group().timestamps().promised()).fold(clock.now(), Timestamp::max)
+}
+
 #[tonic::async_trait]
 impl Cluster for ClusterService {
     async fn describe(&self, _request: Request<v1::DescribeRequest>) -> RpcResult<v1::DescribeResponse> {
@@ -107,6 +117,7 @@ impl Cluster for ClusterService {
             access_file_rejected,
             certificates_rejected,
             catalog_version: node.store.groups().catalog().version.get(),
+            cluster_time_ms: cluster_time(node).unix_ms(),
         }))
     }
 

@@ -19,11 +19,11 @@ use crate::summary::InjectedFault;
 use crate::wait::{self, TIMEOUT};
 use crate::workload::WorkloadProgress;
 
-/// Size of a clock jump, forward or backward.
-pub const CLOCK_JUMP: Duration = Duration::from_secs(3600);
+/// Size of a clock jump, forward or backward. After a much larger jump, the node would hand over its leadership.
+pub const CLOCK_JUMP: Duration = Duration::from_secs(8);
 
 /// The server's log message after a clock jump.
-const CLOCK_JUMP_MESSAGE: &str = "the wall clock has moved";
+const CLOCK_JUMP_MESSAGE: &str = "the system clock of this node";
 
 /// Operations that a leader with a wrong clock must acknowledge. The number is high enough to include writes that began
 /// under this leader. A single operation could be a read, or a late response from the previous leader.
@@ -44,7 +44,7 @@ pub enum FaultKind {
     BlockMessagesToLeader,
     /// Reset all connections between the leader and the others.
     ResetLeaderConnections,
-    /// Move a node's wall clock by an hour, restart the node with this clock, and make it the leader. Then
+    /// Move a node's wall clock by some seconds, restart the node with this clock, and make it the leader. Then
     /// move the clock back and restart the node again.
     JumpClock,
 }
@@ -179,8 +179,8 @@ async fn partition(
 
 async fn move_clock(cluster: &Cluster, progress: &WorkloadProgress, random: &mut StdRng) -> Result<usize> {
     let victim = *cluster.node_indexes().choose(random).context("no nodes")?;
-    let hour = CLOCK_JUMP.as_millis() as i64;
-    let offset_ms = if random.random() { hour } else { -hour };
+    let jump = CLOCK_JUMP.as_millis() as i64;
+    let offset_ms = if random.random() { jump } else { -jump };
     move_clock_and_wait(cluster, victim, offset_ms).await?;
     progress.wait_for_acknowledged(1, TIMEOUT).await?;
     kill(cluster, victim, random).await?;
@@ -188,8 +188,6 @@ async fn move_clock(cluster: &Cluster, progress: &WorkloadProgress, random: &mut
     progress.wait_for_acknowledged(ACKNOWLEDGED_WITH_WRONG_CLOCK, TIMEOUT).await?;
     move_clock_and_wait(cluster, victim, 0).await?;
     progress.wait_for_acknowledged(1, TIMEOUT).await?;
-    // Restart the node with the correct clock. A server measures clock jumps relative to its start time.
-    kill(cluster, victim, random).await?;
     Ok(2)
 }
 

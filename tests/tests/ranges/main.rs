@@ -13,6 +13,7 @@ mod bank;
 mod capacity;
 mod catalog;
 mod clients;
+mod clocks;
 mod encryption;
 mod histories;
 mod hosting;

@@ -21,6 +21,9 @@ use crate::args::credentials::quoted;
 use crate::client::{CallPlan, CallTarget, Session, TimeLimit, rpc};
 use crate::error::{CliError, Code};
 
+/// A value can expire this much too early. The lease is longer by this time, so the holder always gives up first.
+const CLOCK_TOLERANCE: Duration = Duration::from_millis(500);
+
 pub struct LeaseLock<'a> {
     pub session: &'a Session,
     pub name: &'a str,
@@ -137,7 +140,7 @@ impl LeaseLock<'_> {
     }
 
     fn new_lease(&self) -> Result<v1::Mutation, CliError> {
-        commit::put(self.lease_key().into(), Vec::new(), Some(self.ttl))
+        commit::put(self.lease_key().into(), Vec::new(), Some(self.ttl + CLOCK_TOLERANCE))
     }
 
     async fn commit_as_holder(&self, lease: Lease, mutations: Vec<v1::Mutation>) -> Result<(), CliError> {

@@ -45,11 +45,20 @@ super::entries! {
     }
     ClocksApart 2011 Warnings {
         title: "the clock of a member differs from the clocks of the other members",
-        state: "lock timeouts and recorded times may be wrong; commit timestamps are not affected",
+        state: "times in its log are wrong; timestamps and expiry follow the majority of the voters",
         hint: "check the time service of that machine: chronyc tracking, or timedatectl",
         story: "The command compares the clocks of the members with each other. Differences of more than half a second \
-                are reported. If a difference exceeds ten seconds, the preflight checks of encryption operations \
-                fail.",
+                are reported. If a difference exceeds ten seconds, the member hands over its leaderships, and the \
+                preflight checks of encryption operations fail.",
+    }
+    ClusterTimeWrong 2020 Warnings {
+        title: "the cluster's time differs from the clocks of the members",
+        state: "expiry times and timestamps are wrong by this difference",
+        hint: "correct the clocks of the voters, and read the section Clocks of the operator guide",
+        story: "The cluster's time follows the clocks of a majority of the voters, but it never goes backwards. If \
+                these clocks were ahead, the cluster's time runs at half speed until they have caught up. To get rid \
+                of a large lead, copy the data to a new cluster. A cluster with one voter ignores changes of its \
+                clock until the node restarts.",
     }
     CertificateEnds 2012 Warnings {
         title: "the certificate of a node expires soon",

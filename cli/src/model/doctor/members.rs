@@ -9,6 +9,8 @@ use crate::model::{Millis, duration_text, status_warnings};
 
 /// A clock difference above this number of milliseconds causes a warning. The preflight checks use the same limit.
 const WARNING_SKEW_MS: u64 = 500;
+/// The limit for the cluster's time is higher, because that time is normally up to half a second ahead.
+const WARNING_CLUSTER_SKEW_MS: u64 = 2_000;
 /// Beyond this difference, the preflight checks fail.
 const FAULT_SKEW_MS: u64 = 10_000;
 /// Certificates that expire within this time should be replaced.
@@ -45,11 +47,12 @@ fn suggest_recovery(survey: &Survey, finding: &mut Finding) {
     }
 }
 
-/// Compares each member's clock with the median of all members. The clock of the operator's machine is not used.
+/// Compares each member's clock, and the cluster's time, with the median of all members. The clock of the operator's machine is not used.
 pub fn clocks(survey: &Survey) -> Vec<Finding> {
     let answering = survey.members.iter().filter(|member| member.facts().is_some());
-    let clocks =
-        answering.filter_map(|member| Some((&member.entry.name, member.reply.as_ref()?.clock_offset()?)));
+    let clocks = answering
+        .clone()
+        .filter_map(|member| Some((&member.entry.name, member.reply.as_ref()?.clock_offset()?)));
     let mut offsets: Vec<i64> = clocks.clone().map(|(_, (offset, _))| offset).collect();
     offsets.sort_unstable();
     let Some(&median) = offsets.get(offsets.len() / 2) else { return Vec::new() };
@@ -61,7 +64,23 @@ pub fn clocks(survey: &Survey) -> Vec<Finding> {
         let finding = Finding::new(Code::ClocksApart, name, text).with_severity(severity);
         (skew_ms > WARNING_SKEW_MS).then_some(finding)
     });
-    findings.collect()
+    findings.chain(cluster_time(answering, median)).collect()
+}
+
+/// Uses the latest time that a member reports, because that time spreads to all members.
+fn cluster_time<'a>(members: impl Iterator<Item = &'a SurveyedMember>, median: i64) -> Option<Finding> {
+    let leads = members.filter_map(|member| {
+        let (facts, (offset, uncertainty)) = (member.facts()?, member.reply.as_ref()?.clock_offset()?);
+        let lead = facts.cluster_time_ms?.checked_signed_diff(facts.unix_ms)?;
+        Some((lead.saturating_add(offset).saturating_sub(median), uncertainty))
+    });
+    let (lead, uncertainty) = leads.max()?;
+    let skew_ms = lead.unsigned_abs().saturating_sub(uncertainty);
+    let direction = if lead > 0 { "ahead of" } else { "behind" };
+    let text = format!("the cluster's time is {} {direction} the members' clocks", Millis(skew_ms));
+    let severity = if skew_ms > FAULT_SKEW_MS { Severity::Fault } else { Severity::Warning };
+    let finding = Finding::new(Code::ClusterTimeWrong, "cluster", text).with_severity(severity);
+    (skew_ms > WARNING_CLUSTER_SKEW_MS).then_some(finding)
 }
 
 fn certificate(member: &SurveyedMember, now_ms: u64) -> Option<Finding> {
@@ -113,7 +132,8 @@ mod tests {
         let received_ms = NOW - 3_600_000;
         let answer = |(node, n)| NodeReply { received_ms, ..reply(&format!("10.0.0.1{n}:50051"), node) };
         let findings = of_survey(&Survey::of(nodes.into_iter().zip(1..=3).map(answer).collect()), NOW);
-        assert!(findings.iter().all(|finding| finding.subject == "n3"), "{findings:?}");
+        let is_expected = |it: &Finding| it.subject == "n3" || it.code == Code::ClusterTimeWrong;
+        assert!(findings.iter().all(is_expected), "{findings:?}");
         findings.iter().map(|finding| (finding.severity, finding.code)).collect()
     }
 
@@ -123,6 +143,14 @@ mod tests {
         assert!(found(|n3| n3.unix_ms += 400).is_empty());
         assert_eq!(found(|n3| n3.unix_ms += 2000), [(Warning, Code::ClocksApart)]);
         assert_eq!(found(|n3| n3.unix_ms -= 60_000), [(Fault, Code::ClocksApart)]);
+    }
+
+    #[test]
+    fn compares_the_time_of_the_cluster_with_the_clocks() {
+        let with_lead = |ms| found(|n3| n3.cluster_time_ms = NOW.checked_add_signed(ms));
+        assert!(with_lead(450).is_empty());
+        assert_eq!(with_lead(3_000), [(Warning, Code::ClusterTimeWrong)]);
+        assert_eq!(with_lead(-60_000), [(Fault, Code::ClusterTimeWrong)]);
     }
 
     #[test]

@@ -54,11 +54,9 @@ pub enum SafetyRule {
     ContentionFallback,
     /// A DynamoDB request must have a valid signature.
     Signatures,
-    /// A transaction of an adapter commits only while the leader that executed it is still in the same term.
-    CommitTerm,
-    /// Values expire by the wall time of the leader, not by timestamps, which can be ahead of the wall time.
-    UnraisedExpiry,
-    /// A node whose clock is far from the clocks of the majority does not lead.
+    /// The ceiling of timestamps is at most 400 ms ahead of wall time.
+    ShortCeiling,
+    /// Every node uses the time of the majority, and hands over its leaderships if its own clock is far from that time.
     MajorityClock,
     /// A coordinator's group reports a transaction as aborted only after a majority has confirmed its leader.
     StatusWithoutLease,

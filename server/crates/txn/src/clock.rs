@@ -1,12 +1,12 @@
 //! The hybrid clock of a node. Its timestamps always increase and stay close to wall time.
 //!
-//! Wall time is read only once, when the process starts. After that, the monotonic clock measures the elapsed
-//! time. Later changes of the wall clock do not affect timestamps; they are reported as
-//! [skew](HybridClock::skew_ms).
+//! *Wall time* is the time on which a majority of the voters agrees (ADR 64). The monotonic clock measures it, and the
+//! server [corrects](HybridClock::synchronize) it regularly. The system clock of this node is only the first guess.
 //!
 //! A timestamp from a reader or an earlier leader can be ahead of this clock. The clock is then *raised* to that
 //! timestamp and runs at half speed until wall time catches up. A stopped clock would run out of timestamps, because
 //! one millisecond has only 65,536 of them. While the clock is ahead, values with a time to live can expire early.
+//! [`crate::ceiling`] limits this lead.
 //!
 //! ```text
 //! hybrid          ┌──────────── half speed ─────────┐
@@ -20,6 +20,7 @@ use std::time::Duration;
 use elastickv_sys::clock::{MonotonicTime, SharedClock};
 use elastickv_types::{Timestamp, millis};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 /// The clock of a node. Clones share their state.
 #[derive(Clone, Debug)]
@@ -29,8 +30,8 @@ pub struct HybridClock(Arc<ClockInner>);
 struct ClockInner {
     clock: SharedClock,
     started: MonotonicTime,
-    unix_at_start: Duration,
     state: Mutex<ClockState>,
+    is_synchronized: watch::Sender<bool>,
     /// If set, timestamps come directly from the wall clock. Only tests set this flag.
     follows_wall_clock: bool,
 }
@@ -40,6 +41,8 @@ struct ClockState {
     /// The highest timestamp that was assigned or used for a read. The clock assigns only higher timestamps.
     last: Timestamp,
     lead: Lead,
+    /// The wall time at `started`.
+    unix_at_start: Duration,
 }
 
 /// How far the hybrid clock was ahead of wall time (`by`), and when this was measured (`since`).
@@ -69,8 +72,16 @@ impl TimestampRange {
 }
 
 impl HybridClock {
+    /// Creates a clock that trusts the system clock.
     pub fn new(clock: SharedClock) -> Self {
         Self::with_mode(clock, false)
+    }
+
+    /// Creates a clock that a leader may use only after the first call of [`Self::synchronize`].
+    pub fn unsynchronized(clock: SharedClock) -> Self {
+        let clock = Self::new(clock);
+        clock.0.is_synchronized.send_replace(false);
+        clock
     }
 
     /// Creates a clock that follows the wall clock, even backwards. Only tests use it.
@@ -82,11 +93,12 @@ impl HybridClock {
     fn with_mode(clock: SharedClock, follows_wall_clock: bool) -> Self {
         let started = clock.now();
         let lead = Lead { by: Duration::ZERO, since: started };
+        let unix_at_start = Duration::from_millis(clock.unix_ms());
         Self(Arc::new(ClockInner {
             started,
-            unix_at_start: Duration::from_millis(clock.unix_ms()),
             clock,
-            state: Mutex::new(ClockState { last: Timestamp::ZERO, lead }),
+            state: Mutex::new(ClockState { last: Timestamp::ZERO, lead, unix_at_start }),
+            is_synchronized: watch::Sender::new(true),
             follows_wall_clock,
         }))
     }
@@ -96,14 +108,39 @@ impl HybridClock {
         !self.0.follows_wall_clock
     }
 
-    /// The expected wall time: the wall time when this clock was created, plus the time elapsed since then.
-    fn expected(&self, now: MonotonicTime) -> Duration {
-        self.0.unix_at_start + now.since(self.0.started)
+    pub fn is_synchronized(&self) -> bool {
+        *self.0.is_synchronized.borrow()
     }
 
-    fn physical(&self, lead: Lead) -> Timestamp {
+    pub(crate) async fn wait_until_synchronized(&self) {
+        // This cannot fail, because `self` holds the sender.
+        drop(self.0.is_synchronized.subscribe().wait_for(|is_synchronized| *is_synchronized).await);
+    }
+
+    /// Adds a correction to the wall time. Timestamps keep increasing, even if the correction is negative.
+    pub fn synchronize(&self, correction_ms: i64) {
+        let mut state = self.0.state.lock();
+        if correction_ms != 0 {
+            let by = Duration::from_millis(correction_ms.unsigned_abs());
+            let start = state.unix_at_start;
+            state.unix_at_start = if correction_ms > 0 { start + by } else { start.saturating_sub(by) };
+            state.lead = self.lead_of(&state, state.last);
+        }
+        self.0.is_synchronized.send_if_modified(|is_synchronized| !std::mem::replace(is_synchronized, true));
+    }
+
+    fn wall(&self, state: &ClockState, now: MonotonicTime) -> Duration {
+        state.unix_at_start + now.since(self.0.started)
+    }
+
+    fn lead_of(&self, state: &ClockState, timestamp: Timestamp) -> Lead {
+        let since = self.0.clock.now();
+        Lead { by: Duration::from_millis(timestamp.unix_ms()).saturating_sub(self.wall(state, since)), since }
+    }
+
+    fn physical(&self, state: &ClockState) -> Timestamp {
         let now = self.0.clock.now();
-        Timestamp::from_unix_ms(millis(self.expected(now) + lead.at(now)))
+        Timestamp::from_unix_ms(millis(self.wall(state, now) + state.lead.at(now)))
     }
 
     /// Only tests use this function. Its timestamps can repeat if the wall clock goes backwards.
@@ -117,19 +154,23 @@ impl HybridClock {
         Some(TimestampRange { first, last })
     }
 
-    /// The current time. All timestamps assigned later are higher.
+    /// The current time. Once the clock is synchronized, all timestamps assigned later are higher.
     pub fn now(&self) -> Timestamp {
         if self.0.follows_wall_clock {
             return Timestamp::from_unix_ms(self.0.clock.unix_ms());
         }
         let mut state = self.0.state.lock();
-        state.last = state.last.max(self.physical(state.lead));
-        state.last
+        let now = state.last.max(self.physical(&state));
+        // The system clock may be far ahead, and `last` could never be corrected.
+        if self.is_synchronized() {
+            state.last = now;
+        }
+        now
     }
 
     /// The wall time. Raising the hybrid clock does not affect it.
     pub fn wall_time(&self) -> Timestamp {
-        Timestamp::from_unix_ms(millis(self.expected(self.0.clock.now())))
+        Timestamp::from_unix_ms(millis(self.wall(&self.0.state.lock(), self.0.clock.now())))
     }
 
     /// Moves the clock forward to at least `to`. All timestamps assigned later are above `to`.
@@ -139,10 +180,9 @@ impl HybridClock {
         }
         let mut state = self.0.state.lock();
         state.last = state.last.max(to);
-        let since = self.0.clock.now();
-        let by = Duration::from_millis(to.unix_ms()).saturating_sub(self.expected(since));
-        if by > state.lead.at(since) {
-            state.lead = Lead { by, since };
+        let lead = self.lead_of(&state, to);
+        if lead.by > state.lead.at(lead.since) {
+            state.lead = lead;
         }
     }
 
@@ -153,18 +193,15 @@ impl HybridClock {
             return self.allocate_from_wall_clock(count);
         }
         let mut state = self.0.state.lock();
-        let first = state.last.next()?.max(self.physical(state.lead));
+        let first = state.last.next()?.max(self.physical(&state));
         let last = first.checked_add(count.saturating_sub(1)).filter(|last| *last <= limit)?;
         state.last = last;
         Some(TimestampRange { first, last })
     }
 
-    /// The total adjustment of the wall clock since the process started, in milliseconds. It can be negative.
+    /// How far the system clock of this node is ahead of wall time, in milliseconds. It can be negative.
     pub fn skew_ms(&self) -> i64 {
-        let expected = millis(self.expected(self.0.clock.now()));
-        let wall = self.0.clock.unix_ms();
-        let by = i64::try_from(wall.abs_diff(expected)).unwrap_or(i64::MAX);
-        if wall < expected { -by } else { by }
+        self.0.clock.unix_ms().checked_signed_diff(self.wall_time().unix_ms()).unwrap_or(i64::MAX)
     }
 }
 

@@ -139,7 +139,14 @@ impl Coordinator {
             pins.clone(),
             holds.clone(),
         );
-        let reads = ReadCoordinator::new(group.clone(), oracle.clone(), proposer.clone(), rules, lock_waits);
+        let reads = ReadCoordinator::new(
+            group.clone(),
+            oracle.clone(),
+            proposer.clone(),
+            rules,
+            lock_waits,
+            retention,
+        );
         let collector = GarbageCollector::start(group.clone(), pins.clone(), gc_rate, admission.clone());
         let _lock_cleaner = lock_cleanup::start(group.clone(), oracle.clock().clone(), proposer.clone());
         Self {
@@ -226,6 +233,10 @@ impl Coordinator {
         consistency: Consistency,
     ) -> Result<ReadOutput<Option<ReadValue>>, ReadFailure> {
         self.limits.check_key(&key)?;
+        if (at, consistency) == (ReadAt::Newest, Consistency::Linearizable) {
+            let ReadOutput { index, at, mut found } = self.get_many(&[key], at, consistency).await?;
+            return Ok(ReadOutput { index, at, found: found.pop().flatten() });
+        }
         let point = self.reads.single_read_point(KeySet::Key(&key), at, consistency).await?;
         self.look_up(move || {
             read_output(point.open_for(KeySet::Key(&key))?, |read| Ok(read.rows().get(&key, read.at)?))
@@ -337,6 +348,8 @@ impl Coordinator {
             let Ok(allocated) = self.oracle.allocate(term, count) else { continue };
             let Some(allocated) = allocated else {
                 let needed = self.oracle.clock().now().checked_add(count).unwrap_or(Timestamp::MAX);
+                // A client that asks for more timestamps than the clock produces must not push the clock ahead.
+                self.reads.wait_until_readable(needed).await;
                 if self.reads.ensure_ceiling_above(needed).await {
                     continue;
                 }

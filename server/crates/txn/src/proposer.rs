@@ -249,15 +249,8 @@ impl ProposerTask {
         if self.group.has_log_space_for(bytes) { Ok(term) } else { Err(WriteError::StorageFull) }
     }
 
-    /// Waits until this node is ready to act as leader, and returns the term. A new leader must first apply
-    /// an entry of its own term. Until then, it may not know all timestamps that earlier leaders have used.
     async fn wait_for_leadership(&self) -> Result<Term, WriteError> {
-        let term = self.group.wait_until_ready_to_lead().await?;
-        self.oracle.start_term(term, self.group.timestamps().promised());
-        if self.group.with_state(|state| state.control.is_none() || state.catalog.is_distributed()) {
-            self.oracle.use_short_window();
-        }
-        Ok(term)
+        Ok(self.oracle.wait_for_leadership(&self.group).await?)
     }
 
     async fn propose_writes(&self, term: Term, batch: Vec<QueuedWrite>, permit: OwnedSemaphorePermit) {
@@ -346,7 +339,7 @@ impl ProposerTask {
             Err(error) => return answer(Err(error)),
         };
         let now = self.oracle.clock().now();
-        let Some(ceiling) = self.oracle.ceiling().renewal(needed.max(now)) else { return answer(Ok(())) };
+        let Some(ceiling) = self.oracle.renewal(needed.max(now)) else { return answer(Ok(())) };
         if !self.group.has_log_space_for(BOUNDS_BYTES) {
             return answer(Err(WriteError::StorageFull));
         }

@@ -9,19 +9,21 @@
 //! If the term has changed since step 1, another leader may have acknowledged writes above the timestamp. So
 //! all steps are repeated.
 //!
-//! A single read of the newest versions does not need to be repeatable, so it skips step 2. Its timestamp is the
-//! current time, so that expired values are hidden. If the current time is above the ceiling, the leader raises the
-//! ceiling. If that fails, for example on a full disk, the read uses the ceiling as its timestamp.
+//! A single read of the newest versions does not need to be repeatable, so it skips step 2. It also accepts a ceiling
+//! that is a few seconds old, so that it rarely waits for a log entry. It reports a timestamp at or below that ceiling.
+//! If it finds a value that has expired since that timestamp, the caller repeats it as a repeatable read.
 //!
 //! A prepared transaction may already be committed in another group. So a read of the newest versions first waits for
 //! the prepared transactions that write its keys. After step 3, every read waits for those that were prepared up to its
 //! timestamp. If a transaction is prepared after this wait, the read reports a timestamp below its commit.
 
-use elastickv_consensus::{GroupError, GroupHandle, GroupTimestamps, ReadView};
+use std::time::Duration;
+
+use elastickv_consensus::{GroupError, GroupHandle, ReadView};
 use elastickv_fsm::{AppliedState, CommitPosition, KeySet};
 use elastickv_mvcc::{RowError, RowReader};
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_types::{LogIndex, RequestId, Term, Timestamp, TransactionId};
+use elastickv_types::{LogIndex, RequestId, Term, Timestamp, TransactionId, millis};
 
 use crate::ceiling::latest_readable;
 use crate::limits::LimitError;
@@ -30,6 +32,10 @@ use crate::proposer::Proposer;
 use crate::safety_rules::ReadSafetyRules;
 use crate::timestamp_oracle::TimestampOracle;
 use crate::write::WriteError;
+
+/// How far the timestamp that a single read reports may be behind the clock.
+const MAX_LAG: Duration = Duration::from_secs(5);
+const MAX_CLOCK_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Consistency {
@@ -178,6 +184,7 @@ pub struct ReadCoordinator {
     oracle: TimestampOracle,
     proposer: Proposer,
     rules: ReadSafetyRules,
+    max_lag_ms: u64,
     pub lock_waits: LockWaits,
 }
 
@@ -188,8 +195,11 @@ impl ReadCoordinator {
         proposer: Proposer,
         rules: ReadSafetyRules,
         lock_waits: LockWaits,
+        retention: Duration,
     ) -> Self {
-        Self { group, oracle, proposer, rules, lock_waits }
+        // The reported timestamp must stay readable long enough for a write that depends on the read.
+        let max_lag_ms = millis(MAX_LAG.min(retention / 10));
+        Self { group, oracle, proposer, rules, max_lag_ms, lock_waits }
     }
 
     /// Prepares a single read. A read of the newest versions is not repeatable.
@@ -292,6 +302,15 @@ impl ReadCoordinator {
         }
     }
 
+    /// Waits until the clock may be moved to `at`. The wait is limited, because `at` may come from a wrong clock.
+    pub async fn wait_until_readable(&self, at: Timestamp) {
+        let clock = self.oracle.clock();
+        let early_ms = at.unix_ms().saturating_sub(latest_readable(clock.now(), clock.wall_time()).unix_ms());
+        if early_ms > 0 {
+            tokio::time::sleep(Duration::from_millis(early_ms).min(MAX_CLOCK_WAIT)).await;
+        }
+    }
+
     /// Ensures that new writes get a timestamp above `at`, the timestamp of their read set.
     pub async fn order_writes_after(&self, at: Timestamp) -> Result<(), ReadFailure> {
         self.wait_for_leadership().await?;
@@ -342,18 +361,13 @@ impl ReadCoordinator {
     async fn newest(&self, keys: KeySet<'_>) -> Result<ReadTimestamp, ReadFailure> {
         loop {
             let term = self.lead_for(keys, ReadAt::Newest).await?;
-            let now = self.oracle.clock().now();
-            let covered = self.ensure_ceiling_above(now).await;
-            let settled = self.oracle.settled_up_to(now);
+            let at = self.oracle.clock().now();
+            // The next leader reaches wall time by itself. It reaches a later time only through the ceiling.
+            let is_ahead = at.unix_ms() > self.oracle.clock().wall_time().unix_ms();
+            // This fails on a full disk. The reported timestamp then lags further.
+            self.ensure_ceiling_above(at.saturating_sub_ms(if is_ahead { 0 } else { self.max_lag_ms })).await;
+            let settled = self.oracle.settled_up_to(at.min(self.oracle.ceiling().limit()));
             if self.group.wait_for_acknowledged_writes().await? == term {
-                let (at, settled) = match covered {
-                    true => (now, settled),
-                    false => {
-                        let GroupTimestamps { last_commit_ts, ceiling, oldest } = self.group.timestamps();
-                        let applied = last_commit_ts.max(oldest);
-                        (applied.max(now.min(ceiling)), applied)
-                    }
-                };
                 self.wait_until_settled(&self.prepared_writers(keys, at)).await?;
                 return Ok(ReadTimestamp::Settled { at, settled });
             }
@@ -412,17 +426,14 @@ impl ReadCoordinator {
             return Ok(known_term);
         }
         // The future is boxed to keep the futures of all reads and writes small.
-        let term = Box::pin(self.group.wait_until_ready_to_lead()).await?;
-        self.oracle.start_term(term, self.group.timestamps().promised());
-        Ok(term)
+        Box::pin(self.oracle.wait_for_leadership(&self.group)).await
     }
 
     /// Raises the ceiling above a timestamp, if necessary. Returns `false` if that fails, for example because
     /// the disk is full.
     pub async fn ensure_ceiling_above(&self, at: Timestamp) -> bool {
-        let ceiling = self.oracle.ceiling();
-        if at <= ceiling.limit() {
-            if ceiling.renewal(at).is_some() {
+        if at <= self.oracle.ceiling().limit() {
+            if self.oracle.renewal(at).is_some() {
                 self.proposer.raise_ceiling_early(at);
             }
             return true;

@@ -14,6 +14,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use elastickv_consensus::{GroupError, GroupHandle};
 use elastickv_types::{Term, Timestamp};
 use tokio::sync::watch;
 
@@ -74,11 +75,22 @@ impl TimestampOracle {
         });
     }
 
-    pub fn use_short_window(&self) {
-        self.state.send_if_modified(|state| {
-            state.ceiling.use_short_window();
-            false
-        });
+    /// Waits until this node is ready to act as leader, and returns the term. A new leader must first apply an entry of
+    /// its own term. Until then, it may not know all timestamps that earlier leaders have used.
+    pub async fn wait_for_leadership(&self, group: &GroupHandle) -> Result<Term, GroupError> {
+        let term = group.wait_until_ready_to_lead().await?;
+        if !self.clock.is_synchronized() {
+            let limit = group.config().longest_election_timeout();
+            let synchronized = tokio::time::timeout(limit, self.clock.wait_until_synchronized()).await;
+            synchronized.map_err(|_| GroupError::NoQuorum)?;
+        }
+        self.start_term(term, group.timestamps().promised());
+        Ok(term)
+    }
+
+    /// The new ceiling to propose, if the current one is not far enough above `at`.
+    pub fn renewal(&self, at: Timestamp) -> Option<Timestamp> {
+        self.ceiling().renewal(at, self.clock.wall_time())
     }
 
     /// Assigns timestamps for a batch. Returns `None` if the clock has no timestamps left.
@@ -89,7 +101,7 @@ impl TimestampOracle {
                 let range = self.clock.allocate(count, Timestamp::MAX);
                 timestamps = Ok(range.map(|range| {
                     state.in_flight.insert(range.first);
-                    let ceiling = state.ceiling.renewal(range.last);
+                    let ceiling = state.ceiling.renewal(range.last, self.clock.wall_time());
                     BatchTimestamps { range, ceiling, term, oracle: self.clone() }
                 }));
             }

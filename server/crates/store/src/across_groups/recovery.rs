@@ -50,8 +50,7 @@ impl GroupProcedure for AwaitsCoordinator {
         group: &Arc<Group>,
         coordinator: &GroupId,
     ) -> Result<bool, StoreError> {
-        group.leader_time().await.map_err(ReadFailure::from)?;
-        let transactions = group.group().with_state(|state| state.transactions.clone());
+        let transactions = group.confirmed_transactions().await.map_err(ReadFailure::from)?;
         Ok(transactions.prepared.values().any(|prepared| prepared.coordinator == *coordinator))
     }
 }

@@ -45,6 +45,24 @@ fn skew_has_the_sign_of_the_wall_clock_jump() {
 }
 
 #[test]
+fn a_wrong_system_clock_leaves_no_trace_after_the_first_synchronization() {
+    let clock = HybridClock::unsynchronized(ManualClock::at_unix_ms(START + 3_600_000));
+    clock.now();
+    clock.advance_to(ms(START + 100));
+    clock.synchronize(-3_600_000);
+    assert_eq!((clock.wall_time(), clock.now(), clock.skew_ms()), (ms(START), ms(START + 100), 3_600_000));
+}
+
+#[test]
+fn after_a_negative_correction_the_clock_continues_at_half_speed() {
+    let (manual, clock) = clocks();
+    next_timestamp(&clock);
+    clock.synchronize(-1_000);
+    manual.advance(Duration::from_millis(100));
+    assert_eq!((clock.wall_time(), clock.now()), (ms(START - 900), ms(START + 50)));
+}
+
+#[test]
 fn an_advanced_clock_runs_at_half_speed_until_wall_time_catches_up() {
     let (manual, clock) = clocks();
     clock.advance_to(ms(START + 10_000));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_consensus::GroupError;
-use elastickv_fsm::{CommittedWrite, KeySet, TransactionPart};
+use elastickv_fsm::{CommittedWrite, CrossGroupTransactions, KeySet, TransactionPart};
 use elastickv_mvcc::{ValueExpiry, expiry};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::{random, task};
@@ -78,13 +78,23 @@ impl Coordinator {
         // The order matters. If the transaction is not running now, its record is in the state that is read next.
         let unfinished =
             if self.is_coordinating(id) { TransactionStatus::Running } else { TransactionStatus::Aborted };
-        self.leader_time().await?;
-        let transactions = self.group.with_state(|state| state.transactions.clone());
+        let transactions = self.confirmed_transactions().await?;
         Ok(match transactions.records.get(&id).filter(|_| !SafetyRule::TransactionRecord.is_disabled()) {
             Some(record) => TransactionStatus::Committed(record.commit_ts),
             None if transactions.staged.contains_key(&id) => TransactionStatus::Running,
             None => unfinished,
         })
+    }
+
+    /// The transactions of this group, including all that were committed before this call. A majority confirms this.
+    /// The read lease is not enough, because it depends on clocks, and a missing transaction counts as aborted.
+    pub async fn confirmed_transactions(&self) -> Result<Arc<CrossGroupTransactions>, GroupError> {
+        if SafetyRule::StatusWithoutLease.is_disabled() {
+            self.leader_time().await?;
+        } else {
+            self.group.wait_applied(self.group.confirm_leadership().await?.index).await?;
+        }
+        Ok(self.group.with_state(|state| state.transactions.clone()))
     }
 
     /// Turns the conditions of a write into reads. If `is_summarized`, the caller already knows when the values in the
@@ -200,6 +210,7 @@ impl Coordinator {
             return Ok(Some(vote));
         }
         // After a read at the deadline, all new entries get higher timestamps, even from a later leader.
+        self.reads.wait_until_readable(deadline).await;
         self.clock().advance_to(deadline);
         let at = ReadAt::Timestamp(deadline);
         self.reads.repeatable_read_point(KeySet::NONE, at, Consistency::Linearizable).await?;

@@ -35,7 +35,7 @@ fn a_new_leader_starts_above_the_inherited_ceiling() {
     oracle.start_term(Term::new(4), inherited);
     let first = assign(&oracle, 4, 1);
     assert!(first.range.first > inherited);
-    assert_eq!(first.ceiling, Some(first.range.last.saturating_add_ms(10_000)));
+    assert_eq!(first.ceiling, Some(first.range.last.saturating_add_ms(90)));
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn a_batch_far_below_the_ceiling_does_not_raise_it() {
     assert!(assign(&oracle, 1, 1).ceiling.is_some(), "the first batch is not committed yet");
     first.record_committed();
     assert_eq!(assign(&oracle, 1, 1).ceiling, None);
-    manual.advance(Duration::from_millis(5_001));
+    manual.advance(Duration::from_millis(201));
     assert!(assign(&oracle, 1, 1).ceiling.is_some());
 }
 
@@ -151,7 +151,7 @@ proptest! {
                     }
                 }
                 Event::Renew => {
-                    if let Some(to) = oracle.ceiling().renewal(oracle.clock().now()) {
+                    if let Some(to) = oracle.renewal(oracle.clock().now()) {
                         ceiling = ceiling.max(to);
                         oracle.record_committed(term, to);
                     }

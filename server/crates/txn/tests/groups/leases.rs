@@ -9,7 +9,7 @@ use elastickv_consensus::{
 };
 use elastickv_log::Vote;
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_txn::ReadAt;
+use elastickv_txn::{ReadAt, TransactionStatus};
 use elastickv_types::Term;
 use tokio::time::sleep;
 
@@ -104,6 +104,30 @@ async fn a_failed_transfer_starts_no_election_during_the_lease_of_another_leader
         sleep(heartbeat).await;
         // The lease of the new leader depends on the answers of the old leader. A higher term shows an election.
         assert_eq!(old.status().term > term, disabled);
+    }
+}
+
+/// The election ignores the lease, as if the clock of the old leader had stopped.
+#[tokio::test(start_paused = true)]
+async fn a_deposed_leader_with_a_lease_does_not_report_a_transaction_as_aborted() {
+    for disabled in [true, false] {
+        let (cluster, [old, new, voter]) = start::<3>(Duration::MAX).await;
+        // A node does not vote directly after its start.
+        sleep(old.config().election_timeout).await;
+        old.confirm_leadership().await.unwrap();
+        SafetyRule::StatusWithoutLease.set_disabled_in_thread(disabled);
+        let status = old.status();
+        cluster.drop_calls_to(&old);
+        let from = Vote { term: status.term, voted_for: status.leader, committed: true };
+        let call = TakeLeadershipCall { from, to: new.me(), last_log: status.last_log };
+        for group in [&voter, &new] {
+            group.handle_take_leadership(call).await.unwrap().unwrap();
+        }
+        until(|| new.is_leader()).await;
+        let running = cluster.nodes[1].coordinator.begin_transaction().await.unwrap();
+        cluster.cut_all();
+        let answer = cluster.coordinator().transaction_status(running.id).await;
+        assert_eq!(answer.ok(), disabled.then_some(TransactionStatus::Aborted));
     }
 }
 

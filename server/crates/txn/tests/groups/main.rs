@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
+mod expiry;
 mod leases;
 mod parallel_commits;
 mod ranges;
@@ -34,7 +35,7 @@ async fn a_restarted_leader_starts_above_the_inherited_ceiling() {
     let allocated = cluster.coordinator().allocate_timestamps(count(200_000)).await.unwrap();
     assert!(allocated.first > before.commit_ts);
     let ceiling = cluster.coordinator().group().timestamps().ceiling;
-    assert!(ceiling >= allocated.last && ceiling >= ms(START_MS + 10_000));
+    assert!(ceiling >= allocated.last && ceiling >= ms(START_MS + 400));
     cluster.restart_at(START_MS - 3_600_000).await;
     let after = cluster.coordinator().allocate_timestamps(count(1)).await.unwrap();
     assert!(after.first > ceiling, "{after:?} {ceiling}");
@@ -51,13 +52,13 @@ async fn a_write_after_a_read_gets_a_higher_timestamp() {
     coordinator.write(put("k", "1")).await.unwrap();
     let snapshot = coordinator.begin(ReadAt::Newest).await.unwrap();
     assert!(coordinator.write(put("k", "2")).await.unwrap().commit_ts > snapshot);
-    // Clients may read up to ten seconds ahead of the clock.
-    let ahead = ms(START_MS + 9_000);
+    // Clients may read slightly ahead of the clock.
+    let ahead = ms(START_MS + 400);
     assert_eq!(value_at(coordinator, "k", ReadAt::Timestamp(ahead)).await.as_deref(), Some("2"));
     assert!(coordinator.write(put("k", "3")).await.unwrap().commit_ts > ahead);
     assert_eq!(value_at(coordinator, "k", ReadAt::Timestamp(ahead)).await.as_deref(), Some("2"));
     assert_eq!(value_at(coordinator, "k", ReadAt::Timestamp(snapshot)).await.as_deref(), Some("1"));
-    let far = ms(START_MS + 10_001);
+    let far = ms(START_MS + 500);
     let refused = coordinator.begin(ReadAt::Timestamp(far)).await.unwrap_err();
     assert!(matches!(refused, ReadFailure::InFuture { asked, .. } if asked == far));
 }
@@ -100,15 +101,13 @@ async fn an_idle_group_proposes_nothing_and_reads_only_renew_the_ceiling() {
     }
     assert_eq!(cluster.last_index(), before + 1, "one ceiling for all of them");
     assert!(coordinator.group().timestamps().ceiling >= coordinator.clock().now());
-    cluster.advance(Duration::from_secs(4));
+    cluster.advance(Duration::from_millis(200));
     newest(coordinator, "k").await;
     assert_eq!(cluster.last_index(), before + 1);
-    cluster.advance(Duration::from_secs(2));
+    cluster.advance(Duration::from_millis(200));
     newest(coordinator, "k").await;
-    // Less than five seconds are left, so the read has raised the ceiling in the background.
-    until(|| coordinator.group().timestamps().ceiling >= coordinator.clock().now().saturating_add_ms(9_000))
-        .await;
-    coordinator.allocate_timestamps(count(1)).await.unwrap();
+    // The ceiling is reached, so the read has raised it in the background.
+    until(|| coordinator.group().timestamps().ceiling > coordinator.clock().now()).await;
     assert_eq!(cluster.last_index(), before + 2);
 }
 
@@ -306,8 +305,8 @@ async fn future_and_oversized_read_sets_are_rejected() {
     assert_eq!(refused, Err(WriteError::TooMuchRead { limit: 20 }));
 }
 
-/// The clock of a new leader can be seconds ahead of wall time. If a short time to live were added to wall
-/// time, the value would expire immediately.
+/// The clock of a new leader can be ahead of wall time. If a short time to live were added to wall time, the
+/// value would expire immediately.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_expiry_time_is_computed_from_the_clock_of_the_leader() {
     let mut cluster = InProcessCluster::one().await;
@@ -315,7 +314,7 @@ async fn the_expiry_time_is_computed_from_the_clock_of_the_leader() {
     cluster.restart_at(START_MS).await;
     let coordinator = cluster.coordinator();
     coordinator.wait_for_leadership().await.unwrap();
-    let expire_at = coordinator.expire_at(Duration::from_secs(3));
+    let expire_at = coordinator.expire_at(Duration::from_millis(100));
     coordinator.write(put_until("k", "2", expire_at)).await.unwrap();
     assert_eq!(newest(coordinator, "k").await.as_deref(), Some("2"));
 }

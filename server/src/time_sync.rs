@@ -1,0 +1,196 @@
+//! Keeps the wall time of this node at the time of a majority of the voters (ADR 64).
+//!
+//! The node reads the system clocks of the voters of the control group. A reading gives an interval for the offset of
+//! that clock, because the call takes time. A majority of the clocks is at or after the start of the *majority
+//! interval*, and a majority is at or before its end. So a minority of wrong clocks cannot move this interval away from
+//! the correct time. The node corrects its wall time only if it is outside of the interval. A slow or missing answer
+//! makes the interval wider, and is therefore harmless.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use elastickv_store::{MemberProcedure, Store, StoreError};
+use elastickv_sys::clock::SharedClock;
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_sys::{periodic, task};
+use elastickv_types::FullNodeId;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::Instant;
+
+use crate::hosting::{Hosting, LeadershipObstacle};
+
+const INTERVAL: Duration = Duration::from_secs(2);
+/// The interval until the first success. A leader serves no requests before that.
+const STARTUP_INTERVAL: Duration = Duration::from_millis(50);
+/// A node that is not synchronized after this time hands over its leaderships.
+const STARTUP_LIMIT: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// A larger difference between the system clock and the majority is logged.
+const WARNING_SKEW_MS: i64 = 500;
+/// With a larger difference, the node hands over its leaderships.
+const MAX_SKEW_MS: i64 = 10_000;
+/// A starting node trusts its own clock if it is at most this far ahead of the time that a majority has reached.
+const TRUSTED_LEAD_MS: i64 = 50;
+
+/// Bounds for how far a clock is ahead of the wall time of this node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Offset {
+    min_ms: i64,
+    max_ms: i64,
+}
+
+impl Offset {
+    /// The majority interval, or `None` if less than a majority has answered.
+    fn of_majority(readings: &[Self], voters: usize) -> Option<Self> {
+        let mut starts: Vec<_> = readings.iter().map(|reading| reading.min_ms).collect();
+        let mut ends: Vec<_> = readings.iter().map(|reading| reading.max_ms).collect();
+        starts.sort_unstable_by(|a, b| b.cmp(a));
+        ends.sort_unstable();
+        Some(Self { min_ms: *starts.get(voters / 2)?, max_ms: *ends.get(voters / 2)? })
+    }
+
+    /// The point of this interval that is closest to `ms`.
+    fn nearest(self, ms: i64) -> i64 {
+        ms.max(self.min_ms).min(self.max_ms)
+    }
+
+    fn width_ms(self) -> i64 {
+        self.max_ms.saturating_sub(self.min_ms)
+    }
+
+    /// The correction for a node that has only its system clock so far. If the voters disagree, the node chooses the
+    /// earlier time, because expiry may be late. If they are far apart, it waits for more answers.
+    fn first_correction(self) -> Option<i64> {
+        (self.width_ms() <= MAX_SKEW_MS)
+            .then(|| self.nearest(0).min(self.min_ms.saturating_add(TRUSTED_LEAD_MS)))
+    }
+}
+
+/// Returns the system clock in Unix milliseconds.
+struct ReadSystemClock(SharedClock);
+
+impl MemberProcedure for ReadSystemClock {
+    const NAME: &'static str = "clock.system";
+    type Request = ();
+    type Response = u64;
+
+    async fn execute(&self, store: &Store, (): &()) -> Result<u64, StoreError> {
+        // If the only voter's clock jumps, no other clock can confirm the jump. So it is ignored until a restart.
+        let is_alone = voters(store).len() == 1;
+        Ok(if is_alone { store.groups().control().clock().wall_time().unix_ms() } else { self.0.unix_ms() })
+    }
+}
+
+fn voters(store: &Store) -> Vec<FullNodeId> {
+    store.members().into_iter().filter(|member| member.is_voter).map(|member| member.name.full_id()).collect()
+}
+
+pub fn start(store: Store, hosting: Arc<Hosting>, system_clock: SharedClock) {
+    let procedure = Arc::new(ReadSystemClock(system_clock));
+    store.register_for_members(procedure.clone());
+    if !SafetyRule::MajorityClock.is_disabled() {
+        task::spawn(run(store, hosting, procedure));
+    }
+}
+
+async fn run(store: Store, hosting: Arc<Hosting>, procedure: Arc<ReadSystemClock>) {
+    let clock = store.groups().control().clock();
+    let (mut began, mut has_warned) = (Instant::now(), false);
+    while !store.is_stopping() {
+        let voters = voters(&store);
+        if voters.is_empty() {
+            began = Instant::now();
+        }
+        let is_starting = !clock.is_synchronized() && began.elapsed() < STARTUP_LIMIT;
+        let majority = measure(&store, &procedure, &voters).await;
+        if let Some(majority) = majority {
+            let system_ms = clock.skew_ms();
+            let skew_ms = system_ms.saturating_sub(majority.nearest(system_ms));
+            let correction =
+                if clock.is_synchronized() { Some(majority.nearest(0)) } else { majority.first_correction() };
+            correction.into_iter().for_each(|ms| clock.synchronize(ms));
+            hosting.set_obstacle(LeadershipObstacle::WrongClock, skew_ms.saturating_abs() > MAX_SKEW_MS);
+            log_skew(clock.skew_ms(), &mut has_warned);
+        }
+        hosting.set_obstacle(LeadershipObstacle::UnknownTime, !clock.is_synchronized() && !is_starting);
+        periodic::sleep(if clock.is_synchronized() { INTERVAL } else { STARTUP_INTERVAL }).await;
+    }
+}
+
+async fn measure(store: &Store, procedure: &ReadSystemClock, voters: &[FullNodeId]) -> Option<Offset> {
+    let wall_ms = || store.groups().control().clock().wall_time().unix_ms();
+    let read = |voter: &FullNodeId| {
+        let voter = *voter;
+        async move {
+            let sent = wall_ms();
+            let reading = store.call_member(procedure, voter, &(), ANSWER_TIMEOUT).await.ok()?;
+            // All times are rounded down to milliseconds.
+            let min_ms = reading.checked_signed_diff(wall_ms() + 1)?;
+            Some(Offset { min_ms, max_ms: reading.saturating_add(1).checked_signed_diff(sent)? })
+        }
+    };
+    let mut calls: FuturesUnordered<_> = voters.iter().map(read).collect();
+    let (mut readings, mut majority) = (Vec::new(), None::<Offset>);
+    // A dead voter must not delay the start if the others agree.
+    while majority.is_none_or(|majority| majority.width_ms() > TRUSTED_LEAD_MS)
+        && let Some(reading) = calls.next().await
+    {
+        readings.extend(reading);
+        majority = Offset::of_majority(&readings, voters.len());
+    }
+    majority
+}
+
+/// Logs the start and the end of a period in which the system clock is wrong.
+fn log_skew(skew_ms: i64, has_warned: &mut bool) {
+    let is_wrong = skew_ms.saturating_abs() > WARNING_SKEW_MS;
+    match (std::mem::replace(has_warned, is_wrong), is_wrong) {
+        (false, true) => tracing::warn!(
+            skew_ms,
+            "the system clock of this node differs from the cluster's time, and is not used; check its time service"
+        ),
+        (true, false) => {
+            tracing::info!(skew_ms, "the system clock of this node agrees with the cluster again")
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: i64 = 3_600_000;
+
+    fn majority(offsets: &[i64], voters: usize) -> Option<Offset> {
+        let readings: Vec<_> = offsets.iter().map(|ms| Offset { min_ms: ms - 2, max_ms: ms + 2 }).collect();
+        Offset::of_majority(&readings, voters)
+    }
+
+    #[test]
+    fn a_minority_of_wrong_clocks_causes_no_correction() {
+        let cases: [(&[i64], usize); 5] = [
+            (&[0, 0, HOUR], 3),
+            (&[0, -HOUR, HOUR], 3),
+            (&[0, HOUR], 3),
+            (&[0, 0, HOUR, HOUR], 4),
+            (&[0, -HOUR, -HOUR], 5),
+        ];
+        for (offsets, voters) in cases {
+            assert_eq!(majority(offsets, voters).map(|it| it.nearest(0)), Some(0), "{offsets:?}");
+        }
+        assert_eq!(majority(&[0, HOUR, HOUR], 3).map(|it| it.nearest(0)), Some(HOUR - 2));
+        assert_eq!(majority(&[0], 3), None);
+    }
+
+    #[test]
+    fn a_starting_node_takes_the_earlier_time_or_waits_if_the_voters_disagree() {
+        let correction = |offsets: &[i64]| majority(offsets, 3)?.first_correction();
+        assert_eq!(correction(&[0, 1]), Some(0));
+        assert_eq!(correction(&[0, -HOUR, -HOUR]), Some(-HOUR + 2));
+        assert_eq!(correction(&[0, -2_000]), Some(-2_002 + TRUSTED_LEAD_MS));
+        assert_eq!(correction(&[0, 2_000]), Some(0));
+        assert_eq!(correction(&[0, HOUR]), None);
+    }
+}
