@@ -146,6 +146,10 @@ pub struct Flags {
     /// of --redis-listen].
     #[arg(long, env = "ELASTICKV_REDIS_ADVERTISE", value_name = "HOST:PORT")]
     pub redis_advertise: Option<String>,
+    /// Whether this node runs Lua scripts and functions while it is the leader. Use the same value on all nodes
+    /// [default: on].
+    #[arg(long, env = "ELASTICKV_REDIS_SCRIPTS", value_name = "on|off")]
+    pub redis_scripts: Option<String>,
     /// Address for DynamoDB clients, or "off" [default: off].
     #[arg(long, env = "ELASTICKV_DYNAMODB_LISTEN", value_name = "HOST:PORT")]
     pub dynamodb_listen: Option<String>,

@@ -86,6 +86,7 @@ pub struct Config {
     pub redis: Option<PortConfig>,
     /// `None` means the host at which members reach this node, with the port of the Redis listener.
     pub redis_advertise: Option<PeerAddress>,
+    pub redis_scripts: bool,
     pub dynamodb: Option<PortConfig>,
     /// `None` if TLS and authentication are disabled.
     pub tls: Option<TlsSettings>,
@@ -138,6 +139,11 @@ impl Config {
             http_listen,
             redis: port(settings, SettingName::RedisListen)?,
             redis_advertise: settings.optional(SettingName::RedisAdvertise)?,
+            redis_scripts: settings.parse_as(SettingName::RedisScripts, |text| match text {
+                "on" => Ok(true),
+                "off" => Ok(false),
+                _ => Err("expected on or off"),
+            })?,
             dynamodb: port(settings, SettingName::DynamodbListen)?,
             tls: tls(settings)?,
             cluster_setup: cluster_setup(settings)?,

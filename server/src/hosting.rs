@@ -86,6 +86,7 @@ impl Hosting {
         existing.into_iter().for_each(|group| hosting.ensure_task(group));
         hosting.store.register_for_members(hosting.obstacles.clone());
         task::spawn(hosting.clone().follow_catalog());
+        task::spawn(hosting.clone().follow_writer_failures());
         task::spawn(hosting.clone().step_down_while_unfit());
         Ok(hosting)
     }

@@ -39,6 +39,7 @@ impl RedisServer {
         let settings = RedisSettings {
             advertise: advertised_address(&node.config),
             max_clients,
+            allows_scripts: node.config.redis_scripts,
             clock: node.clock.clone(),
             random: node.random.clone(),
             statistics: metrics.redis.clone(),

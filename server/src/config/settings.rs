@@ -46,6 +46,7 @@ names! {
     HttpListen "http-listen" Some("off"),
     RedisListen "redis-listen" Some("off"),
     RedisAdvertise "redis-advertise" None,
+    RedisScripts "redis-scripts" Some("on"),
     DynamodbListen "dynamodb-listen" Some("off"),
     TlsCert "tls-cert" None,
     TlsKey "tls-key" None,

@@ -27,6 +27,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, derive_more::Display, Serialize, Deserialize,
 )]
 pub enum LeadershipObstacle {
+    #[display("its writer for Redis or DynamoDB has failed")]
+    FailedWriter,
     #[display("its clock is far from the clocks of the voters")]
     WrongClock,
     #[display("its disk is full")]
@@ -41,7 +43,7 @@ impl LeadershipObstacle {
     /// Whether the node starts no elections and declines transfers. Otherwise, such a leader is better than no leader.
     fn forbids_election(self) -> bool {
         match self {
-            Self::WrongClock | Self::FullDisk | Self::UnknownTime => false,
+            Self::WrongClock | Self::FailedWriter | Self::FullDisk | Self::UnknownTime => false,
             Self::Draining => true,
         }
     }
@@ -84,6 +86,14 @@ impl Hosting {
     /// The most severe obstacle of a member.
     pub async fn obstacle_of(&self, node: FullNodeId) -> Result<Option<LeadershipObstacle>, StoreError> {
         self.store.call_member(&*self.obstacles, node, &(), ANSWER_TIMEOUT).await
+    }
+
+    pub(super) async fn follow_writer_failures(self: Arc<Self>) {
+        let mut failures = self.store.writer_failures();
+        while failures.changed().await.is_ok() {
+            let has_failed = !failures.borrow_and_update().is_empty();
+            self.set_obstacle(LeadershipObstacle::FailedWriter, has_failed);
+        }
     }
 
     pub(super) async fn step_down_while_unfit(self: Arc<Self>) {

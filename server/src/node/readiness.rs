@@ -79,6 +79,9 @@ impl Node {
             reasons
                 .push(NotReadyReason::new("CatchingUp", format!("the replica of group {group} is opening")));
         }
+        for failure in self.store.writer_failures().borrow().values() {
+            reasons.push(NotReadyReason::new("WriterFailed", failure));
+        }
         if state.is_stopping() {
             reasons.push(NotReadyReason::new("Stopping", "the node is stopping"));
         } else if state.is_draining() {

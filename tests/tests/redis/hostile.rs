@@ -42,6 +42,7 @@ async fn hostile_clients_get_errors_and_bounded_memory() -> Result<()> {
     check_memory("slow readers", 512)?;
     target.run_slow_transaction().await.context("a slow transaction")?;
     check_memory("a slow transaction", 1024)?;
+    target.run_scripts_that_loop_in_c().await.context("scripts that loop in C")?;
     target.run_endless_scripts().await.context("endless scripts")?;
     check_memory("endless scripts", 1024)?;
     cluster.finish().await
@@ -186,6 +187,44 @@ impl Target<'_> {
         attacker.pipeline(&commands).await?;
         let error = "EXECABORT Transaction discarded because of: ERR the request exceeded its time limit";
         tokio::try_join!(expect_error(&mut attacker, &["EXEC"], error), self.check_bystander())?;
+        self.check_bystander().await
+    }
+
+    /// Each script would spend minutes in one call of a C function. `SCRIPT KILL` finds a script only after the
+    /// previous one has left the thread for slow scripts.
+    async fn run_scripts_that_loop_in_c(&mut self) -> Result<()> {
+        // Lua 5.1 hashes only every second byte of these strings.
+        let colliding =
+            |number: usize| format!("{number:020}").chars().flat_map(|digit| [digit, 'x']).collect();
+        let colliding: Vec<String> = (0..150_000).map(colliding).collect();
+        let quoted = format!("\"{}\"", colliding.join("\",\""));
+        let packed = colliding.iter().flat_map(|text| [b"\xd9\x28", text.as_bytes()].concat());
+        let packed: Vec<u8> = [0xdd].into_iter().chain(150_000_u32.to_be_bytes()).chain(packed).collect();
+        let attacks: [(&str, Vec<Vec<u8>>); 7] = [
+            ("local t={('x'):rep(7000):byte(1,-1)} t[0.5]=1 table.insert(t,-16777216,1)", vec![]),
+            ("return #ARGV", colliding.iter().cloned().map(Vec::from).collect()),
+            (&format!("return #{{{quoted}}}"), vec![]),
+            ("loadstring('return ' .. ('x and '):rep(1e6) .. 'x')", vec![]),
+            ("cjson.decode(ARGV[1])", vec![format!("[{quoted}]").into()]),
+            ("cmsgpack.unpack(ARGV[1])", vec![packed]),
+            ("while true do end", vec![]),
+        ];
+        let mut attacker = self.node.redis().await?;
+        for (script, arguments) in attacks {
+            attacker.send(&[vec!["EVAL_RO".into(), script.into(), "0".into()], arguments].concat()).await?;
+            self.wait_for("SCRIPT KILL", |_| true).await.with_context(|| format!("{script:.80}"))?;
+            let reply = attacker.receive().await?;
+            ensure!(reply.is_error("ERR Script killed"), "{script:.80}: {reply:?}");
+        }
+        // The replacements of the C functions have the same results.
+        let script = "local t, u = {}, setmetatable({}, {__index = error, __newindex = error})
+            for i = 1, 3000 do table.insert(t, 1, i) table.insert(u, '1', i) end
+            for i = 1, 500 do assert(table.remove(t, 2) == 3000 - i and table.remove(u, 2.5) == 3000 - i) end
+            return {table.concat(t, ','), table.concat(u, ',', 1, #u)}";
+        let numbers: Vec<_> =
+            [3000].into_iter().chain((1..2500).rev()).map(|number| number.to_string()).collect();
+        let (reply, joined) = (attacker.call(&["EVAL_RO", script, "0"]).await?, numbers.join(","));
+        ensure!(reply == strings(&[&joined, &joined]), "{reply:?}");
         self.check_bystander().await
     }
 

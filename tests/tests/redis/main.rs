@@ -18,3 +18,4 @@ mod histories;
 mod hostile;
 mod import;
 mod storage;
+mod writers;

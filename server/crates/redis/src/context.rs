@@ -20,7 +20,7 @@ use crate::storage::{Database, Storage};
 pub struct Context<'t> {
     pub storage: &'t Storage<'t>,
     pub shared: &'t SharedState,
-    /// `None` on threads that only read.
+    /// `None` on the threads of plain reads.
     pub scripts: Option<ScriptRunner<'t>>,
     pub database: Cell<u8>,
     /// A few replies have a different structure in RESP3.
@@ -50,7 +50,7 @@ impl<'t> Context<'t> {
         let (command, mut args) = Command::find(words)?;
         let handler =
             command.data.ok_or(CommandError::fixed("ERR This Redis command is not allowed from script"))?;
-        // Threads that only read need no limit, because no write waits for them.
+        // Plain reads need no limit, because no write waits for them.
         if self.scripts.is_some() {
             self.storage.limit_time(self.shared.script_time());
         }
@@ -60,7 +60,7 @@ impl<'t> Context<'t> {
                 CommandError::Abort("ERR internal error; see the log of the leader".into()),
             ))?;
             self.storage.delete_empty_collections()?;
-            pause_point!(RedisCommandExecuted, if self.scripts.is_some());
+            pause_point!(RedisCommandExecuted, if self.scripts.is_some_and(ScriptRunner::is_on_writer));
             Ok(reply)
         })
     }

@@ -22,6 +22,8 @@ pub enum CommandError {
     Store(Box<StoreError>),
     /// A script has exceeded its time limit. Like `Abort`.
     TimedOut,
+    /// The writer has refused a script that only reads. Another thread must run it.
+    ReadOnlyScript,
     /// The command waits for a change of a key.
     Blocked(Box<BlockedCommand>),
 }
@@ -82,6 +84,7 @@ impl CommandError {
             Self::Reply(text) | Self::Abort(text) => Reply::Error(text),
             Self::Store(error) => Reply::from_store_error(&error),
             Self::TimedOut => Reply::error("ERR the script exceeded its time limit; its writes were undone"),
+            Self::ReadOnlyScript => Reply::error("ERR a read-only script cannot run on this thread"),
             Self::Blocked(blocked) => blocked.timeout_reply,
         }
     }

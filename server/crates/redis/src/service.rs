@@ -24,6 +24,8 @@ pub struct RedisSettings {
     /// The address at which clients reach this node. `None` if the node has no Redis listener.
     pub advertise: Option<PeerAddress>,
     pub max_clients: usize,
+    /// If false, this node never runs or compiles Lua code.
+    pub allows_scripts: bool,
     pub clock: SharedClock,
     pub random: SharedRandom,
     pub statistics: Arc<Statistics>,
@@ -58,7 +60,8 @@ impl RedisService {
     /// Every node must start this service, even without a Redis listener, because the leader executes the commands of
     /// all nodes.
     pub fn start(store: Store, settings: RedisSettings) -> io::Result<Arc<Self>> {
-        let executor = Arc::new(Executor::start(store.clone(), PubSub::start(store.clone()))?);
+        let pubsub = PubSub::start(store.clone());
+        let executor = Arc::new(Executor::start(store.clone(), pubsub, settings.allows_scripts)?);
         let directory = Arc::new(Directory::new(settings.advertise.clone()));
         store.register(executor.clone());
         store.register(directory.clone());

@@ -21,6 +21,7 @@ mod transaction;
 mod transport;
 mod two_phase;
 mod watch;
+mod writers;
 mod writes;
 
 use std::fmt::Debug;
@@ -29,7 +30,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use elastickv_consensus::Member;
-use elastickv_types::{NodeName, Term};
+use elastickv_types::{GroupId, NodeName, Term};
 
 pub use elastickv_engine::Direction;
 pub use elastickv_fsm::{CommittedWrite, KeySpan, Mutation, Mutations, MutationsBuilder, ReadSet};
@@ -54,6 +55,7 @@ pub use transaction::{Freshness, PendingTransaction, Row, RowPage, Transaction, 
 pub use transport::{Destination, Transport, TransportError, TransportFuture};
 pub use two_phase::StepRejection;
 pub use watch::ChangeBatch;
+pub use writers::{SupervisedWriter, WriterFailure, WriterFailures, supervise};
 pub use writes::{Change, Expiry, Write};
 
 /// The state of the node that runs the store.
@@ -86,6 +88,7 @@ pub struct Store {
     outcome_batches: across_groups::OutcomeBatches,
     /// Set once all members are known to support parallel commits.
     may_stage: Arc<AtomicBool>,
+    writer_failures: tokio::sync::watch::Sender<WriterFailures>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -101,8 +104,16 @@ impl Store {
         let (procedures, leader_hints, cluster_clock, read_changes, outcome_batches, may_stage) =
             Default::default();
         let parts = Arc::new(parts);
-        let store =
-            Self { parts, procedures, leader_hints, cluster_clock, read_changes, outcome_batches, may_stage };
+        let store = Self {
+            parts,
+            procedures,
+            leader_hints,
+            cluster_clock,
+            read_changes,
+            outcome_batches,
+            may_stage,
+            writer_failures: Default::default(),
+        };
         store.register_leader_calls();
         store.register_clock_calls();
         store.register_for_groups(Arc::new(scans::Hold));
@@ -136,6 +147,13 @@ impl Store {
     /// The current term, if this node believes that it is the leader of the control group.
     pub fn leading_term(&self) -> Option<Term> {
         self.groups().control().group().leading_term()
+    }
+
+    /// Waits until this node no longer leads the control group in this term.
+    pub async fn leadership_ended(&self, term: Term) {
+        if self.leading_term() == Some(term) {
+            self.leader_replaced(GroupId::CONTROL, self.me()).await;
+        }
     }
 
     /// The members of the control group.

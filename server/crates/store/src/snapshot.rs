@@ -11,6 +11,7 @@ use elastickv_sys::task;
 use elastickv_txn::{Consistency, RangeScan, ReadAt, ReadFailure, TimestampedView};
 use elastickv_types::Timestamp;
 
+use crate::writers::wait_for_other_nodes;
 use crate::{ErrorKind, Requester, Store, StoreError};
 
 #[derive(Debug)]
@@ -51,7 +52,7 @@ impl ClusterSnapshot {
         let (sender, result) = mpsc::sync_channel(1);
         let request = request(self.store.clone(), ReadAt::Timestamp(self.at));
         task::spawn(async move { drop(sender.send(request.await)) });
-        result.recv().unwrap_or(Err(StoreError::Stopping)).inspect_err(|error| {
+        wait_for_other_nodes(|| result.recv()).unwrap_or(Err(StoreError::Stopping)).inspect_err(|error| {
             if !matches!(error.kind(), ErrorKind::Invalid | ErrorKind::Damaged) {
                 self.failure.get_or_init(|| error.clone());
             }

@@ -128,7 +128,9 @@ impl Executor {
         work: impl Fn(&Database<'_>) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let shared = self.shared.clone();
-        self.writer.run(move |rows| rows.savepoint(|| work(&Database::for_background(rows, &shared)))).await?
+        let output =
+            self.writer.run(move |rows| rows.savepoint(|| work(&Database::for_background(rows, &shared))));
+        output.await?.unwrap_or_else(|| Err(lost_response()))
     }
 
     /// Waits until this node executes an operation with [`Access::Schema`]. An operation since the last call counts.
@@ -171,7 +173,7 @@ impl Procedure for Executor {
         if access == Access::Schema {
             self.schema_changes.notify_one();
         }
-        response
+        Ok(response?.unwrap_or_else(|| lost_response().into()))
     }
 }
 

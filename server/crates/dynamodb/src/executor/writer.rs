@@ -8,10 +8,10 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_store::{ErrorKind, Freshness, Store, StoreError, Transaction};
-use elastickv_sys::task;
+use elastickv_store::{ErrorKind, Freshness, Store, StoreError, SupervisedWriter, Transaction, supervise};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -24,9 +24,13 @@ const BATCH_TIME: Duration = Duration::from_millis(20);
 const SHARED_ATTEMPTS: u8 = 2;
 const MAX_ATTEMPTS: u8 = 10;
 
-/// The queue needs no limit, because each connection has at most one request in flight.
 #[derive(Debug)]
-pub struct Writer(mpsc::UnboundedSender<QueuedJob>);
+pub struct Writer {
+    /// The queue needs no limit, because each connection has at most one request in flight.
+    queue: mpsc::UnboundedSender<QueuedJob>,
+    thread: Arc<SupervisedWriter>,
+    time_limit: Duration,
+}
 
 struct QueuedJob {
     job: Box<dyn Job>,
@@ -63,7 +67,8 @@ impl<F: Fn(&Transaction) -> T + Send, T: Send> Job for Work<F, T> {
 impl Writer {
     pub fn start(store: Store) -> io::Result<Self> {
         let ((sender, mut incoming), runtime) = (mpsc::unbounded_channel(), Handle::current());
-        task::thread("dynamodb-writer", move || {
+        let time_limit = store.request_timeout();
+        let thread = store.clone().start_writer("dynamodb-writer", move || {
             let mut queue = VecDeque::new();
             while let Some(first) = queue.pop_front().or_else(|| incoming.blocking_recv()) {
                 queue.push_front(first);
@@ -71,18 +76,24 @@ impl Writer {
                 runtime.block_on(run_batch(&store, &mut queue));
             }
         })?;
-        Ok(Self(sender))
+        Ok(Self { queue: sender, thread, time_limit })
     }
 
-    /// Returns the output of `work` after its writes are committed.
+    /// Returns the output of `work` after its writes are committed, or `None` if the writer has failed meanwhile.
     pub async fn run<T: Send + 'static>(
         &self,
         work: impl Fn(&Transaction) -> T + Send + 'static,
-    ) -> Result<T, StoreError> {
-        let (answer, result) = oneshot::channel();
-        // If the thread has stopped, the job is dropped together with its sender.
-        drop(self.0.send(QueuedJob { job: Box::new(Work { work, output: None, answer }), conflicts: 0 }));
-        result.await.unwrap_or_else(|_| Err(StoreError::outcome_unknown()))
+    ) -> Result<Option<T>, StoreError> {
+        let time_limit = self.time_limit;
+        let work = move |rows: &Transaction| supervise(time_limit, || work(rows));
+        let send = |answer| {
+            // If the thread has stopped, the job is dropped together with its sender.
+            drop(
+                self.queue
+                    .send(QueuedJob { job: Box::new(Work { work, output: None, answer }), conflicts: 0 }),
+            );
+        };
+        self.thread.submit(send).await?.transpose()
     }
 }
 

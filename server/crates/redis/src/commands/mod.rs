@@ -191,6 +191,25 @@ impl Command {
         Self { scheduling, ..self }
     }
 
+    pub fn may_write(&self) -> bool {
+        self.access == DataAccess::Write
+    }
+
+    pub fn may_wait(&self, words: &[Bytes]) -> bool {
+        self.scheduling == Scheduling::Blocking
+            && (self.keys != KeyPositions::Streams
+                || words.iter().any(|word| word.eq_ignore_ascii_case(b"block")))
+    }
+
+    /// Whether the command runs a script or a function.
+    pub fn runs_code(&self) -> bool {
+        self.scheduling == Scheduling::Scripting && self.keys != KeyPositions::None
+    }
+
+    pub fn kills_script(&self) -> bool {
+        matches!(self.name, "script|kill" | "function|kill")
+    }
+
     /// Finds the command of a request, and checks the number of arguments.
     pub fn find(words: &[Bytes]) -> Result<(&'static Command, Args<'_>)> {
         let (name, rest) = words.split_first().ok_or_else(|| unknown_command(&[], &[]))?;

@@ -12,7 +12,7 @@ use super::handler::InTransaction;
 use super::session::UnknownOutcome;
 use super::socket::Transport;
 use super::{Connection, Disconnect};
-use crate::commands::{Command, DataAccess, KeyPositions, Scheduling};
+use crate::commands::{Command, Scheduling};
 use crate::error::{CommandError, Result};
 use crate::executor::{Invocation, Outcome, Request, RequestKind, Response};
 
@@ -46,24 +46,18 @@ impl Pipeline {
     /// The kind of a call with the first `count` commands.
     fn call_kind(&self, count: usize) -> CallKind {
         match self.commands.front() {
-            Some((command, words)) if may_wait(command, words) => CallKind::BlockingWrite,
+            Some((command, words)) if command.may_wait(words) => CallKind::BlockingWrite,
             _ => call_kind(self.commands.iter().take(count).map(|(command, _)| *command)),
         }
     }
 }
 
 pub fn call_kind<'a>(mut commands: impl Iterator<Item = &'a Command>) -> CallKind {
-    if commands.all(|command| command.access == DataAccess::Read) { CallKind::Read } else { CallKind::Write }
-}
-
-fn may_wait(command: &Command, words: &[Bytes]) -> bool {
-    command.scheduling == Scheduling::Blocking
-        && (command.keys != KeyPositions::Streams
-            || words.iter().any(|word| word.eq_ignore_ascii_case(b"block")))
+    if commands.any(Command::may_write) { CallKind::Write } else { CallKind::Read }
 }
 
 fn runs_alone(command: &Command) -> bool {
-    matches!(command.scheduling, Scheduling::Blocking | Scheduling::Slow)
+    matches!(command.scheduling, Scheduling::Blocking | Scheduling::Slow) || command.kills_script()
 }
 
 /// Session commands usually wait for nothing, so a long pipeline of them would block all other tasks. Tokio switches

@@ -43,6 +43,7 @@ pub struct StepEffects {
 pub enum Interruption {
     Blocked(Box<BlockedCommand>),
     ScriptTimedOut,
+    ReadOnlyScript,
 }
 
 impl<'t> Execution<'t> {
@@ -99,6 +100,7 @@ impl<'t> Execution<'t> {
             Ok(()) => Ok(StepEffects { written_keys, messages: context.messages.take() }),
             Err(CommandError::Blocked(blocked)) => Err(Interruption::Blocked(blocked)),
             Err(CommandError::TimedOut) => Err(Interruption::ScriptTimedOut),
+            Err(CommandError::ReadOnlyScript) => Err(Interruption::ReadOnlyScript),
             Err(error) => {
                 self.fail_step(&error.into_reply());
                 Ok(StepEffects::default())

@@ -1,12 +1,14 @@
 //! Executes requests on the leader.
 //!
-//! Requests that only read run in parallel, each on its own snapshot. All other requests go to the [`writer`].
+//! Requests that may write go to the [`writer`]. Requests that only read never do. Plain reads run in parallel, each on
+//! its own snapshot. Reads with scripts run on the [`script_threads`], and [`waiting_reads`] executes blocking reads.
 
 mod blocked;
 mod execution;
 mod request;
 mod responses;
-mod trial;
+mod script_threads;
+mod waiting_reads;
 mod writer;
 
 use std::io;
@@ -14,23 +16,29 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use elastickv_store::{CallOrigin, Freshness, Procedure, Store, StoreError};
+use elastickv_store::{CallOrigin, Freshness, Procedure, Store, StoreError, SupervisedWriter};
 use elastickv_sys::task;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 
 pub use request::{Invocation, Outcome, Request, RequestKind, Response, WatchedKey};
 
-use crate::commands::Scheduling;
 use crate::commands::scan::Cursors;
+use crate::commands::{Command, Scheduling};
+use crate::error::CommandError;
 use crate::pubsub::PubSub;
 use crate::scripting::ScriptCache;
 use crate::storage::collect_orphans;
 use execution::Execution;
+use script_threads::ScriptThreads;
+use waiting_reads::WaitingReads;
 use writer::{Job, Writer};
 
 const DEFAULT_SCRIPT_TIME_MS: u64 = 5_000;
 const DEFAULT_STREAM_TRIM_STEP: u64 = 100;
+/// After this time, a script is interrupted and moves to a thread for slow scripts.
+const QUICK_SCRIPT_TIME: Duration = Duration::from_millis(100);
+const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 
 /// The state that commands keep in the memory of a node.
 #[derive(Debug)]
@@ -39,8 +47,10 @@ pub struct SharedState {
     pub cursors: Cursors,
     pub scripts: ScriptCache,
     pub pubsub: PubSub,
-    /// The number of commands that wait for a key on this node.
-    pub blocked_clients: AtomicUsize,
+    pub allows_scripts: bool,
+    /// The number of commands that wait for a key on the writer.
+    blocked_writes: AtomicUsize,
+    waiting_reads: WaitingReads,
     /// The time limit for a script, and for a command or transaction that writes.
     pub script_time_ms: AtomicU64,
     /// Approximate trimming removes stream entries in steps of this size.
@@ -48,6 +58,11 @@ pub struct SharedState {
 }
 
 impl SharedState {
+    /// The number of commands that wait for a key on this node.
+    pub fn blocked_clients(&self) -> usize {
+        self.blocked_writes.load(Ordering::Relaxed) + self.waiting_reads.len()
+    }
+
     /// In Redis, `busy-reply-threshold` never aborts a script. So here it can raise the time limit, but cannot lower
     /// it.
     pub fn script_time(&self) -> Duration {
@@ -60,33 +75,53 @@ impl SharedState {
 pub struct Executor {
     store: Store,
     pub shared: Arc<SharedState>,
-    writer: mpsc::UnboundedSender<Job>,
+    writer: Arc<SupervisedWriter>,
+    jobs: mpsc::UnboundedSender<Job>,
+    script_threads: ScriptThreads,
 }
 
 impl Executor {
-    pub fn start(store: Store, pubsub: PubSub) -> io::Result<Self> {
+    pub fn start(store: Store, pubsub: PubSub, allows_scripts: bool) -> io::Result<Self> {
         let shared = Arc::new(SharedState {
             store: store.clone(),
             cursors: Cursors::default(),
             scripts: ScriptCache::default(),
             pubsub,
-            blocked_clients: AtomicUsize::new(0),
+            allows_scripts,
+            blocked_writes: AtomicUsize::new(0),
+            waiting_reads: WaitingReads::default(),
             script_time_ms: AtomicU64::new(DEFAULT_SCRIPT_TIME_MS),
             stream_trim_step: AtomicU64::new(DEFAULT_STREAM_TRIM_STEP),
         });
-        // The queues need no limits, because each connection has at most one request in flight.
-        let ((writer, jobs), (trials, slow_jobs)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
-        let parts = || (Handle::current(), store.clone(), shared.clone());
-        let (runtime, its_store, its_shared) = parts();
-        task::thread("redis-writer", move || {
-            runtime.block_on(Writer::new(its_store, its_shared, trials).run(jobs))
+        // The queue needs no limit, because each connection has at most one request in flight.
+        let (jobs, mut incoming) = mpsc::unbounded_channel();
+        let (runtime, its_shared) = (Handle::current(), shared.clone());
+        let writer = store.start_writer("redis-writer", move || {
+            runtime.block_on(Writer::new(its_shared.store.clone(), its_shared.clone()).run(&mut incoming));
         })?;
-        let ((runtime, its_store, its_shared), back) = (parts(), writer.downgrade());
-        task::thread("redis-trial", move || {
-            runtime.block_on(trial::run(its_store, its_shared, slow_jobs, back))
-        })?;
+        let script_threads = ScriptThreads::start(&shared)?;
         task::spawn(collect_orphans(store.clone()));
-        Ok(Self { store, shared, writer })
+        Ok(Self { store, shared, writer, jobs, script_threads })
+    }
+
+    async fn write(&self, request: Arc<Request>, origin: CallOrigin) -> Result<Response, StoreError> {
+        let mut passed_trial = false;
+        loop {
+            // If the writer has stopped, the job is dropped together with its sender.
+            let send = |answer| drop(self.jobs.send(Job::new(request.clone(), origin, passed_trial, answer)));
+            let lost = || Ok(Response::new(Outcome::RepliesLost, Vec::new()));
+            let response = self.writer.submit(send).await?.unwrap_or_else(lost)?;
+            match response.outcome() {
+                Outcome::ReadOnlyScript => {
+                    return Box::pin(self.script_threads.read(request.as_read_only_script().into())).await;
+                }
+                Outcome::NeedsTrial => match Box::pin(self.script_threads.trial(&request)).await? {
+                    Some(error) => return Ok(request.single_reply(&error)),
+                    None => passed_trial = true,
+                },
+                _ => return Ok(response),
+            }
+        }
     }
 
     async fn read(&self, request: Arc<Request>) -> Result<Response, StoreError> {
@@ -109,12 +144,23 @@ impl Procedure for Executor {
     type Response = Response;
 
     async fn execute(&self, request: Arc<Request>, origin: CallOrigin) -> Result<Response, StoreError> {
-        if request.is_plain_read() {
-            return self.read(request).await;
+        if matches!(request.kind(), RequestKind::UnblockWithTimeout | RequestKind::UnblockWithError) {
+            if self.shared.waiting_reads.unblock(&request) {
+                return Ok(request.single_reply(&1_usize.into()));
+            }
+            return self.write(request, origin).await;
         }
-        let (answer, response) = oneshot::channel();
-        // If the writer has stopped, the job is dropped together with its sender.
-        drop(self.writer.send(Job::new(request, origin, answer)));
-        response.await.unwrap_or_else(|_| Err(StoreError::outcome_unknown()))
+        match request.only_command() {
+            Some((command, _)) if command.kills_script() => {
+                let reply = self.shared.scripts.kill(command.name);
+                Ok(request.single_reply(&reply.unwrap_or_else(CommandError::into_reply)))
+            }
+            _ if request.has_command(Command::may_write) => self.write(request, origin).await,
+            Some((command, words)) if command.may_wait(words) => {
+                Box::pin(waiting_reads::read(&self.shared, request)).await
+            }
+            _ if request.has_command(Command::runs_code) => Box::pin(self.script_threads.read(request)).await,
+            _ => self.read(request).await,
+        }
     }
 }

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use crate::commands::{Command, DataAccess, Scheduling};
-use crate::reply::Protocol;
+use crate::commands::Command;
+use crate::reply::{Protocol, Reply};
 
 #[derive(Clone, PartialEq, prost::Message)]
 #[prost(skip_debug)]
@@ -94,6 +94,10 @@ pub enum Outcome {
     Unfinished = 3,
     /// An earlier attempt of this request was executed, but its replies are no longer available.
     RepliesLost = 4,
+    /// Only from the writer to the executor: the first step has a slow script, and must pass a trial run.
+    NeedsTrial = 5,
+    /// Only from the writer to the executor: the first command is a script or function that only reads.
+    ReadOnlyScript = 6,
 }
 
 impl Request {
@@ -106,14 +110,37 @@ impl Request {
         self.commands.iter().any(|call| Command::find(&call.words).is_ok_and(|(command, _)| matches(command)))
     }
 
-    /// Whether any thread can execute this request, independently of the writer.
-    pub fn is_plain_read(&self) -> bool {
-        let needs_writer = |command: &Command| {
-            command.access != DataAccess::Read
-                || matches!(command.scheduling, Scheduling::Blocking | Scheduling::Scripting)
-        };
-        !matches!(self.kind(), RequestKind::UnblockWithTimeout | RequestKind::UnblockWithError)
-            && !self.has_command(needs_writer)
+    /// The command and its words, if this request is a pipeline with one command.
+    pub fn only_command(&self) -> Option<(&'static Command, &[Bytes])> {
+        let (RequestKind::Pipeline, [call]) = (self.kind(), self.commands.as_slice()) else { return None };
+        Some((Command::find(&call.words).ok()?.0, &call.words))
+    }
+
+    /// A request with the first command of a pipeline, or with a whole transaction.
+    pub fn first_step(&self) -> Self {
+        let mut step = self.clone();
+        if self.kind() == RequestKind::Pipeline {
+            step.commands.truncate(1);
+        }
+        step
+    }
+
+    /// The first command, as its `_RO` variant. So it cannot write, even if its function is replaced meanwhile.
+    pub fn as_read_only_script(&self) -> Self {
+        let mut step = self.first_step();
+        if step.has_command(Command::may_write)
+            && let Some(name) = step.commands.first_mut().and_then(|call| call.words.first_mut())
+        {
+            *name = [name.as_ref(), b"_ro"].concat().into();
+        }
+        step
+    }
+
+    /// The response that answers only the first step. For a transaction, the reply must be an error.
+    pub fn single_reply(&self, reply: &Reply) -> Response {
+        let outcome =
+            if self.kind() == RequestKind::Transaction { Outcome::Aborted } else { Outcome::Executed };
+        Response::new(outcome, vec![reply.to_bytes(self.protocol())])
     }
 }
 

@@ -1,4 +1,4 @@
-//! The thread that executes all requests that write, wait or run scripts.
+//! The thread that executes all requests that may write.
 //!
 //! The writer takes all queued requests, and executes them one after another in one transaction. Each request sees the
 //! writes of the requests before it. So requests for the same key never conflict, and a row that changes many times is
@@ -13,16 +13,17 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::{CallOrigin, ErrorKind, Freshness, Store, StoreError, Transaction};
+use elastickv_store::{CallOrigin, ErrorKind, Freshness, Store, StoreError, Transaction, supervise};
 use elastickv_types::Term;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::SharedState;
 use super::blocked::{BlockedJob, BlockedJobs, JobNumber};
 use super::execution::{Execution, Interruption, database_index};
 use super::request::{Outcome, Request, RequestKind, Response};
 use super::responses::{earlier_response, store_response};
+use super::waiting_reads::written_streams;
+use super::{QUICK_SCRIPT_TIME, SharedState, UNBLOCKED};
 use crate::error::{BlockedCommand, CommandError};
 use crate::pubsub::PublishedMessage;
 use crate::reply::Reply;
@@ -33,8 +34,6 @@ use crate::storage::{root_key, root_type};
 const BATCH_BYTES: usize = 1 << 20;
 const BATCH_ROWS: usize = 10_000;
 const BATCH_TIME: Duration = Duration::from_millis(20);
-/// The writer interrupts a script after this time, and passes it to a trial run. See [`super::trial`].
-const QUICK_SCRIPT_TIME: Duration = Duration::from_millis(100);
 /// After this many conflicts, only the first step of a request is executed, in its own batch.
 const SHARED_ATTEMPTS: u8 = 2;
 const MAX_ATTEMPTS: u8 = 10;
@@ -59,9 +58,10 @@ impl Job {
     pub fn new(
         request: Arc<Request>,
         origin: CallOrigin,
+        passed_trial: bool,
         answer: oneshot::Sender<Result<Response, StoreError>>,
     ) -> Self {
-        Self { request, origin, answer, number: 0, deadline: None, passed_trial: false, conflicts: 0 }
+        Self { request, origin, answer, number: 0, deadline: None, passed_trial, conflicts: 0 }
     }
 
     pub fn finish(self, result: Result<Response, StoreError>) {
@@ -70,7 +70,7 @@ impl Job {
     }
 
     pub fn finish_with(self, reply: &Reply) {
-        let response = single_reply(&self.request, reply);
+        let response = self.request.single_reply(reply);
         self.finish(Ok(response));
     }
 
@@ -79,18 +79,11 @@ impl Job {
     }
 }
 
-fn single_reply(request: &Request, reply: &Reply) -> Response {
-    let outcome =
-        if request.kind() == RequestKind::Transaction { Outcome::Aborted } else { Outcome::Executed };
-    Response::new(outcome, vec![reply.to_bytes(request.protocol())])
-}
-
 #[derive(Debug)]
 pub struct Writer {
     store: Store,
     shared: Arc<SharedState>,
     engine: ScriptEngine,
-    trials: mpsc::UnboundedSender<Job>,
     queue: VecDeque<Job>,
     last_number: JobNumber,
     blocked: BlockedJobs,
@@ -110,13 +103,12 @@ struct Batch {
 }
 
 impl Writer {
-    pub fn new(store: Store, shared: Arc<SharedState>, trials: mpsc::UnboundedSender<Job>) -> Self {
+    pub fn new(store: Store, shared: Arc<SharedState>) -> Self {
         let (engine, queue, blocked) = (ScriptEngine::default(), VecDeque::new(), BlockedJobs::default());
         Self {
             store,
             shared,
             engine,
-            trials,
             queue,
             last_number: 0,
             blocked,
@@ -125,10 +117,10 @@ impl Writer {
         }
     }
 
-    pub async fn run(mut self, mut incoming: mpsc::UnboundedReceiver<Job>) {
+    pub async fn run(mut self, incoming: &mut mpsc::UnboundedReceiver<Job>) {
         let mut next_check = Instant::now();
         loop {
-            self.shared.blocked_clients.store(self.blocked.len(), Ordering::Relaxed);
+            self.shared.blocked_writes.store(self.blocked.len(), Ordering::Relaxed);
             if self.queue.is_empty() {
                 let wake_at = self.blocked.next_deadline().map_or(next_check, |at| at.min(next_check));
                 tokio::select! {
@@ -190,8 +182,10 @@ impl Writer {
             batch.responses.into_iter().rev().for_each(|(job, _)| self.queue.push_front(job));
             return self.requeue_blocked();
         }
+        let streams = written_streams(&rows);
         let result = self.store.commit_local(rows).await;
-        self.shared.blocked_clients.store(self.blocked.len(), Ordering::Relaxed);
+        self.shared.waiting_reads.wake(streams);
+        self.shared.blocked_writes.store(self.blocked.len(), Ordering::Relaxed);
         match result {
             Ok(()) => {
                 self.shared.pubsub.publish_in_background(batch.messages);
@@ -247,20 +241,25 @@ impl Writer {
         }
     }
 
-    fn execute_one(&mut self, rows: &Transaction, mut job: Job, batch: &mut Batch) {
+    fn execute_one(&mut self, rows: &Transaction, job: Job, batch: &mut Batch) {
         if job.answer.is_closed() {
             return;
         }
         if matches!(job.request.kind(), RequestKind::UnblockWithTimeout | RequestKind::UnblockWithError) {
             return self.unblock(job);
         }
-        match self.run_steps(rows, &job, batch) {
+        match supervise(self.shared.script_time(), || self.run_steps(rows, &job, batch)) {
             Ok(Ok(response)) => batch.responses.push((job, response)),
             Ok(Err(Interruption::Blocked(blocked))) => self.block(rows, job, *blocked, batch),
-            Ok(Err(Interruption::ScriptTimedOut)) if std::mem::take(&mut job.passed_trial) => {
+            Ok(Err(Interruption::ScriptTimedOut)) if job.passed_trial => {
                 job.finish_with(&CommandError::TimedOut.into_reply());
             }
-            Ok(Err(Interruption::ScriptTimedOut)) => drop(self.trials.send(job)),
+            Ok(Err(Interruption::ScriptTimedOut)) => {
+                job.finish(Ok(Response::new(Outcome::NeedsTrial, Vec::new())))
+            }
+            Ok(Err(Interruption::ReadOnlyScript)) => {
+                job.finish(Ok(Response::new(Outcome::ReadOnlyScript, Vec::new())))
+            }
             Err(error) => job.finish(Err(error)),
         }
     }
@@ -311,7 +310,7 @@ impl Writer {
         let now = Instant::now();
         job.deadline = job.deadline.or_else(|| now.checked_add(timeout?));
         if job.deadline.is_some_and(|deadline| deadline <= now) {
-            let response = single_reply(&job.request, &timeout_reply);
+            let response = job.request.single_reply(&timeout_reply);
             if job.origin == CallOrigin::Repeated
                 && let Err(error) = store_response(rows, &job.request, &response)
             {
@@ -335,7 +334,7 @@ impl Writer {
         for blocked in found {
             match job.request.kind() {
                 RequestKind::UnblockWithError => {
-                    blocked.finish_with(&Reply::error("UNBLOCKED client unblocked via CLIENT UNBLOCK"));
+                    blocked.finish_with(&Reply::error(UNBLOCKED));
                 }
                 _ => self.queue.push_front(Job { deadline: Some(Instant::now()), ..blocked }),
             }

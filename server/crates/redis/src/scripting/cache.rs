@@ -1,12 +1,13 @@
 //! The state of scripting that the threads of a node share.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
+use crate::error::{CommandError, Result};
 use crate::reply::Reply;
 
 const GENERATION_BYTES: usize = 16 << 20;
@@ -28,12 +29,13 @@ impl Sha1 {
     }
 }
 
-/// The recently used scripts, and the state of the trial run.
+/// The recently used scripts, and the signal that kills slow scripts.
 #[derive(Default, derive_more::Debug)]
 #[debug("ScriptCache")]
 pub struct ScriptCache {
     scripts: Mutex<Generations>,
-    pub(super) trial: TrialState,
+    /// Contains the error for the clients of the killed scripts.
+    kills: watch::Sender<&'static str>,
 }
 
 /// An approximation of LRU. When the young generation is full, it replaces the old generation.
@@ -44,27 +46,23 @@ struct Generations {
     old: HashMap<Sha1, Bytes>,
 }
 
-#[derive(Clone, Default)]
-pub(super) struct TrialState(Arc<Mutex<TrialPhase>>);
-
-#[derive(Default)]
-enum TrialPhase {
-    #[default]
-    Idle,
-    Running,
-    /// Contains the error for the client of the script.
-    Killed(&'static str),
-}
-
 impl ScriptCache {
-    /// Executes a trial run. If the run is killed, also returns the error reply for the client that started the script.
-    pub fn killable<T>(&self, work: impl FnOnce() -> T) -> (T, Option<Reply>) {
-        *self.trial.0.lock() = TrialPhase::Running;
-        let output = work();
-        match std::mem::take(&mut *self.trial.0.lock()) {
-            TrialPhase::Killed(error) => (output, Some(Reply::error(error))),
-            TrialPhase::Idle | TrialPhase::Running => (output, None),
-        }
+    /// Executes the command `script|kill` or `function|kill`. Both end all slow scripts and functions.
+    pub fn kill(&self, command: &str) -> Result<Reply> {
+        let error = match command {
+            "script|kill" => "ERR Script killed by user with SCRIPT KILL...",
+            _ => "ERR Script killed by user with FUNCTION KILL...",
+        };
+        let not_busy = CommandError::fixed("NOTBUSY No scripts in execution right now.");
+        self.kills.send(error).map(|()| Reply::OK).or(Err(not_busy))
+    }
+
+    /// Waits for the next kill, and returns the error for the client of the script.
+    pub async fn killed(&self) -> &'static str {
+        let mut kills = self.kills.subscribe();
+        // This cannot fail, because `self` owns the sender.
+        let _ = kills.changed().await;
+        *kills.borrow()
     }
 
     pub fn count(&self) -> usize {
@@ -101,22 +99,6 @@ impl Generations {
         }
         self.young_bytes += script.len() + ENTRY_BYTES;
         self.young.insert(hash, script);
-    }
-}
-
-impl TrialState {
-    /// Returns false if there is no trial run.
-    pub fn kill(&self, error: &'static str) -> bool {
-        let mut phase = self.0.lock();
-        let is_running = !matches!(*phase, TrialPhase::Idle);
-        if is_running {
-            *phase = TrialPhase::Killed(error);
-        }
-        is_running
-    }
-
-    pub fn is_killed(&self) -> bool {
-        matches!(*self.0.lock(), TrialPhase::Killed(_))
     }
 }
 

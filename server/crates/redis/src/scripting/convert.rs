@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use mlua::{IntoLua, Lua, LuaString, Result, Table, Value};
 
-use super::watchdog::Meter;
+use super::watchdog::{Meter, create_string};
 use crate::number::format_float;
 use crate::reply::{Protocol, Reply};
 
@@ -13,7 +13,7 @@ const MAX_DEPTH: usize = 128;
 /// The value that a script sees for the reply of a command.
 pub fn to_lua(lua: &Lua, reply: &Reply, protocol: Protocol) -> Result<Value> {
     let resp3 = protocol == Protocol::Resp3;
-    let string = |bytes: &[u8]| lua.create_string(bytes).map(Value::String);
+    let string = |bytes: &[u8]| create_string(lua, bytes).map(Value::String);
     let convert = |reply| to_lua(lua, reply, protocol);
     match reply {
         Reply::Status(text) => tagged(lua, "ok", text.as_ref()),
@@ -52,8 +52,8 @@ pub fn to_lua(lua: &Lua, reply: &Reply, protocol: Protocol) -> Result<Value> {
 }
 
 /// The value of `KEYS` or `ARGV`.
-pub fn string_array(lua: &Lua, items: &[Bytes]) -> Result<Table> {
-    lua.create_sequence_from(items.iter().map(LuaString::wrap))
+pub fn string_array(lua: &Lua, items: &[Bytes]) -> Result<Value> {
+    array(lua, items.iter().map(|item| create_string(lua, item).map(Value::String)))
 }
 
 fn tagged(lua: &Lua, tag: &str, value: impl IntoLua) -> Result<Value> {

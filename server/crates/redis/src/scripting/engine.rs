@@ -1,11 +1,12 @@
 //! Manages the interpreter of a thread.
 
 use std::cell::Cell;
+use std::sync::Weak;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::interpreter::Interpreter;
+use super::interpreter::{Interpreter, ScriptCall};
 use super::watchdog;
 use crate::context::Context;
 use crate::error::{CommandError, Result};
@@ -25,22 +26,41 @@ pub struct ScriptEngine {
 pub struct ScriptRunner<'t> {
     engine: &'t ScriptEngine,
     deadline: Instant,
-    is_killable: bool,
+    /// `None` on the writer.
+    caller: Option<&'t Weak<()>>,
 }
 
 impl<'t> ScriptRunner<'t> {
     pub fn new(engine: &'t ScriptEngine, time_limit: Duration) -> Self {
         const UNLIMITED: Duration = Duration::from_hours(365 * 24);
-        Self { engine, deadline: Instant::now() + time_limit.min(UNLIMITED), is_killable: false }
+        Self { engine, deadline: Instant::now() + time_limit.min(UNLIMITED), caller: None }
     }
 
-    /// Lets `SCRIPT KILL` and `FUNCTION KILL` end the scripts. Use it inside of [`super::ScriptCache::killable`].
-    pub fn killable(self) -> Self {
-        Self { is_killable: true, ..self }
+    /// For threads other than the writer. The scripts are aborted when the caller drops its reference.
+    pub fn for_caller(self, caller: &'t Weak<()>) -> Self {
+        Self { caller: Some(caller), ..self }
+    }
+
+    pub fn is_on_writer(self) -> bool {
+        self.caller.is_none()
     }
 
     pub(super) fn of(context: &Context<'t>) -> Result<Self> {
+        if !context.shared.allows_scripts {
+            return Err(CommandError::fixed(
+                "ERR scripts are turned off by the setting redis-scripts of the leader",
+            ));
+        }
         context.scripts.ok_or(CommandError::fixed("ERR scripts cannot run on this thread"))
+    }
+
+    /// The writer runs a read-only script only as a part of a transaction.
+    pub(super) fn for_call(context: &Context<'t>, call: &ScriptCall<'_>) -> Result<Self> {
+        let runner = Self::of(context)?;
+        if call.is_read_only && runner.is_on_writer() && !context.is_nested.get() {
+            return Err(CommandError::ReadOnlyScript);
+        }
+        Ok(runner)
     }
 
     /// Returns a runner with a shorter time limit, or `None` if the present limit is already shorter.
@@ -50,17 +70,12 @@ impl<'t> ScriptRunner<'t> {
     }
 
     /// An abort or a panic can interrupt Lua code anywhere. The interpreter is then dropped.
-    pub(super) fn run<T>(
-        self,
-        context: &Context<'_>,
-        work: impl FnOnce(&mut Interpreter) -> Result<T>,
-    ) -> Result<T> {
+    pub(super) fn run<T>(self, work: impl FnOnce(&mut Interpreter) -> Result<T>) -> Result<T> {
         if Instant::now() >= self.deadline {
             return Err(CommandError::TimedOut);
         }
         let mut interpreter = self.engine.idle.take().map_or_else(Interpreter::new, Ok)?;
-        let trial = self.is_killable.then(|| context.shared.scripts.trial.clone());
-        watchdog::start(&interpreter.lua, self.deadline, trial);
+        watchdog::start(&interpreter.lua, self.deadline, self.caller.cloned());
         let result = work(&mut interpreter);
         watchdog::stop(&interpreter.lua)?;
         if matches!(result, Ok(_) | Err(CommandError::Reply(_)))

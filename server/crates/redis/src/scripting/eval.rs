@@ -32,17 +32,18 @@ pub fn evalsha(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 
 fn run(context: &Context<'_>, hash: Sha1, script: &[u8], call: ScriptCall<'_>) -> Result<Reply> {
     let (access, code) = shebang::parse_script(script)?;
-    ScriptRunner::of(context)?.run(context, |interpreter| {
+    let call = call.restrict(access)?;
+    ScriptRunner::for_call(context, &call)?.run(|interpreter| {
         let compiled = interpreter.script(hash, code)?;
         context.shared.scripts.insert(hash, script);
-        interpreter.call(context, (CodeKind::Script, compiled), hash, &call.restrict(access)?)
+        interpreter.call(context, (CodeKind::Script, compiled), hash, &call)
     })
 }
 
 pub fn load(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let script = args.bytes()?;
     let (hash, (_, code)) = (Sha1::of(script), shebang::parse_script(script)?);
-    ScriptRunner::of(context)?.run(context, |interpreter| interpreter.script(hash, code).map(drop))?;
+    ScriptRunner::of(context)?.run(|interpreter| interpreter.script(hash, code).map(drop))?;
     let (rows, key) = (context.storage.rows, row_key(hash));
     if rows.get(&key)?.is_none() {
         rows.put(key, Row { value: script.clone(), expire_at: None })?;

@@ -34,7 +34,7 @@ pub fn call(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let key_count = args.integer().or(Err(CommandError::fixed("ERR Bad number of keys provided")))?;
     let call = ScriptCall::parse(args, key_count)?.restrict(DeclaredAccess::new(row.is_read_only))?;
     let hash = row.source_hash()?;
-    ScriptRunner::of(context)?.run(context, |interpreter| {
+    ScriptRunner::for_call(context, &call)?.run(|interpreter| {
         let function = match interpreter.function(hash, name)? {
             Some(function) => function,
             None => {
@@ -111,7 +111,7 @@ fn describe_function(FunctionInfo { name, description, flags }: FunctionInfo) ->
     Reply::map([("name", name.into()), ("description", description.into()), ("flags", flags)])
 }
 
-/// Never reports a running script. This command runs on the writer thread, so the writer runs no script at that time.
+/// Never reports a running script, because no script makes the server busy.
 pub fn stats(context: &Context<'_>, _: &mut Args<'_>) -> Result<Reply> {
     let libraries = libraries::all(context)?;
     let functions: usize = libraries.iter().map(|library| library.functions.len()).sum();
@@ -157,7 +157,7 @@ pub fn restore(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
 fn compile(context: &Context<'_>, source: &Bytes) -> Result<Library> {
     let runner = ScriptRunner::of(context)?;
     let shortened = runner.shortened(LOAD_TIME);
-    match shortened.unwrap_or(runner).run(context, |interpreter| evaluate(interpreter, source)) {
+    match shortened.unwrap_or(runner).run(|interpreter| evaluate(interpreter, source)) {
         Err(CommandError::TimedOut) if shortened.is_some() => {
             Err(CommandError::fixed("ERR FUNCTION LOAD timeout"))
         }

@@ -4,8 +4,9 @@ use std::collections::HashMap;
 use std::fmt::Display;
 
 use bytes::Bytes;
-use mlua::chunk::ChunkMode;
-use mlua::{BorrowedBytes, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, VmState};
+use mlua::{
+    BorrowedBytes, Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState,
+};
 
 use super::cache::Sha1;
 use super::errors::{self, SANDBOX_CHUNK};
@@ -23,9 +24,6 @@ use crate::reply::Reply;
 const MAX_MEMORY_BYTES: usize = 256 << 20;
 /// This number is small, because a single instruction can be slow. For example, it may copy a large string.
 const INSTRUCTIONS_PER_CHECK: u32 = 32;
-/// The Lua compiler cannot be interrupted, and its time is quadratic in the length of a chain of these keywords.
-const JUMP_KEYWORDS: [&[u8]; 4] = [b"and", b"or", b"elseif", b"break"];
-const MAX_JUMP_KEYWORDS: usize = 5_000;
 /// Applies separately to compiled scripts and to loaded libraries. Each script or library uses one of the 8,000
 /// references that `mlua` can hold.
 const MAX_CACHED_CHUNKS: usize = 1_000;
@@ -33,8 +31,8 @@ const MAX_CACHED_CHUNKS: usize = 1_000;
 pub struct Interpreter {
     pub lua: Lua,
     library_state: LibraryState,
-    /// The read-only global table of all scripts.
-    environment: Table,
+    /// The function `loadstring` of the sandbox.
+    compile: Function,
     /// See `redis.lua` for these two functions.
     run: Function,
     load_library: Function,
@@ -55,7 +53,7 @@ pub enum CodeKind {
 pub struct ScriptCall<'a> {
     keys: &'a [Bytes],
     arguments: &'a [Bytes],
-    is_read_only: bool,
+    pub is_read_only: bool,
 }
 
 impl<'a> ScriptCall<'a> {
@@ -85,13 +83,13 @@ impl Interpreter {
         stdlib::register(&lua, &native, &library_state)?;
         let chunk = |code: &'static str| lua.load(code).set_name(SANDBOX_CHUNK);
         let sandbox: Table = chunk(include_str!("sandbox.lua")).call(&native)?;
-        let (environment, run, load_library) = chunk(include_str!("redis.lua")).call((native, sandbox))?;
+        let (compile, run, load_library) = chunk(include_str!("redis.lua")).call((native, sandbox))?;
         // Unlike other hooks, a global hook also applies to coroutines.
         let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_CHECK);
         lua.set_global_hook(triggers, |lua, _| watchdog::check(lua).map(|()| VmState::Continue))?;
         lua.set_memory_limit(MAX_MEMORY_BYTES)?;
         let (scripts, libraries) = Default::default();
-        Ok(Self { lua, library_state, environment, run, load_library, scripts, libraries })
+        Ok(Self { lua, library_state, compile, run, load_library, scripts, libraries })
     }
 
     /// Compiles a script, unless it is cached.
@@ -157,26 +155,12 @@ impl Interpreter {
         Ok(Reply::error(format!("{} script: {name}{location}.", errors::uncaught(lua, value)?)))
     }
 
-    /// Refuses bytecode, because Lua does not verify it. Invalid bytecode can corrupt memory.
     fn compile(&self, code: &[u8], chunk_name: &str, error_prefix: &str) -> Result<Function> {
-        if let Some(problem) = complexity_error(code) {
-            return Err(CommandError::new(format!("{error_prefix}: {problem}")));
-        }
-        let chunk = self.lua.load(code).set_name(chunk_name).set_mode(ChunkMode::Text);
-        chunk.set_environment(self.environment.clone()).into_function().map_err(|error| match error {
-            mlua::Error::SyntaxError { message, .. } => {
-                CommandError::new(format!("{error_prefix}: {message}"))
-            }
-            other => other.into(),
-        })
+        let (function, problem): (Option<Function>, Option<LuaString>) =
+            self.compile.call((self.lua.create_string(code)?, chunk_name))?;
+        let problem = problem.map(|text| text.to_string_lossy()).unwrap_or_default();
+        function.ok_or_else(|| CommandError::new(format!("{error_prefix}: {problem}")))
     }
-}
-
-/// Returns an error message if the code could take too long to compile. Words in strings and comments count too.
-fn complexity_error(code: &[u8]) -> Option<String> {
-    let words = code.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
-    words.filter(|word| JUMP_KEYWORDS.contains(word)).nth(MAX_JUMP_KEYWORDS)?;
-    Some(format!("the code has more than {MAX_JUMP_KEYWORDS} of the words 'and', 'or', 'elseif' and 'break'"))
 }
 
 /// The Rust functions and constants for our own Lua code. Scripts cannot reach this table.
@@ -187,7 +171,6 @@ fn native_functions(lua: &Lua) -> mlua::Result<Table> {
     native.raw_set("version_number", version_parts.fold(0, |number, part| number << 8 | part))?;
     native.raw_set("flags", FLAGS)?;
     define(lua, &native, "check_limits", |lua, ()| watchdog::check(lua))?;
-    define(lua, &native, "complexity_error", |_, code: BorrowedBytes| Ok(complexity_error(&code)))?;
     define(lua, &native, "caught", errors::caught)?;
     define(lua, &native, "script_location", |lua, ()| Ok(errors::script_location(lua)))?;
     define(lua, &native, "is_allowed", calls::is_allowed)?;
@@ -209,17 +192,4 @@ fn insert_bounded<T>(cache: &mut HashMap<Sha1, T>, hash: Sha1, value: T) {
         cache.clear();
     }
     cache.insert(hash, value);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_whole_keywords_count_towards_the_complexity_limit() {
-        let is_refused = |piece: &str, count| complexity_error(piece.repeat(count).as_bytes()).is_some();
-        assert!(!is_refused("(a)and", MAX_JUMP_KEYWORDS));
-        assert!(is_refused("(a)and", MAX_JUMP_KEYWORDS + 1));
-        assert!(!is_refused("for band, or_else ", MAX_JUMP_KEYWORDS + 1));
-    }
 }

@@ -31,7 +31,7 @@ pub use engine::{ScriptEngine, ScriptRunner};
 use crate::args::Args;
 use crate::commands::{Command, KeyPositions, Scheduling, list_subcommands};
 use crate::context::Context;
-use crate::error::{CommandError, Result};
+use crate::error::Result;
 use crate::reply::Reply;
 
 const SCAN_PAGE_ROWS: NonZeroUsize = NonZeroUsize::new(256).expect("the number is not zero");
@@ -84,14 +84,9 @@ const fn manages_code(command: Command) -> Command {
     command.scheduled(Scheduling::Scripting).no_keys()
 }
 
-/// Ends the trial run, whether it runs a script or a function. Its writes are always discarded.
+/// Runs only in a transaction. Otherwise, the executor answers the command without waiting for the writer.
 fn kill(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let error = match args.name {
-        "script|kill" => "ERR Script killed by user with SCRIPT KILL...",
-        _ => "ERR Script killed by user with FUNCTION KILL...",
-    };
-    let not_busy = CommandError::fixed("NOTBUSY No scripts in execution right now.");
-    context.shared.scripts.trial.kill(error).then_some(Reply::OK).ok_or(not_busy)
+    context.shared.scripts.kill(args.name)
 }
 
 /// Whether the remaining arguments are valid for a flush. Both modes are synchronous.

@@ -221,4 +221,4 @@ local function load_library(code)
   return succeeded, succeeded and functions or problem
 end
 
-return sandbox.environment, run, load_library
+return globals.loadstring, run, load_library

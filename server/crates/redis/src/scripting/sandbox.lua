@@ -5,7 +5,7 @@
 
 local native = ...
 local caught, check_limits, next_match = native.caught, native.check_limits, native.next_match
-local error, select, type = error, select, type
+local error, getmetatable, select, tonumber, type = error, getmetatable, select, tonumber, type
 local concat, insert, remove, sort, sub = table.concat, table.insert, table.remove, table.sort, string.sub
 local pcall, xpcall, rawget, rawset, setmetatable, unpack = pcall, xpcall, rawget, rawset, setmetatable, unpack
 
@@ -29,7 +29,7 @@ local libraries = {
   os = pick(native, "clock"),
   string = pick(string, "byte char dump format len lower reverse sub upper"),
   struct = native.struct,
-  table = pick(table, "concat getn maxn"),
+  table = pick(table, "getn"),
 }
 libraries.math.mod, libraries.math.random, libraries.math.randomseed = math.fmod, native.random, native.randomseed
 libraries.string.find, libraries.string.match, libraries.string.rep = native.find, native.match, native.rep
@@ -88,23 +88,32 @@ end
 
 -- Loading code
 
+-- The compiler can be interrupted only when it asks for more code. Its time is quadratic for some inputs, such as long
+-- chains of `and`, or constants with the same hash.
+local CODE_PIECE_BYTES = 1024
+
+-- Refuses bytecode, because Lua does not verify it. Invalid bytecode can corrupt memory.
 function globals.loadstring(code, name)
-  check_limits()
   if string.byte(code) == 27 then
     return nil, "attempt to load a binary chunk"
   end
-  local too_complex = native.complexity_error(code)
-  if too_complex then
-    return nil, too_complex
+  local position = 0
+  local function next_piece()
+    check_limits()
+    position = position + CODE_PIECE_BYTES
+    return sub(code, position - CODE_PIECE_BYTES + 1, position)
   end
-  local chunk, problem = loadstring(code, name)
-  if not chunk then
-    return nil, caught(problem)
+  -- The parser of Lua 5.1 is not safe if the garbage collector runs in its reader.
+  collectgarbage("stop")
+  local was_called, chunk, problem = pcall(load, next_piece, name or code)
+  collectgarbage("restart")
+  if not (was_called and chunk) then
+    return nil, caught(problem or chunk)
   end
   return setfenv(chunk, environment)
 end
 
--- Reads all pieces first. The parser of Lua 5.1 is not safe if the garbage collector runs in its reader.
+-- Reads all pieces first, so that no code of the script runs inside of the parser.
 function globals.load(read, name)
   local pieces = {}
   for piece in read do
@@ -113,7 +122,7 @@ function globals.load(read, name)
     end
     pieces[#pieces + 1] = piece
   end
-  return globals.loadstring(concat(pieces), name or "=(load)")
+  return globals.loadstring(libraries.table.concat(pieces), name or "=(load)")
 end
 
 -- Catching errors
@@ -191,21 +200,81 @@ function globals.unpack(list, ...)
   return unpack(list, ...)
 end
 
+-- One step of a loop in C can be slow: it may rehash a large table, or search a long chain of collisions. So C gets
+-- only this many elements at a time.
+local MAX_SHIFTED_IN_C, MAX_JOINED_IN_C = 16, 1024
+
+-- Converts an index like C does. The conversion of a number outside of this range would be undefined.
+local function to_index(value)
+  local number = tonumber(value or "")
+  if not (number and number >= -MAX_INDEX and number <= MAX_INDEX) then
+    error(number and "table index is out of range" or "bad argument (number expected, got " .. type(value) .. ")", 3)
+  end
+  return (math.modf(number))
+end
+
+-- Copies the element `index + step` to `index`, for each index from `first` to `last`.
+local function shift(list, first, last, step)
+  if getmetatable(list) == nil then
+    for index = first, last, step do
+      list[index] = list[index + step]
+    end
+  else
+    for index = first, last, step do
+      rawset(list, index, rawget(list, index + step))
+    end
+  end
+end
+
 function libraries.table.insert(list, ...)
   check_writable(list)
-  if select("#", ...) > 1 then
-    check_range((...), #list)
-    check_limits()
+  if select("#", ...) ~= 2 or type(list) ~= "table" then
+    return insert(list, ...)
   end
-  return insert(list, ...)
+  local position, value = ...
+  position = to_index(position)
+  local length = to_index(#list)
+  if length - position < MAX_SHIFTED_IN_C then
+    return insert(list, position, value)
+  end
+  shift(list, length + 1, position + 1, -1)
+  rawset(list, position, value)
 end
 
 function libraries.table.remove(list, position)
-  if position then
-    check_range(position, #list)
-    check_limits()
+  if not position or type(list) ~= "table" then
+    return remove(list, position)
   end
-  return remove(list, position)
+  position = to_index(position)
+  local length = to_index(#list)
+  if position < 1 or length - position < MAX_SHIFTED_IN_C then
+    return remove(list, position)
+  end
+  local removed = rawget(list, position)
+  shift(list, position, length - 1, 1)
+  rawset(list, length, nil)
+  return removed
+end
+
+function libraries.table.concat(list, separator, first, last)
+  if type(list) ~= "table" then
+    return concat(list)
+  end
+  first, last = to_index(first or 1), to_index(last or #list)
+  if last - first < MAX_JOINED_IN_C then
+    return concat(list, separator, first, last)
+  end
+  local pieces = {}
+  for from = first, last, MAX_JOINED_IN_C do
+    check_limits()
+    pieces[#pieces + 1] = concat(list, separator, from, math.min(last, from + MAX_JOINED_IN_C - 1))
+  end
+  return libraries.table.concat(pieces, separator)
+end
+
+function libraries.table.maxn(list)
+  check_limits()
+  return table.maxn(list)
 end
 
 function libraries.table.sort(list, compare)
@@ -278,6 +347,5 @@ string_metatable.__metatable = read_only({ __index = globals.string })
 return {
   globals = globals,
   read_only = read_only,
-  environment = environment,
   environment_metatable = environment_metatable,
 }

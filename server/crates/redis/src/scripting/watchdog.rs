@@ -4,11 +4,11 @@
 //! check whenever a script catches an error, so an aborted script cannot continue.
 
 use std::borrow::Cow;
+use std::sync::Weak;
 
-use mlua::Lua;
+use mlua::{Lua, LuaString};
 use tokio::time::Instant;
 
-use super::cache::TrialState;
 use crate::error::{CommandError, Result};
 
 pub const OUT_OF_MEMORY: CommandError =
@@ -23,12 +23,12 @@ const STEPS_PER_CHECK: usize = 16 << 10;
 
 struct Watchdog {
     deadline: Instant,
-    trial: Option<TrialState>,
+    caller: Option<Weak<()>>,
     abort_reason: Option<CommandError>,
 }
 
-pub fn start(lua: &Lua, deadline: Instant, trial: Option<TrialState>) {
-    lua.set_app_data(Watchdog { deadline, trial, abort_reason: None });
+pub fn start(lua: &Lua, deadline: Instant, caller: Option<Weak<()>>) {
+    lua.set_app_data(Watchdog { deadline, caller, abort_reason: None });
 }
 
 /// Stops the watchdog. If the script was aborted, returns the reason as an error.
@@ -41,9 +41,16 @@ pub fn check(lua: &Lua) -> mlua::Result<()> {
     let must_end = lua.app_data_ref::<Watchdog>().is_some_and(|watchdog| {
         watchdog.abort_reason.is_some()
             || Instant::now() >= watchdog.deadline
-            || watchdog.trial.as_ref().is_some_and(TrialState::is_killed)
+            || watchdog.caller.as_ref().is_some_and(|caller| caller.strong_count() == 0)
     });
     if must_end { Err(abort(lua, CommandError::TimedOut)) } else { Ok(()) }
+}
+
+/// Use this function to create strings in a loop. Lua compares a new string with all strings that have the same hash,
+/// and collisions are easy to construct. So the length of a string says nothing about the time that it needs.
+pub fn create_string(lua: &Lua, bytes: &[u8]) -> mlua::Result<LuaString> {
+    check(lua)?;
+    lua.create_string(bytes)
 }
 
 /// Returns the error that unwinds the script. Only the first reason is kept.
@@ -119,7 +126,7 @@ impl<'l> Output<'l> {
         Ok(())
     }
 
-    pub fn finish(self) -> mlua::Result<mlua::LuaString> {
+    pub fn finish(self) -> mlua::Result<LuaString> {
         self.meter.lua.create_string(self.bytes)
     }
 }

@@ -113,7 +113,7 @@ fn server(service: &RedisService, report: &mut Report) {
 fn clients(service: &RedisService, report: &mut Report) {
     report.field("connected_clients", service.settings.statistics.connected_clients.load(Relaxed));
     report.field("maxclients", service.settings.max_clients);
-    report.field("blocked_clients", service.executor.shared.blocked_clients.load(Relaxed));
+    report.field("blocked_clients", service.executor.shared.blocked_clients());
 }
 
 fn memory(service: &RedisService, report: &mut Report) {

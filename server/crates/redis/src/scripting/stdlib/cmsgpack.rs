@@ -4,7 +4,7 @@ use bytes::Buf;
 use mlua::{BorrowedBytes, Error, Lua, LuaString, MultiValue, Result, Table, Value};
 
 use super::{array_shape, bad_argument, define, push_result};
-use crate::scripting::watchdog::{Meter, Output};
+use crate::scripting::watchdog::{Meter, Output, create_string};
 
 /// Deeper tables are encoded as nil. This also ends the recursion if a table contains itself.
 const MAX_PACK_DEPTH: usize = 16;
@@ -160,7 +160,7 @@ impl Decoder<'_> {
             Header::Scalar(value) => Ok(value),
             Header::String(length) => {
                 let bytes = self.input.split_off(..length as usize).ok_or_else(missing_bytes)?;
-                self.meter.lua.create_string(bytes).map(Value::String)
+                create_string(self.meter.lua, bytes).map(Value::String)
             }
             _ if depth == MAX_UNPACK_DEPTH => Err(Error::runtime("Too many nested tables in input.")),
             Header::Array(length) => {

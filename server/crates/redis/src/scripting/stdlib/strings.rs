@@ -6,7 +6,7 @@ use mlua::{BorrowedBytes, Lua, LuaString, MultiValue, Result, Table, Value};
 
 use super::define;
 use super::patterns::{Capture, Matcher};
-use crate::scripting::watchdog::{Meter, Output};
+use crate::scripting::watchdog::{Meter, Output, create_string};
 
 /// A pattern without these bytes matches only itself.
 const SPECIAL_BYTES: &[u8] = b"^$*+?.([%-";
@@ -115,7 +115,7 @@ fn results(
 ) -> Result<MultiValue> {
     let positions = positions.iter().map(|position| Ok(Capture::Position(*position)));
     let value = |capture: Result<Capture<'_>>| match capture? {
-        Capture::Text(text) => lua.create_string(text).map(Value::String),
+        Capture::Text(text) => create_string(lua, text).map(Value::String),
         Capture::Position(position) => Ok(Value::Number(position as f64)),
     };
     positions.chain((0..count).map(|index| matcher.capture(index, found))).map(value).collect()

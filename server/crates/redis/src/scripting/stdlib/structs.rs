@@ -5,7 +5,7 @@ use mlua::{BorrowedBytes, Error, Lua, LuaString, MultiValue, Result, Table, Valu
 use super::cmsgpack::sign_extend;
 use super::{bad_argument, define, push_result};
 use crate::scripting::convert::as_number;
-use crate::scripting::watchdog::{Meter, Output};
+use crate::scripting::watchdog::{Meter, Output, create_string};
 
 const MAX_INTEGER_BYTES: usize = 32;
 const NATIVE_ALIGNMENT: usize = 8;
@@ -104,7 +104,7 @@ fn unpack(
         let value = match field {
             Field::Padding => continue,
             Field::Number { kind, .. } => Value::Number(decode_number(&format.reorder(bytes.to_vec()), kind)),
-            Field::Chars { .. } | Field::ZeroTerminated => Value::String(lua.create_string(bytes)?),
+            Field::Chars { .. } | Field::ZeroTerminated => Value::String(create_string(lua, bytes)?),
         };
         push_result(&mut results, value)?;
     }

@@ -3,7 +3,7 @@
 use mlua::{Error, Lua, LuaString, Result, Table, Value};
 
 use super::{ESCAPES, MAX_DEPTH, Settings, Switch};
-use crate::scripting::watchdog::Meter;
+use crate::scripting::watchdog::{Meter, create_string};
 
 pub fn decode(lua: &Lua, settings: Settings, text: &[u8]) -> Result<Value> {
     let (meter, open) = (Meter::new(lua), Vec::new());
@@ -153,7 +153,7 @@ impl Parser<'_> {
             self.remaining = match self.remaining {
                 [b'"', rest @ ..] => {
                     self.remaining = rest;
-                    return Ok(Token::Scalar(Value::String(self.meter.lua.create_string(bytes)?)));
+                    return Ok(Token::Scalar(Value::String(create_string(self.meter.lua, &bytes)?)));
                 }
                 escape @ [b'\\', b'u', ..] => {
                     let Some((character, rest)) = unicode_escape(escape) else {
