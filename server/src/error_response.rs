@@ -218,6 +218,7 @@ impl ErrorResponse {
             StoreError::Denied { identity, needs } => {
                 Self::not_permitted(&identity, message).with("needs", needs.requirement())
             }
+            StoreError::ReservedKey => Self::bad_request("ReservedKey", message),
             StoreError::NoLeader | StoreError::Unreachable => {
                 Self::new(Code::Unavailable, "NoLeader", message)
             }

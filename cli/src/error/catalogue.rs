@@ -107,7 +107,7 @@ codes! {
         BackupNeedsKey BackupOfAnother StoreUnfit LogUnfit SetAside RestoreUnfinished DataDistributed
     }
     values {
-        KeyTooLarge ValueTooLarge EmptyKey UnknownGroup KeyNotFound ScanLimited Conflict ConditionFailed
+        KeyTooLarge ValueTooLarge EmptyKey ReservedKey UnknownGroup KeyNotFound ScanLimited Conflict ConditionFailed
         ReadTimestampCompacted ReadInFuture RequestExpired WriteTooLarge BadExpiry BadScript BadExport
         ExportThere ExportCutShort ImportUnfinished RequestAhead KeyLocked WrittenInPart LockBusy LockLost
         TargetNotEmpty

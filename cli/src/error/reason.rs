@@ -48,6 +48,7 @@ reasons! {
     KeyTooLarge: KeyTooLarge;
     ValueTooLarge: ValueTooLarge;
     EmptyKey: EmptyKey;
+    ReservedKey: ReservedKey;
     Unexpected: BadRequestId BadConsistency Malformed DamagedChunk SnapshotNeeded LockTooLong ScanTooLarge
         BadHold MalformedToken BadTransaction WrappedKeyRefused LocalEpochOutOfRange NotControlGroup
         StepNotOfOperation DeadlineNotReached Refused BootstrappedOtherwise KeyIdUsed KeyStateWrong

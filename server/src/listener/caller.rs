@@ -47,7 +47,7 @@ impl Caller {
 
     pub fn requester(&self) -> Requester<'_> {
         let origin = if self.forwarded { CallOrigin::Forwarded } else { CallOrigin::Local };
-        Requester { identity: &self.actor, origin, request_id: &self.request_id }
+        Requester { identity: &self.actor, origin, request_id: &self.request_id, is_internal: false }
     }
 
     /// The caller's name for the history of operations. Anonymous callers are recorded with their IP address.

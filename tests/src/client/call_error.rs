@@ -11,7 +11,7 @@ use tonic_types::StatusExt;
 const DOMAIN: &str = "elastickv";
 
 /// Each of these error reasons proves that a write was not proposed.
-const REJECTIONS: [&str; 12] = [
+const REJECTIONS: [&str; 13] = [
     "NotLeader",
     "NoLeader",
     "NoQuorum",
@@ -20,6 +20,7 @@ const REJECTIONS: [&str; 12] = [
     "KeyTooLarge",
     "ValueTooLarge",
     "EmptyKey",
+    "ReservedKey",
     "BadRequestId",
     "NotReady",
     "Draining",

@@ -54,12 +54,13 @@ pub fn request_id() -> Bytes {
 pub struct Client {
     channel: Channel,
     deadline: Duration,
+    is_forwarding: bool,
 }
 
 impl Client {
     /// Create a client for the node at `address` (`host:port`). Must be called inside a Tokio runtime.
     pub fn new(address: &str) -> Result<Self> {
-        Ok(Self { channel: endpoint(address)?.connect_lazy(), deadline: DEADLINE })
+        Ok(Self { channel: endpoint(address)?.connect_lazy(), deadline: DEADLINE, is_forwarding: false })
     }
 
     /// Like [`Self::new`], but uses TLS and the dialer's certificate.
@@ -78,12 +79,22 @@ impl Client {
             connections.fetch_add(1, Ordering::SeqCst);
             dialer.clone().dial(uri, Default::default())
         });
-        Ok(Self { channel: endpoint(address)?.connect_with_connector_lazy(connector), deadline: DEADLINE })
+        Ok(Self {
+            channel: endpoint(address)?.connect_with_connector_lazy(connector),
+            deadline: DEADLINE,
+            is_forwarding: false,
+        })
     }
 
     /// Returns a client that shares this connection but has a different timeout per call.
     pub fn with_deadline(&self, deadline: Duration) -> Self {
-        Self { channel: self.channel.clone(), deadline }
+        Self { deadline, ..self.clone() }
+    }
+
+    /// Returns a client that claims to be a member that forwards requests. On a node without authentication, it can
+    /// reach the rows of the adapters. The node does not forward its requests.
+    pub fn as_member(&self) -> Self {
+        Self { is_forwarding: true, ..self.clone() }
     }
 
     pub fn raw_kv(&self) -> RawKvClient<Channel> {
@@ -185,6 +196,11 @@ impl Client {
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         request.set_timeout(self.deadline);
+        if self.is_forwarding {
+            request
+                .metadata_mut()
+                .insert("x-elastickv-forwarded", tonic::metadata::MetadataValue::from_static("1"));
+        }
         request
     }
 

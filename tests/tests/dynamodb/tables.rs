@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
-use elastickv_tests::client::Consistency::Linearizable;
+use bytes::Bytes;
+use elastickv_tests::client::Consistency::Stale;
 use elastickv_tests::cluster::Node;
 use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
@@ -28,6 +29,7 @@ async fn background_work_survives_the_leader_and_leaves_nothing_behind() -> Resu
     let cluster = steady_config("dynamodb-tables").start().await?;
     let [leader, node, _] = cluster.leader_and_followers().await?;
     let (mut client, mut items) = (node.dynamodb(), Items::new());
+    check_expiry_skips_junk_rows(leader).await?;
     client.create_table(simple_table("source")).await?;
     check_missing_features_are_refused(node).await?;
     write(node, &mut items, (0..ITEMS).map(|number| (number, Some(item(number, "old"))))).await?;
@@ -195,7 +197,33 @@ async fn check_expiry(node: &Node, mut items: Items) -> Result<()> {
     wait::until("the expired items to be deleted", TIMEOUT, || check_contents(node, "source", &items)).await
 }
 
+async fn check_expiry_skips_junk_rows(leader: &Node) -> Result<()> {
+    let (mut client, grpc) = (leader.dynamodb(), leader.client().as_member());
+    client.create_table(simple_table("junk")).await?;
+    let expired = json!({"pk": {"S": "1"}, "expiry": {"N": (Timestamp::now().as_second() - 60).to_string()}});
+    client.run("PutItem", json!({"TableName": "junk", "Item": expired})).await?;
+    let rows = grpc.scan_all(Stale).await?;
+    let (item_row, _) = rows.iter().find(|(key, _)| key.starts_with(b"\xff\xffdi")).context("no item")?;
+    // Both keys sort before the valid rows of their kind.
+    let junk_table = Bytes::from_static(b"\xff\xffdta");
+    for key in [junk_table.clone(), item_row.slice(..item_row.len() - 1)] {
+        grpc.put(key, "junk".into(), Bytes::new()).await?;
+    }
+    let request =
+        json!({"TableName": "junk", "TimeToLiveSpecification": {"Enabled": true, "AttributeName": "expiry"}});
+    client.run("UpdateTimeToLive", request).await?;
+    wait::until("the item behind the junk to be deleted", TIMEOUT, || async {
+        let found =
+            repeat(leader, "GetItem", &json!({"TableName": "junk", "Key": {"pk": {"S": "1"}}})).await?;
+        ensure!(found["Item"].is_null(), "{found}");
+        Ok(())
+    })
+    .await?;
+    grpc.delete(junk_table, Bytes::new()).await?;
+    client.run("DeleteTable", json!({"TableName": "junk"})).await.map(drop)
+}
+
 async fn count_rows(node: &Node) -> Result<usize> {
-    let rows = node.client().scan_all(Linearizable).await?;
+    let rows = node.client().as_member().scan_all(Stale).await?;
     Ok(rows.iter().filter(|(key, _)| key.starts_with(PREFIX) && !key.starts_with(RESPONSE_PREFIX)).count())
 }

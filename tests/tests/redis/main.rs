@@ -17,5 +17,6 @@ mod frameworks;
 mod histories;
 mod hostile;
 mod import;
+mod reserved_keys;
 mod storage;
 mod writers;

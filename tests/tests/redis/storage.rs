@@ -6,7 +6,6 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_tests::canaries::{self, Canary, CanarySearch};
-use elastickv_tests::client::Client;
 use elastickv_tests::client::Consistency::Linearizable;
 use elastickv_tests::cluster::Node;
 use elastickv_tests::redis::{Connection, Reply};
@@ -14,6 +13,7 @@ use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
 
 use crate::common::{expect, steady_config};
+use crate::reserved_keys;
 
 /// The keys of the pages of large collections start with these bytes.
 const PAGE_PREFIX: &[u8] = b"\xff\xffp";
@@ -25,15 +25,16 @@ async fn collections_are_encrypted_and_leave_nothing_behind() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = steady_config("redis-storage").encrypted().start().await?;
     // A follower is used because the leader also stores the responses to forwarded commands.
-    let [_, follower, _] = cluster.leader_and_followers().await?;
+    let [leader, follower, _] = cluster.leader_and_followers().await?;
+    reserved_keys::check(&follower.client(), &mut follower.redis().await?).await?;
     check_strings_are_shared(follower).await?;
-    check_pages_are_deleted(follower).await?;
+    check_pages_are_deleted(leader, follower).await?;
 
     let before = Secrets::write(&mut follower.redis().await?).await?;
     cluster.settle(TIMEOUT).await?;
     cluster.encrypt().await?;
     let after = Secrets::write(&mut follower.redis().await?).await?;
-    ensure!(count_pages(&follower.client()).await? > 0, "no collection has pages");
+    ensure!(count_pages(leader).await? > 0, "no collection has pages");
     cluster.check_digests().await?;
     for node in cluster.nodes() {
         node.client().snapshot(false).await?;
@@ -154,13 +155,13 @@ async fn check_strings_are_shared(node: &Node) -> Result<()> {
     expect(&mut redis, "EXISTS counter", Reply::Integer(0)).await
 }
 
-async fn check_pages_are_deleted(node: &Node) -> Result<()> {
+async fn check_pages_are_deleted(leader: &Node, node: &Node) -> Result<()> {
     let (mut redis, grpc) = (node.redis().await?, node.client());
     let elements: String = (0..LARGE).map(|number| format!(" {number:064}")).collect();
     let mut pages = 0;
     for key in ["deleted", "overwritten", "expired", "overwritten-by-grpc"] {
         redis.run(&format!("SADD {key}{elements}")).await?;
-        let before = std::mem::replace(&mut pages, count_pages(&grpc).await?);
+        let before = std::mem::replace(&mut pages, count_pages(leader).await?);
         ensure!(pages > before, "the set {key} has no pages");
     }
     for line in ["DEL deleted", "SET overwritten string", "PEXPIRE expired 50"] {
@@ -168,13 +169,14 @@ async fn check_pages_are_deleted(node: &Node) -> Result<()> {
     }
     grpc.put("overwritten-by-grpc".into(), "string".into(), Bytes::new()).await?;
     wait::until("all pages to be deleted", TIMEOUT, || async {
-        let left = count_pages(&grpc).await?;
+        let left = count_pages(leader).await?;
         ensure!(left == 0, "{left} of {pages} pages are left");
         Ok(())
     })
     .await
 }
 
-async fn count_pages(grpc: &Client) -> Result<usize> {
-    Ok(grpc.scan_all(Linearizable).await?.iter().filter(|(key, _)| key.starts_with(PAGE_PREFIX)).count())
+async fn count_pages(leader: &Node) -> Result<usize> {
+    let rows = leader.client().as_member().scan_all(Linearizable).await?;
+    Ok(rows.iter().filter(|(key, _)| key.starts_with(PAGE_PREFIX)).count())
 }

@@ -20,6 +20,13 @@ super::entries! {
         story: "The empty key is reserved. As the start or end of a range, the empty key means that there is no \
                 limit.",
     }
+    ReservedKey 1904 Usage {
+        title: "the key is reserved",
+        state: "nothing was changed",
+        hint: "use a key that does not start with the bytes ff ff",
+        story: "Keys that start with the bytes ff ff store the data of Redis and DynamoDB clients. Only these \
+                protocols can read and change it. A range without an end stops before these keys.",
+    }
     UnknownGroup 1905 Usage {
         title: "unknown group",
         state: "nothing was changed",

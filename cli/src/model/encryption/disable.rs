@@ -7,12 +7,13 @@ use crate::error::{CliError, Code};
 use crate::model::Report;
 use crate::output::Table;
 
-const STEPS: [&str; 6] = [
+const STEPS: [&str; 7] = [
     "start a new cluster without encryption, with other node names, beside this one",
     "stop all clients that write to this cluster",
     "elastickv-admin --endpoint OLD kv export --file dump.ndjson",
     "elastickv-admin --endpoint NEW kv import --file dump.ndjson",
     "check that the new cluster has as many keys as the export has reported, and compare a few values",
+    "copy the data of Redis and DynamoDB clients through their own protocols; the export lacks most of it",
     "connect your clients to the new cluster; destroy the dump and, when you no longer need them, the old disks",
 ];
 

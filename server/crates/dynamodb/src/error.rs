@@ -103,8 +103,7 @@ impl Error {
 
     /// A stored row cannot be decoded.
     pub fn damaged(what: &str) -> Self {
-        let message =
-            format!("Cannot decode {what}: it was written by a newer release or by another protocol");
+        let message = format!("Cannot decode {what}: it is damaged, or a newer release has written it");
         Self::new(Exception::InternalServerError, message)
     }
 

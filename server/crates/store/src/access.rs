@@ -61,6 +61,8 @@ pub struct Requester<'a> {
     pub origin: CallOrigin,
     /// Identifies the request in the logs of all nodes that handle it.
     pub request_id: &'a str,
+    /// The request comes from the code of this server, not from a client.
+    pub is_internal: bool,
 }
 
 /// What a client has presented. A token takes precedence over a certificate.
@@ -128,7 +130,7 @@ impl AuditLine<'_> {
 impl<'a> Requester<'a> {
     /// The server itself. It has already checked the role of the client, if there is one.
     pub const INTERNAL: Self =
-        Self { identity: &Identity::Anonymous, origin: CallOrigin::Local, request_id: "" };
+        Self { identity: &Identity::Anonymous, origin: CallOrigin::Local, request_id: "", is_internal: true };
 
     pub(crate) fn via(self, leader: Member) -> Destination<'a> {
         Destination { member: leader, request_id: self.request_id }
@@ -181,8 +183,12 @@ impl Identity {
 
     /// Like [`Self::has`]. But a node may forward a read or a write, because it has authorized the client itself.
     pub fn may_use(&self, role: Role, origin: CallOrigin) -> bool {
-        let is_forwarding = matches!(self, Identity::Node(_)) && origin == CallOrigin::Forwarded;
-        self.has(role) || (is_forwarding && !role.is_privileged())
+        self.has(role) || (self.is_forwarding(origin) && !role.is_privileged())
+    }
+
+    /// Whether the caller is a node that forwards a request. Without authentication, every caller can claim this.
+    pub fn is_forwarding(&self, origin: CallOrigin) -> bool {
+        matches!(self, Identity::Node(_) | Identity::Anonymous) && origin == CallOrigin::Forwarded
     }
 
     pub(crate) fn require(&self, needs: Role, origin: CallOrigin) -> Result<(), StoreError> {

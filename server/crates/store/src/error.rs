@@ -43,6 +43,8 @@ pub enum StoreError {
     Rejected(Vec<StepRejection>),
     #[error("permission denied: {identity} needs {}", .needs.requirement())]
     Denied { identity: Identity, needs: Role },
+    #[error("keys that start with the bytes ff ff are reserved for Redis and DynamoDB data")]
+    ReservedKey,
     #[error("no leader can be reached; try again")]
     NoLeader,
     #[error("a data group has no leader or no quorum; try again, or run `elastickv-admin doctor`")]
@@ -97,7 +99,7 @@ impl StoreError {
         match self {
             Self::Read(failure) => read_kind(failure),
             Self::Write(error) => write_kind(error),
-            Self::Limit(_) => ErrorKind::Invalid,
+            Self::Limit(_) | Self::ReservedKey => ErrorKind::Invalid,
             Self::Rejected(rejections) if rejections.iter().all(|each| each.retryable) => ErrorKind::Conflict,
             Self::Rejected(_) => ErrorKind::Invalid,
             Self::Denied { .. } => ErrorKind::Denied,

@@ -12,6 +12,7 @@ mod internal_calls;
 mod leaders;
 mod procedure;
 mod reads;
+mod reserved_keys;
 mod responses;
 mod routing;
 mod scans;

@@ -70,6 +70,7 @@ impl Store {
         at: ReadAt,
         consistency: Consistency,
     ) -> Result<ReadOutput<Option<ReadValue>>, StoreError> {
+        requester.check_keys([key])?;
         let local = |group: Arc<Group>, _| async move {
             let read = group.get(key.clone(), at, consistency).await?;
             group.sample(key, 0);
@@ -86,6 +87,7 @@ impl Store {
         keys: &[Bytes],
         at: ReadAt,
     ) -> Result<Values, StoreError> {
+        requester.check_keys(keys)?;
         self.with_catalog(requester, Role::Read, |catalog| async move {
             let first = keys.first().map_or(GroupId::CONTROL, |key| catalog.range_of(key).group);
             let is_one_group =
@@ -152,6 +154,7 @@ impl Store {
         from: ReadAt,
         limit: Option<usize>,
     ) -> Result<(KeyHistory, LogIndex), StoreError> {
+        requester.check_keys([key])?;
         let local = |group: Arc<Group>, _| async move {
             let read = group.history(key, from, limit, Consistency::Linearizable).await?;
             Ok((read.found, read.index))

@@ -41,6 +41,7 @@ impl Store {
         scan: &RangeScan,
         consistency: Consistency,
     ) -> Result<ReadOutput<ScanPage>, StoreError> {
+        let scan = &RangeScan { end: requester.range_end(&scan.start, &scan.end)?, ..scan.clone() };
         self.with_catalog(requester, Role::Read, |catalog| async move {
             let rest = scan.remaining();
             let first = catalog.range_of(rest.start).group;

@@ -65,6 +65,7 @@ impl Store {
         ttl: Option<Duration>,
         mutations: &Mutations,
     ) -> Result<(), StoreError> {
+        requester.check_keys(mutations.iter().map(|mutation| mutation.key()))?;
         self.with_catalog(requester, Role::Write, |catalog| async move {
             self.groups().control().check_prewrite(mutations, ttl)?;
             let request = WriteRequest { mutations: mutations.clone(), ..WriteRequest::default() };
@@ -106,6 +107,7 @@ impl Store {
         keys: &[Bytes],
     ) -> Result<CommittedWrite, StoreError> {
         requester.identity.require(Role::Write, requester.origin)?;
+        requester.check_keys(keys)?;
         self.groups().control().check_commit(keys)?;
         let list = &KeyList::of(keys.iter().map(|key| &key[..])).map_err(LimitError::from)?;
         let local = |control: Arc<Group>, _| async move {

@@ -96,6 +96,10 @@ impl Store {
         write: &Write<'_>,
     ) -> Result<CommittedWrite, StoreError> {
         requester.identity.require(Role::Write, requester.origin)?;
+        requester.check_keys(write.changes.iter().map(Change::key))?;
+        requester.check_keys(write.conditions.iter().map(|condition| &condition.key))?;
+        let reads = write.reads.as_ref().map(|reads| requester.read_set(reads)).transpose()?;
+        let write = &Write { reads, ..*write };
         let request = &write.request(self.groups().control())?;
         self.groups().control().check_limits(request)?;
         let local = |group: Arc<Group>, _| async move {
@@ -159,6 +163,7 @@ impl Store {
         start: &Bytes,
         end: &Bytes,
     ) -> Result<DeleteRangeResult, StoreError> {
+        let end = &requester.range_end(start, end)?;
         self.with_catalog(requester, Role::Write, |catalog| async move {
             let id = catalog.range_of(start).group;
             let is_divisible = catalog.is_distributed() && requester.origin == CallOrigin::Local;

@@ -30,6 +30,7 @@ fn limits(operator: &mut Operator) -> Result<()> {
     fs::write(operator.home().join("large"), vec![b'v'; (16 << 20) + 1])?;
     operator.expect_error("EK-1902", "kv put colour --value-file large", 2)?;
     operator.expect_error_with_input("EK-1903", "kv txn -", "put \"\" blue\n", 2)?;
+    operator.expect_error("EK-1904", "kv get --keys hex ffff64", 2)?;
     let many: String = (0..10_001).map(|number| format!("put {number} blue\n")).collect();
     operator.expect_error_with_input("EK-1915", "kv txn -", &many, 2)?;
     operator.expect_error("EK-1916", "kv put colour blue --ttl 20000000000000000s", 2)?;

@@ -9,12 +9,12 @@ mod lists;
 mod races;
 mod table;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use elastickv_proto::RawScanAtRequest;
 use elastickv_tests::client::CONTROL_GROUP;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::histories::recorder::Recorder;
@@ -49,7 +49,7 @@ async fn histories_are_strictly_serializable_during_faults_and_range_moves() -> 
     let (cluster, seed) = (config.start_with_learners(NODES).await?, nemesis::seed());
     let node = &cluster.nodes()[0];
     table::create(&mut node.dynamodb()).await?;
-    let row_prefix = table::find_row_prefix(node).await?;
+    let row_prefix = table::find_row_prefix(cluster.node(cluster.leader(TIMEOUT).await?)).await?;
 
     let recorder = Arc::new(Recorder::default());
     let client = |id| HistoryClient::new(id, seed, cluster.nodes(), Arc::clone(&recorder));
@@ -129,12 +129,16 @@ impl FaultRun<'_> {
         for (start, nodes) in starts.iter().zip(&DATA_GROUPS) {
             groups.push(admin.move_key(start, nodes).await?);
         }
-        let rows = wait::until("the rows", TIMEOUT, || table::rows(&self.cluster.nodes()[0])).await?;
-        let (items, ranges) =
-            (rows.iter().filter(|(key, _)| key.starts_with(&self.row_prefix)), admin.list().await?);
-        let range_of = |key: &Bytes| ranges.iter().rfind(|range| range.start <= key);
-        let with_items: BTreeSet<_> = items.filter_map(|(key, _)| Some(range_of(key)?.group_id)).collect();
-        ensure!(with_items.len() == groups.len(), "only the groups {with_items:?} have items");
+        for (group, start) in groups.iter().zip([0x00, 0x55, 0xaa]) {
+            wait::until(&format!("an item in group {group}"), TIMEOUT, || async {
+                let (start_key, end_key) = (self.row_key(start), self.row_key(start + 0x55));
+                let scan = RawScanAtRequest { start_key, end_key, limit: 1, ..RawScanAtRequest::default() };
+                let leader = self.cluster.node(self.cluster.group_leader(*group).await?).client();
+                ensure!(!leader.as_member().raw_scan(scan).await?.pairs.is_empty(), "there is none");
+                Ok(())
+            })
+            .await?;
+        }
         wait::until("a commit across groups", TIMEOUT, || async {
             ensure!(self.cluster.sum_of_metric("elastickv_cross_group_commits").await? > 0, "there is none");
             Ok(groups.clone())

@@ -24,17 +24,18 @@ const MIN_SCAN_PAUSE: Duration = Duration::from_secs(2);
 const SCAN_PAUSE_PER_ITEM: Duration = Duration::from_millis(1);
 const MAX_SCAN_PAUSE: Duration = Duration::from_secs(3600);
 
-/// Runs until the table is deleted or has no TTL attribute. If an item cannot be deleted, the task fails after the
-/// scan.
+/// Runs until the table is deleted or has no TTL attribute. If an item cannot be read or deleted, the task fails
+/// after the scan.
 pub(super) async fn run(worker: &Worker<'_>, name: &str, dataset: DatasetId) -> Result<()> {
     let (mut after, mut scanned, mut failure) = (None, 0_u32, None);
     loop {
         let (owned_name, start) = (name.to_owned(), after.take());
         let read = worker.executor.read(Freshness::Stale, move |db| {
             let table = table_with_ttl(db, &owned_name, dataset)?;
-            table.map(|table| Ok((Step::read(db, &table, start.as_ref())?, table))).transpose()
+            table.map(|table| Ok((Step::read_undamaged(db, &table, start.as_ref())?, table))).transpose()
         });
-        let Some((step, table)) = worker.step(read).await? else { return Ok(()) };
+        let Some(((step, damage), table)) = worker.step(read).await? else { return Ok(()) };
+        failure = damage.or(failure);
         (after, scanned) = (step.next(&table), scanned.saturating_add(step.items.len() as u32));
 
         // In an idle cluster, the time of a stale snapshot does not advance.

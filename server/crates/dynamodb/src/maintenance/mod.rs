@@ -16,6 +16,7 @@ use elastickv_store::{Freshness, Requester, StoreError};
 use elastickv_types::Term;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use serde::de::DeserializeOwned;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -57,18 +58,31 @@ pub async fn run(executor: Arc<Executor>) {
 
 fn find_tasks(db: &Database<'_>) -> Result<Vec<Task>> {
     let mut tasks = Vec::new();
-    for table in db.records(RecordKind::Table, None) {
+    for table in readable_records(db, RecordKind::Table) {
         let Table { name, dataset, indexes, settings, .. } = table?;
         let incomplete = indexes.iter().filter(|index| index.backfill.is_some());
         tasks.extend(incomplete.map(|index| Task::Backfill { table: name.clone(), index: index.dataset }));
         tasks.extend(settings.ttl_attribute.map(|_| Task::Expiry { table: name, dataset }));
     }
-    let copies = db
-        .records(RecordKind::Copy, None)
+    let copies = readable_records(db, RecordKind::Copy)
         .map(|job| job.map(|copy::Job { target, .. }| Task::Copy { target }));
     let cleanups =
-        db.records(RecordKind::DroppedDataset, None).take(MAX_CLEANUPS).map(|id| id.map(Task::Cleanup));
+        readable_records(db, RecordKind::DroppedDataset).take(MAX_CLEANUPS).map(|id| id.map(Task::Cleanup));
     tasks.into_iter().map(Ok).chain(copies).chain(cleanups).collect()
+}
+
+/// Skips damaged records, so that one of them does not stop the work on all other tables.
+fn readable_records<T: DeserializeOwned>(
+    db: &Database<'_>,
+    kind: RecordKind,
+) -> impl Iterator<Item = Result<T>> {
+    db.records(kind, None).filter(move |record| match record {
+        Err(error) if !error.is_temporary() => {
+            tracing::warn!(?kind, ?error, "the background work for DynamoDB tables skips a record");
+            false
+        }
+        _ => true,
+    })
 }
 
 impl Worker<'_> {

@@ -2,7 +2,7 @@
 
 use elastickv_store::Direction;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::storage::{Database, ItemRange, KeyRange, Usage};
 use crate::table::Table;
 use crate::value::{Item, item_size};
@@ -32,11 +32,36 @@ impl Step {
     }
 
     pub fn read(db: &Database<'_>, table: &Table, after: Option<&Item>) -> Result<Self> {
+        Self::take(Self::unread(db, table, after)?)
+    }
+
+    /// Like [`Self::read`], but skips damaged items. Also returns the last of their errors.
+    pub fn read_undamaged(
+        db: &Database<'_>,
+        table: &Table,
+        after: Option<&Item>,
+    ) -> Result<(Self, Option<Error>)> {
+        let mut damage = None;
+        let step = Self::take(Self::unread(db, table, after)?.filter(|item| match item {
+            Err(error) if !error.is_temporary() => {
+                damage = Some(error.clone());
+                false
+            }
+            _ => true,
+        }))?;
+        Ok((step, damage))
+    }
+
+    fn unread(
+        db: &Database<'_>,
+        table: &Table,
+        after: Option<&Item>,
+    ) -> Result<impl Iterator<Item = Result<Item>>> {
         let Usage { items, bytes } = db.usage(table.dataset)?;
         let average_size = (bytes / items.max(1)).max(1) as usize;
         let expected = STEP_ITEMS.min(STEP_BYTES.div_ceil(average_size)) + 1;
         let range = ItemRange { keys: KeyRange::ALL, direction: Direction::Forward, after, expected };
-        Self::take(db.items(table, None, range)?)
+        db.items(table, None, range)
     }
 
     /// The key after which the next step starts.
