@@ -10,6 +10,7 @@ pub const CLUSTER_HEADER: &str = "x-elastickv-cluster-id";
 pub const REQUEST_ID_HEADER: &str = "x-request-id";
 /// This RPC is meant for operators, but members may also call it.
 pub const SNAPSHOT_RPC: &str = "/elastickv.v1.Cluster/Snapshot";
+pub const DELETE_RANGE_RPC: &str = "/elastickv.v1.Txn/DeleteRange";
 /// Members call these RPCs on behalf of their clients.
 pub const CALL_RPCS: [&str; 2] = ["/elastickv.v1.Peer/Call", "/elastickv.v1.Peer/StreamCalls"];
 

@@ -1,19 +1,19 @@
 //! The audit log. Each privileged call is logged with its caller, address, operation id and result. The content of a
 //! call is never logged.
 //!
-//! A caller can attach a reason to a call, and the reason is logged too. Writes of user data are logged only if they
-//! have a reason. A call is logged even if its client disconnects, because the call may have had an effect. Streams are
-//! logged when they end.
+//! A caller can attach a reason to a call, and the reason is logged too. Range deletes are always logged, and other
+//! writes only if they have a reason. A call is logged even if its client disconnects, because the call may have had an
+//! effect. Streams are logged when they end. Only the accepted calls of privileged callers have no rate limit.
 
 use std::sync::Arc;
 
-use elastickv_store::{AuditLine, Authenticator, Identity};
+use elastickv_store::{AuditLine, Identity};
 use futures_util::StreamExt;
 use http::{Request, Response};
 use http_body_util::{BodyStream, StreamBody};
 use tonic::body::Body;
 
-use crate::access::AccessClass;
+use crate::access::{AccessClass, DELETE_RANGE_RPC};
 use crate::error_response::{ErrorResponse, grpc_code};
 use crate::listener::{AuthorizationRequest, Authorizer, Caller, ConnectionInfo};
 
@@ -27,25 +27,18 @@ pub fn authorize(
     let authorized = authorizer.authorize(&AuthorizationRequest::of(class, request));
     if let Err(refusal) = &authorized
         && class.is_privileged()
-        && may_log(authorizer, refusal)
     {
         let actor = refusal.facts.get("actor").map_or("unknown", String::as_str);
         let address = request.extensions().get::<ConnectionInfo>().map(|info| info.address);
         let (call, result) = (request.uri().path(), &*refusal.reason);
-        AuditLine { actor, address, call, request_id, result, reason: "" }.write();
+        AuditLine { actor, address, call, request_id, result, reason: "" }.write_refusal(authorizer);
     }
     authorized
 }
 
-/// Rate-limits the log lines about unknown callers, so that these lines cannot fill the disk. Known callers are always
-/// logged, even if the access file blocks them.
-fn may_log(authorizer: &Authorizer, refusal: &ErrorResponse) -> bool {
-    refusal.reason != "Unauthenticated" || refusal.facts.contains_key("actor") || authorizer.may_log_refusal()
-}
-
 /// Logs an authorized call that was rejected before it reached its service.
-pub fn log_rejected(caller: &Caller, refusal: &ErrorResponse) {
-    write(caller, &refusal.reason, "");
+pub fn log_rejected(authorizer: &Authorizer, caller: &Caller, refusal: &ErrorResponse) {
+    line(caller, &caller.actor.to_string(), &refusal.reason).write_refusal(authorizer);
 }
 
 /// An accepted call whose audit line is written as soon as the result is known.
@@ -53,11 +46,19 @@ pub fn log_rejected(caller: &Caller, refusal: &ErrorResponse) {
 pub struct PendingAudit {
     /// `None` after the line was written.
     caller: Option<Arc<Caller>>,
+    /// `None` for a privileged call.
+    rate_limit: Option<Arc<Authorizer>>,
 }
 
 impl PendingAudit {
-    pub fn new(caller: Arc<Caller>) -> Self {
-        Self { caller: Some(caller) }
+    /// Returns `None` if the call is not audited. A forwarded range delete is logged by the node of its client.
+    pub fn begin(authorizer: &Arc<Authorizer>, class: AccessClass, caller: &Arc<Caller>) -> Option<Self> {
+        let is_audited = class.role()?.is_audited(&caller.reason)
+            || (caller.path == DELETE_RANGE_RPC && !caller.actor.is_forwarding(caller.requester().origin));
+        is_audited.then(|| Self {
+            caller: Some(caller.clone()),
+            rate_limit: (!class.is_privileged()).then(|| authorizer.clone()),
+        })
     }
 
     /// Logs the gRPC status. The status is in the headers for an error, and in the trailers for a success.
@@ -80,8 +81,11 @@ impl PendingAudit {
     }
 
     fn write(&mut self, result: &str) {
-        if let Some(caller) = self.caller.take() {
-            write(&caller, result, &caller.reason);
+        let Some(caller) = self.caller.take() else { return };
+        let actor = caller.actor.to_string();
+        match &self.rate_limit {
+            Some(authorizer) => line(&caller, &actor, result).write_change(&**authorizer),
+            None => line(&caller, &actor, result).write(),
         }
     }
 }
@@ -92,10 +96,9 @@ impl Drop for PendingAudit {
     }
 }
 
-fn write(caller: &Caller, result: &str, reason: &str) {
-    let Caller { actor, address, path, request_id, .. } = caller;
-    AuditLine { actor: &actor.to_string(), address: *address, call: path, request_id, result, reason }
-        .write();
+fn line<'a>(caller: &'a Caller, actor: &'a str, result: &'a str) -> AuditLine<'a> {
+    let Caller { address, path, request_id, reason, .. } = caller;
+    AuditLine { actor, address: *address, call: path, request_id, result, reason }
 }
 
 #[cfg(test)]
@@ -112,7 +115,8 @@ mod tests {
     fn pending() -> PendingAudit {
         let actor = Identity::Node("n1".parse().unwrap());
         let (path, request_id) = ("/some.Service/Call".to_owned(), "7".to_owned());
-        PendingAudit::new(Arc::new(Caller { actor, path, request_id, ..Caller::default() }))
+        let caller = Arc::new(Caller { actor, path, request_id, ..Caller::default() });
+        PendingAudit { caller: Some(caller), rate_limit: None }
     }
 
     /// Checks that `action` logs exactly one line, with the caller and this result.

@@ -43,7 +43,7 @@ impl AccessMiddleware {
         let caller = Caller::new(actor, request, request_id);
         if let Err(refusal) = check_serving(&self.node, class, &caller.actor, request.headers()) {
             if class.is_privileged() {
-                audit::log_rejected(&caller, &refusal);
+                audit::log_rejected(&self.node.authorizer, &caller, &refusal);
             }
             return Err(refusal);
         }
@@ -80,8 +80,7 @@ impl tower::Service<Request<Body>> for AccessMiddleware {
             }
         };
         let revalidation = revalidation(&self.node.authorizer, class, &request);
-        let is_audited = class.role().is_some_and(|role| role.is_audited(&caller.reason));
-        let audit = is_audited.then(|| audit::PendingAudit::new(caller.clone()));
+        let audit = audit::PendingAudit::begin(&self.node.authorizer, class, &caller);
         request.extensions_mut().insert(caller.clone());
         let timer = RequestTimer::start(self.node.clone(), class, caller.clone());
         let response = self.router.call(bounded(request, class));

@@ -135,7 +135,7 @@ impl Startup {
         };
         let caller = Caller::new(actor, &request, String::new());
         if class.is_privileged() {
-            audit::log_rejected(&caller, &self.refusal(class));
+            audit::log_rejected(&self.authorizer, &caller, &self.refusal(class));
         }
         let starting = self.starting.lock().clone();
         let answer = match starting {

@@ -1,5 +1,6 @@
 //! Authentication and authorization of calls.
 
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,6 +12,8 @@ use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_tls::{PresentedCertificate, ReloadingCertificates};
 use elastickv_types::NodeName;
 use http::{HeaderMap, header};
+use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use super::access_file::AccessFile;
 use super::caller::origin;
@@ -20,6 +23,9 @@ use crate::config::{Config, TlsSettings};
 use crate::error_response::ErrorResponse;
 use crate::exit::StopReason;
 use crate::log_limit::LogLimit;
+
+/// Further actors share one rate limit for audit lines.
+const MAX_AUDIT_LIMITS: usize = 10_000;
 
 /// Checks that the caller is the node with the name `node`. Without authentication, every caller may claim to be any
 /// node.
@@ -64,6 +70,7 @@ impl<'a> AuthorizationRequest<'a> {
 pub struct Authentication {
     pub certificates: Arc<ReloadingCertificates>,
     pub access: ArcSwap<AccessFile>,
+    pub access_changes: watch::Sender<()>,
     pub access_file: PathBuf,
     /// The access file has changed and is invalid, so the previous version is in use.
     pub access_file_invalid: AtomicBool,
@@ -74,15 +81,15 @@ pub struct Authorizer {
     pub clock: SharedClock,
     /// `None` without authentication.
     pub authentication: Option<Authentication>,
-    /// Limits the log lines about unknown callers.
-    pub unknown_callers: LogLimit,
+    /// By actor and subject.
+    audit_limits: Mutex<HashMap<(String, String), LogLimit>>,
 }
 
 impl Authorizer {
     pub fn new(config: &Config, clock: SharedClock) -> Result<Self, StopReason> {
         let load = |files| Authentication::new(files, &config.node_name, &clock);
         let authentication = config.tls.as_ref().map(load).transpose()?;
-        Ok(Self { clock, authentication, unknown_callers: LogLimit::default() })
+        Ok(Self { clock, authentication, audit_limits: Mutex::default() })
     }
 
     pub fn certificates(&self) -> Option<Arc<ReloadingCertificates>> {
@@ -134,10 +141,18 @@ impl Authenticator for Authorizer {
         self.authentication.as_ref()?.access.load().access_key(id).cloned()
     }
 
-    fn may_log_refusal(&self) -> bool {
-        let admitted = self.unknown_callers.admit(self.clock.now());
+    fn changes(&self) -> Option<watch::Receiver<()>> {
+        Some(self.authentication.as_ref()?.access_changes.subscribe())
+    }
+
+    fn may_log(&self, actor: &str, subject: &str) -> bool {
+        let mut limits = self.audit_limits.lock();
+        let key = Some((actor.to_owned(), subject.to_owned()));
+        let key = key.filter(|key| limits.len() < MAX_AUDIT_LIMITS || limits.contains_key(key));
+        let admitted = limits.entry(key.unwrap_or_default()).or_default().admit(self.clock.now());
+        drop(limits);
         if let Some(suppressed @ 1..) = admitted {
-            tracing::info!(target: AUDIT_TARGET, suppressed, "omitted audit lines of unauthenticated callers");
+            tracing::info!(target: AUDIT_TARGET, actor, subject, suppressed, "omitted audit lines");
         }
         admitted.is_some()
     }
@@ -154,6 +169,7 @@ impl Authentication {
         Ok(Self {
             certificates: Arc::new(certificates),
             access: ArcSwap::from_pointee(access),
+            access_changes: watch::Sender::new(()),
             access_file: files.access.clone(),
             access_file_invalid: AtomicBool::new(false),
         })

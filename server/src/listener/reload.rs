@@ -107,6 +107,7 @@ fn reload_access_file(authentication: &Authentication, state: &mut ReloadState, 
         _ if !is_stable => {}
         Ok(access) => {
             authentication.access.store(Arc::new(access));
+            authentication.access_changes.send_replace(());
             tracing::info!("loaded a new access file");
             clear_access_error(authentication, state);
         }

@@ -7,7 +7,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use elastickv_store::{AuditLine, AuthenticationError, Identity, Role};
+use elastickv_store::{AuthenticationError, Identity, Role};
 use elastickv_sys::random;
 use elastickv_sys::safety_rules::SafetyRule;
 use http::request::Parts;
@@ -164,8 +164,7 @@ impl Exchange<'_> {
                 )
             })?;
         if access == Access::Schema {
-            let (actor, address, request_id) = (&identity.to_string(), Some(*address), self.request_id);
-            AuditLine { actor, address, call, request_id, result: "Accepted", reason: "" }.write();
+            service.store.audit_change(&identity, *address, call, self.request_id);
         }
         Ok(())
     }

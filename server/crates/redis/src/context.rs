@@ -1,6 +1,7 @@
 //! The environment of a running command.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
@@ -33,6 +34,8 @@ pub struct Context<'t> {
     pub resume_at: Option<Bytes>,
     /// These messages are published after the commit.
     pub messages: RefCell<Vec<PublishedMessage>>,
+    /// The audited commands that a script has called.
+    pub audited: RefCell<BTreeSet<&'static str>>,
 }
 
 impl<'t> Context<'t> {

@@ -10,6 +10,7 @@ use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_tls::PresentedCertificate;
 use elastickv_types::NodeName;
 use serde::Deserialize;
+use tokio::sync::watch;
 use zeroize::Zeroizing;
 
 use crate::{CallOrigin, Destination, Store, StoreError};
@@ -102,8 +103,11 @@ pub trait Authenticator: Debug + Send + Sync {
 
     fn access_key(&self, id: &str) -> Option<AccessKey>;
 
-    /// Applies a rate limit to the audit lines for refused calls. Without it, any client could fill the disk.
-    fn may_log_refusal(&self) -> bool;
+    /// Signals each change of the access file. `None` without authentication.
+    fn changes(&self) -> Option<watch::Receiver<()>>;
+
+    /// Applies a rate limit to the audit lines of one actor about one subject.
+    fn may_log(&self, actor: &str, subject: &str) -> bool;
 }
 
 /// One line of the audit log. It never contains the content of a call.
@@ -119,6 +123,23 @@ pub struct AuditLine<'a> {
 }
 
 impl AuditLine<'_> {
+    /// Without a rate limit, any client could fill the disk. Each actor has its own limit, so it cannot hide the
+    /// lines of other actors.
+    pub fn write_refusal(self, authenticator: &dyn Authenticator) {
+        if authenticator.may_log(self.actor, "refused calls") {
+            self.write();
+        }
+    }
+
+    /// For a call that needs only the role `write`. Each call has its own rate limit, so a client cannot hide one call
+    /// behind many others.
+    pub fn write_change(self, authenticator: &dyn Authenticator) {
+        if authenticator.may_log(self.actor, self.call) {
+            self.write();
+        }
+    }
+
+    /// Has no rate limit. Use it only if the caller has a privileged role.
     pub fn write(self) {
         let Self { actor, address, call, request_id, result, reason } = self;
         let address = address.map(|address| address.to_string()).unwrap_or_default();
@@ -152,7 +173,7 @@ impl Role {
         matches!(self, Role::Operate | Role::Admin)
     }
 
-    /// Whether an accepted call is logged. A write of user data is logged only if its caller has given a reason.
+    /// Whether an accepted call is logged. An ordinary write is logged only if its caller has given a reason.
     pub fn is_audited(self, reason: &str) -> bool {
         self.is_privileged() || (self == Role::Write && !reason.is_empty())
     }
@@ -204,6 +225,18 @@ impl Store {
         self.parts.authenticator.is_required()
     }
 
+    /// A request that waits must check its roles again after each change. `None` without authentication.
+    pub fn access_changes(&self) -> Option<watch::Receiver<()>> {
+        self.parts.authenticator.changes()
+    }
+
+    /// Logs an accepted call that deletes many keys, or that changes tables or stored code.
+    pub fn audit_change(&self, identity: &Identity, address: SocketAddr, call: &str, request_id: &str) {
+        let (actor, address) = (&identity.to_string(), Some(address));
+        AuditLine { actor, address, call, request_id, result: "Accepted", reason: "" }
+            .write_change(&*self.parts.authenticator);
+    }
+
     /// Identifies a client, and checks that it has all roles in `needs`. Refusals and privileged calls are written to
     /// the audit log, under the name `call`. An adapter must call this before it runs a [`crate::Procedure`].
     pub fn authorize(
@@ -231,25 +264,20 @@ impl Store {
         call: &str,
         address: SocketAddr,
     ) -> Result<Identity, AccessError> {
-        let authenticator = &self.parts.authenticator;
-        let is_privileged = needs.iter().any(|role| role.is_privileged());
-        let log = |actor: &str, result: &str| {
-            AuditLine { actor, address: Some(address), call, result, ..AuditLine::default() }.write();
+        let line = AuditLine { address: Some(address), call, ..AuditLine::default() };
+        let log_refusal = |actor: &str, result: &str| {
+            AuditLine { actor, result, ..line }.write_refusal(&*self.parts.authenticator);
         };
         let identity = identified.map_err(|AuthenticationError { message, actor, .. }| {
-            if (is_privileged && actor.is_some()) || authenticator.may_log_refusal() {
-                log(actor.as_deref().unwrap_or("unknown"), "Unauthenticated");
-            }
+            log_refusal(actor.as_deref().unwrap_or("unknown"), "Unauthenticated");
             AccessError::Unauthenticated(message)
         })?;
         if let Err(denied) = needs.iter().try_for_each(|role| identity.require(*role, CallOrigin::Local)) {
-            if is_privileged || authenticator.may_log_refusal() {
-                log(&identity.to_string(), "NotPermitted");
-            }
+            log_refusal(&identity.to_string(), "NotPermitted");
             return Err(AccessError::Denied(denied.to_string()));
         }
-        if is_privileged {
-            log(&identity.to_string(), "Accepted");
+        if needs.iter().any(|role| role.is_privileged()) {
+            AuditLine { actor: &identity.to_string(), result: "Accepted", ..line }.write();
         }
         Ok(identity)
     }

@@ -206,6 +206,19 @@ impl Command {
         self.scheduling == Scheduling::Scripting && self.keys != KeyPositions::None
     }
 
+    /// Whether the command deletes whole databases, or changes the code that other clients call.
+    pub fn is_audited(&self) -> bool {
+        matches!(
+            self.name,
+            "flushall"
+                | "flushdb"
+                | "function|delete"
+                | "function|flush"
+                | "function|load"
+                | "function|restore"
+        )
+    }
+
     pub fn kills_script(&self) -> bool {
         matches!(self.name, "script|kill" | "function|kill")
     }

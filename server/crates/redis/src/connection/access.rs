@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_store::{AccessError, Credentials, Identity, Role, Store};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::clients::{Client, user_name};
@@ -22,11 +23,14 @@ pub struct Access {
     store: Store,
     client: Arc<Client>,
     credentials: Credentials,
-    /// The result of the last check. It is reused for the commands of one request.
-    identity: Option<Identity>,
+    /// The result of the last successful check.
+    identity: Identity,
+    /// While this is set, `identity` is reused for the commands of one request.
+    is_checked: bool,
     /// Set while the client is not authenticated.
     pub deadline: Option<Instant>,
     failed_logins: u32,
+    changes: Option<watch::Receiver<()>>,
 }
 
 /// Returns `None` if the command needs no authentication.
@@ -41,10 +45,12 @@ pub fn required_roles(command: &Command) -> Option<&'static [Role]> {
 impl Access {
     pub fn new(store: Store, client: Arc<Client>) -> Self {
         let mut access = Self {
+            changes: store.access_changes(),
             store,
             client,
             credentials: Credentials::default(),
-            identity: None,
+            identity: Identity::default(),
+            is_checked: false,
             deadline: None,
             failed_logins: 0,
         };
@@ -55,7 +61,7 @@ impl Access {
     /// Returns to the identity of the client certificate, if there is one.
     pub fn reset(&mut self) {
         self.credentials = Credentials { certificate: self.client.origin.certificate.clone(), token: None };
-        self.identity = None;
+        self.is_checked = false;
         user_name(None).clone_into(&mut self.client.labels.lock().user);
         // If this check fails, the authentication timeout starts.
         drop(self.check(&[], "connect"));
@@ -67,11 +73,24 @@ impl Access {
 
     /// Makes the next command check the credentials again.
     pub fn expire_identity(&mut self) {
-        self.identity = None;
+        self.is_checked = false;
+    }
+
+    /// Waits until the access file changes. This method is cancel safe.
+    pub async fn changed(&mut self) {
+        match &mut self.changes {
+            Some(changes) if changes.has_changed().is_ok() => drop(changes.changed().await),
+            _ => std::future::pending().await,
+        }
+    }
+
+    /// Writes the audit line for an authorized command.
+    pub fn audit(&self, command: &str) {
+        self.store.audit_change(&self.identity, self.client.origin.address, command, "");
     }
 
     pub fn has_role(&self, role: Role) -> bool {
-        self.identity.as_ref().is_some_and(|identity| identity.has(role))
+        self.is_checked && self.identity.has(role)
     }
 
     pub fn authorize(&mut self, command: &Command) -> Result<()> {
@@ -80,7 +99,7 @@ impl Access {
 
     pub fn check(&mut self, roles: &[Role], call: &str) -> Result<()> {
         // The store always checks privileged calls, because it writes them to the audit log.
-        if self.identity.is_some() && roles.iter().all(|role| !role.is_privileged() && self.has_role(*role)) {
+        if self.is_checked && roles.iter().all(|role| !role.is_privileged() && self.has_role(*role)) {
             return Ok(());
         }
         let Credentials { certificate, token } = &self.credentials;
@@ -95,7 +114,7 @@ impl Access {
                 self.client.labels.lock().user
             ))),
             _ => {
-                self.identity = None;
+                self.is_checked = false;
                 self.deadline.get_or_insert_with(|| Instant::now() + AUTHENTICATION_TIMEOUT);
                 Err(NO_AUTH)
             }
@@ -133,6 +152,6 @@ impl Access {
 
     fn accept(&mut self, identity: Identity) {
         user_name(Some(&identity)).clone_into(&mut self.client.labels.lock().user);
-        (self.identity, self.deadline) = (Some(identity), None);
+        (self.identity, self.is_checked, self.deadline) = (identity, true, None);
     }
 }

@@ -34,6 +34,10 @@ impl Pipeline {
         self.bytes
     }
 
+    pub fn first(&self) -> Option<&'static Command> {
+        self.commands.front().map(|(command, _)| *command)
+    }
+
     fn push(&mut self, command: &'static Command, words: Vec<Bytes>) {
         self.bytes += memory_of(&words);
         self.commands.push_back((command, words));
@@ -172,6 +176,9 @@ impl<S: Transport> Connection<S> {
         if runs_alone(command) {
             self.execute_pipeline().await?;
         }
+        if command.is_audited() {
+            self.session.access.audit(command.name);
+        }
         self.pipeline.push(command, words);
         if runs_alone(command) || self.pipeline.is_full() {
             self.execute_pipeline().await?;
@@ -207,6 +214,7 @@ impl<S: Transport> Connection<S> {
                 return Err(UnknownOutcome.into());
             }
             Ok(response) => {
+                response.audited.iter().for_each(|command| self.session.access.audit(command));
                 self.pipeline.resume_at = response.resume_at;
                 response.replies
             }

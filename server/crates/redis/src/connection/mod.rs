@@ -44,7 +44,7 @@ const MAX_OUTPUT_BYTES: usize = 128 << 20;
 /// A subscriber is disconnected if a message arrives while it has this much unsent output.
 const MAX_SUBSCRIBER_OUTPUT_BYTES: usize = 32 << 20;
 const MAX_UNAUTHENTICATED_MEMORY_BYTES: usize = 192 << 10;
-/// How often the credentials of subscribers and of blocked clients are checked.
+/// How often the credentials of subscribers and of blocked clients are checked, if the access file does not change.
 const REAUTHORIZATION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How a connection ends.
@@ -132,6 +132,7 @@ impl<S: Transport> Connection<S> {
         self.take_messages()?;
         self.check_memory()?;
         self.update_activity();
+        let is_waiting = self.is_blocked || !self.session.subscriptions.is_empty();
         let timer = async {
             match deadline {
                 Some(deadline) => sleep_until(deadline).await,
@@ -140,6 +141,7 @@ impl<S: Transport> Connection<S> {
         };
         tokio::select! {
             biased;
+            () = self.session.access.changed(), if is_waiting => self.next_authorization = Instant::now(),
             result = self.socket.transfer() => {
                 result.map_err(|_| Disconnect::Immediate)?;
                 self.last_activity = Instant::now();
@@ -209,7 +211,11 @@ impl<S: Transport> Connection<S> {
                 return Ok(None);
             }
             if self.next_authorization <= Instant::now() {
-                access.check(&[Role::Read], "wait for data").map_err(|_| Disconnect::Immediate)?;
+                let allowed = match self.pipeline.first().filter(|_| self.is_blocked) {
+                    Some(command) => access.authorize(command),
+                    None => access.check(&[Role::Read], "wait for data"),
+                };
+                allowed.map_err(|_| Disconnect::Immediate)?;
                 self.next_authorization = Instant::now() + REAUTHORIZATION_INTERVAL;
             }
             return Ok(Some(self.next_authorization));

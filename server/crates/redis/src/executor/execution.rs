@@ -86,6 +86,7 @@ impl<'t> Execution<'t> {
             unfinished: Cell::new(None),
             resume_at: self.request.resume_at.clone().filter(|_| self.response.replies.is_empty()),
             messages: Default::default(),
+            audited: Default::default(),
         };
         let (rows, answered, mut written_keys) = (self.rows, self.response.replies.len(), Vec::new());
         let result = rows.savepoint(|| {
@@ -95,6 +96,8 @@ impl<'t> Execution<'t> {
         });
         if result.is_err() {
             self.response.replies.truncate(answered);
+        } else {
+            self.response.audited.extend(context.audited.take().into_iter().map(str::to_owned));
         }
         match result {
             Ok(()) => Ok(StepEffects { written_keys, messages: context.messages.take() }),

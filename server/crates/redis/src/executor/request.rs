@@ -80,6 +80,9 @@ pub struct Response {
     /// With [`Outcome::Unfinished`]: the value for [`Request::resume_at`].
     #[prost(bytes = "bytes", optional, tag = "4")]
     pub resume_at: Option<Bytes>,
+    /// The names of the audited commands that scripts have called. Only the node of the client knows its identity.
+    #[prost(string, repeated, tag = "5")]
+    pub audited: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]

@@ -75,6 +75,9 @@ fn run(context: &Context<'_>, words: &[Bytes], is_read_only: bool) -> Result<Rep
         })
     })?;
     authorize(command, &args, is_read_only)?;
+    if command.is_audited() {
+        context.audited.borrow_mut().insert(command.name);
+    }
     context.run_nested(words)
 }
 

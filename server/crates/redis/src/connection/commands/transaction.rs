@@ -182,6 +182,9 @@ async fn execute_on_leader(
     for (command, words) in queued.data_commands() {
         request.commands.push(Invocation { database: database.into(), words: words.clone() });
         database = selected_database(command, words).unwrap_or(database);
+        if command.is_audited() {
+            session.access.audit(command.name);
+        }
     }
     if request.commands.is_empty() && request.watched.is_empty() {
         return Ok(Response::default());
@@ -189,6 +192,7 @@ async fn execute_on_leader(
     let (kind, began) = (call_kind(queued.data_commands().map(|(command, _)| *command)), Instant::now());
     let response = session.service.call_leader(Arc::new(request), kind).await?;
     (session.service.settings.record_latency)(began.elapsed());
+    response.audited.iter().for_each(|command| session.access.audit(command));
     Ok(response)
 }
 
