@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use elastickv_fsm::Mutation;
 use elastickv_log::LogSpace;
 use elastickv_sys::files::{DiskSpace, SharedFiles};
 use elastickv_sys::periodic;
@@ -37,6 +38,16 @@ pub fn delete_floor(reserve: u64) -> u64 {
 /// A compaction is cancelled if fewer bytes than this are free.
 fn compaction_floor(reserve: u64) -> u64 {
     store_reserve(reserve) + reserve / 32
+}
+
+/// To delete data, an adapter must also write some rows of its own, such as the stored response to the request.
+fn adds_no_data(mutation: Mutation<'_>) -> bool {
+    match mutation {
+        Mutation::Delete { .. } => true,
+        Mutation::Put { key, .. } => {
+            elastickv_redis::is_bookkeeping(key) || elastickv_dynamodb::is_bookkeeping(key)
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -107,9 +118,12 @@ impl DiskSpaceMonitor {
         self.full.load(Ordering::SeqCst)
     }
 
-    pub fn admits(&self, disk_use: DiskUse) -> bool {
+    pub fn admits(&self, disk_use: DiskUse<'_>) -> bool {
         match disk_use {
             DiskUse::Grows => !self.is_full(),
+            DiskUse::Writes(mutations) => {
+                !self.is_full() || (self.admits(DiskUse::Frees) && mutations.iter().all(adds_no_data))
+            }
             DiskUse::Frees => self.free.load(Ordering::Relaxed) >= delete_floor(self.reserve),
             DiskUse::Reclaims => self.free.load(Ordering::Relaxed) >= compaction_floor(self.reserve),
         }

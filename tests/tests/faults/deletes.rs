@@ -61,7 +61,7 @@ pub async fn free_a_full_disk(node: &Node, disk: &Tmpfs) -> Result<()> {
     disk.remove_filler()
 }
 
-fn expect_storage_full<T>(result: CallResult<T>) -> Result<()> {
+pub fn expect_storage_full<T>(result: CallResult<T>) -> Result<()> {
     match result.map(drop) {
         Err(error) if error.is("StorageFull") => Ok(()),
         other => bail!("expected StorageFull: {other:?}"),
@@ -84,7 +84,7 @@ where
 }
 
 /// Fill the disk until the node reports it as full. A log purge or a compaction may free space in the meantime.
-async fn fill_until_full(node: &Node, disk: &Tmpfs) -> Result<()> {
+pub async fn fill_until_full(node: &Node, disk: &Tmpfs) -> Result<()> {
     wait::until("the node to report a full disk", TIMEOUT, || async {
         disk.fill_except(WITHIN_RESERVE)?;
         check_full(node, true).await

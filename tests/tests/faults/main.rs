@@ -12,6 +12,7 @@ mod damage;
 mod damaged_transfer;
 mod deletes;
 mod full_disk;
+mod full_leader;
 mod late_learner;
 mod snapshot_transfer;
 mod start_on_full_disk;

@@ -33,5 +33,6 @@ mod value;
 
 pub use listing::{AttributeDescription, IndexDescription, ListingError, TableDescription, TablePage};
 pub use service::{ClientStream, DynamodbService, DynamodbSettings, FinishedRequest, Statistics};
+pub use storage::is_bookkeeping;
 
 type Json = serde_json::Value;

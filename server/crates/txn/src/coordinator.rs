@@ -202,7 +202,7 @@ impl Coordinator {
     }
 
     /// Checks whether the node currently accepts writes with this effect on disk space.
-    pub fn check_admission(&self, disk_use: DiskUse) -> Result<(), AdmissionError> {
+    pub fn check_admission(&self, disk_use: DiskUse<'_>) -> Result<(), AdmissionError> {
         (self.admission)(disk_use)
     }
 

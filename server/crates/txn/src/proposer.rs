@@ -50,7 +50,7 @@ const BOUNDS_BYTES: usize = 64;
 const CLOSED: &str = "it accepts no more writes";
 
 /// Decides whether a write is accepted.
-pub type AdmissionCheck = Arc<dyn Fn(DiskUse) -> Result<(), AdmissionError> + Send + Sync>;
+pub type AdmissionCheck = Arc<dyn Fn(DiskUse<'_>) -> Result<(), AdmissionError> + Send + Sync>;
 
 /// A request to raise the ceiling above a timestamp.
 struct Renewal {
@@ -234,13 +234,13 @@ impl ProposerTask {
         if self.has_disk_space(DiskUse::Grows) {
             return batch;
         }
-        let fits = |queued: &QueuedWrite| self.has_disk_space(DiskUse::of(&queued.request.mutations));
+        let fits = |queued: &QueuedWrite| self.has_disk_space(DiskUse::Writes(&queued.request.mutations));
         let (kept, refused): (Vec<_>, Vec<_>) = batch.into_iter().partition(fits);
         fail_all(refused, &WriteError::StorageFull);
         kept
     }
 
-    fn has_disk_space(&self, disk_use: DiskUse) -> bool {
+    fn has_disk_space(&self, disk_use: DiskUse<'_>) -> bool {
         (self.admission)(disk_use) != Err(AdmissionError::StorageFull)
     }
 

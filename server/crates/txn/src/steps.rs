@@ -99,11 +99,13 @@ impl TransactionStep {
         }
     }
 
-    pub fn disk_use(&self) -> DiskUse {
+    pub fn disk_use(&self) -> DiskUse<'_> {
         match self {
             Self::PreWrite { mutations, .. }
             | Self::Prepare { part: TransactionPart::Write { mutations, .. }, .. }
-            | Self::Decide { part: TransactionPart::Write { mutations, .. }, .. } => DiskUse::of(mutations),
+            | Self::Decide { part: TransactionPart::Write { mutations, .. }, .. } => {
+                DiskUse::Writes(mutations)
+            }
             // A commit writes the locked values again. Their size is not known here.
             Self::Commit { .. } | Self::Prepare { .. } | Self::Decide { .. } => DiskUse::Grows,
             // A transaction that is decided must be settled, even on a nearly full disk.

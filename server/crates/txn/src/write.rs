@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use elastickv_consensus::{GroupError, ProposeError};
-use elastickv_fsm::{Mutation, Mutations, ReadSet, UnixMillis, WriteRejection};
+use elastickv_fsm::{Mutations, ReadSet, UnixMillis, WriteRejection};
 use elastickv_types::{RequestId, Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
 
@@ -49,21 +49,14 @@ impl ExpectedKeyState {
 
 /// The effect of a write on disk usage after garbage collection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum DiskUse {
+pub enum DiskUse<'a> {
     Grows,
+    /// The node decides whether these mutations grow or free, because only the node knows the rows of the adapters.
+    Writes(&'a Mutations),
     /// The write is a deletion or a rollback. It is accepted even if the disk is nearly full.
     Frees,
     /// A compaction that removes deleted versions from the disk. It needs space until it has finished.
     Reclaims,
-}
-
-impl DiskUse {
-    pub fn of(mutations: &Mutations) -> Self {
-        match mutations.iter().all(|mutation| matches!(mutation, Mutation::Delete { .. })) {
-            true => DiskUse::Frees,
-            false => DiskUse::Grows,
-        }
-    }
 }
 
 /// Why writes are currently not accepted.

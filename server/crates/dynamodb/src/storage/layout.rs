@@ -68,6 +68,19 @@ impl RecordKind {
     }
 }
 
+/// Whether the deletion of an item or a table may have to write this row. Such rows are accepted on a nearly full disk.
+pub fn is_bookkeeping(row_key: &[u8]) -> bool {
+    use RecordKind::{DroppedDataset, RequestToken, Response, Stream, Usage};
+    match row_key.strip_prefix(PREFIX) {
+        // A change in a stream has a number as its key. The key of an item is longer, because it starts with a hash.
+        Some([b'i', rest @ ..]) => rest.len() == size_of::<DatasetId>() + size_of::<u64>(),
+        Some([byte, ..]) => {
+            [DroppedDataset, RequestToken, Response, Stream, Usage].iter().any(|kind| *kind as u8 == *byte)
+        }
+        _ => false,
+    }
+}
+
 impl DatasetId {
     pub fn key(self, suffix: &[u8]) -> Bytes {
         [PREFIX, b"i", &self.0, suffix].concat().into()

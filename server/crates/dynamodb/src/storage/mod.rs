@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 pub use backups::Backup;
 pub use items::{ItemRange, WrittenBytes, parse_item};
-pub use layout::{DatasetId, KeyRange, RecordKind, SortRange, TableSecret};
+pub use layout::{DatasetId, KeyRange, RecordKind, SortRange, TableSecret, is_bookkeeping};
 pub use streams::{Stream, StreamChange, StreamDescription, StreamViewType};
 
 use crate::error::{Error, Exception, Result};

@@ -40,6 +40,11 @@ impl InternalTable {
     }
 }
 
+/// Whether a deletion may have to write this row. Such rows are accepted on a nearly full disk.
+pub fn is_bookkeeping(row_key: &[u8]) -> bool {
+    row_key.starts_with(&InternalTable::Responses.key(&[]))
+}
+
 pub fn page_key(collection: CollectionId, number: u64) -> Bytes {
     InternalTable::Pages.key(&[collection.0.as_slice(), &number.to_be_bytes()].concat())
 }

@@ -23,7 +23,7 @@ pub use btree::Entry;
 pub use collection::{Collection, Tree};
 pub use database::{Database, KeyPage};
 pub use elastickv_types::redis_layout::KeyType;
-pub use layout::{DATABASES, InternalTable, TREES, root_key};
+pub use layout::{DATABASES, InternalTable, TREES, is_bookkeeping, root_key};
 pub use orphans::collect_orphans;
 
 use crate::error::{CommandError, Result};

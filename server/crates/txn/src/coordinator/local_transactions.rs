@@ -31,7 +31,7 @@ impl Coordinator {
         first_expiry: Option<ValueExpiry>,
         mutations: Mutations,
     ) -> Result<CommittedWrite, WriteError> {
-        self.check_admission(DiskUse::of(&mutations))?;
+        self.check_admission(DiskUse::Writes(&mutations))?;
         if let Some(reads) = &reads {
             self.reads.order_writes_after(reads.at()).await?;
         }

@@ -44,7 +44,7 @@ impl DeleteRangeResult {
 impl Coordinator {
     /// Proposes a write and waits until it is applied. The caller has checked the size limits of the write.
     pub async fn write(&self, request: WriteRequest) -> Result<CommittedWrite, WriteError> {
-        self.check_admission(DiskUse::of(&request.mutations))?;
+        self.check_admission(DiskUse::Writes(&request.mutations))?;
         if request.reads.is_none() && request.conditions.is_empty() {
             return self.propose_write(request.request_id, (None, None), request.mutations).await;
         }

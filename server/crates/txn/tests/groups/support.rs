@@ -151,7 +151,7 @@ pub struct InProcessNode {
 pub struct CoordinatorSettings {
     pub retention: Duration,
     pub gc_rate: Option<NonZeroU32>,
-    pub admission: fn(DiskUse) -> Result<(), AdmissionError>,
+    pub admission: fn(DiskUse<'_>) -> Result<(), AdmissionError>,
     pub limits: Limits,
     pub new_clock: fn(SharedClock) -> HybridClock,
     pub rules: ReadSafetyRules,
