@@ -241,6 +241,9 @@ pub struct Flags {
     /// Old KEK during a KEK replacement; required until all DEKs are wrapped with the new KEK.
     #[arg(long, env = "ELASTICKV_KEK_PREVIOUS", value_name = "URI")]
     pub kek_previous: Option<String>,
+    /// Do not compress values before they are encrypted, so that their stored size reveals only their length.
+    #[arg(long, env = "ELASTICKV_NO_COMPRESSION")]
+    pub no_compression: bool,
     /// When this node becomes the leader, rotate all DEKs that were created before this node started.
     #[arg(long, env = "ELASTICKV_ROTATE_ON_STARTUP")]
     pub rotate_on_startup: bool,

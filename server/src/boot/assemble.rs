@@ -91,6 +91,7 @@ impl BootContext<'_> {
         let Some(keys) = keys else { return NodeKeys::none() };
         let (me, identity) = (self.config.node_name.full_id(), self.identity.clone());
         NodeKeys::held(keys.store.clone(), me, Arc::new(move || identity.cluster_id()))
+            .with_compression(self.config.encryption.compression)
     }
 }
 

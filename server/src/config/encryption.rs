@@ -1,6 +1,7 @@
 //! The encryption settings of a node. They only make encryption possible. The replicated state of the cluster
 //! determines which data is encrypted.
 
+use elastickv_crypto::Compression;
 use elastickv_kek::KekUri;
 
 use super::{ConfigError, ServerSettings, SettingName};
@@ -10,6 +11,7 @@ pub struct EncryptionConfig {
     pub enabled: bool,
     pub kek: Option<KekUri>,
     pub kek_previous: Option<KekUri>,
+    pub compression: Compression,
     pub rotate_on_startup: bool,
     pub accept_exhausted_epoch: bool,
 }
@@ -24,10 +26,12 @@ pub struct MissingRequiredSetting {
 
 impl EncryptionConfig {
     pub fn new(settings: &ServerSettings) -> Result<Self, ConfigError> {
+        let is_uncompressed = settings.parse(SettingName::NoCompression)?;
         Ok(Self {
             enabled: settings.parse(SettingName::EncryptionEnabled)?,
             kek: kek_uri(settings, SettingName::Kek)?,
             kek_previous: kek_uri(settings, SettingName::KekPrevious)?,
+            compression: if is_uncompressed { Compression::Never } else { Compression::IfSmaller },
             rotate_on_startup: settings.parse(SettingName::RotateOnStartup)?,
             accept_exhausted_epoch: settings.parse(SettingName::AcceptExhaustedEpoch)?,
         })

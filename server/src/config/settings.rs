@@ -74,6 +74,7 @@ names! {
     EncryptionEnabled "encryption-enabled" Some("false"),
     Kek "kek" None,
     KekPrevious "kek-previous" None,
+    NoCompression "no-compression" Some("false"),
     RotateOnStartup "rotate-on-startup" Some("false"),
     AcceptExhaustedEpoch "accept-exhausted-epoch" Some("false"),
 }

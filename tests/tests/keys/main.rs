@@ -12,6 +12,7 @@ mod admin;
 mod all_steps;
 mod bad_requests;
 mod common;
+mod compression;
 mod data_directory;
 mod disks;
 mod enabling;

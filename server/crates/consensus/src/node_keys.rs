@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use elastickv_crypto::{CryptoError, ENVELOPE_OVERHEAD_BYTES, EntryContext, EnvelopeHeader, Raft, Storage};
+use elastickv_crypto::{
+    Compression, CryptoError, ENVELOPE_OVERHEAD_BYTES, EntryContext, EnvelopeHeader, Raft, Storage,
+};
 use elastickv_fsm::{Command, ControlState, GroupState, KeyRow, encode_payload, encode_sealed};
 use elastickv_keyring::{
     KeyAndNonce, KeyLookupError, KeyState, KeyTable, KeyTableEntry, KeyringError, Keystore, RegisteredEpoch,
@@ -29,6 +31,7 @@ struct EnabledKeys {
     /// Returns `None` until the node is invited into a cluster.
     cluster: Arc<dyn Fn() -> Option<ClusterId> + Send + Sync>,
     me: FullNodeId,
+    compression: Compression,
 }
 
 /// Why this node cannot encrypt data, decrypt data or update its sidecar.
@@ -80,7 +83,12 @@ impl NodeKeys {
         me: FullNodeId,
         cluster: Arc<dyn Fn() -> Option<ClusterId> + Send + Sync>,
     ) -> Self {
-        Self(Some(EnabledKeys { store, cluster, me }))
+        Self(Some(EnabledKeys { store, cluster, me, compression: Compression::IfSmaller }))
+    }
+
+    /// Applies to rows. Log entries are never compressed.
+    pub fn with_compression(self, compression: Compression) -> Self {
+        Self(self.0.map(|enabled| EnabledKeys { compression, ..enabled }))
     }
 
     pub fn store(&self) -> Option<&Arc<Keystore>> {
@@ -101,7 +109,10 @@ impl NodeKeys {
     /// treats a plaintext row as an error.
     pub fn sealer(&self, sealed_only: SealedOnly) -> SharedSealer {
         match &self.0 {
-            Some(enabled) => Arc::new(EncryptingSealer::new(enabled.store.clone(), sealed_only)),
+            Some(enabled) => Arc::new(
+                EncryptingSealer::new(enabled.store.clone(), sealed_only)
+                    .with_compression(enabled.compression),
+            ),
             None => Arc::new(CleartextSealer),
         }
     }

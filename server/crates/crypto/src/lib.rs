@@ -42,5 +42,5 @@ pub use envelope::{ENVELOPE_OVERHEAD_BYTES, EnvelopeHeader};
 pub use error::{CryptoError, Result};
 pub use key::{Dek, KeyMaterial, Raft, Storage, Usage};
 pub use nonce::{FreshNonce, NonceSalt, NonceSource};
-pub use storage::MAX_VALUE_BYTES;
+pub use storage::{Compression, MAX_VALUE_BYTES};
 pub use wrapping::{WrapContext, WrappingKey};

@@ -14,10 +14,29 @@ pub const MAX_VALUE_BYTES: usize = 16 << 20;
 const PLAIN: u8 = 0;
 const COMPRESSED: u8 = 0b0000_0001;
 
+/// Whether values are compressed before they are encrypted. If so, the size of an envelope depends on its content.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Compression {
+    IfSmaller,
+    Never,
+}
+
 impl Dek<Storage> {
-    /// Appends an envelope that contains `value`.
+    /// Like [`Self::seal_with`], with compression.
     pub fn seal(
         &self,
+        nonce: FreshNonce<Storage>,
+        context: RowContext<'_>,
+        value: &[u8],
+        out: &mut BytesMut,
+    ) -> Result<()> {
+        self.seal_with(Compression::IfSmaller, nonce, context, value, out)
+    }
+
+    /// Appends an envelope that contains `value`.
+    pub fn seal_with(
+        &self,
+        compression: Compression,
         nonce: FreshNonce<Storage>,
         context: RowContext<'_>,
         value: &[u8],
@@ -28,7 +47,7 @@ impl Dek<Storage> {
         }
         out.reserve(ENVELOPE_OVERHEAD_BYTES + value.len());
         self.seal_frame(nonce, context, out, |out| {
-            if compress::append_compressed(value, out) {
+            if compression == Compression::IfSmaller && compress::append_compressed(value, out) {
                 return COMPRESSED;
             }
             out.put_slice(value);

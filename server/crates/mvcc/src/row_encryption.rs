@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use elastickv_crypto::{EnvelopeHeader, RowContext, Storage};
+use elastickv_crypto::{Compression, EnvelopeHeader, RowContext, Storage};
 use elastickv_keyring::{KeyAndNonce, KeyState, Keystore};
 
 use crate::rewrite::sealing_key;
@@ -19,11 +19,16 @@ use crate::{Result, RowError};
 pub struct EncryptingSealer {
     keys: Arc<Keystore>,
     sealed_only: SealedOnly,
+    compression: Compression,
 }
 
 impl EncryptingSealer {
     pub fn new(keys: Arc<Keystore>, sealed_only: SealedOnly) -> Self {
-        Self { keys, sealed_only }
+        Self { keys, sealed_only, compression: Compression::IfSmaller }
+    }
+
+    pub fn with_compression(self, compression: Compression) -> Self {
+        Self { compression, ..self }
     }
 
     /// Whether a row must be re-encrypted before it is sent to another node. If row encryption is enabled, this method
@@ -83,7 +88,13 @@ impl Sealer for EncryptingSealer {
         let state = RowState::Sealed;
         let header = RowHeader { tombstone: draft.tombstone, state, expire_at: draft.expire_at }.encode();
         out.put_slice(&header);
-        Ok(dek.seal(nonce, RowContext { header: &header, row_key }, draft.body, out)?)
+        Ok(dek.seal_with(
+            self.compression,
+            nonce,
+            RowContext { header: &header, row_key },
+            draft.body,
+            out,
+        )?)
     }
 
     fn open(&self, row_key: &[u8], value: Bytes) -> Result<OpenedRow> {

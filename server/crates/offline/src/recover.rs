@@ -236,7 +236,9 @@ impl Survivor {
         drop(begin_load(&self.dir, &require_store(&self.dir)?, &replayed, random)?);
         let keystore = begin_load(copy, &engine, &replayed, random)?;
         let (me, cluster) = (copy.identity().node.full_id(), copy.cluster());
-        let keys = NodeKeys::held(keystore.clone(), me, Arc::new(move || Some(cluster)));
+        // The node may have run without compression, and its directory does not record that.
+        let keys = NodeKeys::held(keystore.clone(), me, Arc::new(move || Some(cluster)))
+            .with_compression(elastickv_crypto::Compression::Never);
         let replay = open_replay(copy, engine, keys, random)?;
         let progress = replay.progress();
         tokio::select! {
