@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use elastickv_tests::dynamodb::{Credentials, DynamoClient};
 use elastickv_tests::test_slots;
 use jiff::Timestamp;
@@ -26,6 +26,9 @@ async fn limits_tokens_and_local_indexes_work_as_documented() -> Result<()> {
     large_reads_are_limited(client).await?;
     large_stream_records_fit_into_a_write(client).await?;
     a_browser_is_refused(client).await?;
+    an_update_that_only_removes_creates_no_item(client).await?;
+    not_contains_is_false_for_a_missing_attribute(client).await?;
+    an_index_cannot_redefine_an_attribute(client).await?;
     crate::partiql::statements_work_as_documented(client).await?;
     cluster.finish().await
 }
@@ -195,5 +198,61 @@ async fn a_browser_is_refused(client: &mut DynamoClient) -> Result<()> {
     let request = Credentials::default().signed_request("db", "ListTables", b"{}", Timestamp::now());
     let request = String::from_utf8(request)?.replacen("\r\n", "\r\norigin: http://db\r\n", 1);
     assert_eq!(client.send(request.as_bytes()).await?.exception(), Some("AccessDeniedException"));
+    Ok(())
+}
+
+/// The tests of ScyllaDB's Alternator have recorded this and the next two behaviors of AWS.
+async fn an_update_that_only_removes_creates_no_item(client: &mut DynamoClient) -> Result<()> {
+    let set = json!({"SS": ["x"]});
+    let cases = [
+        (json!({"UpdateExpression": "REMOVE a"}), false),
+        (
+            json!({"UpdateExpression": "REMOVE a DELETE b :v", "ExpressionAttributeValues": {":v": set}}),
+            false,
+        ),
+        (
+            json!({"AttributeUpdates": {"a": {"Action": "DELETE"}, "b": {"Action": "DELETE", "Value": set}}}),
+            false,
+        ),
+        (json!({"UpdateExpression": "REMOVE a ADD b :v", "ExpressionAttributeValues": {":v": set}}), true),
+        (json!({"AttributeUpdates": {}}), true),
+    ];
+    for (number, (update, creates)) in cases.into_iter().enumerate() {
+        let request = with(with(update, "TableName", TABLE.into()), "Key", key("removal", number));
+        let updated =
+            client.run("UpdateItem", with(request.clone(), "ReturnValues", "ALL_NEW".into())).await?;
+        let stored = client.run("GetItem", json!({"TableName": TABLE, "Key": request["Key"]})).await?;
+        ensure!(stored["Item"].is_object() == creates, "{request}: {stored}");
+        ensure!(updated["Attributes"] == stored["Item"], "{request}: {updated}");
+    }
+    Ok(())
+}
+
+async fn not_contains_is_false_for_a_missing_attribute(client: &mut DynamoClient) -> Result<()> {
+    let item = with(key("contains", 0), "present", json!({"S": "cat"}));
+    let put = json!({"TableName": TABLE, "Item": item});
+    client.run("PutItem", put.clone()).await?;
+    for (name, exception) in [("present", None), ("missing", Some("ConditionalCheckFailedException"))] {
+        let expected =
+            json!({name: {"ComparisonOperator": "NOT_CONTAINS", "AttributeValueList": [{"S": "dog"}]}});
+        let response = client.call("PutItem", &with(put.clone(), "Expected", expected)).await?;
+        ensure!(response.exception() == exception, "{name}: {}", response.body);
+    }
+    Ok(())
+}
+
+async fn an_index_cannot_redefine_an_attribute(client: &mut DynamoClient) -> Result<()> {
+    let request = json!({
+        "TableName": TABLE,
+        "AttributeDefinitions": [{"AttributeName": "team", "AttributeType": "N"}],
+        "GlobalSecondaryIndexUpdates": [{"Create": {
+            "IndexName": "numbers",
+            "KeySchema": [{"AttributeName": "team", "KeyType": "HASH"}],
+            "Projection": {"ProjectionType": "ALL"},
+        }}],
+    });
+    let response = client.call("UpdateTable", &request).await?;
+    let is_redefinition = response.message().is_some_and(|message| message.contains("cannot be redefined"));
+    ensure!(response.exception() == Some("ValidationException") && is_redefinition, "{}", response.body);
     Ok(())
 }

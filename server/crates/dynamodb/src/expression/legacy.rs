@@ -245,7 +245,10 @@ fn comparison(path: Path, operator: &str, values: Vec<AttributeValue>) -> Result
         ("GE", [value]) => Condition::Compare(attribute, Comparator::Ge, value.clone()),
         ("BEGINS_WITH", [prefix]) => Condition::BeginsWith(attribute, prefix.clone()),
         ("CONTAINS", [part]) => Condition::Contains(attribute, part.clone()),
-        ("NOT_CONTAINS", [part]) => !Condition::Contains(attribute, part.clone()),
+        // Unlike `NE` and `NOT contains(...)`, this operator is false for a missing attribute on AWS.
+        ("NOT_CONTAINS", [part]) => {
+            Condition::And(vec![Condition::Exists(path), !Condition::Contains(attribute, part.clone())])
+        }
         ("BETWEEN", [low, high]) => Condition::Between(attribute, low.clone(), high.clone()),
         ("IN", [set]) => Condition::Contains(set.clone(), attribute),
         _ => return Err(Error::invalid_parameter("Invalid comparison operator")),

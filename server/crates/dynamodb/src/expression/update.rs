@@ -59,6 +59,12 @@ impl Update {
         self.actions.iter().map(|(path, _)| path)
     }
 
+    /// Whether the update has actions, and all of them remove attributes or members of sets.
+    pub fn only_removes(&self) -> bool {
+        let removes = |(_, action): &(Path, Action)| matches!(action, Action::Remove | Action::Delete(_));
+        !self.actions.is_empty() && self.actions.iter().all(removes)
+    }
+
     /// The parts of `item` that the update writes, for `UPDATED_OLD` and `UPDATED_NEW`.
     pub fn updated_attributes(&self, item: &Item) -> Item {
         Projection::new(self.paths().cloned()).apply(item)

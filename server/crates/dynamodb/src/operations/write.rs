@@ -24,7 +24,7 @@ pub struct Write {
 #[derive(derive_more::Debug)]
 pub enum Change {
     Put,
-    /// Creates a missing item, even without an [`Update`].
+    /// Creates a missing item, even without an [`Update`]. As on AWS, an update that only removes creates nothing.
     #[debug("Update")]
     Update(Option<Update>),
     Delete,
@@ -78,7 +78,10 @@ impl Write {
         self.check_condition(old.as_ref())?;
         let new = match &self.change {
             Change::Put => Some(self.item.clone()),
-            Change::Update(update) => Some(updated(table, update.as_ref(), &self.item, old.as_ref())?),
+            Change::Update(update) => {
+                let new = updated(table, update.as_ref(), &self.item, old.as_ref())?;
+                (old.is_some() || !update.as_ref().is_some_and(Update::only_removes)).then_some(new)
+            }
             Change::Delete => None,
             Change::Check => old.clone(),
         };

@@ -14,9 +14,11 @@ use crate::differential::servers::Comparison;
 /// Returns `None` if the rule is not about this request.
 type Rule = fn(&mut Comparison) -> Option<()>;
 
-pub const RULES: [(&str, Rule); 14] = [
+pub const RULES: [(&str, Rule); 16] = [
     ("dynoxide does not trim numbers in keys", untrimmed_numbers),
     ("dynoxide adds the key to projections in transactions", key_in_projection),
+    ("dynoxide creates an item for an update that only removes", created_by_removal),
+    ("dynoxide lets a missing attribute pass a NOT_CONTAINS filter", not_contains_filter),
     ("dynoxide returns old attributes of a new item", old_attributes_of_new_item),
     ("dynoxide returns a whole list if one element is updated", whole_list),
     ("dynoxide has no collection metrics in transactions", no_collection_metrics),
@@ -103,6 +105,53 @@ fn key_in_projection(Comparison { request, ours, theirs, .. }: &mut Comparison) 
         if *item == json!({}) && ours.get("Item").is_none() {
             remove(theirs, "Item");
         }
+    }
+    Some(())
+}
+
+/// `AttributeValueUpdate`, `Action`: if no item exists, `DELETE` does nothing. The tests of ScyllaDB's Alternator show
+/// the same for `REMOVE`.
+fn created_by_removal(Comparison { request, ours, theirs, .. }: &mut Comparison) -> Option<()> {
+    let actions = request.body["TransactItems"].as_array().into_iter().flatten();
+    let updates = actions.filter_map(|action| action.get("Update"));
+    for (position, update) in
+        updates.chain((request.operation == "UpdateItem").then_some(&request.body)).enumerate()
+    {
+        let stored = format!("stored {position}");
+        // Every other update of a missing item stores more than the key, or names no attribute.
+        let has_actions = update["UpdateExpression"].is_string()
+            || update["AttributeUpdates"].as_object().is_some_and(|updates| !updates.is_empty());
+        let [created, key] =
+            [&theirs[&stored]["Item"], &update["Key"]].map(|item| item.as_object().map(|item| item.len()));
+        if has_actions && created == key && ours[&stored].get("Item").is_none() {
+            remove(&mut theirs[&stored], "Item");
+            remove(theirs, "Attributes");
+            // The key of the table can also be the key of an index.
+            remove(ours, "ConsumedCapacity");
+            remove(theirs, "ConsumedCapacity");
+        }
+    }
+    Some(())
+}
+
+/// The tests of ScyllaDB's Alternator show that `NOT_CONTAINS` in `Expected` is false for a missing attribute. We assume
+/// the same for filters, because `ComparisonOperator` has one description for both.
+fn not_contains_filter(Comparison { request, ours, theirs, .. }: &mut Comparison) -> Option<()> {
+    let filter = request.body["ScanFilter"].as_object().or(request.body["QueryFilter"].as_object())?;
+    let (name, _) = filter.iter().find(|(_, condition)| condition["ComparisonOperator"] == "NOT_CONTAINS")?;
+    let is_single =
+        filter.values().filter(|other| other["ComparisonOperator"] == "NOT_CONTAINS").count() == 1;
+    let our_items: Vec<_> = list(ours, "Items").map(|item| item.clone()).collect();
+    if list(theirs, "Items").all(|item| our_items.contains(item) || !is_single || item.get(name).is_none()) {
+        // The pages must still end at the same keys, and scan the same number of items.
+        zip(ours, theirs, &|ours, theirs| {
+            if ours["Count"].as_u64() <= theirs["Count"].as_u64() {
+                for name in ["Items", "Count", "order"] {
+                    remove(ours, name);
+                    remove(theirs, name);
+                }
+            }
+        });
     }
     Some(())
 }

@@ -174,10 +174,20 @@ fn create_index(
 ) -> Result<()> {
     let mut index =
         Index { backfill: Some(Backfill::default()), ..definition.resolve(db, table, attributes)? };
-    for key in index.key.partition.iter_mut().chain(&mut index.key.sort) {
+    // As on AWS, the request may give any type to attributes that the new index does not use.
+    let partition = index.key.partition.iter().map(|key| (key, "HASH"));
+    for (key, role) in partition.chain(index.key.sort.iter().map(|key| (key, "RANGE"))) {
         match table.settings.attributes.iter().find(|known| known.name == key.name) {
-            // As on AWS, an attribute keeps its first type.
-            Some(known) => key.kind = known.kind,
+            Some(known) if known.kind != key.kind => {
+                let [old, new] = [known, key].map(|key| {
+                    format!("Schema:[SchemaElement: key{{{}:{}:{role}}}]", key.name, key.kind.name())
+                });
+                return Err(Error::invalid_parameter(format_args!(
+                    "Attributes cannot be redefined. Please check that your attribute has the same type as \
+                     previously defined. Existing schema: {old} New schema: {new}"
+                )));
+            }
+            Some(_) => {}
             None => table.settings.attributes.push(key.clone()),
         }
     }
