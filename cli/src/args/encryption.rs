@@ -120,6 +120,9 @@ To replace the KEK, restart every node with --kek NEW --kek-previous OLD. Then
 run this command. When `encryption status` says that the previous KEK can be
 removed, restart the nodes without --kek-previous.
 
+The command is refused unless all members have the same --kek. Its result
+names the KEK that wraps the DEKs.
+
 If the KEK has leaked, a rewrap is not enough: also rotate, rewrite and retire
 the DEKs.
 

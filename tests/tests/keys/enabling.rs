@@ -1,16 +1,20 @@
 //! The steps from a plaintext cluster to a fully encrypted one.
 
+use std::path::Path;
+
 use anyhow::{Context, Result, ensure};
 use elastickv_proto::v1::encryption_stage::Name;
 use elastickv_proto::{DekPurpose, Kv, v1};
 use elastickv_tests::client::Consistency::Linearizable;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, kek};
+use elastickv_tests::operator::{AdminCommandResult, admin_on_cluster};
 use elastickv_tests::wait::{self, TIMEOUT};
+use serde_json::Value;
 
 use crate::admin::{blocker, encryption};
 use crate::common::{
-    any_follower, check_encrypted, check_value, encrypt, leader_client, put, rolling_restart, set_keks,
-    start_and_settle, stop_all, wait_for_value,
+    any_follower, check_encrypted, check_value, encrypt, leader_client, put, restart, rolling_restart,
+    set_keks, start_and_settle, stop_all, wait_for_value,
 };
 use crate::gates::blockers;
 
@@ -147,10 +151,13 @@ async fn a_kek_can_be_removed_once_no_member_needs_it() -> Result<()> {
     let (old, new) = (cluster.kek_file(), cluster.scratch().join("new-kek.bin"));
     kek::create(&new)?;
     set_keks(&cluster, &new, Some(&old));
-    rolling_restart(&cluster).await?;
+    let refusal = rewrap_with_an_old_leader(&cluster).await?.expect_error(3, "GateRefused")?;
+    ensure!(refusal.to_string().contains("KekDiffers"), "{refusal}");
+    restart(&cluster, cluster.leader(TIMEOUT).await?).await?;
     let status = leader_client(&cluster).await?.encryption_status().await?;
     ensure!(status.previous_kek.is_none(), "no key was rewrapped yet");
-    leader_client(&cluster).await?.rewrap().await?;
+    check_rewrap(&encryption(&cluster, "rewrap-deks", 0).await?, &new, true)?;
+    check_rewrap(&encryption(&cluster, "rewrap-deks", 0).await?, &new, false)?;
     let status = leader_client(&cluster).await?.encryption_status().await?.previous_kek.unwrap_or_default();
     ensure!(!status.may_go, "the log still needs the previous KEK");
     ensure!(status.waiting.iter().all(|blocker| blocker.name == "LogBefore"));
@@ -175,6 +182,34 @@ async fn a_kek_can_be_removed_once_no_member_needs_it() -> Result<()> {
     put(&cluster, "later", ENCRYPTED_ROW).await?;
     wait_for_value(&cluster, "later", ENCRYPTED_ROW).await?;
     cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn control_without_the_check_for_the_same_kek_a_rewrap_uses_the_old_one() -> Result<()> {
+    let config = ClusterConfig::on_tmpfs("no-same-kek").setting("testing-without", "same-kek");
+    let cluster = config.encrypted().start().await?;
+    encrypt(&cluster).await?;
+    let (old, new) = (cluster.kek_file(), cluster.scratch().join("new-kek.bin"));
+    kek::create(&new)?;
+    set_keks(&cluster, &new, Some(&old));
+    check_rewrap(&rewrap_with_an_old_leader(&cluster).await?.expect_status(0)?, &old, false)?;
+    cluster.finish().await
+}
+
+/// Restart only the followers, and then run `rewrap-deks`.
+async fn rewrap_with_an_old_leader(cluster: &Cluster) -> Result<AdminCommandResult> {
+    let leader = cluster.leader(TIMEOUT).await?;
+    for follower in cluster.others(leader) {
+        restart(cluster, follower).await?;
+    }
+    cluster.transfer_leadership(leader, TIMEOUT).await?;
+    admin_on_cluster(cluster, "encryption rewrap-deks").await
+}
+
+fn check_rewrap(result: &Value, kek: &Path, changed: bool) -> Result<()> {
+    let named = result["data"]["rewrap"]["kek"]["key"].as_str().context("the result names no KEK")?;
+    ensure!(kek.ends_with(named) && result["changed"] == changed, "{result}");
+    Ok(())
 }
 
 /// The operation and its preflight check must name the member that is down. After that member is back, the operation

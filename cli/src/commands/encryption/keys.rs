@@ -1,5 +1,7 @@
 //! `encryption keys …`
 
+use std::time::Duration;
+
 use elastickv_proto::v1;
 
 use super::{epochs, query_members};
@@ -10,6 +12,8 @@ use crate::commands::leader::leader_target;
 use crate::error::{CliError, Code};
 use crate::model::encryption::{KeyReport, KeyView, KeysReport, key_hex};
 use crate::model::{CommandOutput, Decimal};
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 pub async fn list(session: &Session, args: &KeysListArgs) -> CommandResult<KeysReport> {
     let survey = query_members(session).await?;
@@ -25,6 +29,23 @@ pub async fn show(session: &Session, args: &KeysShowArgs) -> CommandResult<KeyRe
     let key = KeyView::from(resolve(&args.key, &response.keys)?);
     let applied_index = Decimal(response.applied_index);
     Ok(CommandOutput::read(KeyReport { cluster_name: survey.cluster_name, applied_index, key }))
+}
+
+/// The keys that are not retired, from a member that has applied the log up to `index`. The leader in `survey` may have
+/// been replaced, and may lag behind.
+pub async fn table_since(
+    session: &Session,
+    survey: &Survey,
+    index: u64,
+) -> Result<Vec<v1::EncryptionKey>, CliError> {
+    let mut response = table(session, survey, false).await?;
+    while response.applied_index < index {
+        let lagging =
+            CliError::new(Code::LeaderMoved, format!("the leader has not applied index {index} yet"));
+        session.wait_to_retry(lagging, RETRY_INTERVAL).await?;
+        response = table(session, &session.survey_with_leader().await?, false).await?;
+    }
+    Ok(response.keys)
 }
 
 /// Returns all keys. If there is a leader, they are read from the leader.

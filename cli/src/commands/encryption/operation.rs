@@ -12,13 +12,14 @@ use elastickv_proto::{self as wire, v1};
 use elastickv_types::RequestId;
 
 use super::follow::follow_operation;
+use super::keys;
 use crate::args::encryption::{KeyPurpose, OperationArgs};
 use crate::client::{CallPlan, CallTarget, Session, Survey, TimeLimit, encryption_rpc};
 use crate::commands::confirm::{IrreversibleStep, confirm};
 use crate::commands::leader::{expected_cluster_id, leader_target};
 use crate::commands::{CommandResult, warn_all};
 use crate::error::{CliError, Code, ExitStatus, Warning};
-use crate::model::encryption::{JudgementView, OperationReport, OperationView, kind_word};
+use crate::model::encryption::{JudgementView, OperationReport, OperationView, RewrapView, kind_word};
 use crate::model::{CommandOutput, doctor};
 use crate::ui::Ui;
 
@@ -145,15 +146,24 @@ pub async fn run(
     }
     let run = OperationRun::new(session, step, args, session.change_id());
     session.expect_cluster(&survey, args.change.expect.expect_cluster.as_deref())?;
-    if !run.is_known(&survey).await?
-        && let Some(refused) = run.check_and_confirm(ui, &survey).await?
-    {
+    let is_new = !run.is_known(&survey).await?;
+    if is_new && let Some(refused) = run.check_and_confirm(ui, &survey).await? {
         return Ok(run.report(&survey, refused));
     }
+    let is_rewrap = step == EncryptionStep::Rewrap;
+    let keys_before =
+        if is_rewrap && is_new { Some(keys::table(session, &survey, false).await?.keys) } else { None };
     // If the leader already knows the id, it returns the earlier result and does not run the operation again. If the id
     // belongs to a different operation, the leader returns an error.
     let last = run.perform(&survey).await?;
-    Ok(run.report(&survey, OperationView::from(&last)))
+    let mut view = OperationView::from(&last);
+    if is_rewrap && view.is_fulfilled() {
+        // The operation has succeeded even if this call fails. The result then names no KEK.
+        let keys = keys::table_since(session, &survey, last.ended_index).await.unwrap_or_default();
+        view.rewrap = RewrapView::of(keys_before.as_deref(), &keys);
+        view.changed = Some(!view.rewrap.as_ref().is_some_and(RewrapView::is_without_effect));
+    }
+    Ok(run.report(&survey, view))
 }
 
 impl<'a> OperationRun<'a> {

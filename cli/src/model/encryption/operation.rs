@@ -6,7 +6,7 @@ use elastickv_proto::v1;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::{JudgementView, key_hex, kind_word, operation_text};
+use super::{JudgementView, RewrapView, key_hex, kind_word, operation_text};
 use crate::error::{Blocker, CliError, Code, RejectionReason, Warning};
 use crate::model::{Decimal, Report, non_empty, utc};
 use crate::output::{Cell, Table, Tone};
@@ -38,6 +38,9 @@ pub struct OperationView {
     pub cutovers: Vec<CutoverView>,
     pub refusal: Option<RefusalView>,
     pub judgement: Option<JudgementView>,
+    /// Present only in the result of `rewrap-deks`, if the command could read the KEKs of the DEKs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rewrap: Option<RewrapView>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
@@ -102,6 +105,7 @@ impl From<&v1::Operation> for OperationView {
                 facts: refusal.metadata.clone().into_iter().collect(),
             }),
             judgement: operation.judgement.as_ref().map(JudgementView::from),
+            rewrap: None,
         }
     }
 }
@@ -254,10 +258,11 @@ impl OperationReport {
             ("enable-raft-envelope", Some(_)) => format!("{cluster} {already}started to encrypt its log{at}"),
             ("rotate-dek", Some(true)) => format!("new data is encrypted under DEK{key}{at}"),
             ("rotate-dek", Some(false)) => format!("new data was already encrypted under DEK{key}{at}"),
-            ("rewrap-deks", Some(true)) => format!("all DEKs were wrapped with the new KEK{at}"),
             ("retire-dek", Some(true)) => format!("DEK{key} was retired{at}, and no member has it any more"),
             ("retire-dek", Some(false)) => format!("DEK{key} was already retired{at}"),
-            ("rewrap-deks", Some(false)) => format!("all DEKs were already wrapped with this KEK{at}"),
+            ("rewrap-deks", Some(_)) => {
+                format!("all DEKs were wrapped again{at}; `encryption keys list` shows their KEK")
+            }
             (other, Some(true)) => format!("{other} is done{at}"),
             (other, Some(false)) => format!("{other} was already done{at}"),
         };
@@ -272,7 +277,11 @@ impl Report for OperationReport {
     fn table(&self) -> Table {
         let operation = &self.operation;
         let refused = operation.judgement.as_ref().filter(|judgement| !judgement.has_passed());
-        let table = refused.map_or_else(|| Table::new().line(self.sentence()), JudgementView::table);
+        let table = match (refused, &operation.rewrap) {
+            (Some(judgement), _) => judgement.table(),
+            (None, Some(rewrap)) => Table::new().lines(rewrap.lines()),
+            (None, None) => Table::new().line(self.sentence()),
+        };
         let cutovers = operation.cutovers.iter().filter(|_| operation.cutovers.len() > 1).map(|cutover| {
             let encrypted = |index: Decimal| format!("encrypted after index {index}");
             let place = cutover.index.map_or("not encrypted yet".to_owned(), encrypted);

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use elastickv_fsm::EncryptionWriter;
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{FullNodeId, GroupId, KeyId, LoadToken, LocalEpoch, LogIndex, Purpose, millis};
 
 use super::{
@@ -153,7 +154,7 @@ impl<'a> MemberChecks<'a> {
         if checks.record(GateCheck::Encryption, encryption(facts)) {
             match (&facts.probe, probed) {
                 (KekProbeResult::NotAsked, false) => checks.skip(GateCheck::Kek),
-                _ => drop(checks.record(GateCheck::Kek, kek(facts))),
+                _ => drop(checks.record(GateCheck::Kek, kek(gate, facts))),
             }
             checks.record(GateCheck::State, state(gate, view, facts));
             checks.record(GateCheck::Keys, keys(gate, view, facts));
@@ -296,9 +297,13 @@ fn encryption(facts: &MemberCapabilities) -> Outcome {
     }
 }
 
-fn kek(facts: &MemberCapabilities) -> Outcome {
+fn kek(gate: Gate, facts: &MemberCapabilities) -> Outcome {
     match &facts.probe {
         KekProbeResult::Opened => None,
+        // A rewrap uses the KEK of the leader, which may be the one that the operator is about to destroy.
+        KekProbeResult::OpenedByPrevious if gate == Gate::Rewrap && !SafetyRule::SameKek.is_disabled() => {
+            blocks(GateProblem::KekDiffers)
+        }
         KekProbeResult::OpenedByPrevious => warns(GateProblem::KekIsPrevious),
         // The leader sent a test key, so `NotAsked` is not a valid answer.
         KekProbeResult::Mismatch | KekProbeResult::NotAsked => blocks(GateProblem::KekMismatch),

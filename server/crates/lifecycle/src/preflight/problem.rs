@@ -128,6 +128,10 @@ pub enum GateProblem {
     KekMismatch,
     #[error("only its previous KEK can unwrap the leader's test key")]
     KekIsPrevious,
+    #[error(
+        "the leader's current KEK is its previous KEK: restart the members so that all have the same current KEK"
+    )]
+    KekDiffers,
     #[error("its KEK is currently unavailable: {0}")]
     KekUnavailable(String),
     #[error("it cannot use its KEK: {0}")]
@@ -205,6 +209,7 @@ impl GateProblem {
             GateProblem::NoKek => "NoKek",
             GateProblem::KekMismatch => "KekMismatch",
             GateProblem::KekIsPrevious => "KekIsPrevious",
+            GateProblem::KekDiffers => "KekDiffers",
             GateProblem::KekUnavailable(_) => "KekUnavailable",
             GateProblem::KekRefused(_) => "KekRefused",
             GateProblem::StateBehind { .. } | GateProblem::StateAhead => "StateBehind",

@@ -155,6 +155,7 @@ fn a_member_must_decrypt_a_probe_to_prove_that_it_has_the_kek() {
     ];
     for (probe, expected) in cases {
         for gate in GATES {
+            let expected = if gate == Gate::Rewrap { Blocks } else { expected };
             let case = with(2, |facts| facts.probe = probe.clone());
             assert_eq!(case.found(gate, GateCheck::Kek, 2).0, expected, "{probe:?}");
         }
