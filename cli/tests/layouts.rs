@@ -167,7 +167,7 @@ fn backups() {
         proof,
     };
     check_report("backup-create", report(None));
-    let proof = BackupProof { keys_unwrapped: 3, values_opened: 2 };
+    let proof = BackupProof { keys_unwrapped: 3, values_opened: 2, needs_previous_kek: false };
     check_report("backup-verify", report(Some(proof)));
     let kek = KekLabel { provider: "file".into(), key: "kek".into(), version: "b9a0478b".into() };
     let (key_id, key_hex) = (0x1234_5678, "0x12345678".to_owned());

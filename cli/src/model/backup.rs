@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use elastickv_offline::backup::{KekProof, Manifest, RestoreSummary, RestoredNode, VerifiedBackup};
+use elastickv_offline::backup::{Manifest, RestoreSummary, RestoredNode, VerifiedBackup};
 use elastickv_types::{ClusterId, GroupId, KekLabel};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -37,10 +37,12 @@ pub struct BackupReport {
 pub struct BackupProof {
     pub keys_unwrapped: u64,
     pub values_opened: u64,
+    /// True if `--kek` alone is not enough, because some DEKs need `--kek-previous`.
+    pub needs_previous_kek: bool,
 }
 
 impl BackupReport {
-    pub fn of(dir: &Path, manifest: &Manifest, proof: Option<KekProof>) -> Self {
+    pub fn of(dir: &Path, manifest: &Manifest, proof: Option<BackupProof>) -> Self {
         let group = manifest.group(GroupId::CONTROL);
         Self {
             directory: dir.display().to_string(),
@@ -54,7 +56,7 @@ impl BackupReport {
             rows: Decimal(manifest.groups.iter().map(|group| group.rows).sum()),
             clear_rows: Decimal(manifest.clear_rows),
             sealed_rows: Decimal(manifest.keys.iter().map(|key| key.rows).sum()),
-            proof: proof.map(|proof| BackupProof { keys_unwrapped: proof.keys, values_opened: proof.values }),
+            proof,
         }
     }
 }
@@ -66,10 +68,17 @@ impl Report for BackupReport {
         let Self { directory, cluster_name, node, taken_at, rows, clear_rows, sealed_rows, .. } = self;
         let size = bytes_text(self.bytes.0);
         let clear = if clear_rows.0 > 0 { Tone::Warn } else { Tone::Plain };
-        let proof = self.proof.as_ref().map(|BackupProof { keys_unwrapped, values_opened }| {
-            let text = format!("the KEK unwraps all {keys_unwrapped} DEKs; {values_opened} values decrypted");
-            Cell::new(Tone::Good, text)
-        });
+        let proof =
+            self.proof.as_ref().map(|BackupProof { keys_unwrapped, values_opened, needs_previous_kek }| {
+                let (tone, keks) = if *needs_previous_kek {
+                    (Tone::Warn, "the KEK alone is not enough; with the previous KEK, it unwraps")
+                } else {
+                    (Tone::Good, "the KEK unwraps")
+                };
+                Cell::new(tone, format!("{keks} all {keys_unwrapped} DEKs; {values_opened} values decrypted"))
+            });
+        let untested = || Cell::new(Tone::Dim, "decryption was not tested; use `backup verify --kek`");
+        let proof = proof.or_else(|| (sealed_rows.0 > 0).then(untested));
         Table::new()
             .line(Cell::new(Tone::Good, format!("{directory}: {size}, complete")))
             .line(format!("cluster {cluster_name}, taken from {node} at {taken_at}"))

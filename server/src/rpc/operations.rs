@@ -174,7 +174,7 @@ impl OperationRunner {
         let at = UnixMillis::new(self.node.clock.unix_ms());
         let OperationRequest { operation, kind, actor, reason, .. } = request;
         let record = OperationRecord { operation, kind, at, actor, reason, outcome: Ok(done) };
-        let waiting = self.operations.members_behind(first).await.unwrap_or_default();
+        let waiting = self.members_behind(first).await;
         let operation = self.ended_message(first, &record, None, &waiting);
         OperationOutcome { operation, done: Some(done), judgement: None }
     }
@@ -227,12 +227,20 @@ impl OperationRunner {
     async fn wait_for_members(&self, first: LogIndex, timeout: Duration) -> Vec<WaitReason> {
         let deadline = Instant::now() + timeout;
         loop {
-            let waiting = self.operations.members_behind(first).await.unwrap_or_default();
+            let waiting = self.members_behind(first).await;
             if waiting.is_empty() || Instant::now() >= deadline {
                 return waiting;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// A node that has lost the leadership cannot ask the members. An empty list would claim that all have answered.
+    async fn members_behind(&self, first: LogIndex) -> Vec<WaitReason> {
+        self.operations.members_behind(first).await.unwrap_or_else(|error| {
+            let text = format!("cannot ask the members whether they have applied the operation: {error}");
+            vec![WaitReason::new("Unknown", text, self.node.clock.unix_ms())]
+        })
     }
 
     fn ended_message(

@@ -172,7 +172,11 @@ async fn check_restore_target(operator: &mut Operator, backups: &Backups, other:
     operator.expect_error("EK-1507", &format!("backup verify {} --kek {uri}", good.display()), 12)?;
     let (verify, previous) = (format!("backup verify {}", good.display()), kek::uri(&kek_file));
     admin(&format!("{verify} --kekFile {}", kek_file.display())).await?.expect_status(0)?;
-    admin(&format!("{verify} --kekUri {uri} --kek-previous {previous}")).await?.expect_status(0)?;
+    for (current, other, is_needed) in [(&uri, &previous, true), (&previous, &uri, false)] {
+        let report =
+            admin(&format!("{verify} --kekUri {current} --kek-previous {other}")).await?.expect_status(0)?;
+        ensure!(report["data"]["proof"]["needs_previous_kek"] == is_needed, "{report}");
+    }
     admin(&format!("{verify} --kek {uri} --kek-previous {uri}")).await?.expect_error(12, "KekMismatch")?;
     let moved = restore_line(good, &cluster.scratch().join("moved"), address, Some(&other.kek_file()));
     admin(&format!("{moved} --kek-previous {previous}")).await?.expect_status(0)?;

@@ -15,7 +15,7 @@ use crate::client::Session;
 use crate::commands::CommandResult;
 use crate::commands::offline::{open_kek, rate_limiter, with_progress};
 use crate::error::{CliError, Code};
-use crate::model::{BackupKeysReport, BackupReport, CommandOutput, RestoreReport};
+use crate::model::{BackupKeysReport, BackupProof, BackupReport, CommandOutput, RestoreReport};
 
 pub async fn run(session: &Session, args: &RestoreArgs) -> CommandResult<RestoreReport> {
     let kek = open_kek(&args.keks)?;
@@ -54,7 +54,14 @@ pub async fn verify(session: &Session, args: &VerifyArgs) -> CommandResult<Backu
         Some(kek) => {
             session.progress().say("unwrapping the DEKs");
             let proof = verified.prove_kek(kek).await;
-            Some(proof.map_err(|error| rekey_error(error, &args.dir, &args.keks))?)
+            let proof = proof.map_err(|error| rekey_error(error, &args.dir, &args.keks))?;
+            let mut current = args.keks.clone();
+            let has_previous = current.kek_previous.take().is_some();
+            let needs_previous_kek = match open_kek(&current)?.filter(|_| has_previous) {
+                Some(current) => verified.prove_kek(&current).await.is_err(),
+                None => false,
+            };
+            Some(BackupProof { keys_unwrapped: proof.keys, values_opened: proof.values, needs_previous_kek })
         }
         None => None,
     };

@@ -256,6 +256,12 @@ impl OperationReport {
                 format!("{cluster} {already}started to encrypt values{at}")
             }
             ("enable-raft-envelope", Some(_)) => format!("{cluster} {already}started to encrypt its log{at}"),
+            ("rotate-dek", Some(_)) if !operation.settled => {
+                format!("DEK{key} became active{at}; some members may still use the previous DEK")
+            }
+            ("retire-dek", Some(_)) if !operation.settled => {
+                format!("DEK{key} was retired{at}; some members may still have it")
+            }
             ("rotate-dek", Some(true)) => format!("new data is encrypted under DEK{key}{at}"),
             ("rotate-dek", Some(false)) => format!("new data was already encrypted under DEK{key}{at}"),
             ("retire-dek", Some(true)) => format!("DEK{key} was retired{at}, and no member has it any more"),
@@ -307,7 +313,7 @@ impl Report for OperationReport {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct OperationsReport {
     pub cluster_name: String,
-    /// The operations that the command ran; empty if there was nothing to do.
+    /// The operations that the command ran.
     pub operations: Vec<OperationView>,
 }
 
@@ -327,7 +333,7 @@ impl Report for OperationsReport {
 
     fn table(&self) -> Table {
         if self.operations.is_empty() {
-            return Table::new().line(format!("{} has no replaced DEKs", self.cluster_name));
+            return Table::new().line(format!("no DEK of {} was rotated or retired", self.cluster_name));
         }
         Table { blocks: self.reports().flat_map(|report| report.table().blocks).collect() }
     }
@@ -367,6 +373,24 @@ mod tests {
         assert_eq!(exit(&v1::Operation { settled: true, ..done }), None);
         assert_eq!(exit(&operation(v1::OperationState::Running)), Some(8));
         assert_eq!(exit(&operation(v1::OperationState::Unspecified)), Some(8));
+    }
+
+    #[test]
+    fn a_result_speaks_for_all_members_only_if_all_have_applied_it() {
+        for kind in [v1::OperationKind::Rotate, v1::OperationKind::Retire] {
+            for settled in [false, true] {
+                let (kind, done) = (kind.into(), Some(v1::Done { changed: true, ..v1::Done::default() }));
+                let operation =
+                    (&v1::Operation { kind, done, settled, ..operation(v1::OperationState::Done) }).into();
+                let report = OperationReport {
+                    cluster_name: String::new(),
+                    applied_index: None,
+                    operation,
+                    next: None,
+                };
+                assert_eq!(format!("{:?}", report.sentence()).contains("some members may"), !settled);
+            }
+        }
     }
 
     #[test]

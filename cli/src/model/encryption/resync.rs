@@ -75,7 +75,7 @@ impl Report for ResyncReport {
     fn table(&self) -> Table {
         let Self { node, source, control_index, .. } = self;
         let head = match self.in_order {
-            true => format!("{node}: the sidecar is correct and was not changed"),
+            true => format!("{node}: the sidecar matches the {source} and was not changed"),
             false => format!("{node}: the sidecar was recreated from the {source}, at index {control_index}"),
         };
         let grid = Grid::of(&self.keys)
@@ -86,6 +86,10 @@ impl Report for ResyncReport {
             .right("EPOCH", Always, |key| key.local_epoch);
         Table::new()
             .line(Cell::new(Tone::Good, head))
+            .lines(
+                (!self.leader_asked)
+                    .then_some("the epochs were not compared with those that the leader has recorded"),
+            )
             .lines(self.kept_aside.as_ref().map(|path| format!("the old file was kept: {path}")))
             .grid(grid)
     }
