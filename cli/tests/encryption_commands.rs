@@ -77,6 +77,16 @@ fn replaces_all_keys_with_one_confirmation() {
 }
 
 #[test]
+fn a_replacement_repeats_an_operation_that_a_leader_change_has_ended() {
+    for reason in ["LeaderLost", "GateRefused"] {
+        let behaviour = FakeBehaviour::EndsFirstRetirement(reason);
+        let node = FakeNode::start(FakeState { behaviour, ..node_state(Kind::Retire) });
+        encryption(&node, &format!("replace-deks {YES}")).ends_with(0);
+        assert_eq!(sent(&node), ["rotate storage", "rotate raft", "retire", "retire", "retire"], "{reason}");
+    }
+}
+
+#[test]
 fn a_dry_run_only_runs_the_preflight_checks() {
     for (judgement, status) in [(v1::Judgement { passed: true, ..Default::default() }, 0), (blocks(), 3)] {
         let node = FakeNode::start(FakeState { judgement, ..node_state(Kind::EnableStorage) });

@@ -39,7 +39,7 @@ macro_rules! reasons {
 // Each line has an error code, followed by the server's reasons for this code. `Unexpected` collects the reasons that
 // this program should never receive. For these reasons, the user sees the server's own message.
 reasons! {
-    LeaderMoved: NotLeader;
+    LeaderMoved: NotLeader LeaderLost;
     NoLeader: NoLeader;
     NoQuorum: NoQuorum;
     OutcomeUnknown: OutcomeUnknown;

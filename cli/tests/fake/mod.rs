@@ -32,6 +32,8 @@ pub enum FakeBehaviour {
     StreamsForever,
     /// The node rejects requests with this reason.
     Refuses(&'static str),
+    /// The first retirement ends with this reason, and without the results of its preflight checks.
+    EndsFirstRetirement(&'static str),
 }
 
 /// The responses of the node, and the requests that it has received.
@@ -136,6 +138,12 @@ impl FakeService {
         state.requests.push((name, id.to_vec()));
         if let FakeBehaviour::Refuses(reason) = state.behaviour {
             return Err(refusal(reason));
+        }
+        if let FakeBehaviour::EndsFirstRetirement(reason) = state.behaviour
+            && state.requests.iter().position(|(name, _)| *name == "retire") == Some(state.requests.len() - 1)
+        {
+            let refusal = Some(v1::Refusal { reason: reason.to_owned(), ..Default::default() });
+            return Ok(Some(v1::Operation { refusal, ..operation(Kind::Retire, State::Refused, true) }));
         }
         let first = state.operation_states.first().cloned().unwrap_or_default();
         let started = v1::Operation { operation_id: id.to_vec().into(), ..first };

@@ -1,5 +1,7 @@
 //! Commands that run several operations: `encryption replace-deks`, and `retire-dek --all`.
 
+use std::time::Duration;
+
 use elastickv_proto::v1;
 
 use super::keys;
@@ -12,11 +14,12 @@ use crate::client::{Session, Survey};
 use crate::commands::CommandResult;
 use crate::commands::confirm::{IrreversibleStep, confirm};
 use crate::commands::leader::find_leader;
-use crate::error::CliError;
+use crate::error::{CliError, RejectionReason};
 use crate::model::CommandOutput;
 use crate::model::encryption::{OperationReport, OperationView, OperationsReport};
 use crate::ui::Ui;
 
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const REPLACE: &str = "encryption replace-deks";
 const RESUME: &str = "encryption replace-deks --resume";
 
@@ -91,7 +94,9 @@ impl<'a> KeyOperations<'a> {
 
     /// Retires all replaced keys. If `rate` is given, also re-encrypts the data that still needs these keys.
     async fn retire(&mut self, rate: Option<RateLimit>) -> Result<(), CliError> {
-        let keys = keys::table(self.session, &self.survey, false).await?.keys;
+        let last_rotation = self.done.last().and_then(|output| output.report.operation.ended_index);
+        let keys =
+            keys::table_since(self.session, &self.survey, last_rotation.map_or(0, |index| index.0)).await?;
         let mut needed = Vec::new();
         for key in keys {
             let step = EncryptionStep::Retire(key.key_id);
@@ -111,10 +116,15 @@ impl<'a> KeyOperations<'a> {
     /// Runs an operation until it ends. Returns false if a key cannot be retired yet. The caller must then call
     /// `retire::prepare` and retry.
     async fn perform(&mut self, step: EncryptionStep, prepares: bool) -> Result<bool, CliError> {
-        let id = self.session.new_request_id();
-        let run =
-            OperationRun::new(self.session, step, self.args, id).with_resume_command(self.resume_command);
-        let ended = run.perform(&self.survey).await?;
+        let (run, ended) = loop {
+            let id = self.session.new_request_id();
+            let run =
+                OperationRun::new(self.session, step, self.args, id).with_resume_command(self.resume_command);
+            let ended = run.perform(&self.survey).await?;
+            if !is_lost_with_its_leader(&ended) || !self.session.sleep(RETRY_INTERVAL).await {
+                break (run, ended);
+            }
+        };
         if prepares && is_resolved_by_prepare(&ended) {
             return Ok(false);
         }
@@ -130,5 +140,15 @@ impl<'a> KeyOperations<'a> {
         let operations = self.done.into_iter().map(|output| output.report.operation).collect();
         let report = OperationsReport { cluster_name: self.survey.cluster_name, operations };
         CommandOutput::changed(report, changed).with_problem(problem)
+    }
+}
+
+/// Only the leader that began an operation knows which key to retire. Only the leader that ran the preflight checks
+/// knows which of them have failed. A new operation repeats both steps.
+fn is_lost_with_its_leader(ended: &v1::Operation) -> bool {
+    match ended.refusal.as_ref().and_then(|refusal| RejectionReason::parse(&refusal.reason)) {
+        Some(RejectionReason::LeaderLost) => true,
+        Some(RejectionReason::GateRefused) => ended.judgement.is_none(),
+        _ => false,
     }
 }

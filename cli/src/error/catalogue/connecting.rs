@@ -71,7 +71,8 @@ super::entries! {
         state: "nothing was changed",
         hint: "{cli} cluster wait --for leader",
         story: "The command searched for the leader until its --deadline. No node answered as the leader. Either an \
-                election is in progress, or the members advertise wrong addresses.",
+                election is in progress, or the members advertise wrong addresses. An encryption operation can also \
+                end with this error if the leader changes before its first step. Run the command again.",
     }
     MemberUnreachable 1010 NotConnected {
         title: "the leader cannot reach another node",
