@@ -37,7 +37,11 @@ impl AdminCommandResult {
 /// Prepare a command that has no cluster address.
 pub fn command(line: &str) -> Result<Command> {
     let mut command = Command::new(workspace::admin()?);
-    command.env_remove("ELASTICKV_ENDPOINT").args(line.split_whitespace()).stdin(Stdio::null());
+    command
+        .env_remove("ELASTICKV_ENDPOINT")
+        .args(line.split_whitespace())
+        .stdin(Stdio::null())
+        .kill_on_drop(true);
     Ok(command)
 }
 

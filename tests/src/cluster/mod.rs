@@ -163,6 +163,11 @@ impl Cluster {
         Ok(index)
     }
 
+    /// Whether the cluster has the option [`ClusterConfig::encrypted`].
+    pub fn has_kek(&self) -> bool {
+        self.config.encrypted
+    }
+
     /// The KEK file of an encrypted cluster.
     pub fn kek_file(&self) -> PathBuf {
         self.scratch.path().join(kek::FILE)

@@ -1,8 +1,9 @@
 //! Random fault injection, repeatable with a seed: kills ([`KillRounds`]) or a mix of all faults ([`FaultRounds`]).
-//! [`Churn`] changes ranges at random.
+//! [`Churn`] changes ranges at random, and [`KeyReplacement`] replaces the encryption keys.
 
 mod churn;
 mod fault_rounds;
+mod key_replacement;
 mod kills;
 
 use std::time::Duration;
@@ -12,6 +13,7 @@ use rand::rngs::StdRng;
 
 pub use churn::{Churn, ChurnConfig, ChurnCounts};
 pub use fault_rounds::{CLOCK_JUMP, FaultKind, FaultRounds};
+pub use key_replacement::KeyReplacement;
 pub use kills::{KillRounds, Victims};
 
 const SEED_VARIABLE: &str = "ELASTICKV_SEED";

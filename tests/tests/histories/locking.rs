@@ -17,7 +17,7 @@ const CLIENTS: usize = 12;
 #[tokio::test(flavor = "multi_thread")]
 async fn two_phase_transfers_preserve_the_total_while_leaders_are_killed() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    let run = run_with_kills(ClusterConfig::new("locking"), scale::pick(4, 20)).await?;
+    let run = run_with_kills(ClusterConfig::new("locking").encrypted(), scale::pick(4, 20)).await?;
     run.require_consistent(70.0, scale::pick(5.0, 1.0))?;
     let HistoryRun { cluster, record, summary, .. } = run;
     let counts = record.two_phase;

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use elastickv_check::{Anomaly, Findings};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::histories::{HistoryClients, HistoryConfig, HistoryRecord};
-use elastickv_tests::nemesis::{self, FaultRounds};
+use elastickv_tests::nemesis::{self, FaultRounds, KeyReplacement};
 use elastickv_tests::summary::{RequiredMinimums, RunSummary};
 use elastickv_tests::wait::TIMEOUT;
 
@@ -22,8 +22,10 @@ pub struct HistoryRun {
 }
 
 impl HistoryRun {
+    /// If the cluster has a KEK, it is encrypted, and its DEKs are replaced during the faults.
     pub async fn of(config: ClusterConfig, clients: HistoryConfig, faults: FaultRounds) -> Result<Self> {
         let cluster = config.start().await?;
+        let keys = if cluster.has_kek() { Some(KeyReplacement::start(&cluster).await?) } else { None };
         let nodes = cluster.nodes().iter().map(|node| node.new_client()).collect::<Result<_>>()?;
         let clients = HistoryClients::start(nodes, clients).await?;
         let injected = faults.run(&cluster, clients.progress()).await?;
@@ -32,6 +34,9 @@ impl HistoryRun {
         }
         cluster.settle(TIMEOUT).await.context("after the faults")?;
         let record = clients.finish().await;
+        if let Some(keys) = keys {
+            keys.finish(&cluster).await?;
+        }
         let (summary, findings) = (RunSummary::of(&record.entries, &injected), record.check());
         println!("{summary}\n{}\n{findings}", record.describe());
         Ok(Self { cluster, record, summary, faults, findings })

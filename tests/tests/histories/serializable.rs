@@ -1,5 +1,5 @@
 //! During all kinds of faults, transactions must be strictly serializable, and single-key operations must be
-//! linearizable.
+//! linearizable. The cluster is encrypted, and its DEKs are replaced meanwhile.
 //!
 //! Each control run is a short run in which the servers have one safety rule disabled. The checker must then find an
 //! error.
@@ -19,7 +19,9 @@ use crate::run::{HistoryRun, SEED};
 #[tokio::test(flavor = "multi_thread")]
 async fn histories_are_strictly_serializable_during_faults() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    let run = run_with_faults(ClusterConfig::new("histories"), scale::pick(6, 60), &FaultKind::ALL).await?;
+    let run =
+        run_with_faults(ClusterConfig::new("histories").encrypted(), scale::pick(6, 60), &FaultKind::ALL)
+            .await?;
     run.require_consistent(80.0, scale::pick(10.0, 5.0))?;
     ensure!(run.record.already_applied_retries > 0, "no retried write had already taken effect");
     run.cluster.check_digests().await?;

@@ -18,7 +18,7 @@ use elastickv_proto::RawScanAtRequest;
 use elastickv_tests::client::CONTROL_GROUP;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::histories::recorder::Recorder;
-use elastickv_tests::nemesis::{self, Churn, ChurnConfig, FaultKind, FaultRounds};
+use elastickv_tests::nemesis::{self, Churn, ChurnConfig, FaultKind, FaultRounds, KeyReplacement};
 use elastickv_tests::summary::{InjectedFault, RequiredMinimums, RunSummary};
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::workload::WorkloadProgress;
@@ -45,8 +45,9 @@ const FAULTS: [FaultKind; 5] = [
 #[tokio::test(flavor = "multi_thread")]
 async fn histories_are_strictly_serializable_during_faults_and_range_moves() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    let config = ClusterConfig::for_ranges("dynamodb-histories").with_dynamodb().with_links();
+    let config = ClusterConfig::for_ranges("dynamodb-histories").encrypted().with_dynamodb().with_links();
     let (cluster, seed) = (config.start_with_learners(NODES).await?, nemesis::seed());
+    let keys = KeyReplacement::start(&cluster).await?;
     let node = &cluster.nodes()[0];
     table::create(&mut node.dynamodb()).await?;
     let row_prefix = table::find_row_prefix(cluster.node(cluster.leader(TIMEOUT).await?)).await?;
@@ -60,6 +61,7 @@ async fn histories_are_strictly_serializable_during_faults_and_range_moves() -> 
     cluster.settle(TIMEOUT).await?;
     recorder.progress.stop();
     running.join_all().await;
+    keys.finish(&cluster).await?;
     client(CLIENTS).read_all_lists(node).await?;
 
     let summary = RunSummary::of(&recorder.history().calls, &injected);

@@ -1,5 +1,5 @@
-//! Transactions on keys of many ranges stay serializable while ranges split, merge and move, leaders are killed, and
-//! links are cut.
+//! Transactions on keys of many ranges stay serializable while ranges split, merge and move, leaders are killed,
+//! links are cut, and the DEKs are replaced.
 
 mod races;
 
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use elastickv_tests::client::CONTROL_GROUP;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::histories::{HistoryClients, HistoryConfig};
-use elastickv_tests::nemesis::{self, Churn, ChurnConfig, FaultKind, FaultRounds};
+use elastickv_tests::nemesis::{self, Churn, ChurnConfig, FaultKind, FaultRounds, KeyReplacement};
 use elastickv_tests::summary::{RequiredMinimums, RunSummary};
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{scale, test_slots};
@@ -34,7 +34,8 @@ async fn histories_are_serializable_while_ranges_change_and_leaders_fail() -> Re
     // The clients conflict so often that hardly any commit would be parallel otherwise. Retries still take two rounds.
     let config =
         ClusterConfig::for_ranges("range-histories").setting("testing-without", "contention-fallback");
-    let cluster = config.with_links().start_with_learners(NODES).await?;
+    let cluster = config.encrypted().with_links().start_with_learners(NODES).await?;
+    let keys = KeyReplacement::start(&cluster).await?;
     let groups = spread_ranges(&cluster).await?;
 
     let nodes = cluster.nodes().iter().map(|node| node.new_client()).collect::<Result<_>>()?;
@@ -51,6 +52,7 @@ async fn histories_are_serializable_while_ranges_change_and_leaders_fail() -> Re
     let counts = churn.finish().await;
     cluster.settle(TIMEOUT).await.context("after the faults")?;
     let record = clients.finish().await;
+    keys.finish(&cluster).await?;
 
     let (summary, findings) = (RunSummary::of(&record.entries, &injected), record.check_across_groups());
     let across_groups = cluster.sum_of_metric("elastickv_cross_group_commits").await?;

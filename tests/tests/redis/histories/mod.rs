@@ -12,7 +12,7 @@ use elastickv_check::Anomaly::{DivergedLists, LostAppend};
 use elastickv_check::Findings;
 use elastickv_tests::cluster::Cluster;
 use elastickv_tests::histories::recorder::Recorder;
-use elastickv_tests::nemesis::{self, FaultKind, FaultRounds};
+use elastickv_tests::nemesis::{self, FaultKind, FaultRounds, KeyReplacement};
 use elastickv_tests::summary::{RequiredMinimums, RunSummary};
 use elastickv_tests::wait::TIMEOUT;
 use elastickv_tests::{scale, test_slots};
@@ -35,7 +35,8 @@ const FAULTS: [FaultKind; 5] = [
 async fn histories_are_strictly_serializable_during_faults() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let (seed, rounds, acknowledged_between) = (nemesis::seed(), scale::pick(5, 50), 300);
-    let cluster = config("redis-histories").with_links().start().await?;
+    let cluster = config("redis-histories").encrypted().with_links().start().await?;
+    let keys = KeyReplacement::start(&cluster).await?;
     let clients = Clients::start(&cluster, seed);
     let progress = &clients.shared.progress;
     let faults = FaultRounds { rounds, seed, acknowledged_between, faults: FAULTS.to_vec() };
@@ -48,6 +49,7 @@ async fn histories_are_strictly_serializable_during_faults() -> Result<()> {
 
     let recorder = Arc::clone(&clients.shared);
     let findings = clients.finish().await?;
+    keys.finish(&cluster).await?;
     let summary = RunSummary::of(&recorder.history().calls, &injected);
     let committed_appends = recorder.history().committed_appends.clone();
     println!("{summary}\ncommitted appends: {committed_appends:?}");
