@@ -12,7 +12,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::exit::StopReason;
 
-/// This timeout must be longer than the TLS handshake timeout of a listener.
+/// This timeout must be longer than the TLS handshake timeout of a crowded listener.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// Large enough for a replication message or a page of a scan.

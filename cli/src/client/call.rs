@@ -205,7 +205,8 @@ impl Session {
         rpc: &impl AsyncFn(Channel, Request<M>) -> Result<Response<T>, Status>,
     ) -> Result<NodeResponse<T>, RpcFailure> {
         let started = self.clock.now();
-        let channel = self.connections.to(address, time_limit.min(CONNECT_TIMEOUT)).await?;
+        let connect_timeout = self.deadlines.call.unwrap_or(CONNECT_TIMEOUT);
+        let channel = self.connections.to(address, time_limit.min(connect_timeout)).await?;
         let left = time_limit.saturating_sub(self.clock.now().since(started));
         let mut request = Request::new(message.clone());
         request.set_timeout(left);

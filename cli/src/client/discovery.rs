@@ -194,9 +194,18 @@ impl Session {
     }
 }
 
-/// Builds the error for a cluster that has no leader or no quorum.
+/// Builds the error for a survey without a working leader. Missing answers alone do not show that there is none.
 pub fn no_leader(survey: &Survey) -> CliError {
     let (answering, voters) = (survey.voters_answering(), survey.voters());
+    if survey.may_miss_leader() {
+        let text = match survey.unreached_leader() {
+            Some(leader) => {
+                format!("leader {} answers other members, but not this program", leader.entry.name)
+            }
+            None => format!("the leader is unknown: only {answering} of {voters} voters answer this program"),
+        };
+        return CliError::new(Code::LeaderMoved, text);
+    }
     let needed = voters / 2 + 1;
     let counted = if answering >= needed {
         format!(", although {answering} of {voters} voters answer")

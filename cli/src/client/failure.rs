@@ -12,6 +12,7 @@ use crate::amounts::duration_text;
 use crate::error::RejectionReason;
 
 const ERROR_DOMAIN: &str = "elastickv";
+const CONNECTION_REFUSED: &str = "connection refused";
 
 /// Why one call to one node failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -95,6 +96,12 @@ impl RpcFailure {
         }
     }
 
+    /// Whether the failure shows that the node is stopped or still starting. A timeout shows nothing about the node.
+    pub fn shows_node_is_down(&self) -> bool {
+        matches!(self, RpcFailure::Unconnected { cause, .. } if cause == CONNECTION_REFUSED)
+            || self.reason() == Some(RejectionReason::NotReady)
+    }
+
     /// The cause without the address, for a table cell or a list.
     pub fn brief(&self) -> String {
         match self {
@@ -131,7 +138,7 @@ fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn
 fn deepest_cause(error: &(dyn Error + 'static)) -> String {
     let io = causes(error).filter_map(|cause| cause.downcast_ref::<io::Error>()).last();
     match io.map(io::Error::kind) {
-        Some(io::ErrorKind::ConnectionRefused) => "connection refused".to_owned(),
+        Some(io::ErrorKind::ConnectionRefused) => CONNECTION_REFUSED.to_owned(),
         Some(io::ErrorKind::ConnectionReset) => "connection reset".to_owned(),
         Some(io::ErrorKind::BrokenPipe) => "connection closed".to_owned(),
         _ => causes(error).last().map(ToString::to_string).unwrap_or_default(),

@@ -231,6 +231,27 @@ impl Survey {
         self.leader().filter(|member| member.control().is_some_and(|control| control.has_quorum))
     }
 
+    /// A member that did not answer, although another member gets messages from it as the leader.
+    pub fn unreached_leader(&self) -> Option<&SurveyedMember> {
+        let in_contact =
+            self.members.iter().filter_map(SurveyedMember::control).filter(|group| group.has_quorum);
+        self.member(&in_contact.max_by_key(|group| group.term)?.leader)
+            .filter(|leader| leader.facts().is_none())
+    }
+
+    /// Whether the members that did not answer may have a working leader.
+    pub fn may_miss_leader(&self) -> bool {
+        let is_down = |reply: &NodeReply| reply.answer.as_ref().is_err_and(RpcFailure::shows_node_is_down);
+        let silent = self.members.iter().filter(|member| member.entry.voter && member.facts().is_none());
+        let may_run = silent.filter(|member| !member.reply.as_ref().is_some_and(is_down));
+        self.unreached_leader().is_some() || may_run.count() > self.voters() / 2
+    }
+
+    /// Why there is no [`Self::working_leader`], in a few words.
+    pub fn missing_leader_text(&self) -> &'static str {
+        if self.may_miss_leader() { "no working leader answers" } else { "there is no leader" }
+    }
+
     pub fn member(&self, name: &str) -> Option<&SurveyedMember> {
         self.members.iter().find(|member| member.entry.name == name)
     }

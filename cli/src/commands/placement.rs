@@ -21,7 +21,9 @@ pub async fn query(session: &Session, survey: &Survey) -> Option<Result<v1::Plac
     if !survey.uses_catalog() {
         return None;
     }
-    let Some(leader) = survey.working_leader() else { return Some(Err("there is no leader".to_owned())) };
+    let Some(leader) = survey.working_leader() else {
+        return Some(Err(survey.missing_leader_text().to_owned()));
+    };
     Some(
         ask_member(session, leader, TimeLimit::Read, &v1::GetPlacementRequest {}, ranges_rpc::get_placement)
             .await,

@@ -1,7 +1,8 @@
 //! A listener that accepts connections and completes their TLS handshakes.
 //!
 //! Handshakes run in parallel. Their number and duration are limited. Otherwise, a client could block other clients by
-//! opening connections and sending nothing.
+//! opening connections and sending nothing. A busy client may need many seconds, so the limit is short only while all
+//! slots for handshakes are in use.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,6 +14,7 @@ use futures_util::stream;
 use futures_util::{FutureExt, Stream, StreamExt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
@@ -20,9 +22,10 @@ use super::budget::MemoryBudgets;
 use super::connection::{ConnectionInfo, InboundConnection};
 use super::connection_limit::ConnectionLimit;
 
-/// This timeout is shorter than the connect timeout of members. So a stalled handshake ends before a waiting member
-/// gives up.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1500);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The timeout while all slots are in use. It is shorter than the connect timeout of members, so a stalled handshake
+/// ends before a waiting member gives up.
+const CROWDED_HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long a rejected client may take to read the error.
 const READ_ERROR_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay after an error of the listener itself.
@@ -43,8 +46,20 @@ impl Listener {
     /// handshakes, but the socket stays open.
     pub fn connections(&self) -> impl Stream<Item = io::Result<InboundConnection>> + Send + use<> {
         let listener = self.clone();
+        let used_slots = watch::Sender::new(0);
+        let establish = move |accepted| {
+            let (listener, used_slots) = (listener.clone(), used_slots.clone());
+            async move {
+                used_slots.send_modify(|used| *used += 1);
+                let timeout = handshake_timeout(used_slots.subscribe(), listener.limit.handshakes);
+                let connection = listener.establish(accepted, timeout).await;
+                used_slots.send_modify(|used| *used -= 1);
+                connection
+            }
+            .boxed()
+        };
         stream::unfold(self.clone(), |listener| async move { Some((listener.accept().await, listener)) })
-            .map(move |accepted| listener.clone().establish(accepted).boxed())
+            .map(establish)
             .buffer_unordered(self.limit.handshakes)
             .filter_map(std::future::ready)
             .map(Ok)
@@ -69,7 +84,11 @@ impl Listener {
         Some(((self.tls_config)(certificates), generation))
     }
 
-    async fn establish(self, (stream, address): (TcpStream, SocketAddr)) -> Option<InboundConnection> {
+    async fn establish(
+        self,
+        (stream, address): (TcpStream, SocketAddr),
+        timeout: impl Future<Output = ()>,
+    ) -> Option<InboundConnection> {
         // If the socket is closed already, the first read reports the error.
         drop(stream.set_nodelay(true));
         let Some(config) = self.config() else {
@@ -77,31 +96,42 @@ impl Listener {
             return Some(InboundConnection::new(stream, info, self.limit.acquire()?));
         };
         let handshake = tls_handshake(config, stream, address, self.limit.budgets());
-        match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
-            Ok(Ok((stream, info))) => {
+        let result = tokio::select! {
+            biased;
+            result = handshake => Some(result),
+            () = timeout => None,
+        };
+        match result {
+            Some(Ok((stream, info))) => {
                 let permit = match info.certificate {
                     Some(_) => self.limit.acquire()?,
                     None => self.limit.acquire_without_certificate()?,
                 };
                 return Some(InboundConnection::new(stream, info, permit).requiring_authentication());
             }
-            Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+            Some(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 tracing::debug!(%address, "a connection ended before its TLS handshake");
             }
-            Ok(Err(error)) => {
+            Some(Err(error)) => {
                 let suppressed = self.limit.may_log()?;
                 tracing::warn!(%address, %error, suppressed, "a TLS handshake failed");
             }
-            Err(_) => {
+            None => {
                 let suppressed = self.limit.may_log()?;
-                tracing::warn!(
-                    %address, suppressed,
-                    "no TLS handshake within {HANDSHAKE_TIMEOUT:?}; the connection is closed"
-                );
+                tracing::warn!(%address, suppressed, "a TLS handshake took too long; the connection is closed");
             }
         }
         None
     }
+}
+
+/// Returns when a handshake must end.
+async fn handshake_timeout(mut used_slots: watch::Receiver<usize>, slots: usize) {
+    let crowded = async {
+        tokio::time::sleep(CROWDED_HANDSHAKE_TIMEOUT).await;
+        drop(used_slots.wait_for(|used| *used >= slots).await);
+    };
+    drop(tokio::time::timeout(HANDSHAKE_TIMEOUT, crowded).await);
 }
 
 async fn tls_handshake(
@@ -131,4 +161,24 @@ async fn wait_until_closed(mut stream: TcpStream) -> io::Result<()> {
     let mut unread = [0; 1024];
     while stream.read(&mut unread).await? > 0 {}
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_handshake_ends_early_only_if_all_slots_are_in_use() {
+        let secs = Duration::from_secs;
+        for (full_after, expected) in
+            [(secs(0), CROWDED_HANDSHAKE_TIMEOUT), (secs(5), secs(5)), (secs(60), HANDSHAKE_TIMEOUT)]
+        {
+            let (used_slots, started) = (watch::Sender::new(1), Instant::now());
+            let fill = tokio::time::sleep(full_after).map(|()| used_slots.send_replace(2));
+            let timeout = handshake_timeout(used_slots.subscribe(), 2).map(|()| started.elapsed());
+            assert_eq!(tokio::join!(timeout, fill).0, expected);
+        }
+    }
 }

@@ -38,8 +38,8 @@ pub async fn run(session: &Session, args: &DoctorArgs, cli: &str) -> CommandResu
     if survey.working_leader().is_some() {
         examine_leader(session, &survey, &report, &mut examination).await;
     } else {
-        examination.not_examined(KEK_CHECK, "there is no leader");
-        examination.not_examined(JOB_CHECK, "there is no leader");
+        examination.not_examined(KEK_CHECK, survey.missing_leader_text());
+        examination.not_examined(JOB_CHECK, survey.missing_leader_text());
     }
     examine_backups(session, &survey, &args.backup, &mut examination);
     let examined = examination.report(&survey.cluster_name, session.unix_ms(), cli);

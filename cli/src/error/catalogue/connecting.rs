@@ -70,9 +70,10 @@ super::entries! {
         title: "the leader could not be found",
         state: "nothing was changed",
         hint: "{cli} cluster wait --for leader",
-        story: "The command searched for the leader until its --deadline. No node answered as the leader. Either an \
-                election is in progress, or the members advertise wrong addresses. An encryption operation can also \
-                end with this error if the leader changes before its first step. Run the command again.",
+        story: "No node answered as the leader, but the cluster may still have one. An election may be in progress, \
+                the members may advertise wrong addresses, or your machine may be too busy or cut off. An encryption \
+                operation can also end with this error if the leader changes before its first step. Run the command \
+                again, with a longer --timeout or on another machine.",
     }
     MemberUnreachable 1010 NotConnected {
         title: "the leader cannot reach another node",

@@ -20,7 +20,7 @@ pub fn of_survey(survey: &Survey, now_ms: u64) -> Vec<Finding> {
     let mut found: Vec<Finding> = status_warnings(survey).iter().map(Finding::of).collect();
     for finding in &mut found {
         downgrade_if_drained(survey, finding);
-        suggest_recovery(survey, finding);
+        suggest_restart(survey, finding);
     }
     found.extend(clocks(survey));
     found.extend(survey.members.iter().filter_map(|member| certificate(member, now_ms)));
@@ -37,13 +37,14 @@ fn downgrade_if_drained(survey: &Survey, finding: &mut Finding) {
     }
 }
 
-/// Adds `recover` to the advice if a majority of the voters does not answer, because their data may be lost.
-fn suggest_recovery(survey: &Survey, finding: &mut Finding) {
+/// Missing answers do not show that data is lost, so the advice never names `recover`.
+fn suggest_restart(survey: &Survey, finding: &mut Finding) {
     let no_leader = matches!(finding.code, Code::NoLeader | Code::NoQuorum);
-    if no_leader && survey.voters_answering() <= survey.voters() / 2 {
+    if finding.code == Code::LeaderMoved {
         finding.r#try =
-            "start the members that are down; only if the data of a majority is lost: {cli} recover --help"
-                .to_owned();
+            "{cli} doctor --timeout 10s --deadline 60s   # or run it on another machine".to_owned();
+    } else if no_leader && survey.voters_answering() <= survey.voters() / 2 {
+        finding.r#try = "start the members that are down, or repair the network to them".to_owned();
     }
 }
 
@@ -118,8 +119,8 @@ fn spare_voters(survey: &Survey) -> Option<Finding> {
 mod tests {
     use super::Severity::{Fault, Note, Warning};
     use super::*;
-    use crate::client::survey::tests::{reply, three_voters};
-    use crate::client::{NodeDescription, NodeReply};
+    use crate::client::survey::tests::{reply, three_voters, timed_out, unconnected};
+    use crate::client::{NodeDescription, NodeReply, RpcFailure};
 
     const NOW: u64 = 1_800_000_000_000;
     const DAY: u64 = 86_400_000;
@@ -135,6 +136,25 @@ mod tests {
         let is_expected = |it: &Finding| it.subject == "n3" || it.code == Code::ClusterTimeWrong;
         assert!(findings.iter().all(is_expected), "{findings:?}");
         findings.iter().map(|finding| (finding.severity, finding.code)).collect()
+    }
+
+    #[test]
+    fn missing_answers_do_not_make_a_cluster_leaderless() {
+        let verdict = |hears_leader: bool, failure: fn(&str) -> RpcFailure| {
+            let [_, _, mut n3] = three_voters();
+            n3.groups[0].leader = "n1".to_owned();
+            n3.groups[0].has_quorum = hears_leader;
+            let silent = |at| NodeReply { answer: Err(failure(at)), ..reply(at, None) };
+            let replies =
+                vec![silent("10.0.0.11:50051"), silent("10.0.0.12:50051"), reply("10.0.0.13:50051", n3)];
+            let findings = of_survey(&Survey::of(replies), NOW);
+            assert!(findings.iter().all(|finding| !finding.r#try.contains("recover")), "{findings:?}");
+            findings[0].code
+        };
+        assert_eq!(verdict(true, timed_out), Code::LeaderMoved);
+        assert_eq!(verdict(true, unconnected), Code::LeaderMoved);
+        assert_eq!(verdict(false, timed_out), Code::LeaderMoved);
+        assert_eq!(verdict(false, unconnected), Code::NoLeader);
     }
 
     #[test]
