@@ -328,9 +328,9 @@ fn creates_certificates_and_tokens_only_once() {
     let dir = dir.path().join("certs");
     let certs = |line: &str| admin(&format!("certs {line} --dir {}", dir.display()));
     let mode = |name: &str| dir.join(name).metadata().unwrap().permissions().mode() & 0o7777;
-    certs("node n1").fails_with(2, "EK-1103");
+    certs("node n1 --cluster-name demo").fails_with(2, "EK-1103");
     certs("ca").ends_with(0);
-    certs("node n1 --host 10.0.0.11,n1.example.com").ends_with(0);
+    certs("node n1 --cluster-name demo --host 10.0.0.11,n1.example.com").ends_with(0);
     assert!(certs("client alice").ends_with(0).to_string().contains("name: alice"));
     let token = certs("token backup").ends_with(0).to_string();
     for name in ["ca", "n1", "alice"] {
@@ -340,7 +340,7 @@ fn creates_certificates_and_tokens_only_once() {
     let secret = std::fs::read_to_string(dir.join("backup.token")).unwrap();
     assert_eq!(secret.trim().len(), 43);
     assert!(!token.contains(secret.trim()), "the token itself is printed");
-    for again in ["ca", "node n1", "client alice", "token backup"] {
+    for again in ["ca", "node n1 --cluster-name demo", "client alice", "token backup"] {
         certs(again).fails_with(3, "EK-1104");
     }
     assert_eq!(std::fs::read_to_string(dir.join("backup.token")).unwrap(), secret);

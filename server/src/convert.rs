@@ -63,6 +63,7 @@ pub fn append_to_wire(envelope: v1::Envelope, call: AppendCall) -> v1::AppendReq
         previous: call.previous.map(id_to_wire),
         entries: call.entries.into_iter().map(entry).collect(),
         committed: call.committed.map(id_to_wire),
+        previous_acknowledged: call.previous_acknowledged,
     }
 }
 
@@ -73,6 +74,7 @@ pub fn append_from_wire(request: v1::AppendRequest) -> Option<AppendCall> {
         previous: request.previous.map(id_from_wire),
         entries: request.entries.into_iter().map(entry).collect::<Option<_>>()?,
         committed: request.committed.map(id_from_wire),
+        previous_acknowledged: request.previous_acknowledged,
     })
 }
 

@@ -374,6 +374,8 @@ impl From<InboundError> for ErrorResponse {
         match &error {
             InboundError::Stopped(text) => Self::stopped(text),
             InboundError::Invalid(_) => Self::malformed(error),
+            InboundError::Term(_) => Self::bad_request("TermTooHigh", error),
+            InboundError::LostEntries => Self::precondition("DataDirRolledBack", error),
             InboundError::Full => Self::new(Code::ResourceExhausted, "StorageFull", error),
             InboundError::Snapshot(inner) if inner.is_full() => {
                 Self::new(Code::ResourceExhausted, "StorageFull", error)

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use elastickv_datadir::{self as datadir, IdentityError};
+use elastickv_datadir::{self as datadir, ClusterSecret, IdentityError};
 use elastickv_sys::files::SharedFiles;
+use elastickv_sys::random::Random;
 use elastickv_types::{ClusterId, ClusterName, GroupId, LogIndex, NodeName, StoreId};
 use parking_lot::Mutex;
+use subtle::ConstantTimeEq;
 
 use crate::exit::StopReason;
 
@@ -85,6 +87,24 @@ impl LocalIdentity {
         self.record.lock().cluster.as_ref().map(|(id, _)| *id)
     }
 
+    pub fn cluster_secret(&self) -> Option<ClusterSecret> {
+        self.record.lock().cluster_secret.clone()
+    }
+
+    pub fn is_cluster_secret(&self, text: &str) -> bool {
+        let record = self.record.lock();
+        record.cluster_secret.as_ref().is_some_and(|own| own.0.as_bytes().ct_eq(text.as_bytes()).into())
+    }
+
+    /// Returns the secret for an invitation. The first node of a cluster creates it before its first invitation.
+    pub fn get_or_create_secret(&self, random: &dyn Random) -> Result<ClusterSecret, JoinError> {
+        let mut record = self.record.lock();
+        let mut updated = record.clone();
+        let create = || ClusterSecret(hex::encode(random.bytes16()));
+        let secret = updated.cluster_secret.get_or_insert_with(create).clone();
+        self.save(&mut record, updated).map(|()| secret)
+    }
+
     pub fn required_snapshots(&self) -> RequiredSnapshots {
         let entry = |(&group, &index): (&u64, &u64)| Some((GroupId::from_u64(group)?, LogIndex::new(index)));
         self.record.lock().begins_with.iter().filter_map(entry).collect()
@@ -92,7 +112,12 @@ impl LocalIdentity {
 
     /// Joins a cluster permanently. If the node has already joined, the call only raises the stored indexes to the values
     /// in `required`. This happens if the cluster enabled encryption between two invitations.
-    pub fn join(&self, cluster: &ClusterIdentity, required: &RequiredSnapshots) -> Result<(), JoinError> {
+    pub fn join(
+        &self,
+        cluster: &ClusterIdentity,
+        secret: Option<ClusterSecret>,
+        required: &RequiredSnapshots,
+    ) -> Result<(), JoinError> {
         let mut record = self.record.lock();
         if let Some((id, name)) = record.cluster.clone()
             && id != cluster.id
@@ -101,10 +126,15 @@ impl LocalIdentity {
         }
         let mut updated = record.clone();
         updated.cluster.get_or_insert_with(|| (cluster.id, cluster.name.clone()));
+        updated.cluster_secret = updated.cluster_secret.or(secret);
         for (group, min_index) in required {
             let stored = updated.begins_with.entry(group.get()).or_default();
             *stored = (*stored).max(min_index.get());
         }
+        self.save(&mut record, updated)
+    }
+
+    fn save(&self, record: &mut datadir::Identity, updated: datadir::Identity) -> Result<(), JoinError> {
         if updated == *record {
             return Ok(());
         }
@@ -171,9 +201,9 @@ mod tests {
         let first = load(dir.path(), "n1").unwrap();
         assert_eq!(first.cluster(), None);
         let open = RequiredSnapshots::new();
-        first.join(&cluster(1), &open).unwrap();
-        first.join(&cluster(1), &open).unwrap();
-        assert!(matches!(first.join(&cluster(2), &open), Err(JoinError::Foreign { .. })));
+        first.join(&cluster(1), None, &open).unwrap();
+        first.join(&cluster(1), None, &open).unwrap();
+        assert!(matches!(first.join(&cluster(2), None, &open), Err(JoinError::Foreign { .. })));
         assert_eq!(load(dir.path(), "n1").unwrap().cluster(), Some(cluster(1)));
         assert_eq!(load(dir.path(), "n2").unwrap_err().name, "NodeNameMismatch");
     }
@@ -188,7 +218,7 @@ mod tests {
         for (required, stored) in
             [(None, None), (Some(7), Some(7)), (Some(9), Some(9)), (Some(8), Some(9)), (None, Some(9))]
         {
-            identity.join(&cluster(1), &snapshots(required)).unwrap();
+            identity.join(&cluster(1), None, &snapshots(required)).unwrap();
             assert_eq!(identity.required_snapshots(), snapshots(stored));
             assert_eq!(load(dir.path(), "n4").unwrap().required_snapshots(), snapshots(stored));
         }

@@ -79,7 +79,7 @@ impl tower::Service<Request<Body>> for AccessMiddleware {
                 return Box::pin(async move { Ok(response) });
             }
         };
-        let revalidation = revalidation(&self.node.authorizer, class, &request);
+        let revalidation = revalidation(&self.node, class, &request);
         let audit = audit::PendingAudit::begin(&self.node.authorizer, class, &caller);
         request.extensions_mut().insert(caller.clone());
         let timer = RequestTimer::start(self.node.clone(), class, caller.clone());
@@ -122,6 +122,18 @@ fn request_id(headers: &HeaderMap) -> String {
     given.map_or_else(|| format!("{:016x}", random::fast_u64()), str::to_owned)
 }
 
+/// A node needs the membership for each call for which a client needs a role.
+pub fn check_node_is_member(node: &Node, class: AccessClass, actor: &Identity) -> Result<(), ErrorResponse> {
+    match actor {
+        Identity::Node(name)
+            if class.role().is_some() && node.control_group().member(name.full_id()).is_none() =>
+        {
+            Err(not_a_member(actor))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Whether this node currently answers calls of this class.
 fn check_serving(
     node: &Node,
@@ -132,12 +144,7 @@ fn check_serving(
     if matches!(class, AccessClass::Open | AccessClass::Known | AccessClass::Peer) {
         return Ok(());
     }
-    if let Identity::Node(name) = actor
-        && class != AccessClass::State
-        && node.control_group().member(name.full_id()).is_none()
-    {
-        return Err(not_a_member(actor));
-    }
+    check_node_is_member(node, class, actor)?;
     let not_ready = |why, text| ErrorResponse::new(Code::Unavailable, "NotReady", text).with("why", why);
     let cluster = node
         .identity

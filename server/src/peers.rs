@@ -14,6 +14,7 @@ use elastickv_consensus::{
     AppendAnswer, AppendCall, ChunkSource, Member, PeerError, PeerTransport, SnapshotId, SnapshotOffer,
     TakeLeadershipCall, TransportFuture, VoteAnswer, VoteCall,
 };
+use elastickv_datadir::ClusterSecret;
 use elastickv_log::Vote;
 use elastickv_proto::v1;
 use elastickv_proto::v1::peer_client::PeerClient;
@@ -91,6 +92,7 @@ impl Peers {
         &self,
         to: &Member,
         cluster: &ClusterIdentity,
+        secret: &ClusterSecret,
         required: &RequiredSnapshots,
     ) -> Result<(), PeerError> {
         let group = |(group, min_index): (&GroupId, &LogIndex)| v1::GroupBeginning {
@@ -104,6 +106,7 @@ impl Peers {
             to_node: to.name.to_string(),
             to_store: Bytes::copy_from_slice(to.store_id.as_bytes()),
             beginning: required.iter().map(group).collect(),
+            cluster_secret: secret.0.clone(),
         };
         self.wait_for_response(to, REQUEST_TIMEOUT, self.client(to)?.invite(request)).await.map(|_| ())
     }
@@ -185,6 +188,7 @@ impl Peers {
             to_node: to.name.to_string(),
             to_store: Bytes::copy_from_slice(to.store_id.as_bytes()),
             group_id: group.get(),
+            cluster_secret: self.identity.cluster_secret().map(|secret| secret.0).unwrap_or_default(),
         }
     }
 

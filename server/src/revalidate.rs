@@ -1,8 +1,8 @@
 //! Repeats the authorization of long response streams.
 //!
-//! A stream can last for hours. In the meantime, its caller may lose a role, or the caller's certificate may expire. So
-//! the node checks the authorization again before it sends a message, at most once per second. If the check fails, the
-//! stream ends with an error.
+//! A stream can last for hours. In the meantime, its caller may lose a role or its membership, or the caller's
+//! certificate may expire. So the node checks the authorization again before it sends a message, at most once per
+//! second. If the check fails, the stream ends with an error.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -18,7 +18,9 @@ use tonic::body::Body;
 
 use crate::access::AccessClass;
 use crate::error_response::ErrorResponse;
-use crate::listener::{AuthorizationRequest, Authorizer, ConnectionInfo};
+use crate::listener::{AuthorizationRequest, ConnectionInfo};
+use crate::middleware::check_node_is_member;
+use crate::node::Node;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -37,21 +39,21 @@ pub fn is_client_stream(path: &str) -> bool {
 
 /// Returns a function that adds the repeated check to a response body. Returns `None` if no check is needed.
 pub fn revalidation(
-    authorizer: &Arc<Authorizer>,
+    node: &Arc<Node>,
     class: AccessClass,
     request: &Request<Body>,
 ) -> Option<impl FnOnce(Body) -> Body + use<>> {
     let path = request.uri().path();
-    if authorizer.authentication.is_none() || !is_client_stream(path) {
+    if node.authorizer.authentication.is_none() || !is_client_stream(path) {
         return None;
     }
-    let (clock, authorizer) = (authorizer.clock.clone(), authorizer.clone());
+    let (clock, node) = (node.authorizer.clock.clone(), node.clone());
     let (path, headers) = (path.to_owned(), request.headers().clone());
     let info = request.extensions().get::<ConnectionInfo>().cloned();
     let authorize = move || {
         let request =
             AuthorizationRequest { class, path: &path, connection: info.as_ref(), headers: &headers };
-        authorizer.authorize(&request).map(drop)
+        check_node_is_member(&node, class, &node.authorizer.authorize(&request)?)
     };
     Some(move |body| revalidated(body, clock, authorize))
 }

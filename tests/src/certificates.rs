@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::Result;
-use elastickv_tls::{Dialer, NODE_URI_PREFIX};
+use elastickv_tls::{Dialer, NodeUri};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, SanType,
     date_time_ymd,
@@ -31,7 +31,8 @@ pub struct CertificateFiles {
 #[derive(Clone, Debug)]
 pub struct CertificateSpec {
     pub name: String,
-    pub node: bool,
+    /// The cluster of a node; `None` for a client.
+    pub cluster: Option<&'static str>,
     /// Validity period, in seconds relative to now.
     pub valid: Range<i64>,
 }
@@ -40,11 +41,11 @@ const HOUR: i64 = 3600;
 
 impl CertificateSpec {
     pub fn node(name: &str) -> Self {
-        Self { name: name.to_owned(), node: true, valid: -HOUR..HOUR }
+        Self { name: name.to_owned(), cluster: Some("test"), valid: -HOUR..HOUR }
     }
 
     pub fn client(name: &str) -> Self {
-        Self { name: name.to_owned(), node: false, valid: -HOUR..HOUR }
+        Self { name: name.to_owned(), cluster: None, valid: -HOUR..HOUR }
     }
 
     pub fn valid(self, valid: Range<i64>) -> Self {
@@ -91,8 +92,8 @@ impl TestCa {
     pub fn issue(&self, file: &str, spec: &CertificateSpec) -> Result<CertificateFiles> {
         let key = KeyPair::generate()?;
         let mut params = params(spec);
-        if spec.node {
-            let uri = format!("{NODE_URI_PREFIX}{}", spec.name);
+        if let Some(cluster) = spec.cluster {
+            let uri = NodeUri { cluster: cluster.parse()?, name: spec.name.parse()? }.to_string();
             params.subject_alt_names = vec![
                 SanType::IpAddress(Ipv4Addr::LOCALHOST.into()),
                 SanType::DnsName("localhost".try_into()?),

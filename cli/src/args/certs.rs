@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueHint};
-use elastickv_types::NodeName;
+use elastickv_types::{ClusterName, NodeName};
 
 const LEGEND: &str = "\
 These commands create a certificate authority (CA) and certificates for tests
 and small clusters. If you use your own CA instead, each node certificate must
 allow server and client authentication. It must also contain the host names of
-the node and the URI elastickv:node:NAME. Client certificates must allow client
-authentication. The common name (CN) identifies the client.
+the node and the URI elastickv:node:CLUSTER/NAME. Client certificates must allow
+client authentication. The common name (CN) identifies the client.
 
 The files of the CA are ca.crt and ca.key. A certificate is written to NAME.crt
 and NAME.key, a token to NAME.token, and the secret of an access key to
@@ -19,7 +19,7 @@ key, token and secret files.
 
 Examples:
   elastickv-admin certs ca --dir certs
-  elastickv-admin certs node n1 --dir certs --host 10.0.0.11 --host n1.example.com
+  elastickv-admin certs node n1 --cluster-name prod --dir certs --host 10.0.0.11
   elastickv-admin certs client alice --dir certs
   elastickv-admin certs token backup --dir certs";
 
@@ -39,8 +39,8 @@ Examples:
     /// Create a node certificate
     #[command(after_help = "\
 Examples:
-  elastickv-admin certs node n1 --dir certs
-  elastickv-admin certs node n1 --dir certs --host 10.0.0.11 --host n1.example.com --days 90")]
+  elastickv-admin certs node n1 --cluster-name prod --dir certs
+  elastickv-admin certs node n1 --cluster-name prod --host 10.0.0.11,n1.example.com --days 90")]
     Node(NodeCertificateArgs),
 
     /// Create a client certificate, and print an entry for the servers' list of users (the access file)
@@ -87,6 +87,10 @@ pub struct CaArgs {
 pub struct NodeCertificateArgs {
     /// Name of the node (its --node-name)
     pub name: NodeName,
+
+    /// Name of the cluster; other clusters reject the certificate
+    #[arg(long, value_name = "NAME")]
+    pub cluster_name: ClusterName,
 
     /// Directory of the CA; the new files are also written there
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath, default_value = ".")]

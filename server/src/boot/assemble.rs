@@ -121,6 +121,9 @@ pub async fn assemble(
     let new_store_id = || StoreId::from_random(random.bytes16());
     let identity = Arc::new(LocalIdentity::load(&files, &dir, &config.node_name, new_store_id)?);
     checks::check_cluster_name(&config, &identity)?;
+    if let Some(certificates) = startup.authorizer.certificates() {
+        checks::check_certificate(&config, &identity, certificates.me())?;
+    }
     checks::check_has_data(&files, &dir, &identity)?;
     config.encryption.check()?;
     let metrics = Arc::new(MetricsRecorder::new(clock.clone()));

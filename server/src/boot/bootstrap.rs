@@ -79,7 +79,7 @@ fn get_or_create_cluster(node: &Node) -> Result<ClusterIdentity, StopReason> {
     let name = node.config.cluster_name.clone();
     let name = name.ok_or_else(|| StopReason::usage("creating a cluster requires --cluster-name"))?;
     let cluster = ClusterIdentity { id: ClusterId::from_random(node.random.bytes16()), name };
-    node.identity.join(&cluster, &RequiredSnapshots::new()).map_err(|error| {
+    node.identity.join(&cluster, None, &RequiredSnapshots::new()).map_err(|error| {
         StopReason::refused("IdentityUnreadable", error, "check the data directory, then start again")
     })?;
     Ok(cluster)
@@ -172,8 +172,9 @@ async fn identify(
 }
 
 async fn invite(node: &Node, members: &[Member], cluster: &ClusterIdentity) -> Result<(), String> {
+    let secret = node.identity.get_or_create_secret(&*node.random).map_err(|error| error.to_string())?;
     for member in members.iter().filter(|member| member.name != node.config.node_name) {
-        let invited = node.peers.invite(member, cluster, &RequiredSnapshots::new()).await;
+        let invited = node.peers.invite(member, cluster, &secret, &RequiredSnapshots::new()).await;
         invited.map_err(|error| error.to_string())?;
     }
     Ok(())

@@ -5,6 +5,7 @@ use std::path::Path;
 use elastickv_datadir::LockError;
 use elastickv_sys::files::{FileLock, SharedFiles};
 use elastickv_sys::{atomic_file, private_files};
+use elastickv_tls::NodeUri;
 use elastickv_types::GroupId;
 
 use super::refusal::{self, DISK_FULL};
@@ -72,6 +73,16 @@ pub fn check_has_data(files: &SharedFiles, dir: &Path, identity: &LocalIdentity)
     let has_data =
         exists(&elastickv_datadir::log_dir(&group))? || exists(&elastickv_datadir::state_dir(&group))?;
     if identity.cluster().is_some() && !has_data { Err(refusal::log_lost()) } else { Ok(()) }
+}
+
+/// Fails if the certificate of this node is for another cluster than its data directory or its settings.
+pub fn check_certificate(config: &Config, identity: &LocalIdentity, own: &NodeUri) -> Result<(), StopReason> {
+    let cluster = identity.cluster().map(|cluster| cluster.name).or_else(|| config.cluster_name.clone());
+    let Some(cluster) = cluster else { return Ok(()) };
+    own.check_cluster(&cluster).map_err(|what| {
+        let command = format!("elastickv-admin certs node {} --cluster-name {cluster}", own.name);
+        StopReason::refused("DoorsUnusable", what, format!("create a certificate with `{command}`"))
+    })
 }
 
 /// Fails if the directory belongs to a cluster other than the configured one.

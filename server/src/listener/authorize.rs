@@ -198,7 +198,10 @@ impl Authentication {
             let text = "the certificate authority of this connection is no longer trusted";
             return Err(unauthenticated("AuthorityGone", text));
         }
-        if let Some(node) = &certificate.names.node {
+        if let Some(uri) = &certificate.names.node {
+            let is_ours = uri.check_cluster(&self.certificates.me().cluster);
+            is_ours.map_err(|text| unauthenticated("ForeignCertificate", text))?;
+            let node = &uri.name;
             let actor = Identity::Node(node.clone());
             if access.refuses(node) {
                 let text = format!("the access file blocks node {node}");

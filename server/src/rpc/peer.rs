@@ -1,13 +1,15 @@
 //! `elastickv.v1.Peer`: calls between nodes. Each request names its sender and its receiver. This service checks both
-//! names.
+//! names, and checks that the sender is a member (ADR 68).
 
 use std::sync::Arc;
 
 use elastickv_consensus::{GroupHandle, SnapshotOfferAnswer, VoteCall};
+use elastickv_datadir::ClusterSecret;
 use elastickv_lifecycle::Operations;
 use elastickv_proto::v1;
 use elastickv_proto::v1::peer_server::Peer;
 use elastickv_store::{EncodedCall, replica_store_id};
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{ClusterId, GroupId, LoadToken, LogIndex, NodeName, StoreId};
 use futures_util::stream::{BoxStream, StreamExt};
 use tokio::sync::watch;
@@ -61,18 +63,29 @@ fn malformed() -> ErrorResponse {
 }
 
 impl PeerService {
-    /// Fails if the request is meant for another node, store or cluster. Returns the sender, and the group that the
-    /// request is for.
+    /// Fails unless a member has sent the request to this node. Returns the sender, and the group that the request is
+    /// for.
     fn check(
         &self,
         caller: &Caller,
-        envelope: Option<v1::Envelope>,
+        envelope: Option<&v1::Envelope>,
     ) -> Result<(NodeName, GroupHandle), ErrorResponse> {
         let envelope = envelope.ok_or_else(malformed)?;
+        let (from, group) = self.check_envelope(caller, envelope)?;
+        self.check_member(&from, &group, &envelope.cluster_secret)?;
+        Ok((from, group))
+    }
+
+    /// Fails if the request is meant for another node, store or cluster.
+    fn check_envelope(
+        &self,
+        caller: &Caller,
+        envelope: &v1::Envelope,
+    ) -> Result<(NodeName, GroupHandle), ErrorResponse> {
         check_is_node(&caller.actor, &envelope.from_node)?;
         let own = self.node.identity.cluster();
         if own.is_none() {
-            self.record_predecessor(&envelope);
+            self.record_predecessor(envelope);
         }
         let theirs = ClusterId::from_slice(&envelope.cluster_id);
         if own.as_ref().map(|own| own.id) != theirs || theirs.is_none() {
@@ -87,20 +100,34 @@ impl PeerService {
         self.check_receiver(&envelope.to_node, &envelope.to_store, store)?;
         let from: NodeName = envelope.from_node.parse().map_err(|_| malformed())?;
         self.check_store(replica.handle(), &from, &envelope.from_store)?;
-        // Requests cannot reach a removed node. So it must not stay or become the leader of a data group.
-        if id != GroupId::CONTROL {
-            self.check_not_removed(&from)?;
-        }
         Ok((from, replica.handle().clone()))
     }
 
-    fn check_not_removed(&self, from: &NodeName) -> Result<(), ErrorResponse> {
-        match self.node.hosting.control().handle().was_removed(from.full_id()) {
-            true => {
-                Err(ErrorResponse::precondition("Removed", format!("{from} was removed from the cluster")))
-            }
-            false => Ok(()),
+    /// Fails unless the sender is a member of the cluster. That is enough for data groups too, because all members
+    /// trust each other, and Raft tolerates the messages of a former replica.
+    ///
+    /// A new or lagging node may not know its leader's name yet, and only that leader can tell it. So while this node
+    /// follows no other leader, it also accepts an unknown sender that has the cluster secret.
+    fn check_member(&self, from: &NodeName, group: &GroupHandle, secret: &str) -> Result<(), ErrorResponse> {
+        if SafetyRule::SenderMembership.is_disabled() {
+            return Ok(());
         }
+        let (control, id) = (self.node.control_group(), from.full_id());
+        if control.was_removed(id) {
+            return Err(ErrorResponse::precondition(
+                "Removed",
+                format!("{from} was removed from the cluster"),
+            ));
+        }
+        let may_lag = || !control.has_quorum() || control.leader() == Some(id);
+        if control.is_member(id)
+            || group.is_member(id)
+            || (may_lag() && self.node.identity.is_cluster_secret(secret))
+        {
+            return Ok(());
+        }
+        let text = format!("{} does not know {from} as a member", self.node.config.node_name);
+        Err(ErrorResponse::precondition("NotAMember", text))
     }
 
     /// Detects that another node has used this node's name before. In that case, members call this node with the right
@@ -122,7 +149,7 @@ impl PeerService {
         envelope: impl FnOnce(&mut T) -> Option<v1::Envelope>,
     ) -> Result<(T, GroupHandle), ErrorResponse> {
         let (caller, mut message) = Caller::with_message(request);
-        let (_, group) = self.check(&caller, envelope(&mut message))?;
+        let (_, group) = self.check(&caller, envelope(&mut message).as_ref())?;
         Ok((message, group))
     }
 
@@ -147,8 +174,9 @@ impl PeerService {
         call: v1::CallRequest,
     ) -> Result<v1::CallResponse, Status> {
         let v1::CallRequest { envelope, procedure, request, needs_leader, is_repeated } = call;
-        let (from, group) = self.check(&caller, envelope)?;
-        if group.member(from.full_id()).is_none() {
+        let (from, _) = self.check(&caller, envelope.as_ref())?;
+        // A call can read data, and this node does not need it to catch up. So the cluster secret is not enough.
+        if self.node.control_group().member(from.full_id()).is_none() {
             return Err(not_a_member(&caller.actor).into());
         }
         let response =
@@ -159,23 +187,19 @@ impl PeerService {
     async fn answer_append(
         self,
         caller: Arc<Caller>,
-        mut request: v1::AppendRequest,
+        request: v1::AppendRequest,
     ) -> Result<v1::AppendResponse, Status> {
-        let (_, group) = self.check(&caller, request.envelope.take())?;
+        let (_, group) = self.check(&caller, request.envelope.as_ref())?;
         let call = convert::append_from_wire(request).ok_or_else(malformed)?;
         let answer = group.handle_append(call).await.map_err(ErrorResponse::from)?;
         Ok(convert::append_answer_to_wire(answer))
     }
 
-    /// Rejects vote requests from nodes that were removed from the cluster. The control group still accepts their
-    /// append requests, because a leader must send entries during its own removal.
     fn checked_vote(
         &self,
         request: Request<v1::VoteRequest>,
     ) -> Result<(VoteCall, GroupHandle), ErrorResponse> {
-        let (caller, mut request) = Caller::with_message(request);
-        let (from, group) = self.check(&caller, request.envelope.take())?;
-        self.check_not_removed(&from)?;
+        let (request, group) = self.checked_message(request, |request| request.envelope.take())?;
         Ok((convert::vote_call_from_wire(&request).ok_or_else(malformed)?, group))
     }
 
@@ -238,12 +262,19 @@ impl Peer for PeerService {
             let text = format!("this node does not wait for an invitation from {}", request.from_node);
             return Err(ErrorResponse::precondition("NotWaiting", text).into());
         }
+        if self.node.identity.cluster_id() == Some(id) {
+            let from = request.from_node.parse().map_err(|_| malformed())?;
+            self.check_member(&from, self.node.control_group(), &request.cluster_secret)?;
+        }
+        let secret = (!request.cluster_secret.is_empty()).then_some(ClusterSecret(request.cluster_secret));
         let required = request.beginning.iter().map(required_snapshot).collect::<Option<RequiredSnapshots>>();
         let required = required.ok_or_else(malformed)?;
-        self.node.identity.join(&ClusterIdentity { id, name }, &required).map_err(|error| match error {
-            JoinError::Foreign { .. } => ErrorResponse::precondition("ForeignCluster", error),
-            JoinError::Write(_) => ErrorResponse::new(Code::Internal, "Fault", error),
-        })?;
+        self.node.identity.join(&ClusterIdentity { id, name }, secret, &required).map_err(
+            |error| match error {
+                JoinError::Foreign { .. } => ErrorResponse::precondition("ForeignCluster", error),
+                JoinError::Write(_) => ErrorResponse::new(Code::Internal, "Fault", error),
+            },
+        )?;
         self.node.require_first_snapshot();
         Ok(Response::new(v1::InviteResponse {}))
     }
@@ -278,7 +309,13 @@ impl Peer for PeerService {
         &self,
         request: Request<v1::TakeLeadershipRequest>,
     ) -> RpcResult<v1::TakeLeadershipResponse> {
-        let (request, group) = self.checked_message(request, |request| request.envelope.take())?;
+        let (caller, request) = Caller::with_message(request);
+        let envelope = request.envelope.as_ref().ok_or_else(malformed)?;
+        let (from, group) = self.check_envelope(&caller, envelope)?;
+        // A leader that has removed itself hands over the leadership afterwards.
+        if group.leader() != Some(from.full_id()) {
+            self.check_member(&from, &group, &envelope.cluster_secret)?;
+        }
         let call = convert::take_from_wire(&request).ok_or_else(malformed)?;
         let result = group.handle_take_leadership(call).await.map_err(ErrorResponse::from)?;
         let accepted = result.is_ok();
@@ -304,14 +341,13 @@ impl Peer for PeerService {
         request: Request<Streaming<v1::SnapshotChunk>>,
     ) -> RpcResult<v1::SendSnapshotResponse> {
         let (caller, mut chunks) = Caller::with_message(request);
-        let mut checked_group = None;
+        let mut envelope = None;
         let mut durable_bytes = 0;
         while let Some(chunk) = chunks.next().await {
             let chunk = chunk?;
-            let group: &GroupHandle = match &checked_group {
-                Some(group) => group,
-                None => checked_group.insert(self.check(&caller, chunk.envelope)?.1),
-            };
+            // Check each chunk, because the sender may be removed during the transfer.
+            envelope = envelope.or(chunk.envelope);
+            let (_, group) = self.check(&caller, envelope.as_ref())?;
             if crc32c::crc32c(&chunk.data) != chunk.crc32c {
                 let text = format!("the chunk at byte {} was damaged in transit", chunk.offset);
                 return Err(ErrorResponse::new(Code::Aborted, "DamagedChunk", text).into());
@@ -347,8 +383,8 @@ impl Peer for PeerService {
         &self,
         request: Request<v1::RegisterWritersRequest>,
     ) -> RpcResult<v1::RegisterWritersResponse> {
-        let (caller, mut request) = Caller::with_message(request);
-        let (from, _) = self.check(&caller, request.envelope.take())?;
+        let (caller, request) = Caller::with_message(request);
+        let (from, _) = self.check(&caller, request.envelope.as_ref())?;
         let result = registration::register(&self.node, &self.operations, &from, &request).await?;
         Ok(Response::new(v1::RegisterWritersResponse { result: Some(result) }))
     }

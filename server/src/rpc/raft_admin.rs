@@ -227,7 +227,9 @@ impl RaftAdminService {
         let min_index = applied.last.filter(|_| applied.state.is_sealed()).map(|id| id.index);
         let required: RequiredSnapshots =
             min_index.map(|min_index| (group.group(), min_index)).into_iter().collect();
-        let invited = self.node.peers.invite(member, &cluster, &required).await;
+        let secret = self.node.identity.get_or_create_secret(&*self.node.random);
+        let secret = secret.map_err(|error| ErrorResponse::new(Code::Internal, "Fault", error))?;
+        let invited = self.node.peers.invite(member, &cluster, &secret, &required).await;
         invited.map_err(|error| invitation_error(member, &error))
     }
 

@@ -2,6 +2,7 @@
 
 mod certificate_rotation;
 mod credentials;
+mod peers;
 mod permissions;
 mod revocation;
 mod secrets;

@@ -164,6 +164,7 @@ async fn check_no_vote(cluster: &Cluster, member: NodeIndex, candidate: &v1::Des
             to_node: before.node_name.clone(),
             to_store: before.store_id.clone(),
             group_id: CONTROL_GROUP,
+            ..Default::default()
         }),
         vote: Some(v1::LeaderVote { term, node_id: candidate.full_node_id, committed: false }),
         last_log: Some(v1::LogId { term, index: 1 << 40 }),

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use elastickv_sys::private_files::{self, OthersAccess};
-use elastickv_tls::NODE_URI_PREFIX;
+use elastickv_tls::NodeUri;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose, SanType, date_time_ymd,
@@ -33,7 +33,8 @@ pub fn authority(args: &CaArgs, now_ms: u64) -> Result<CredentialReport, CliErro
 pub fn node(args: &NodeCertificateArgs, now_ms: u64) -> Result<CredentialReport, CliError> {
     let mut params = params(args.name.as_str(), args.days, now_ms);
     let text = |text: &str| text.try_into().map_err(creation_error);
-    params.subject_alt_names = vec![SanType::URI(text(&format!("{NODE_URI_PREFIX}{}", args.name))?)];
+    let uri = NodeUri { cluster: args.cluster_name.clone(), name: args.name.clone() };
+    params.subject_alt_names = vec![SanType::URI(text(&uri.to_string())?)];
     for host in &args.host {
         params.subject_alt_names.push(match host.parse() {
             Ok(address) => SanType::IpAddress(address),

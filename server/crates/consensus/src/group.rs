@@ -129,6 +129,8 @@ struct GroupInner {
     declined_successor: watch::Sender<Option<FullNodeId>>,
     /// Notified when a member needs a snapshot, but the store is too damaged to provide a snapshot.
     snapshot_failed: Arc<Notify>,
+    /// See [`GroupHandle::wait_for_lost_entries`].
+    lost_entries: Notify,
 }
 
 pub(crate) fn not_leader(forward: &ForwardToLeader<TypeConfig>) -> GroupError {
@@ -395,6 +397,11 @@ impl GroupHandle {
     /// Looks up a member in the current membership, which may not be committed yet.
     pub fn member(&self, id: FullNodeId) -> Option<Member> {
         self.inner.raft.metrics().borrow_watched().membership_config.get_node(&id.get()).cloned()
+    }
+
+    /// Whether the node is in the current or in the applied membership. These differ during a change.
+    pub fn is_member(&self, id: FullNodeId) -> bool {
+        self.inner.replica.is_member(id) || self.member(id).is_some()
     }
 
     /// Whether the node is a former member, according to the applied membership.

@@ -32,6 +32,7 @@ mod snapshots;
 mod state_machine;
 mod status;
 mod stored_group;
+mod term_limit;
 #[cfg(test)]
 mod tests;
 mod watchdog;

@@ -20,7 +20,7 @@ use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use tokio::sync::{Notify, watch};
 
 use crate::append_batching::{CommitIndex, batch_while_not_needed, coalesce_commits};
-use crate::convert::{self, RaftVote, TypeConfig};
+use crate::convert::{self, RaftLogId, RaftVote, TypeConfig};
 use crate::entry;
 use crate::member::{Member, MemberId};
 use crate::peer_transport::{
@@ -30,6 +30,7 @@ use crate::peer_transport::{
 use crate::quorum::Quorum;
 use crate::replica::Replica;
 use crate::snapshots::{LogHold, SnapshotBytes, SnapshotFile, Snapshots, SnapshotsError};
+use crate::term_limit::check_term;
 
 type RpcError = RPCError<TypeConfig>;
 
@@ -103,11 +104,6 @@ fn vote_call(request: &VoteRequest<TypeConfig>) -> VoteCall {
     }
 }
 
-fn vote_response(answer: VoteAnswer) -> VoteResponse<TypeConfig> {
-    let last_log = answer.last_log.map(convert::raft_log_id);
-    VoteResponse::new(convert::raft_vote(answer.vote), last_log, answer.granted)
-}
-
 impl RaftNetworkV2<TypeConfig> for PeerClient {
     type SnapshotData = SnapshotFile;
 
@@ -136,8 +132,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             let paused = io::Error::other("no entries are sent while no majority answers");
             return Err(RPCError::Unreachable(Unreachable::new(&paused)));
         }
+        let (to, term) = (self.member.id().get(), request.vote.leader_id.term);
+        let is_acknowledged = |id: &RaftLogId| self.peers.quorum.has_acknowledged(to, term, id.index);
         let call = AppendCall {
             vote: convert::vote(&request.vote),
+            previous_acknowledged: request.prev_log_id.as_ref().is_some_and(is_acknowledged),
             previous: request.prev_log_id.as_ref().map(convert::log_id),
             entries: request.entries.iter().map(entry::encode).collect(),
             committed: request.leader_commit.as_ref().map(convert::log_id),
@@ -154,7 +153,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         Ok(match answer.map_err(rpc_error)? {
             AppendAnswer::Matched => AppendEntriesResponse::Success,
             AppendAnswer::Conflict => AppendEntriesResponse::Conflict,
-            AppendAnswer::HigherVote(vote) => AppendEntriesResponse::HigherVote(convert::raft_vote(vote)),
+            AppendAnswer::HigherVote(vote) => {
+                AppendEntriesResponse::HigherVote(self.checked_vote(vote).map_err(rpc_error)?)
+            }
         })
     }
 
@@ -165,7 +166,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let PeerClients { group, transport, .. } = &self.peers;
         let answer = transport.vote(*group, &self.member, vote_call(&request), option.hard_ttl()).await;
-        answer.map(vote_response).map_err(rpc_error)
+        answer.and_then(|answer| self.vote_response(answer)).map_err(rpc_error)
     }
 
     async fn pre_vote(
@@ -175,7 +176,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let PeerClients { group, transport, .. } = &self.peers;
         let answer = transport.pre_vote(*group, &self.member, vote_call(&request), option.hard_ttl()).await;
-        answer.map(vote_response).map_err(rpc_error)
+        answer.and_then(|answer| self.vote_response(answer)).map_err(rpc_error)
     }
 
     async fn full_snapshot(
@@ -238,8 +239,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         self.log_hold = Some(peers.snapshots.hold_log(&file));
         tokio::select! {
             sent = self.send_snapshot(offer, bytes) => {
-                let vote = sent.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))?;
-                Ok(SnapshotResponse::new(convert::raft_vote(vote)))
+                let vote = sent.and_then(|vote| self.checked_vote(vote));
+                Ok(SnapshotResponse::new(vote.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))?))
             }
             closed = cancel => Err(StreamingError::Closed(closed)),
         }
@@ -270,6 +271,20 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
 }
 
 impl PeerClient {
+    /// Converts the vote in a response. The Raft library adopts its term, so the term has the same limit as in a request.
+    fn checked_vote(&self, vote: Vote) -> Result<RaftVote, PeerError> {
+        check_term(&self.peers.replica.clock, vote.term).map_err(|error| PeerError::Refused {
+            member: self.member.name.to_string(),
+            reason: error.to_string(),
+        })?;
+        Ok(convert::raft_vote(vote))
+    }
+
+    fn vote_response(&self, answer: VoteAnswer) -> Result<VoteResponse<TypeConfig>, PeerError> {
+        let last_log = answer.last_log.map(convert::raft_log_id);
+        Ok(VoteResponse::new(self.checked_vote(answer.vote)?, last_log, answer.granted))
+    }
+
     /// Sends a snapshot, and retries as long as the transfer makes progress. These retries continue where the transfer
     /// stopped. The Raft library's own retries would start from the beginning with the newest snapshot. On a busy
     /// cluster, the transfer might then never finish.

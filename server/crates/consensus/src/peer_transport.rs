@@ -33,6 +33,8 @@ pub enum PeerError {
 pub struct AppendCall {
     pub vote: Vote,
     pub previous: Option<LogId>,
+    /// The receiver has acknowledged the entry `previous` to this leader.
+    pub previous_acknowledged: bool,
     pub entries: Vec<LogEntry>,
     pub committed: Option<LogId>,
 }

@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 
 use crate::config::GroupConfig;
 use crate::convert::TypeConfig;
+use crate::member::MemberId;
 
 type MetricsReceiver = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
 
@@ -85,6 +86,15 @@ impl Quorum {
             .get()
             .and_then(|metrics| metrics.borrow_watched().cluster_committed)
             .map_or(0, |id| id.index)
+    }
+
+    /// Whether a member has acknowledged the entry at `index` to this node, as the leader of `term`.
+    pub fn has_acknowledged(&self, member: MemberId, term: u64, index: u64) -> bool {
+        self.metrics.get().is_some_and(|metrics| {
+            let metrics = metrics.borrow_watched();
+            let matched = metrics.replication.as_ref().and_then(|all| all.get(&member)?.as_ref());
+            metrics.current_term == term && matched.is_some_and(|matched| matched.index >= index)
+        })
     }
 
     /// Whether a leader may send after it has had no quorum for the duration `silence`. During the lease, it may always

@@ -205,8 +205,12 @@ impl Replica {
         self.membership.read().clone()
     }
 
+    pub(crate) fn is_member(&self, id: FullNodeId) -> bool {
+        self.members.read().contains(&id)
+    }
+
     pub(crate) fn was_removed(&self, id: FullNodeId) -> bool {
-        !self.members.read().contains(&id) && self.membership.read().admitted.contains(&id)
+        !self.is_member(id) && self.membership.read().admitted.contains(&id)
     }
 
     /// The next index to apply.

@@ -13,8 +13,8 @@
 //! everything else is complete, so an interrupted restore never looks like a valid node.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 use elastickv_sys::atomic_file;
 use elastickv_sys::files::Files;
@@ -31,15 +31,27 @@ pub struct Identity {
     pub node: NodeName,
     pub store: StoreId,
     pub cluster: Option<(ClusterId, ClusterName)>,
+    /// `None` until the node has sent or accepted an invitation.
+    pub cluster_secret: Option<ClusterSecret>,
     /// For each group id, the minimum index of the first snapshot. The map is empty unless the node joins an encrypted
     /// cluster.
     pub begins_with: BTreeMap<u64, u64>,
 }
 
+/// A random text that only invited nodes know.
+#[derive(Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct ClusterSecret(pub String);
+
+impl fmt::Debug for ClusterSecret {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("ClusterSecret(..)")
+    }
+}
+
 impl Identity {
     /// The identity of a node that does not belong to a cluster yet.
     pub fn new(node: NodeName, store: StoreId) -> Self {
-        Self { node, store, cluster: None, begins_with: BTreeMap::new() }
+        Self { node, store, cluster: None, cluster_secret: None, begins_with: BTreeMap::new() }
     }
 }
 
@@ -63,6 +75,8 @@ struct IdentityFile {
     cluster_id: Option<ClusterId>,
     #[serde(skip_serializing_if = "Option::is_none", default)]
     cluster_name: Option<ClusterName>,
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    cluster_secret: Option<ClusterSecret>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
     begins_with: BTreeMap<u64, u64>,
     /// Checksum of the fields above, as JSON without whitespace. Without the checksum, a changed character in an id
@@ -137,7 +151,7 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<Identity, IdentityError> {
         _ => return Err(damaged("must contain both cluster id and cluster name, or neither".to_owned())),
     };
     let (node, store, begins_with) = (record.node_name, record.store_id, record.begins_with);
-    Ok(Identity { node, store, cluster, begins_with })
+    Ok(Identity { node, store, cluster, cluster_secret: record.cluster_secret, begins_with })
 }
 
 fn text(identity: &Identity) -> serde_json::Result<Vec<u8>> {
@@ -148,6 +162,7 @@ fn text(identity: &Identity) -> serde_json::Result<Vec<u8>> {
         store_id: identity.store,
         cluster_id,
         cluster_name,
+        cluster_secret: identity.cluster_secret.clone(),
         begins_with: identity.begins_with.clone(),
         crc32c: String::new(),
     };

@@ -31,3 +31,9 @@ pub fn log_dir(group_dir: &Path) -> PathBuf {
 pub fn log_load_mark_path(group_dir: &Path) -> PathBuf {
     group_dir.join("log-load")
 }
+
+/// The path of the load mark that the directory of a data group must match. The file is outside [`GROUPS_DIR`], so that
+/// an old copy of that directory does not include it.
+pub fn replica_load_mark_path(dir: &Path, group: GroupId) -> PathBuf {
+    dir.join("load-marks").join(group.to_string())
+}

@@ -9,9 +9,11 @@ mod lock;
 mod store_mark;
 
 pub use identity::{
-    Identity, IdentityError, activate_restored_identity, identity_path, is_restoring, read_identity,
-    restoring_file_names, write_identity, write_restoring_identity,
+    ClusterSecret, Identity, IdentityError, activate_restored_identity, identity_path, is_restoring,
+    read_identity, restoring_file_names, write_identity, write_restoring_identity,
 };
-pub use layout::{GROUPS_DIR, group_dir, has_groups, log_dir, log_load_mark_path, state_dir};
+pub use layout::{
+    GROUPS_DIR, group_dir, has_groups, log_dir, log_load_mark_path, replica_load_mark_path, state_dir,
+};
 pub use lock::{LOCK_FILE, LockError, lock};
 pub use store_mark::StoreLoadMark;

@@ -1,7 +1,7 @@
 //! TLS: certificates, their replacement at run time, and connections.
 //!
 //! One certificate authority signs all certificates. The certificate of a node contains the URI
-//! `elastickv:node:NAME`. Only this URI identifies a node, so a client certificate is never accepted as a
+//! `elastickv:node:CLUSTER/NAME`. Only this URI identifies a node, so a client certificate is never accepted as a
 //! node certificate. The name of a client is the common name of its certificate.
 //!
 //! A node verifies the URI of another node, not its address, because a node keeps its name when it moves. Clients
@@ -21,7 +21,7 @@ pub use connect::{
     Dialer, HandshakeRejection, NodeDialer, RejectionAwareStream, dial_plaintext, is_handshake_error,
 };
 pub use error::TlsError;
-pub use names::{CertificateNames, NODE_URI_PREFIX};
+pub use names::{CertificateNames, NodeUri};
 pub use pem_files::CertificatePaths;
 pub use presented_certificate::PresentedCertificate;
 pub use reload::{ReloadResult, ReloadingCertificates};

@@ -1,17 +1,41 @@
 //! The identity in a certificate.
 
-use elastickv_types::NodeName;
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_types::{ClusterName, NodeName};
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// The prefix of the URI that contains the node's name. The URI is one of the subject alternative names.
-pub const NODE_URI_PREFIX: &str = "elastickv:node:";
+const NODE_URI_PREFIX: &str = "elastickv:node:";
+
+/// The subject alternative name that identifies a node. It contains the name of the cluster and not its id, because
+/// certificates are issued before the cluster exists.
+#[derive(Clone, PartialEq, Eq, Debug, derive_more::Display)]
+#[display("{NODE_URI_PREFIX}{cluster}/{name}")]
+pub struct NodeUri {
+    pub cluster: ClusterName,
+    pub name: NodeName,
+}
+
+impl NodeUri {
+    fn parse(after_prefix: &str) -> Option<Self> {
+        let (cluster, name) = after_prefix.split_once('/')?;
+        Some(Self { cluster: cluster.parse().ok()?, name: name.parse().ok()? })
+    }
+
+    /// Fails if the node belongs to another cluster.
+    pub fn check_cluster(&self, expected: &ClusterName) -> Result<(), String> {
+        if self.cluster == *expected || SafetyRule::ClusterCertificates.is_disabled() {
+            return Ok(());
+        }
+        Err(format!("the certificate of {} is for cluster {}, not for {expected}", self.name, self.cluster))
+    }
+}
 
 /// The names in a certificate, and its expiry time.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CertificateNames {
-    /// The name of the node; `None` in a client certificate.
-    pub node: Option<NodeName>,
+    /// `None` in a client certificate.
+    pub node: Option<NodeUri>,
     /// The common name of the subject.
     pub common: Option<String>,
     pub not_after_ms: u64,
@@ -30,7 +54,7 @@ impl CertificateNames {
     }
 }
 
-fn node(certificate: &X509Certificate<'_>) -> Result<Option<NodeName>, String> {
+fn node(certificate: &X509Certificate<'_>) -> Result<Option<NodeUri>, String> {
     let names = certificate.subject_alternative_name().map_err(|error| error.to_string())?;
     let names = names.map(|extension| extension.value.general_names.as_slice()).unwrap_or_default();
     let mut nodes = names.iter().filter_map(|name| match name {
@@ -39,10 +63,9 @@ fn node(certificate: &X509Certificate<'_>) -> Result<Option<NodeName>, String> {
     });
     match (nodes.next(), nodes.next()) {
         (Some(_), Some(_)) => Err("it contains the names of several nodes".to_owned()),
-        (Some(name), None) => match name.parse() {
-            Ok(name) => Ok(Some(name)),
-            Err(_) => Err(format!("{NODE_URI_PREFIX} must be followed by the name of a node")),
-        },
+        (Some(name), None) => NodeUri::parse(name)
+            .map(Some)
+            .ok_or_else(|| format!("its URI must have the form {NODE_URI_PREFIX}CLUSTER/NAME")),
         (None, _) => Ok(None),
     }
 }

@@ -1,8 +1,7 @@
-//! Verifies the certificate of another node. Checks the certificate authority and the node's name, but not the address.
+//! Verifies the certificate of another node. Checks the authority, the cluster and the node's name, but not the address.
 
 use std::sync::Arc;
 
-use elastickv_types::NodeName;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
@@ -10,13 +9,13 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-use crate::CertificateNames;
+use crate::{CertificateNames, NodeUri};
 
 #[derive(Debug)]
 pub(crate) struct NodeVerifier {
     pub roots: Arc<RootCertStore>,
     pub algorithms: WebPkiSupportedAlgorithms,
-    pub expected: NodeName,
+    pub expected: NodeUri,
 }
 
 impl NodeVerifier {
@@ -31,10 +30,12 @@ impl NodeVerifier {
         verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms)?;
         let names = CertificateNames::read(certificate).map_err(Error::General)?;
         match names.node {
-            Some(node) if node == self.expected => Ok(()),
+            Some(node) if node.name == self.expected.name => {
+                node.check_cluster(&self.expected.cluster).map_err(Error::General)
+            }
             Some(node) => Err(Error::General(format!(
-                "the certificate belongs to node {node}, not to {}",
-                self.expected
+                "the certificate belongs to node {}, not to {}",
+                node.name, self.expected.name
             ))),
             None => Err(Error::InvalidCertificate(CertificateError::NotValidForName)),
         }

@@ -8,11 +8,12 @@
 //! A partly written file, such as a truncated list of authorities, may look valid. Therefore new files are used only
 //! after two consecutive checks have found the same content.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use elastickv_types::NodeName;
+use elastickv_types::{ClusterName, NodeName};
 use parking_lot::Mutex;
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
@@ -23,7 +24,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use crate::node_verifier::NodeVerifier;
 use crate::pem_files::{self, PemContents};
-use crate::{CertificateNames, CertificatePaths, TlsError};
+use crate::{CertificateNames, CertificatePaths, NodeUri, TlsError};
 
 /// The result of checking the files for changes.
 #[derive(Debug)]
@@ -53,7 +54,7 @@ struct LoadedFiles {
 #[derive(Debug)]
 pub struct ReloadingCertificates {
     paths: CertificatePaths,
-    me: NodeName,
+    me: NodeUri,
     provider: Arc<CryptoProvider>,
     loaded: ArcSwap<LoadedFiles>,
     /// The last rejected content. It prevents repeated reports of one error. `Some(None)` means unreadable files.
@@ -63,12 +64,19 @@ pub struct ReloadingCertificates {
 }
 
 impl ReloadingCertificates {
+    /// The first certificate determines the cluster. Later certificates must be for the same cluster.
     pub fn load(paths: CertificatePaths, me: NodeName, now_ms: u64) -> Result<Self, TlsError> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let contents = PemContents::read(&paths)?;
+        let me = NodeUri { cluster: cluster_of(&paths.certificate, &contents.certificate)?, name: me };
         let loaded = LoadedFiles::validate(contents, &paths, &me, &provider, now_ms, 0)?;
         let loaded = ArcSwap::from_pointee(loaded);
         Ok(Self { paths, me, provider, loaded, rejected: Mutex::default(), candidate: Mutex::default() })
+    }
+
+    /// The URI in the certificate of this node.
+    pub fn me(&self) -> &NodeUri {
+        &self.me
     }
 
     /// Checks the files for changes.
@@ -153,7 +161,7 @@ impl ReloadingCertificates {
         let verifier = NodeVerifier {
             roots: loaded.roots.clone(),
             algorithms: self.provider.signature_verification_algorithms,
-            expected: expected.clone(),
+            expected: NodeUri { cluster: self.me.cluster.clone(), name: expected.clone() },
         };
         let mut config = ClientConfig::builder_with_provider(self.provider.clone())
             .with_safe_default_protocol_versions()
@@ -168,11 +176,18 @@ impl ReloadingCertificates {
     }
 }
 
+fn cluster_of(path: &Path, pem: &[u8]) -> Result<ClusterName, TlsError> {
+    let names = pem_files::certificates(path, pem)?.first().map(|own| CertificateNames::read(own));
+    let names = names.transpose().map_err(|reason| TlsError::certificate(path, reason))?;
+    let cluster = names.and_then(|names| names.node).map(|node| node.cluster);
+    cluster.ok_or_else(|| TlsError::certificate(path, "it is not a node certificate"))
+}
+
 impl LoadedFiles {
     fn validate(
         contents: PemContents,
         paths: &CertificatePaths,
-        me: &NodeName,
+        me: &NodeUri,
         provider: &Arc<CryptoProvider>,
         now_ms: u64,
         generation: u64,

@@ -11,8 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use elastickv_tls::{
-    CertificateNames, CertificatePaths, NODE_URI_PREFIX, PresentedCertificate, ReloadResult,
-    ReloadingCertificates, TlsError,
+    CertificateNames, CertificatePaths, PresentedCertificate, ReloadResult, ReloadingCertificates, TlsError,
 };
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, SanType,
@@ -59,7 +58,7 @@ const BOTH: [ExtendedKeyUsagePurpose; 2] =
     [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
 
 fn node(authority: &Authority, name: &str) -> (String, String) {
-    issue(authority, &[&format!("{NODE_URI_PREFIX}{name}")], &BOTH)
+    issue(authority, &[&format!("elastickv:node:demo/{name}")], &BOTH)
 }
 
 fn put(path: &Path, text: &str) {
@@ -98,11 +97,14 @@ fn invalid_certificates_are_refused() {
     assert!(refused(&good, NOW + HOUR + 1).contains("expired"));
     assert!(refused(&node(&ours, "n2"), NOW).contains("belongs to node n2, not to n1"));
     assert!(refused(&node(&theirs, "n1"), NOW).contains("n1.crt: "));
-    assert!(refused(&issue(&ours, &[], &BOTH), NOW).contains("NotValidForName"));
+    assert!(refused(&issue(&ours, &[], &BOTH), NOW).contains("not a node certificate"));
+    assert!(refused(&issue(&ours, &["elastickv:node:n1"], &BOTH), NOW).contains("CLUSTER/NAME"));
     for use_ in BOTH {
-        assert!(refused(&issue(&ours, &["elastickv:node:n1"], &[use_]), NOW).contains("invalid certificate"));
+        assert!(
+            refused(&issue(&ours, &["elastickv:node:demo/n1"], &[use_]), NOW).contains("invalid certificate")
+        );
     }
-    let two = issue(&ours, &["elastickv:node:n1", "elastickv:node:n2"], &BOTH);
+    let two = issue(&ours, &["elastickv:node:demo/n1", "elastickv:node:demo/n2"], &BOTH);
     assert!(refused(&two, NOW).contains("several nodes"));
     let mixed = (good.0.clone(), node(&ours, "n1").1);
     assert!(matches!(validate(&mixed, NOW), Err(TlsError::KeyMismatch { .. })));
@@ -142,6 +144,9 @@ fn a_new_certificate_is_used_once_its_key_matches_and_errors_are_reported_once()
     assert!(matches!(reload(), ReloadResult::Replaced));
     assert!(!std::sync::Arc::ptr_eq(&before, &certificates.grpc_config()));
     assert_eq!(certificates.generation(), 1);
+    sources(dir.path(), &ours, &issue(&ours, &["elastickv:node:other/n1"], &BOTH));
+    assert!(matches!(reload(), ReloadResult::Rejected(error) if error.to_string().contains("cluster other")));
+    sources(dir.path(), &ours, &second);
     fs::remove_file(&files.key).unwrap();
     assert!(matches!(reload(), ReloadResult::Rejected(TlsError::File { .. })));
     assert!(matches!(reload(), ReloadResult::Unchanged));

@@ -44,9 +44,13 @@ fn local_commands(operator: &mut Operator) -> Result<()> {
     operator.record("kms policy vault-transit://transit/elastickv", 0)?;
     for (directory, as_text) in [("people", true), ("programs", false)] {
         fs::create_dir_all(operator.home().join(directory))?;
-        for line in
-            ["certs ca", "certs node n1", "certs client alice", "certs token bob", "certs access-key shop"]
-        {
+        for line in [
+            "certs ca",
+            "certs node n1 --cluster-name test",
+            "certs client alice",
+            "certs token bob",
+            "certs access-key shop",
+        ] {
             let line = format!("{line} --dir {directory}");
             match as_text {
                 true => operator.record_text(&line, 0)?,

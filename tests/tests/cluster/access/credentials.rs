@@ -12,6 +12,7 @@ use elastickv_tests::http;
 use elastickv_tests::process::{Process, ProcessConfig, describe_exit};
 use elastickv_tests::transcripts::tls_flags;
 use elastickv_tests::wait::{self, TIMEOUT};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::revocation;
 use crate::admin::{expect, list, run, succeed, text};
@@ -21,7 +22,7 @@ use crate::diagnostics::reports::unpack;
 #[tokio::test(flavor = "multi_thread")]
 async fn callers_need_valid_credentials_and_the_right_role() -> Result<()> {
     let cluster = ClusterConfig::new("credentials").with_tls().encrypted().start().await?;
-    check_certificates(&cluster).await?;
+    tokio::try_join!(check_certificates(&cluster), check_slow_handshake(&cluster))?;
     check_python_client(&cluster).await?;
     check_tokens(&cluster).await?;
     check_role_changes(&cluster).await?;
@@ -60,6 +61,19 @@ async fn check_certificates(cluster: &Cluster) -> Result<()> {
     }
     let stored = succeed(cluster, &format!("{owner} kv get colour")).await?;
     ensure!(stored["data"]["value"]["text"] == "blue", "{stored}");
+    Ok(())
+}
+
+/// A busy client starts its handshake long after it has connected.
+async fn check_slow_handshake(cluster: &Cluster) -> Result<()> {
+    let stream = tokio::net::TcpStream::connect(cluster.nodes()[0].http_address).await?;
+    tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+    let connector = tokio_rustls::TlsConnector::from(cluster.authority()?.http_client_config(None)?);
+    let mut stream = connector.connect("localhost".try_into()?, stream).await?;
+    stream.write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n").await?;
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).await?;
+    ensure!(status == *b"HTTP/1.1 200", "{}", status.escape_ascii());
     Ok(())
 }
 
@@ -208,6 +222,22 @@ async fn check_node_certificates(cluster: &Cluster) -> Result<()> {
     let refused = expect(cluster, &format!("{owner} cluster add-learner n4 {n4}"), 5, "EK-1010").await?;
     wait_for_log(&foreign, "a TLS handshake failed").await?;
     ensure!(text(&refused["error"]["message"]).contains("invalid peer certificate"), "{refused}");
+    foreign.kill()?;
+
+    // The same holds for a certificate of the right CA, but of another cluster.
+    let spec = CertificateSpec { cluster: Some("other"), ..CertificateSpec::node("n4") };
+    let foreign = prepare_node(&authority.issue("n4", &spec)?, authority);
+    foreign.start()?;
+    foreign.wait_for_exit(TIMEOUT).await?;
+    ensure!(foreign.log().contains("is for cluster other, not for test"), "{}", foreign.log_tail());
+    foreign.change(|config| config.arguments[1] = "--cluster-name=other".into());
+    foreign.start()?;
+    wait::until("the leader to reject the certificate", TIMEOUT, async || {
+        let refused = expect(cluster, &format!("{owner} cluster add-learner n4 {n4}"), 5, "EK-1010").await?;
+        ensure!(text(&refused["error"]["message"]).contains("is for cluster other"), "{refused}");
+        Ok(())
+    })
+    .await?;
     foreign.kill()?;
     let members = succeed(cluster, &format!("{owner} cluster members")).await?;
     ensure!(list(&members["members"]).len() == 3, "{members}");

@@ -35,7 +35,7 @@ fn documented_requirements() -> Result<BTreeMap<String, String>> {
     .collect()
 }
 
-fn all_rpcs() -> Result<Vec<String>> {
+pub fn all_rpcs() -> Result<Vec<String>> {
     let files = prost_types::FileDescriptorSet::decode(elastickv_proto::DESCRIPTORS)?;
     let mut calls = Vec::new();
     for file in &files.file {

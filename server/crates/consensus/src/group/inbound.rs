@@ -6,7 +6,7 @@ use elastickv_keyring::KeyLookupError;
 use elastickv_log::Vote;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task;
-use elastickv_types::LogIndex;
+use elastickv_types::{LogId, LogIndex};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
@@ -20,6 +20,7 @@ use crate::peer_transport::{
 };
 use crate::snapshots::{SnapshotId, SnapshotsError};
 use crate::state_machine::raft_snapshot;
+use crate::term_limit::{TermTooHigh, check_term};
 
 /// How often to check whether a snapshot is still being installed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -32,6 +33,10 @@ pub enum InboundError {
     Invalid(String),
     #[error(transparent)]
     Snapshot(#[from] SnapshotsError),
+    #[error(transparent)]
+    Term(#[from] TermTooHigh),
+    #[error("this replica has lost log entries that it had acknowledged")]
+    LostEntries,
     /// The call had no effect and may be retried later.
     #[error("no free disk space for the entries")]
     Full,
@@ -54,8 +59,19 @@ pub enum SnapshotOfferAnswer {
 }
 
 impl GroupHandle {
+    fn check_terms(&self, vote: Vote, ids: impl IntoIterator<Item = LogId>) -> Result<(), TermTooHigh> {
+        check_term(&self.inner.replica.clock, ids.into_iter().map(|id| id.term).fold(vote.term, Ord::max))
+    }
+
+    /// Returns when a leader has shown that this replica lacks entries that it had acknowledged. Its files are then an
+    /// old copy, or its disk has lost synced data.
+    pub async fn wait_for_lost_entries(&self) {
+        self.inner.lost_entries.notified().await;
+    }
+
     pub async fn handle_append(&self, call: AppendCall) -> Result<AppendAnswer, InboundError> {
         let invalid = |error: std::io::Error| InboundError::Invalid(error.to_string());
+        self.check_terms(call.vote, call.entries.iter().map(|entry| entry.id).chain(call.committed))?;
         self.check_required_snapshot(&call)?;
         if !log_space::has_space_for(&self.inner.log, call.entries.iter().map(|entry| &*entry.payload)) {
             return Err(InboundError::Full);
@@ -77,12 +93,18 @@ impl GroupHandle {
             AppendEntriesResponse::PartialSuccess(last) => {
                 Err(InboundError::Invalid(format!("only some of the entries were accepted, up to {last:?}")))
             }
+            // The leader's Raft library does not expect this conflict, so it must get an error instead.
+            AppendEntriesResponse::Conflict if call.previous_acknowledged => {
+                self.inner.lost_entries.notify_one();
+                Err(InboundError::LostEntries)
+            }
             AppendEntriesResponse::Conflict => Ok(AppendAnswer::Conflict),
             AppendEntriesResponse::HigherVote(vote) => Ok(AppendAnswer::HigherVote(convert::vote(&vote))),
         }
     }
 
     pub async fn handle_vote(&self, call: VoteCall) -> Result<VoteAnswer, InboundError> {
+        self.check_terms(call.vote, call.last_log)?;
         if !SafetyRule::VoteDelay.is_disabled() {
             tokio::time::sleep_until(self.inner.votes_from).await;
         }
@@ -118,6 +140,7 @@ impl GroupHandle {
 
     /// Answers whether this node would grant its vote. This changes nothing.
     pub async fn handle_pre_vote(&self, call: VoteCall) -> Result<VoteAnswer, InboundError> {
+        self.check_terms(call.vote, call.last_log)?;
         self.inner.raft.pre_vote(vote_request(call)).await.map(vote_answer).map_err(stopped)
     }
 
@@ -127,6 +150,7 @@ impl GroupHandle {
         &self,
         call: TakeLeadershipCall,
     ) -> Result<Result<(), String>, InboundError> {
+        self.check_terms(call.from, call.last_log)?;
         if !self.is_electable() && call.to == self.me() {
             return Ok(Err("the node must not lead now".to_owned()));
         }
@@ -141,6 +165,7 @@ impl GroupHandle {
         &self,
         offer: &SnapshotOffer,
     ) -> Result<SnapshotOfferAnswer, InboundError> {
+        self.check_terms(offer.vote, offer.last)?;
         let own_vote = self.current_vote();
         if own_vote.term > offer.vote.term {
             return Ok(SnapshotOfferAnswer::HigherVote(own_vote));
@@ -164,6 +189,7 @@ impl GroupHandle {
     }
 
     pub async fn handle_snapshot_install(&self, offer: &SnapshotOffer) -> Result<Vote, InboundError> {
+        self.check_terms(offer.vote, offer.last)?;
         let own_vote = self.current_vote();
         if own_vote.term > offer.vote.term {
             return Ok(own_vote);

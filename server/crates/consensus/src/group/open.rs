@@ -269,6 +269,7 @@ impl PreparedGroup {
                 faults,
                 declined_successor,
                 snapshot_failed,
+                lost_entries: Notify::new(),
             }),
         };
         handle.watch_for_faults();

@@ -425,7 +425,13 @@ async fn a_former_leader_redirects_writes_while_its_entries_are_in_flight() {
     let next = cluster.nodes.iter().find(|node| node.member.id() != old.member.id()).unwrap().member.id();
     // Simulate the first message from the leader of a later term.
     let vote = Vote { term: Term::new(100), voted_for: Some(next), committed: true };
-    let append = AppendCall { vote, previous: None, entries: Vec::new(), committed: None };
+    let append = AppendCall {
+        vote,
+        previous: None,
+        previous_acknowledged: false,
+        entries: Vec::new(),
+        committed: None,
+    };
     old.coordinator.group().handle_append(append).await.unwrap();
     let refused =
         tokio::time::timeout(TIMEOUT, waits).await.expect("it still waits for an entry in flight").unwrap();
