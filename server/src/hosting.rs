@@ -176,7 +176,16 @@ impl Hosting {
     /// Stops all running groups and persists their stores.
     pub async fn shut_down(&self) -> Result<(), String> {
         let replicas = self.replicas();
-        join_all(replicas.iter().map(|replica| replica.handle().shutdown())).await.into_iter().collect()
+        let results = join_all(replicas.iter().map(|replica| replica.handle().shutdown())).await;
+        // A copy that was taken while this process ran must not match the marks.
+        for group in
+            replicas.iter().filter(|replica| replica.id.is_some()).map(|replica| replica.handle().group())
+        {
+            if let Err(error) = self.renew_load_marks(&self.directory(group)) {
+                tracing::warn!(%group, error = error.what, "cannot renew the load marks of a replica");
+            }
+        }
+        results.into_iter().collect()
     }
 
     /// Returns when a fault has stopped one of the groups.

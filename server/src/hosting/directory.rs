@@ -3,11 +3,12 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use elastickv_datadir::{GROUPS_DIR, group_dir, state_dir};
+use elastickv_datadir::{GROUPS_DIR, group_dir, log_load_mark_path, replica_load_mark_path, state_dir};
 use elastickv_engine::LsmEngine;
+use elastickv_keyring::{LoadMarkFile, renew_load_marks};
 use elastickv_sys::atomic_file;
 use elastickv_sys::files::{Files, SharedFiles};
-use elastickv_types::{GroupId, ReplicaId};
+use elastickv_types::{GroupId, LoadToken, ReplicaId};
 
 const ID_FILE: &str = "replica";
 const MAGIC: &[u8; 8] = b"EKVREPL1";
@@ -34,12 +35,15 @@ pub struct ReplicaDirectory {
     pub group: GroupId,
     pub path: PathBuf,
     parent: PathBuf,
+    /// The load mark that the mark inside the directory must match.
+    lead_mark: PathBuf,
     files: SharedFiles,
 }
 
 impl ReplicaDirectory {
     pub fn new(files: SharedFiles, data_dir: &Path, group: GroupId) -> Self {
-        Self { group, path: group_dir(data_dir, group), parent: data_dir.join(GROUPS_DIR), files }
+        let lead_mark = replica_load_mark_path(data_dir, group);
+        Self { group, path: group_dir(data_dir, group), parent: data_dir.join(GROUPS_DIR), lead_mark, files }
     }
 
     pub fn exists(&self) -> io::Result<bool> {
@@ -53,7 +57,28 @@ impl ReplicaDirectory {
         decode(self.group, &bytes).ok_or_else(damaged)
     }
 
+    /// Makes all existing copies of the directory invalid. Returns `false` if the directory itself is an invalid copy.
+    pub fn renew_load_marks(&self, token: LoadToken) -> io::Result<bool> {
+        let marks_dir = parent_of(&self.lead_mark);
+        self.files.create_dir_all(marks_dir)?;
+        self.files.sync_dir(parent_of(marks_dir))?;
+        let lead = LoadMarkFile::at(self.files.clone(), self.lead_mark.clone());
+        let own = LoadMarkFile::at(self.files.clone(), log_load_mark_path(&self.path));
+        renew_load_marks(&lead, &own, token)
+            .map_err(|error| error.downcast::<io::Error>().map_or_else(io::Error::other, |error| *error))
+    }
+
+    /// Makes the directory and all its copies invalid.
+    pub fn remove_load_mark(&self) -> io::Result<()> {
+        if self.files.exists(&self.lead_mark)? {
+            self.files.remove(&self.lead_mark)?;
+            self.files.sync_dir(parent_of(&self.lead_mark))?;
+        }
+        Ok(())
+    }
+
     pub fn create(&self, id: ReplicaId) -> io::Result<()> {
+        self.remove_load_mark()?;
         let temporary = self.path.with_extension(TEMPORARY);
         self.files.create_dir_all(&temporary)?;
         atomic_file::replace(&*self.files, &temporary.join(ID_FILE), &encode(self.group, id))?;
@@ -71,8 +96,13 @@ impl ReplicaDirectory {
             self.files.rename(&self.path, &temporary)?;
             self.files.sync_dir(&self.parent)?;
         }
+        self.remove_load_mark()?;
         if self.files.exists(&temporary)? { self.files.remove_dir_all(&temporary) } else { Ok(()) }
     }
+}
+
+fn parent_of(path: &Path) -> &Path {
+    path.parent().unwrap_or(path)
 }
 
 fn encode(group: GroupId, id: ReplicaId) -> Vec<u8> {

@@ -2,13 +2,14 @@
 //!
 //! ```text
 //! opening ──▶ running ──┐
+//!    │           ▼      │
 //!    ├──────▶ failed ───┼── the catalog no longer lists the replica ──▶ closing ──▶ deleted
 //!    └──────────────────┘
 //! ```
 //!
 //! A replica without log entries may start only while it is joining. Any other replica may have voted and acknowledged
 //! entries. If it came back empty, the group could lose committed writes. Such a replica fails instead, and the
-//! balancer replaces it.
+//! balancer replaces it. The same holds for an old copy of a replica (ADR 69).
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -18,8 +19,9 @@ use std::time::Duration;
 use elastickv_consensus::GroupHandle;
 use elastickv_fsm::ReplicaState;
 use elastickv_store::replica_store_id;
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task::in_place;
-use elastickv_types::{GroupId, LogIndex, ReplicaId};
+use elastickv_types::{GroupId, LoadToken, LogIndex, ReplicaId};
 
 use super::directory::ReplicaDirectory;
 use super::founding::is_founder;
@@ -34,7 +36,7 @@ const LOG_EVERY_N_ATTEMPTS: u64 = 600;
 
 impl Hosting {
     pub(super) async fn host(self: Arc<Self>, group: GroupId) {
-        let dir = ReplicaDirectory::new(self.opener.files.clone(), &self.opener.config.data_dir, group);
+        let dir = self.directory(group);
         let id = match in_place(|| dir.read_id()) {
             Ok(id) => Some(id),
             Err(_) => self.confirmed_replica(group).await.map(|replica| replica.id),
@@ -57,20 +59,51 @@ impl Hosting {
 
     async fn open_and_run(&self, dir: &ReplicaDirectory, id: ReplicaId) -> Infallible {
         let group = dir.group;
-        loop {
+        let reason = loop {
             match self.open(dir, id).await {
-                Ok(handle) => return self.run(&self.publish(handle, id), id).await,
+                Ok(handle) => break self.run_until_lost(dir, handle, id).await,
                 Err(error) if error.name == refusal::DISK_FULL => {
                     tokio::time::sleep(DISK_FULL_RETRY_DELAY).await
                 }
-                Err(StopReason { what: reason, .. }) => {
-                    tracing::error!(%group, reason, "cannot open a replica; the balancer will replace it");
-                    let problem = ReplicaProblem { group, replica: id, reason };
-                    self.slots.lock().insert(group, ReplicaSlot::Failed(problem));
-                    return pending().await;
-                }
+                Err(error) => break error.what,
             }
+        };
+        tracing::error!(
+            %group, reason,
+            "cannot use a replica; the balancer will replace it if the group has a majority. Otherwise, put the \
+             current directory back or restore a backup"
+        );
+        self.slots.lock().insert(group, ReplicaSlot::Failed(ReplicaProblem { group, replica: id, reason }));
+        pending().await
+    }
+
+    /// Runs a replica, and stops it for good if it has lost acknowledged entries. Returns the problem.
+    async fn run_until_lost(&self, dir: &ReplicaDirectory, handle: GroupHandle, id: ReplicaId) -> String {
+        let replica = self.publish(handle, id);
+        tokio::select! {
+            never = self.run(&replica, id) => match never {},
+            () = replica.handle().wait_for_lost_entries() => {}
         }
+        if let Err(error) = in_place(|| dir.remove_load_mark()) {
+            tracing::warn!(group = %dir.group, %error, "cannot remove the load mark of a replica");
+        }
+        self.close(dir.group).await;
+        format!("{} lacks log entries that this node has acknowledged", dir.path.display())
+    }
+
+    pub(super) fn directory(&self, group: GroupId) -> ReplicaDirectory {
+        ReplicaDirectory::new(self.opener.files.clone(), &self.opener.config.data_dir, group)
+    }
+
+    pub(super) fn renew_load_marks(&self, dir: &ReplicaDirectory) -> Result<(), StopReason> {
+        let renewed = in_place(|| dir.renew_load_marks(LoadToken::new(self.opener.random.u64())));
+        if renewed.map_err(|error| refusal::replica_dir(&dir.path, &error))?
+            || SafetyRule::DataGroupMarks.is_disabled()
+        {
+            return Ok(());
+        }
+        let what = format!("{} is an old copy: its load mark does not match", dir.path.display());
+        Err(StopReason::refused("DataDirRolledBack", what, REJOIN))
     }
 
     async fn open(&self, dir: &ReplicaDirectory, id: ReplicaId) -> Result<GroupHandle, StopReason> {
@@ -83,6 +116,7 @@ impl Hosting {
         if found != id {
             return Err(unusable(std::io::Error::other(format!("it belongs to replica {found}, not {id}"))));
         }
+        self.renew_load_marks(dir)?;
         let log = in_place(|| self.opener.open_log(group))?;
         let is_empty = log.last_id().is_none();
         if is_empty {

@@ -18,5 +18,6 @@ mod encryption;
 mod histories;
 mod hosting;
 mod moves;
+mod old_copies;
 mod requests;
 mod upgrade;

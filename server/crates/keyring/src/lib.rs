@@ -44,6 +44,7 @@ pub use failures::{DecryptionFailure, DecryptionFailureCounters};
 pub use keystore::{KeyAndNonce, KeyStatus, Keystore, UnopenedKey, UnpublishedKeyTable};
 pub use load_mark::{
     DataDirPart, DataDirPartError, LoadMark, LoadMarkError, LoadMarkFile, LoadRecord, MismatchedParts,
+    renew_load_marks,
 };
 pub use load_marks::StoreAndLog;
 pub use resync::{ResyncedSidecar, SidecarResync};

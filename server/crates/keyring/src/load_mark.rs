@@ -17,6 +17,8 @@
 //!
 //! The process also writes its highest local epoch (the maximum over all keys) to the store and the log. If the sidecar
 //! is lost, this number shows which epochs may already have been used.
+//!
+//! Each data group has its own token, also without encryption. Its leading part is a file outside the group's directory.
 
 use std::path::PathBuf;
 
@@ -189,6 +191,24 @@ impl LoadMarkFile {
     pub fn at(files: SharedFiles, path: PathBuf) -> Self {
         Self { files, path }
     }
+}
+
+/// Gives two parts a new token. Returns `false`, and writes nothing, if their marks do not match.
+pub fn renew_load_marks(
+    lead: &dyn DataDirPart,
+    other: &dyn DataDirPart,
+    new_token: LoadToken,
+) -> Result<bool, DataDirPartError> {
+    let last = lead.read()?.map(|record| record.mark);
+    let found = other.read()?.map(|record| record.mark);
+    if !last.map_or(found.is_none(), |last| last.agrees_with(found)) {
+        return Ok(false);
+    }
+    let mark = LoadMark::begin(last, || new_token);
+    lead.write(mark.into())?;
+    other.write(mark.settled().into())?;
+    lead.write(mark.settled().into())?;
+    Ok(true)
 }
 
 impl DataDirPart for LoadMarkFile {

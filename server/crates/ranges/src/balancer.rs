@@ -91,7 +91,7 @@ impl Balancer {
     /// Registers the procedures of this crate, and starts its tasks. Every node must call this.
     pub fn start(store: &Store, node: Arc<dyn LocalNode>) -> Arc<Self> {
         let (mover, statistics) = (Mover::register(store), Statistics::start(store));
-        let reporter = Arc::new(Reporter { node, mover, statistics });
+        let reporter = Arc::new(Reporter { node, mover, statistics, catch_up_goals: Default::default() });
         store.register_for_members(reporter.clone());
         store.register_for_groups(Arc::new(replicas::MembershipSteps));
         let (wake, first_change, finished_tasks, failed_tasks) = Default::default();

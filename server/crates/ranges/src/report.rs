@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
+use std::time::Duration;
 
-use elastickv_consensus::{GroupHandle, GroupStatus, Member};
+use elastickv_consensus::{GroupHandle, GroupStatus, Member, MemberProgress};
 use elastickv_fsm::serialized;
 use elastickv_store::{MemberProcedure, Store, StoreError};
 use elastickv_types::{FullNodeId, GroupId, LogIndex, MoveId, ReplicaId, Term};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use crate::mover::Mover;
 use crate::statistics::{RangeUsage, Statistics};
@@ -63,6 +66,8 @@ pub(crate) struct RaftMember {
     pub store_id: [u8; 16],
     pub is_voter: bool,
     pub answers: bool,
+    /// The member still lacks an entry that was committed several election timeouts ago.
+    pub is_stalled: bool,
 }
 
 #[derive(Debug)]
@@ -70,6 +75,27 @@ pub(crate) struct Reporter {
     pub node: Arc<dyn LocalNode>,
     pub mover: Mover,
     pub statistics: Statistics,
+    /// For each group that this node led at the last report.
+    pub catch_up_goals: Mutex<BTreeMap<GroupId, CatchUpGoals>>,
+}
+
+/// For each member, a log index that it must reach, and a time at which this index was already committed.
+#[derive(Debug, Default)]
+pub(crate) struct CatchUpGoals(BTreeMap<FullNodeId, (LogIndex, Instant)>);
+
+impl CatchUpGoals {
+    /// Sets a new goal for each member that has reached its goal.
+    fn advance(self, committed: LogIndex, progress: &[MemberProgress]) -> Self {
+        let goal = |member: &MemberProgress| {
+            let open = self.0.get(&member.id).filter(|(index, _)| member.matched < Some(*index));
+            (member.id, open.copied().unwrap_or_else(|| (committed, Instant::now())))
+        };
+        Self(progress.iter().map(goal).collect())
+    }
+
+    fn is_overdue(&self, member: FullNodeId, limit: Duration) -> bool {
+        self.0.get(&member).is_some_and(|(_, since)| since.elapsed() > limit)
+    }
 }
 
 impl MemberProcedure for Reporter {
@@ -89,10 +115,15 @@ impl MemberProcedure for Reporter {
         if *known_hash != Some(report.usage_hash) {
             report.usage = usage;
         }
+        let mut all_goals = self.catch_up_goals.lock();
+        let mut earlier_goals = std::mem::take(&mut *all_goals);
         for group in store.groups().all() {
             let (group, status) = (group.group(), group.group().status());
             if status.leading_for.is_some() && status.has_quorum {
-                report.leads.insert(group.group(), leader_report(group, &status));
+                let goals = earlier_goals.remove(&group.group()).unwrap_or_default();
+                let goals = goals.advance(LogIndex::of(status.committed), &status.progress);
+                report.leads.insert(group.group(), leader_report(group, &status, &goals));
+                all_goals.insert(group.group(), goals);
             } else if group.group() != GroupId::CONTROL && !status.membership.is_voter(group.me()) {
                 let bytes = group.snapshot_bytes_received().max(group.store_bytes().unwrap_or(0));
                 report.learner_bytes.insert(group.group(), bytes);
@@ -109,7 +140,7 @@ fn hash(usage: &Vec<RangeUsage>) -> u64 {
     hasher.finish()
 }
 
-fn leader_report(group: &GroupHandle, status: &GroupStatus) -> LeaderReport {
+fn leader_report(group: &GroupHandle, status: &GroupStatus, goals: &CatchUpGoals) -> LeaderReport {
     let answers = |id| {
         let progress = status.progress.iter().find(|progress| progress.id == id);
         let silence = progress.and_then(|progress| progress.last_contact).or(status.leading_for);
@@ -118,12 +149,37 @@ fn leader_report(group: &GroupHandle, status: &GroupStatus) -> LeaderReport {
     };
     let describe = |(&id, member): (&FullNodeId, &Member)| {
         let (store_id, is_voter) = (*member.store_id.as_bytes(), status.membership.is_voter(id));
-        (id, RaftMember { store_id, is_voter, answers: answers(id) })
+        let is_stalled = goals.is_overdue(id, group.config().longest_election_timeout() * 2);
+        (id, RaftMember { store_id, is_voter, answers: answers(id), is_stalled })
     };
     LeaderReport {
         term: status.term,
         membership: LogIndex::of(status.membership_id),
         is_changing: status.membership_pending,
         members: status.membership.members.iter().map(describe).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_member_is_stalled_only_while_it_lacks_an_old_entry() {
+        let (id, limit) = (FullNodeId::of_name("n2"), Duration::from_secs(4));
+        let mut goals = CatchUpGoals::default();
+        for (committed, matched, is_stalled) in [
+            (10, 9, false),
+            (20, 19, false),
+            (30, 19, false),
+            (40, 19, true),
+            (40, 40, false),
+            (40, 40, false),
+        ] {
+            let member = MemberProgress { id, matched: Some(LogIndex::new(matched)), last_contact: None };
+            goals = goals.advance(LogIndex::new(committed), &[member]);
+            assert_eq!(goals.is_overdue(id, limit), is_stalled, "{matched} of {committed}");
+            tokio::time::advance(Duration::from_secs(3)).await;
+        }
     }
 }

@@ -145,8 +145,12 @@ impl Survey {
         if let Some(problem) = replica.and_then(|replica| report.node.problems.get(&(group, replica.id))) {
             return Some(problem);
         }
-        let is_silent = self.leader(group)?.1.members.get(&node).is_some_and(|member| !member.answers);
-        is_silent.then_some("the replica does not answer its leader")
+        let member = self.leader(group)?.1.members.get(&node)?;
+        if !member.answers {
+            return Some("the replica does not answer its leader");
+        }
+        // A learner may need a long time for its first snapshot.
+        (member.is_voter && member.is_stalled).then_some("the replica does not catch up with its leader")
     }
 
     /// Whether a replica will never work again, although the planner cannot know that from the state of its node.
