@@ -21,8 +21,9 @@ use tokio::time::Instant;
 use crate::hosting::{Hosting, LeadershipObstacle};
 
 const INTERVAL: Duration = Duration::from_secs(2);
-/// The interval until the first success. A leader serves no requests before that.
+/// The intervals until the first success, before and after `STARTUP_LIMIT`. A leader serves no requests until then.
 const STARTUP_INTERVAL: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// A node that is not synchronized after this time hands over its leaderships.
 const STARTUP_LIMIT: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -114,7 +115,8 @@ async fn run(store: Store, hosting: Arc<Hosting>, procedure: Arc<ReadSystemClock
             log_skew(clock.skew_ms(), &mut has_warned);
         }
         hosting.set_obstacle(LeadershipObstacle::UnknownTime, !clock.is_synchronized() && !is_starting);
-        periodic::sleep(if clock.is_synchronized() { INTERVAL } else { STARTUP_INTERVAL }).await;
+        let retry_interval = if is_starting { STARTUP_INTERVAL } else { RETRY_INTERVAL };
+        periodic::sleep(if clock.is_synchronized() { INTERVAL } else { retry_interval }).await;
     }
 }
 

@@ -13,8 +13,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_consensus::GroupError;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::{misbehavior, periodic, task};
+use elastickv_txn::ReadFailure;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
@@ -123,7 +125,8 @@ impl SupervisedWriter {
     pub async fn submit<T>(&self, send: impl FnOnce(oneshot::Sender<T>)) -> Result<Option<T>, StoreError> {
         let mut failure = self.failure.subscribe();
         if failure.borrow().is_some() {
-            return Err(StoreError::NoLeader);
+            // The caller retries until another node leads.
+            return Err(ReadFailure::from(GroupError::NotLeader { leader: None }).into());
         }
         let (sender, answer) = oneshot::channel();
         send(sender);
