@@ -110,11 +110,11 @@ codes! {
         KeyTooLarge ValueTooLarge EmptyKey ReservedKey UnknownGroup KeyNotFound ScanLimited Conflict ConditionFailed
         ReadTimestampCompacted ReadInFuture RequestExpired WriteTooLarge BadExpiry BadScript BadExport
         ExportThere ExportCutShort ImportUnfinished RequestAhead KeyLocked WrittenInPart LockBusy LockLost
-        TargetNotEmpty
+        TargetNotEmpty ExportLacksData
     }
     findings {
-        DigestsDiffer LeakFound BadCanaries StageFailed PatientIll ClocksApart ClusterTimeWrong CertificateEnds JobStands
-        OperationStands BackupOld NoSpareVoter NotAllSealed NotLookedAt FilesRejected
+        DigestsDiffer LeakFound BadCanaries StageFailed PatientIll ClocksApart CertificateEnds JobStands
+        OperationStands BackupOld NoSpareVoter NotAllSealed NotLookedAt FilesRejected ClusterTimeWrong
     }
     ranges {
         UnknownRange NotAdjacent InvalidPlacement RangesUnsupported RangeBusy MoveFailed MovesGoOn

@@ -51,15 +51,6 @@ super::entries! {
                 are reported. If a difference exceeds ten seconds, the member hands over its leaderships, and the \
                 preflight checks of encryption operations fail.",
     }
-    ClusterTimeWrong 2020 Warnings {
-        title: "the cluster's time differs from the clocks of the members",
-        state: "expiry times and timestamps are wrong by this difference",
-        hint: "correct the clocks of the voters, and read the section Clocks of the operator guide",
-        story: "The cluster's time follows the clocks of a majority of the voters, but it never goes backwards. If \
-                these clocks were ahead, the cluster's time runs at half speed until they have caught up. To get rid \
-                of a large lead, copy the data to a new cluster. A cluster with one voter ignores changes of its \
-                clock until the node restarts.",
-    }
     CertificateEnds 2012 Warnings {
         title: "the certificate of a node expires soon",
         state: "once the certificate has expired, clients and members reject the node",
@@ -117,5 +108,14 @@ super::entries! {
         story: "Nodes check their access file and certificates every second. If a changed file is invalid, the node \
                 keeps using the previous content. This way, a mistake in the file does not lock out all users. \
                 However, the node cannot restart with an invalid file, so correct the file soon.",
+    }
+    ClusterTimeWrong 2020 Warnings {
+        title: "the cluster's time differs from the clocks of the members",
+        state: "expiry times and timestamps are wrong by this difference",
+        hint: "correct the clocks of the voters, and read the section Clocks of the operator guide",
+        story: "The cluster's time follows the clocks of a majority of the voters, but it never goes backwards. If \
+                these clocks were ahead, the cluster's time runs at half speed until they have caught up. To get rid \
+                of a large lead, copy the data to a new cluster. A cluster with one voter ignores changes of its \
+                clock until the node restarts.",
     }
 }

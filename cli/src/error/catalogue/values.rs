@@ -183,4 +183,11 @@ super::entries! {
                 --match, only matching keys count. Database 0 also contains the keys that were written through gRPC. \
                 To repeat an interrupted import, use --replace.",
     }
+    ExportLacksData 1929 Warnings {
+        title: "the export is not a complete copy of the Redis data",
+        state: "strings and all pairs of gRPC clients are complete",
+        hint: "to copy all data, use `{cli} backup create`",
+        story: "The range contains Redis collections. Large collections store their elements under reserved keys, \
+                which an export cannot read. The same applies to the Redis databases 1 to 15 and to DynamoDB tables.",
+    }
 }
