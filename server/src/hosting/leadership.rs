@@ -27,10 +27,10 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, derive_more::Display, Serialize, Deserialize,
 )]
 pub enum LeadershipObstacle {
-    #[display("its writer for Redis or DynamoDB has failed")]
-    FailedWriter,
     #[display("its clock is far from the clocks of the voters")]
     WrongClock,
+    #[display("its writer for Redis or DynamoDB has failed")]
+    FailedWriter,
     #[display("its disk is full")]
     FullDisk,
     #[display("it does not know the cluster's time")]
