@@ -225,6 +225,10 @@ pub struct Flags {
     /// DynamoDB port each have a separate limit of the same size [default: 10000].
     #[arg(long, env = "ELASTICKV_MAX_CONNECTIONS", value_name = "N")]
     pub max_connections: Option<String>,
+    /// Memory for the requests, running reads and unsent responses of all protocols; at least 256MiB. If it runs out,
+    /// the node ends the connections and reads that use the most [default: 1GiB].
+    #[arg(long, env = "ELASTICKV_MEMORY_BUDGET", value_name = "SIZE")]
+    pub memory_budget: Option<String>,
     /// Number of threads that handle connections and replication [default: the number of cores].
     #[arg(long, env = "ELASTICKV_WORKER_THREADS", value_name = "N")]
     pub worker_threads: Option<String>,

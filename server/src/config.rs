@@ -107,6 +107,7 @@ pub struct Config {
     pub gc_rate: Option<NonZeroU32>,
     pub request_timeout: Duration,
     pub max_connections: usize,
+    pub memory_budget: usize,
     /// `None` means one worker per core.
     pub worker_threads: Option<NonZeroUsize>,
     pub encryption: EncryptionConfig,
@@ -164,6 +165,7 @@ impl Config {
             gc_rate: NonZeroU32::new(settings.parse(SettingName::GcRate)?),
             request_timeout: duration(SettingName::RequestTimeout)?,
             max_connections: settings.parse::<NonZeroUsize>(SettingName::MaxConnections)?.get(),
+            memory_budget: settings.parse_as(SettingName::MemoryBudget, size::parse_memory_budget)?,
             worker_threads: settings.optional(SettingName::WorkerThreads)?,
             encryption: EncryptionConfig::new(settings)?,
             dev_dir: None,

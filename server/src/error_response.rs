@@ -228,7 +228,10 @@ impl ErrorResponse {
             StoreError::WriteInterrupted(_) => Self::new(Code::DeadlineExceeded, "OutcomeUnknown", message),
             StoreError::Stopping => Self::not_ready("Stopping", message),
             StoreError::Lagging => Self::not_ready("Lagging", message),
-            StoreError::TooManyCalls => Self::new(Code::ResourceExhausted, "Busy", message).retryable(),
+            StoreError::ReadTimedOut(_)
+            | StoreError::TooManyLongReads
+            | StoreError::Memory(_)
+            | StoreError::TooManyCalls => Self::new(Code::ResourceExhausted, "Busy", message).retryable(),
             StoreError::UnknownProcedure(_) => Self::new(Code::Unavailable, "UnknownProcedure", message),
             StoreError::MalformedMessage => Self::malformed(message),
             StoreError::Remote(error) => Self {
@@ -243,6 +246,7 @@ impl ErrorResponse {
             ReadFailure::Limit(error) => error.clone().into(),
             ReadFailure::Group(error) => Self::group(group, error.clone()),
             ReadFailure::NotOwner => Self::moved(error),
+            ReadFailure::Memory(_) => Self::new(Code::ResourceExhausted, "Busy", error).retryable(),
             ReadFailure::InFuture { asked, now } => Self::in_future(*asked, *now, error),
             ReadFailure::ScanTooLarge { pairs } => {
                 Self::new(Code::OutOfRange, "ScanTooLarge", error).with("pairs", pairs)

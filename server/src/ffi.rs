@@ -1,4 +1,4 @@
-//! Three uses of the C library that have no safe interface. This is the only unsafe code of the project.
+//! Four uses of C libraries that have no safe interface. This is the only unsafe code of the project.
 
 #![expect(unsafe_code, reason = "see the reason at each block")]
 
@@ -20,6 +20,15 @@ unsafe extern "C" fn madvise(address: *mut c_void, length: usize, advice: c_int)
         true => 0,
         false => -1,
     }
+}
+
+/// Makes the allocator return its free pages to the kernel now, instead of after its delay of one second.
+pub fn return_free_memory() {
+    unsafe extern "C" {
+        fn mi_collect(force: bool);
+    }
+    // SAFETY: The function has no preconditions, and any thread may call it.
+    unsafe { mi_collect(true) }
 }
 
 /// Overwrites the value of an environment variable with zeros. Unlike `unsetenv`, this also removes the value from

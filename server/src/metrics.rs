@@ -10,6 +10,7 @@ use elastickv_consensus::GroupRole;
 use elastickv_ranges::GroupHealth;
 use elastickv_store::Group;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
+use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
@@ -21,6 +22,7 @@ pub fn render(node: &Node) -> Result<String, std::fmt::Error> {
     let mut page = Page { registry: Registry::with_prefix("elastickv"), group: 0, by_group: BTreeMap::new() };
     page.read_node(node);
     node.hosting.replicas().iter().for_each(|replica| page.read_group(&replica.group));
+    page.read_memory(node);
     page.read_balancer(node);
     page.read_encryption(node);
     page.read_redis(&node.metrics.redis);
@@ -68,6 +70,20 @@ impl Page {
             family.get_or_create(&[(label, key.to_string())]).set(value.try_into().unwrap_or(i64::MAX));
         }
         self.registry.register(name, help, family);
+    }
+
+    fn read_memory(&mut self, node: &Node) {
+        let memory = node.store.memory().statistics();
+        self.gauge("memory_budget_bytes", "The value of --memory-budget", memory.limit);
+        self.gauge(
+            "memory_used_bytes",
+            "Memory of requests, running reads and unsent responses",
+            memory.used,
+        );
+        let help = "Connections and reads that were ended because they used the most memory";
+        self.registry.register("memory_evictions", help, ConstCounter::new(memory.evictions));
+        let help = "Requests and reads that did not fit into the memory budget";
+        self.registry.register("memory_refusals", help, ConstCounter::new(memory.refusals));
     }
 
     fn read_balancer(&mut self, node: &Node) {

@@ -8,14 +8,13 @@ use std::task::{Context, Poll};
 use elastickv_store::Identity;
 use elastickv_sys::random;
 use http::{HeaderMap, HeaderValue, Request, Response};
-use http_body_util::BodyExt;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use crate::access::{AccessClass, CLUSTER_HEADER, REQUEST_ID_HEADER, class_of};
 use crate::audit;
 use crate::error_response::ErrorResponse;
-use crate::listener::{Caller, ConnectionInfo, MemoryCharge, bounded, charge_watcher, not_a_member};
+use crate::listener::{CallMemory, Caller, ConnectionInfo, not_a_member};
 use crate::node::Node;
 use crate::revalidate::revalidation;
 use crate::router::{ResponseFuture, Router};
@@ -33,7 +32,7 @@ impl AccessMiddleware {
     fn admit(
         &self,
         request: &Request<Body>,
-    ) -> Result<(AccessClass, Arc<Caller>, Option<MemoryCharge>), ErrorResponse> {
+    ) -> Result<(AccessClass, Arc<Caller>, CallMemory), ErrorResponse> {
         let path = request.uri().path();
         let unknown =
             || ErrorResponse::new(Code::Unimplemented, "UnknownCall", format!("unknown RPC {path}"));
@@ -47,7 +46,8 @@ impl AccessMiddleware {
             }
             return Err(refusal);
         }
-        Ok((class, Arc::new(caller), charge_watcher(request)?))
+        let memory = CallMemory::new(request, class, &caller).for_watcher(request)?;
+        Ok((class, Arc::new(caller), memory))
     }
 }
 
@@ -71,7 +71,7 @@ impl tower::Service<Request<Body>> for AccessMiddleware {
         if is_anonymous {
             calls.record_anonymous_call();
         }
-        let (class, caller, watcher) = match admitted {
+        let (class, caller, memory) = match admitted {
             Ok(admitted) => admitted,
             Err(refusal) => {
                 self.node.metrics.record_rejected_call(&refusal.reason);
@@ -83,7 +83,7 @@ impl tower::Service<Request<Body>> for AccessMiddleware {
         let audit = audit::PendingAudit::begin(&self.node.authorizer, class, &caller);
         request.extensions_mut().insert(caller.clone());
         let timer = RequestTimer::start(self.node.clone(), class, caller.clone());
-        let response = self.router.call(bounded(request, class));
+        let response = self.router.call(memory.bound_request(request));
         Box::pin(async move {
             let result = response.await;
             timer.finish(result.as_ref().ok().map(Response::headers));
@@ -98,10 +98,7 @@ impl tower::Service<Request<Body>> for AccessMiddleware {
                 if let Some(audit) = audit {
                     response = audit.log_result(response);
                 }
-                if let Some(charge) = watcher {
-                    response = response
-                        .map(|body| Body::new(body.map_frame(move |frame| keep_charged(&charge, frame))));
-                }
+                response = response.map(|body| memory.charge_response(body));
                 if let Ok(value) = HeaderValue::from_str(&caller.request_id) {
                     response.headers_mut().insert(REQUEST_ID_HEADER, value);
                 }
@@ -109,11 +106,6 @@ impl tower::Service<Request<Body>> for AccessMiddleware {
             })
         })
     }
-}
-
-/// Keeps the memory charged to its budget until the response has ended.
-fn keep_charged<T>(_charge: &MemoryCharge, frame: T) -> T {
-    frame
 }
 
 fn request_id(headers: &HeaderMap) -> String {

@@ -53,7 +53,9 @@ pub fn channel(address: &PeerAddress, dialer: Option<NodeDialer>) -> Result<Chan
         .initial_connection_window_size(CONNECTION_WINDOW)
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
-        .keep_alive_while_idle(true);
+        .keep_alive_while_idle(true)
+        // The data of cancelled calls counts as errors. So clients could make this node close the connection.
+        .http2_max_local_error_reset_streams(None);
     Ok(match dialer {
         Some(dialer) => {
             endpoint.connect_with_connector_lazy(tower::service_fn(move |uri| dialer.clone().dial(uri)))

@@ -57,6 +57,7 @@ pub struct Peers {
     pub me: NodeName,
     pub identity: Arc<LocalIdentity>,
     pub connections: PeerConnections,
+    pub memory: elastickv_store::MemoryBudget,
     /// The member that reported that this node was removed from the cluster.
     pub removed_by: Mutex<Option<String>>,
     /// Set if another node has used this node's name before. This node notices it when a member expects a different

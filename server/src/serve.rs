@@ -18,6 +18,7 @@ use elastickv_proto::v1::jobs_server::JobsServer;
 use elastickv_proto::v1::peer_server::PeerServer;
 use elastickv_proto::v1::ranges_server::RangesServer;
 use elastickv_proto::v1::txn_server::TxnServer;
+use elastickv_store::MemoryBudget;
 use elastickv_sys::clock::SystemClock;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::{memory_protection, open_files, periodic};
@@ -29,7 +30,7 @@ use crate::config::Config;
 use crate::dynamodb::DynamodbServer;
 use crate::exit::StopReason;
 use crate::hosting::HostedReplica;
-use crate::listener::{self, Authorizer, ConnectionLimit, Listener, MemoryBudgets};
+use crate::listener::{self, Authorizer, ConnectionLimit, Listener};
 use crate::logging::Logs;
 use crate::middleware::AccessMiddleware;
 use crate::node::Node;
@@ -46,6 +47,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long a shutdown waits for running calls.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_TICK_PERIOD: Duration = Duration::from_millis(80);
+const FREE_MEMORY_INTERVAL: Duration = Duration::from_millis(50);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub fn run(config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
@@ -101,12 +103,13 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     let locked = boot::lock_data_dir(&config)?;
     elastickv_sys::task::spawn(listener::reload_changed_files(authorizer.clone()));
     let (max_clients, open_files) = client_port::share_files(&config, open_files::raise_limit());
-    let budgets = (!SafetyRule::RequestLimits.is_disabled()).then(MemoryBudgets::of_node);
+    let startup = Arc::new(Startup::new(authorizer.clone(), &config));
+    elastickv_sys::task::spawn(return_free_memory(startup.memory.clone()));
+    let memory = (!SafetyRule::RequestLimits.is_disabled()).then(|| startup.memory.clone());
     let limit =
-        Arc::new(ConnectionLimit::new(config.max_connections, open_files, SystemClock::shared(), budgets));
+        Arc::new(ConnectionLimit::new(config.max_connections, open_files, SystemClock::shared(), memory));
     let tls_config = ReloadingCertificates::grpc_config;
     let listener = Listener { socket, certificates: authorizer.certificates(), tls_config, limit };
-    let startup = Arc::new(Startup::new(authorizer, &config));
     if let Some(socket) = http_socket {
         let pages = Listener { socket, tls_config: ReloadingCertificates::http_config, ..listener.clone() };
         elastickv_sys::task::spawn(http::serve(pages, startup.clone()));
@@ -144,6 +147,15 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
         tracing::warn!("the shutdown took too long and was aborted; no acknowledged write is lost");
         Ok(())
     })
+}
+
+/// Large reads can free hundreds of megabytes per second. The allocator would keep them, in addition to the budget.
+async fn return_free_memory(memory: MemoryBudget) {
+    loop {
+        memory.under_pressure().await;
+        drop(elastickv_sys::task::blocking(crate::ffi::return_free_memory).await);
+        tokio::time::sleep(FREE_MEMORY_INTERVAL).await;
+    }
 }
 
 /// Creates or joins a cluster, and waits until this node can serve.

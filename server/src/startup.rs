@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use elastickv_consensus::GroupWaitReason;
+use elastickv_store::MemoryBudget;
 use elastickv_sys::files::{Files, SystemFiles};
 use http::{Request, Response};
 use parking_lot::Mutex;
@@ -21,7 +22,7 @@ use crate::config::Config;
 use crate::error_response::ErrorResponse;
 use crate::identity::LocalIdentity;
 use crate::keys::KeyManager;
-use crate::listener::{Authorizer, Caller, Listener, bounded};
+use crate::listener::{Authorizer, CallMemory, Caller, Listener};
 use crate::net;
 use crate::node::{Node, NotReadyReason};
 use crate::rpc::startup::{self, StartInfo, StartingNode};
@@ -29,6 +30,7 @@ use crate::rpc::startup::{self, StartInfo, StartingNode};
 #[derive(Debug)]
 pub struct Startup {
     pub authorizer: Arc<Authorizer>,
+    pub memory: MemoryBudget,
     data_dir: PathBuf,
     storage_reserve: u64,
     ranges_format: u32,
@@ -44,6 +46,7 @@ impl Startup {
         let (data_dir, storage_reserve) = (config.data_dir.clone(), config.storage_reserve);
         Self {
             authorizer,
+            memory: MemoryBudget::new(config.memory_budget),
             data_dir,
             storage_reserve,
             ranges_format: crate::ranges::supported_format(config),
@@ -139,7 +142,10 @@ impl Startup {
         }
         let starting = self.starting.lock().clone();
         let answer = match starting {
-            Some(node) => startup::answer(node, caller.actor, bounded(request, class)).await,
+            Some(node) => {
+                let memory = CallMemory::new(&request, class, &caller);
+                startup::answer(node, caller.actor, memory.bound_request(request)).await
+            }
             None => None,
         };
         answer.unwrap_or_else(|| Status::from(self.refusal(class)).into_http())

@@ -70,6 +70,7 @@ names! {
     GcRate "gc-rate" Some("50000"),
     RequestTimeout "request-timeout" Some("5s"),
     MaxConnections "max-connections" Some("10000"),
+    MemoryBudget "memory-budget" Some("1GiB"),
     WorkerThreads "worker-threads" None,
     EncryptionEnabled "encryption-enabled" Some("false"),
     Kek "kek" None,

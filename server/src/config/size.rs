@@ -11,6 +11,12 @@ pub fn parse(text: &str) -> Result<u64, String> {
     number.checked_mul(unit).ok_or_else(|| "the number is too large".to_owned())
 }
 
+/// A smaller budget could not hold the largest replication message.
+pub fn parse_memory_budget(text: &str) -> Result<usize, String> {
+    let bytes = usize::try_from(parse(text)?).ok().filter(|bytes| *bytes >= 256 << 20);
+    bytes.ok_or_else(|| "expected at least 256MiB".to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,7 +9,8 @@ use elastickv_lifecycle::{LocalRewriter, NodeRewrite, RowCounter};
 use elastickv_store::Group;
 use elastickv_sys::clock::SharedClock;
 use elastickv_txn::{
-    AdmissionCheck, Coordinator, CoordinatorParts, HybridClock, Limits, LockWaits, ReadPool, ReadSafetyRules,
+    AdmissionCheck, Coordinator, CoordinatorParts, HybridClock, Limits, LockWaits, MemoryBudget, ReadPool,
+    ReadSafetyRules,
 };
 use elastickv_types::ReplicaId;
 
@@ -36,6 +37,7 @@ pub struct ReplicaServices {
     pub hybrid_clock: HybridClock,
     pub admission: AdmissionCheck,
     pub read_pool: ReadPool,
+    pub memory: MemoryBudget,
     pub lock_waits: LockWaits,
     pub rewrite: Arc<NodeRewrite>,
     pub retention: Duration,
@@ -53,6 +55,7 @@ impl ReplicaServices {
             retention: self.retention,
             gc_rate: self.gc_rate,
             read_pool: self.read_pool.clone(),
+            memory: self.memory.clone(),
             lock_waits: self.lock_waits.clone(),
             rules: self.rules,
         })

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::budget::MemoryBudgets;
+use super::call_memory::ConnectionMemory;
 use super::connection::{ConnectionInfo, InboundConnection};
 use super::connection_limit::ConnectionLimit;
 
@@ -92,10 +92,10 @@ impl Listener {
         // If the socket is closed already, the first read reports the error.
         drop(stream.set_nodelay(true));
         let Some(config) = self.config() else {
-            let info = ConnectionInfo::new(address, None, self.limit.budgets());
+            let info = ConnectionInfo::new(address, None, self.limit.new_memory());
             return Some(InboundConnection::new(stream, info, self.limit.acquire()?));
         };
-        let handshake = tls_handshake(config, stream, address, self.limit.budgets());
+        let handshake = tls_handshake(config, stream, address, self.limit.new_memory());
         let result = tokio::select! {
             biased;
             result = handshake => Some(result),
@@ -138,7 +138,7 @@ async fn tls_handshake(
     (config, generation): (Arc<ServerConfig>, u64),
     stream: TcpStream,
     address: SocketAddr,
-    budgets: Option<Arc<MemoryBudgets>>,
+    memory: Option<Arc<ConnectionMemory>>,
 ) -> io::Result<(TlsStream<TcpStream>, ConnectionInfo)> {
     let stream = match TlsAcceptor::from(config).accept(stream).into_fallible().await {
         Ok(stream) => stream,
@@ -151,7 +151,7 @@ async fn tls_handshake(
     let certificate = PresentedCertificate::read(session.peer_certificates().unwrap_or_default(), generation);
     let certificate =
         certificate.map_err(|reason| io::Error::new(io::ErrorKind::InvalidData, reason))?.map(Arc::new);
-    Ok((stream, ConnectionInfo::new(address, certificate, budgets)))
+    Ok((stream, ConnectionInfo::new(address, certificate, memory)))
 }
 
 /// Reads until the client closes the connection. Closing a socket with unread data resets the connection. The client

@@ -1,4 +1,4 @@
-//! Limits the memory of incomplete requests.
+//! Charges the messages that this node receives to the memory budget.
 //!
 //! ```text
 //! message   compressed u8 ‖ length u32 ‖ length bytes      repeated, in frames of any size
@@ -6,8 +6,7 @@
 //!
 //! The gRPC library allocates memory for a whole message as soon as it has read the length field. So a client could
 //! make the node allocate gigabytes by sending a few bytes. To prevent this, `BoundedBody` buffers each message until
-//! it is complete. The buffered bytes are charged to a [`MemoryBudget`]. Most messages arrive in a single frame and
-//! need no buffering.
+//! it is complete. Most messages arrive in a single frame and need no buffering.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -16,135 +15,209 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::Request;
+use elastickv_store::{MEMORY_UNIT_BYTES, MemoryBudget, MemoryCharge, MemoryExhausted};
+use futures_util::future::BoxFuture;
+use http::{Request, Response};
 use http_body::Frame;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Sleep;
 use tonic::body::Body;
+use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::budget::{MemoryBudget, MemoryCharge};
-use super::connection::ConnectionInfo;
-use crate::access::{AccessClass, CALL_RPCS};
 use crate::error_response::ErrorResponse;
 use crate::net::LARGEST_MESSAGE;
 
-const WATCH_RPC: &str = "/grpc.health.v1.Health/Watch";
 const PREFIX_BYTES: usize = 5;
-/// Health checks and reflection only send the name of a service.
-const MAX_OPEN_MESSAGE_BYTES: usize = 16 << 10;
 /// The memory that a call needs while it waits for its client.
-const CALL_BYTES: usize = 16 << 10;
-/// The memory overhead of each buffered piece of a message.
-const PIECE_BYTES: usize = 64;
+pub(super) const CALL_BYTES: usize = 16 << 10;
+/// The number of unauthenticated calls that may wait for the rest of their requests. Each call may also need 8 KiB for
+/// its headers.
+const MAX_WAITING_CALLS: usize = 64;
+const REFUSED_RESPONSE: &str = "the response does not fit into the memory budget";
 /// Maximum time for receiving a message.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 type NextFrame = Option<Result<Frame<Bytes>, Status>>;
 
-/// Limits the memory of a request until its messages are complete.
-pub fn bounded(request: Request<Body>, class: AccessClass) -> Request<Body> {
-    // The requests of clients must not use up the budget for replication.
-    let class = if CALL_RPCS.contains(&request.uri().path()) { AccessClass::Write } else { class };
-    let info = request.extensions().get::<ConnectionInfo>();
-    let Some(budget) = info.and_then(|info| info.budget(class)) else { return request };
-    let max_bytes = if class == AccessClass::Open { MAX_OPEN_MESSAGE_BYTES } else { LARGEST_MESSAGE };
-    request.map(|body| Body::new(BoundedBody::new(body, budget, max_bytes)))
+/// Unauthenticated calls that wait for the rest of their requests.
+///
+/// If too many calls wait, the oldest call is ended. A real health check waits only briefly and is rarely the
+/// oldest. So an attacker cannot block health checks by keeping calls open.
+#[derive(Debug, Default)]
+pub struct WaitingCalls(Mutex<VecDeque<oneshot::Sender<()>>>);
+
+impl WaitingCalls {
+    /// Adds a call. The call must end when the receiver is ready.
+    fn add(&self) -> oneshot::Receiver<()> {
+        let (call, evicted) = oneshot::channel();
+        let mut calls = self.0.lock();
+        if calls.len() >= MAX_WAITING_CALLS {
+            calls.retain(|call| !call.is_closed());
+        }
+        if calls.len() >= MAX_WAITING_CALLS {
+            calls.pop_front();
+        }
+        calls.push_back(call);
+        evicted
+    }
 }
 
-/// Charges a `Health/Watch` call to a memory budget, because this call can last forever.
-pub fn charge_watcher(request: &Request<Body>) -> Result<Option<MemoryCharge>, ErrorResponse> {
-    let info = request.extensions().get::<ConnectionInfo>().filter(|_| request.uri().path() == WATCH_RPC);
-    let Some(budget) = info.and_then(ConnectionInfo::watcher_budget) else { return Ok(None) };
-    let mut charge = MemoryCharge::none(budget);
-    if charge.add(CALL_BYTES) { Ok(Some(charge)) } else { Err(busy()) }
+#[derive(Clone, Debug)]
+pub(super) struct BodyLimits {
+    pub max_bytes: usize,
+    /// A complete message stays charged with this multiple of its size, until the call ends.
+    pub decoded_factor: usize,
+    /// Set for an unauthenticated call. The list limits how many calls wait, so waiting is not charged.
+    pub waiting_calls: Option<Arc<WaitingCalls>>,
+    /// The error for a message that does not fit into the memory budget.
+    pub refusal: fn() -> Status,
 }
 
-/// A partially received message.
-#[derive(Default)]
-struct PartialMessage {
-    prefix: Vec<u8>,
-    /// The bytes after the prefix.
-    pieces: VecDeque<Bytes>,
-    missing: usize,
-    /// The bytes that were charged for the pieces.
-    charged: usize,
+impl Default for BodyLimits {
+    fn default() -> Self {
+        Self { max_bytes: LARGEST_MESSAGE, decoded_factor: 1, waiting_calls: None, refusal: || busy().into() }
+    }
 }
 
-struct BoundedBody {
+/// A connection to another member, for one call on behalf of a client. The responses are charged while they arrive.
+#[derive(Debug)]
+pub struct BoundedChannel {
+    channel: Channel,
+    memory: MemoryBudget,
+}
+
+impl BoundedChannel {
+    pub fn new(channel: Channel, memory: &MemoryBudget) -> Self {
+        Self { channel, memory: memory.clone() }
+    }
+}
+
+impl tower::Service<Request<Body>> for BoundedChannel {
+    type Response = Response<Body>;
+    type Error = tonic::transport::Error;
+    type Future = BoxFuture<'static, Result<Response<Body>, Self::Error>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        self.channel.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let (response, charge) =
+            (self.channel.call(request), Arc::new(self.memory.new_account().new_charge()));
+        let refusal = || Status::resource_exhausted(REFUSED_RESPONSE);
+        let limits = BodyLimits { refusal, ..BodyLimits::default() };
+        let bound = move |body| {
+            Body::new(BoundedBody { is_response: true, ..BoundedBody::new(body, charge, limits) })
+        };
+        Box::pin(async move { Ok(response.await?.map(bound)) })
+    }
+}
+
+/// Whether a [`BoundedChannel`] has dropped the response. The other member has executed the call.
+pub fn is_refused_response(status: &Status) -> bool {
+    status.code() == Code::ResourceExhausted && status.message() == REFUSED_RESPONSE
+}
+
+pub(super) struct BoundedBody {
     body: Body,
-    max_bytes: usize,
-    charge: MemoryCharge,
-    partial: PartialMessage,
-    /// The pieces of complete messages.
-    ready: VecDeque<Bytes>,
+    limits: BodyLimits,
+    /// The call may keep this charge after the body is dropped.
+    charge: Arc<MemoryCharge>,
+    /// The charge for the largest complete message. The gRPC library keeps the buffer of that message.
+    decoded_bytes: usize,
+    /// The received part of the next message, with its prefix.
+    partial: Vec<u8>,
+    /// The rest of the current frame.
+    unread: Bytes,
     /// Becomes ready when this call must end, because too many unauthenticated calls are waiting.
     evicted: Option<oneshot::Receiver<()>>,
     timeout: Option<Pin<Box<Sleep>>>,
     /// True after the first message has arrived. From then on, there is no timeout between messages.
     has_first_message: bool,
+    /// Waiting for a response needs no limit, because the caller has one.
+    is_response: bool,
 }
 
 impl BoundedBody {
-    fn new(body: Body, budget: Arc<MemoryBudget>, max_bytes: usize) -> Self {
+    pub fn new(body: Body, charge: Arc<MemoryCharge>, limits: BodyLimits) -> Self {
         Self {
             body,
-            max_bytes,
-            charge: MemoryCharge::none(budget),
-            partial: PartialMessage::default(),
-            ready: VecDeque::new(),
+            limits,
+            charge,
+            decoded_bytes: 0,
+            partial: Vec::new(),
+            unread: Bytes::new(),
             evicted: None,
             timeout: None,
             has_first_message: false,
+            is_response: false,
         }
     }
 
     fn is_between_messages(&self) -> bool {
-        self.partial.prefix.is_empty()
+        self.partial.is_empty()
     }
 
-    /// Splits a frame into messages.
-    fn split_frame(&mut self, mut data: Bytes) -> Result<(), Status> {
-        while !data.is_empty() {
-            let message = &mut self.partial;
-            if message.prefix.len() < PREFIX_BYTES {
-                let part = data.split_to(data.len().min(PREFIX_BYTES - message.prefix.len()));
-                message.prefix.extend_from_slice(&part);
-                let Some(length) = announced_length(&message.prefix) else { continue };
-                if length > self.max_bytes {
-                    let text = format!("the message has {length} bytes; the limit is {}", self.max_bytes);
-                    return Err(Status::out_of_range(text));
-                }
-                message.missing = length;
-            } else {
-                let part = data.split_to(data.len().min(message.missing));
-                let bytes = part.len() + PIECE_BYTES;
-                if !self.charge.add(bytes) {
-                    return Err(busy().into());
-                }
-                message.charged += bytes;
-                message.missing -= part.len();
-                // Copy the data. A reference to the frame would keep the socket's whole read buffer in memory.
-                message.pieces.push_back(Bytes::copy_from_slice(&part));
-            }
-            if message.prefix.len() == PREFIX_BYTES && message.missing == 0 {
-                let PartialMessage { prefix, mut pieces, .. } = std::mem::take(message);
-                self.ready.push_back(prefix.into());
-                self.ready.append(&mut pieces);
-                self.has_first_message = true;
-                self.timeout = None;
-            }
+    fn set_charge(&self, extra_bytes: usize) -> Result<(), Status> {
+        self.charge.resize(self.decoded_bytes + extra_bytes).map_err(|_| (self.limits.refusal)())
+    }
+
+    /// Consumes the current frame up to the end of a message. Returns the message if it is complete.
+    fn next_message(&mut self) -> Result<Option<Bytes>, Status> {
+        let is_whole = self.is_between_messages() && is_one_message(&self.unread);
+        if is_whole && self.unread.len() <= self.limits.max_bytes {
+            return Ok(Some(std::mem::take(&mut self.unread)));
         }
-        Ok(())
+        loop {
+            let length = announced_length(&self.partial).unwrap_or(0);
+            if length > self.limits.max_bytes {
+                let text = format!("the message has {length} bytes; the limit is {}", self.limits.max_bytes);
+                return Err(Status::out_of_range(text));
+            }
+            let (received, total) = (self.partial.len(), PREFIX_BYTES + length);
+            if received == total {
+                return Ok(Some(std::mem::take(&mut self.partial).into()));
+            }
+            if self.unread.is_empty() {
+                // An empty part of the frame would keep the socket's whole read buffer in memory.
+                self.unread = Bytes::new();
+                return Ok(None);
+            }
+            let part = self.unread.split_to(self.unread.len().min(total - received));
+            if received + part.len() > self.partial.capacity() {
+                // The capacity doubles, but never exceeds the announced length.
+                let capacity = total.min(received + part.len().max(received));
+                self.set_charge(capacity)?;
+                self.partial.reserve_exact(capacity - received);
+            }
+            self.partial.extend_from_slice(&part);
+        }
+    }
+
+    fn pass_on(&mut self, message: Bytes) -> Result<Frame<Bytes>, Status> {
+        // A small request must always fit.
+        let factor = if message.len() < MEMORY_UNIT_BYTES { 1 } else { self.limits.decoded_factor };
+        self.decoded_bytes = self.decoded_bytes.max(message.len() * factor.min(self.limits.decoded_factor));
+        self.set_charge(0)?;
+        self.has_first_message = true;
+        self.timeout = None;
+        Ok(Frame::data(message))
     }
 
     fn may_wait(&mut self, cx: &mut Context<'_>) -> bool {
-        let Some(calls) = self.charge.waiting_calls() else { return self.charge.add(CALL_BYTES) };
+        let Some(calls) = &self.limits.waiting_calls else {
+            return self.set_charge(self.partial.capacity() + CALL_BYTES).is_ok();
+        };
         let evicted = self.evicted.get_or_insert_with(|| calls.add());
         !evicted.is_terminated() && Pin::new(evicted).poll(cx).is_pending()
     }
 
     fn wait(&mut self, cx: &mut Context<'_>) -> Poll<NextFrame> {
+        if self.is_response {
+            return Poll::Pending;
+        }
         if !self.may_wait(cx) {
             return Poll::Ready(Some(Err(busy().into())));
         }
@@ -170,9 +243,8 @@ fn is_one_message(data: &[u8]) -> bool {
     announced_length(data).is_some_and(|length| data.len() - PREFIX_BYTES == length)
 }
 
-fn busy() -> ErrorResponse {
-    let text = "too many requests are arriving; try again";
-    ErrorResponse::new(Code::ResourceExhausted, "Busy", text).with("retry_after_ms", 100)
+pub(super) fn busy() -> ErrorResponse {
+    ErrorResponse::new(Code::ResourceExhausted, "Busy", MemoryExhausted).with("retry_after_ms", 100)
 }
 
 impl http_body::Body for BoundedBody {
@@ -181,41 +253,27 @@ impl http_body::Body for BoundedBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
         loop {
-            let piece = self.ready.pop_front();
-            // After the last piece of a message, the next poll may come hours later. So release its memory now.
-            if self.ready.is_empty() {
-                let charged = self.partial.charged;
-                self.charge.shrink_to(charged);
-            }
-            if let Some(piece) = piece {
-                return Poll::Ready(Some(Ok(Frame::data(piece))));
+            if let Some(message) = self.next_message()? {
+                return Poll::Ready(Some(self.pass_on(message)));
             }
             let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) else { return self.wait(cx) };
-            let data = match frame {
+            self.unread = match frame {
                 Some(Ok(frame)) => match frame.into_data() {
                     Ok(data) => data,
                     Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
                 },
                 None if !self.is_between_messages() => {
-                    self.partial = PartialMessage::default();
-                    let error = Status::internal("the request ended in the middle of a message");
+                    self.partial = Vec::new();
+                    let error = Status::internal("the stream ended in the middle of a message");
                     return Poll::Ready(Some(Err(error)));
                 }
                 end => return Poll::Ready(end),
             };
-            if self.is_between_messages() && is_one_message(&data) && data.len() <= self.max_bytes {
-                self.has_first_message = true;
-                self.timeout = None;
-                return Poll::Ready(Some(Ok(Frame::data(data))));
-            }
-            if let Err(refusal) = self.split_frame(data) {
-                return Poll::Ready(Some(Err(refusal)));
-            }
         }
     }
 
     fn is_end_stream(&self) -> bool {
-        self.ready.is_empty() && self.is_between_messages() && self.body.is_end_stream()
+        self.unread.is_empty() && self.is_between_messages() && self.body.is_end_stream()
     }
 }
 
@@ -225,7 +283,6 @@ mod tests {
     use futures_util::{FutureExt, StreamExt};
     use http_body_util::{BodyExt, StreamBody};
 
-    use super::super::budget::{MAX_WAITING_CALLS, MemoryBudgets};
     use super::*;
 
     fn message(length: u32, sent: &[u8]) -> Vec<u8> {
@@ -233,11 +290,11 @@ mod tests {
     }
 
     /// A body that returns these frames and then waits forever.
-    fn body(frames: &[&[u8]], budgets: &MemoryBudgets) -> BoundedBody {
+    fn body(frames: &[&[u8]], memory: &MemoryBudget, limits: BodyLimits) -> BoundedBody {
         let frames: Vec<_> =
             frames.iter().map(|data| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(data)))).collect();
         let body = Body::new(StreamBody::new(stream::iter(frames).chain(stream::pending())));
-        BoundedBody::new(body, budgets.of(AccessClass::Open).clone(), 1 << 30)
+        BoundedBody::new(body, Arc::new(memory.unauthenticated().new_charge()), limits)
     }
 
     async fn next(body: &mut BoundedBody) -> Result<Vec<u8>, Code> {
@@ -247,89 +304,54 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_message_is_passed_on_once_it_is_complete() {
-        let budgets = MemoryBudgets::of_node();
+        let memory = MemoryBudget::new(1 << 30);
+        let body = |frames: &[&[u8]]| body(frames, &memory, BodyLimits::default());
         let (first, second) = (message(3, b"abc"), message(2, b"de"));
         let both = [&first[..], &second].concat();
-        let mut split = body(&[&first, &both[..4], &both[4..7], &both[7..]], &budgets);
-        assert_eq!(next(&mut split).await.unwrap(), first, "a complete frame is passed on unchanged");
-        let mut rest = Vec::new();
-        while rest.len() < both.len() {
-            rest.extend(next(&mut split).await.unwrap());
+        let mut split = body(&[&first, &both[..4], &both[4..7], &both[7..]]);
+        for expected in [&first, &first, &second] {
+            assert_eq!(&next(&mut split).await.unwrap(), expected);
         }
-        assert_eq!(rest, both);
 
-        let mut partial = body(&[&message(1 << 20, b"a")], &budgets);
+        let mut partial = body(&[&message(1 << 20, b"a")]);
         assert_eq!(next(&mut partial).await, Err(Code::DeadlineExceeded), "the message never completes");
-        let mut too_large = body(&[&message(1 << 31, b"a")], &budgets);
+        let mut too_large = body(&[&message(1 << 31, b"a")]);
         assert_eq!(next(&mut too_large).await, Err(Code::OutOfRange));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn incomplete_messages_use_the_memory_budget_until_they_are_complete_or_dropped() {
-        let budgets = MemoryBudgets::of_node().of_connection();
+    async fn messages_use_the_memory_budget_until_their_calls_end() {
+        let memory = MemoryBudget::new(8 * (256 << 10));
+        let body = |frames: &[&[u8]]| body(frames, &memory, BodyLimits::default());
         let part = message(1 << 20, &[0; 200 << 10]);
-        let mut first = body(&[&part], &budgets);
-        let waits = tokio::time::timeout(Duration::from_secs(1), next(&mut first)).await;
-        assert!(waits.is_err());
-        assert_eq!(next(&mut body(&[&part], &budgets)).await, Err(Code::ResourceExhausted));
+        let mut first = body(&[&part]);
+        assert!(next(&mut first).now_or_never().is_none());
+        assert_eq!(next(&mut body(&[&part])).await, Err(Code::ResourceExhausted));
         drop(first);
-        assert_eq!(next(&mut body(&[&part], &budgets)).await, Err(Code::DeadlineExceeded));
+        assert_eq!(next(&mut body(&[&part])).await, Err(Code::DeadlineExceeded));
 
         // Each frame ends within a message.
-        let messages = message(100 << 10, &[0; 100 << 10]).repeat(8);
-        let frames: Vec<_> = messages.chunks(70 << 10).collect();
-        let mut stream = body(&frames, &budgets);
-        let mut passed_on = 0;
-        while passed_on < messages.len() {
-            passed_on += next(&mut stream).await.unwrap().len();
+        let one = message(100 << 10, &[0; 100 << 10]);
+        let messages = one.repeat(8);
+        let mut stream = body(&messages.chunks(70 << 10).collect::<Vec<_>>());
+        for _ in 0..8 {
+            assert!(next(&mut stream).await.unwrap() == one);
         }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_message_is_not_charged_while_it_is_executed() {
-        let budgets = MemoryBudgets::of_node().of_connection();
-        let whole = message(200 << 10, &[0; 200 << 10]);
-        let frames: Vec<_> = whole.chunks(70 << 10).collect();
-        for call in &mut [body(&frames, &budgets), body(&frames, &budgets)] {
-            let mut passed_on = 0;
-            while passed_on < whole.len() {
-                passed_on += next(call).await.unwrap().len();
-            }
-        }
+        assert_eq!(memory.unauthenticated().bytes(), one.len(), "the message is being executed");
     }
 
     #[tokio::test(start_paused = true)]
     async fn idle_unauthenticated_calls_do_not_block_new_ones() {
-        let budgets = MemoryBudgets::of_node();
+        let memory = MemoryBudget::new(1 << 30);
+        let limits = BodyLimits { waiting_calls: Some(Arc::default()), ..BodyLimits::default() };
         let whole = message(0, &[]);
         let mut calls: Vec<_> =
-            (0..=MAX_WAITING_CALLS).map(|_| body(&[&whole], &budgets.of_connection())).collect();
+            (0..=MAX_WAITING_CALLS).map(|_| body(&[&whole], &memory, limits.clone())).collect();
         for call in &mut calls {
             assert_eq!(next(call).await.unwrap(), whole);
             assert!(next(call).now_or_never().is_none(), "the request has not ended");
         }
         assert_eq!(next(&mut calls[0]).await, Err(Code::ResourceExhausted), "the oldest call ends");
         assert!(calls[1..].iter_mut().all(|call| next(call).now_or_never().is_none()));
-    }
-
-    fn watch(info: &ConnectionInfo) -> Option<MemoryCharge> {
-        let mut request = Request::new(Body::empty());
-        *request.uri_mut() = http::Uri::from_static(WATCH_RPC);
-        request.extensions_mut().insert(info.clone());
-        charge_watcher(&request).ok().flatten()
-    }
-
-    #[test]
-    fn health_watchers_are_limited_per_connection_and_authentication_raises_the_limit() {
-        let node = MemoryBudgets::of_node();
-        let connect = |_| {
-            ConnectionInfo::new(([127, 0, 0, 1], 50051).into(), None, Some(Arc::new(node.of_connection())))
-        };
-        let connections: Vec<_> = (0..100).map(connect).collect();
-        let watchers = |info| std::iter::from_fn(|| watch(info)).collect::<Vec<_>>();
-        let charges: Vec<_> = connections.iter().map(watchers).collect();
-        assert!(charges.iter().all(|charges| charges.len() == 16));
-        connections[0].set_authenticated();
-        assert!(watch(&connections[0]).is_some());
     }
 }

@@ -10,15 +10,15 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use elastickv_tls::PresentedCertificate;
+use futures_util::future::{BoxFuture, Fuse, FusedFuture, FutureExt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 use tonic::transport::server::Connected;
 
-use super::budget::{MemoryBudget, MemoryBudgets};
+use super::call_memory::ConnectionMemory;
 use super::coalesce::WriteCoalescer;
 use super::connection_limit::ConnectionPermit;
 use super::throttle::{CallCounter, ReadThrottle};
-use crate::access::AccessClass;
 
 /// How long a connection may stay open without authentication.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,7 +30,7 @@ pub struct ConnectionInfo {
     /// The client certificate, validated during the handshake.
     pub certificate: Option<Arc<PresentedCertificate>>,
     /// The memory limits of this connection. `None` if a test disables them.
-    budgets: Option<Arc<MemoryBudgets>>,
+    pub(super) memory: Option<Arc<ConnectionMemory>>,
     /// True after a call on this connection was authenticated.
     authenticated: Arc<AtomicBool>,
     pub calls: Arc<CallCounter>,
@@ -40,31 +40,16 @@ impl ConnectionInfo {
     pub fn new(
         address: SocketAddr,
         certificate: Option<Arc<PresentedCertificate>>,
-        budgets: Option<Arc<MemoryBudgets>>,
+        memory: Option<Arc<ConnectionMemory>>,
     ) -> Self {
-        Self { address, certificate, budgets, authenticated: Arc::default(), calls: Arc::default() }
+        Self { address, certificate, memory, authenticated: Arc::default(), calls: Arc::default() }
     }
 
     pub fn set_authenticated(&self) {
         self.authenticated.store(true, Ordering::Relaxed);
     }
 
-    /// The memory budget for a call of this class. On an authenticated connection, health checks use the budget for
-    /// clients. Unauthenticated callers cannot use up that budget.
-    pub(super) fn budget(&self, class: AccessClass) -> Option<Arc<MemoryBudget>> {
-        let class =
-            if class == AccessClass::Open && self.is_authenticated() { AccessClass::Known } else { class };
-        self.budgets.as_ref().map(|budgets| budgets.of(class).clone())
-    }
-
-    pub(super) fn watcher_budget(&self) -> Option<Arc<MemoryBudget>> {
-        if self.is_authenticated() {
-            return self.budget(AccessClass::Known);
-        }
-        self.budgets.as_ref().map(|budgets| budgets.watchers.clone())
-    }
-
-    fn is_authenticated(&self) -> bool {
+    pub(super) fn is_authenticated(&self) -> bool {
         self.certificate.is_some() || self.authenticated.load(Ordering::Relaxed)
     }
 }
@@ -74,12 +59,15 @@ pub trait Transport: AsyncRead + AsyncWrite + Send + Debug {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Debug> Transport for T {}
 
-#[derive(Debug)]
+#[derive(derive_more::Debug)]
 pub struct InboundConnection {
     stream: Pin<Box<dyn Transport>>,
     pub info: ConnectionInfo,
     /// The deadline for authentication. A connection that misses it is closed.
     authentication_timeout: Option<Pin<Box<Sleep>>>,
+    /// Ends when the connection must close, because it uses too much memory.
+    #[debug(skip)]
+    evicted: Option<Fuse<BoxFuture<'static, ()>>>,
     throttle: ReadThrottle,
     coalescer: WriteCoalescer,
     /// Counts the connection until it is closed.
@@ -89,7 +77,9 @@ pub struct InboundConnection {
 impl InboundConnection {
     pub fn new(stream: impl Transport + 'static, info: ConnectionInfo, permit: ConnectionPermit) -> Self {
         let (throttle, coalescer) = (ReadThrottle::new(), WriteCoalescer::default());
+        let account = info.memory.as_ref().map(|memory| memory.account.clone());
         Self {
+            evicted: account.map(|account| async move { account.evicted().await }.boxed().fuse()),
             stream: Box::pin(stream),
             info,
             authentication_timeout: None,
@@ -110,6 +100,16 @@ impl InboundConnection {
     /// Returns the stream without throttle, timeout and write buffer, for a protocol that has its own limits.
     pub fn into_parts(self) -> (Pin<Box<dyn Transport>>, ConnectionInfo, ConnectionPermit) {
         (self.stream, self.info, self._permit)
+    }
+
+    fn check_eviction(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        let is_evicted = |evicted: &mut Fuse<BoxFuture<'static, ()>>| {
+            evicted.is_terminated() || evicted.poll_unpin(cx).is_ready()
+        };
+        if self.evicted.as_mut().is_some_and(is_evicted) {
+            return Err(io::Error::new(io::ErrorKind::OutOfMemory, "the connection uses too much memory"));
+        }
+        Ok(())
     }
 
     fn is_timed_out(&mut self, cx: &mut Context<'_>) -> bool {
@@ -134,13 +134,14 @@ impl AsyncRead for InboundConnection {
         cx: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        self.check_eviction(cx)?;
         if self.is_timed_out(cx) {
             return Poll::Ready(Ok(()));
         }
         let Self { stream, info, throttle, coalescer, .. } = &mut *self;
         // Reading continues even if the flush has to wait for the client.
         let _pending = coalescer.poll_due_flush(stream.as_mut(), cx)?;
-        match info.budgets.is_none() || info.is_authenticated() {
+        match info.memory.is_none() || info.is_authenticated() {
             true => stream.as_mut().poll_read(cx, into),
             false => throttle.poll_read(&info.calls, stream.as_mut(), cx, into),
         }
@@ -157,6 +158,7 @@ impl AsyncWrite for InboundConnection {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.check_eviction(cx)?;
         let Self { stream, info, coalescer, .. } = &mut *self;
         // Unknown clients get no buffer, so that they use less memory. A known client never becomes unknown.
         match info.is_authenticated() || info.calls.is_lifted() {
@@ -170,11 +172,13 @@ impl AsyncWrite for InboundConnection {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.check_eviction(cx)?;
         let Self { stream, coalescer, .. } = &mut *self;
         coalescer.poll_flush(stream.as_mut(), cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.check_eviction(cx)?;
         let Self { stream, coalescer, .. } = &mut *self;
         ready!(coalescer.poll_flush_now(stream.as_mut(), cx))?;
         stream.as_mut().poll_shutdown(cx)

@@ -6,10 +6,12 @@
 
 use std::sync::Arc;
 
+use elastickv_store::MemoryBudget;
 use elastickv_sys::clock::SharedClock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::budget::MemoryBudgets;
+use super::bounded_body::WaitingCalls;
+use super::call_memory::ConnectionMemory;
 use crate::log_limit::LogLimit;
 
 const MAX_HANDSHAKES: usize = 512;
@@ -25,7 +27,8 @@ pub struct ConnectionLimit {
     log: LogLimit,
     /// Limits log lines about rejected connections.
     rejected_log: LogLimit,
-    budgets: Option<MemoryBudgets>,
+    memory: Option<MemoryBudget>,
+    waiting_calls: Arc<WaitingCalls>,
 }
 
 /// Occupies one slot of the connection limit until it is dropped.
@@ -41,7 +44,7 @@ impl ConnectionLimit {
         configured: usize,
         open_files: Option<u64>,
         clock: SharedClock,
-        budgets: Option<MemoryBudgets>,
+        memory: Option<MemoryBudget>,
     ) -> Self {
         let files = open_files.and_then(|files| usize::try_from(files / 2).ok()).unwrap_or(usize::MAX);
         let all = configured.min(files).min(Semaphore::MAX_PERMITS);
@@ -59,7 +62,8 @@ impl ConnectionLimit {
             clock,
             log: LogLimit::default(),
             rejected_log: LogLimit::default(),
-            budgets,
+            memory,
+            waiting_calls: Arc::default(),
         }
     }
 
@@ -92,8 +96,9 @@ impl ConnectionLimit {
         self.log.admit(self.clock.now())
     }
 
-    pub fn budgets(&self) -> Option<Arc<MemoryBudgets>> {
-        self.budgets.as_ref().map(|node| Arc::new(node.of_connection()))
+    /// The memory account and the limits for a new connection.
+    pub fn new_memory(&self) -> Option<Arc<ConnectionMemory>> {
+        Some(Arc::new(ConnectionMemory::new(self.memory.clone()?, self.waiting_calls.clone())))
     }
 }
 

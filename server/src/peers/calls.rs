@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use elastickv_proto::v1;
-use elastickv_store::{StoreError, TransportError};
+use elastickv_proto::v1::peer_client::PeerClient;
+use elastickv_store::{MemoryBudget, StoreError, TransportError};
 use elastickv_tls::NodeDialer;
 use elastickv_types::PeerAddress;
 use parking_lot::Mutex;
@@ -15,9 +16,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::client;
 use super::forwarding::transport_error;
 use super::request_stream::RequestStream;
+use crate::listener::BoundedChannel;
 use crate::net;
 
 const MAX_CONNECTIONS: usize = 16;
@@ -64,8 +65,12 @@ impl CallConnections {
     }
 
     /// The member executes the request at most once.
-    pub async fn call(&self, request: v1::CallRequest) -> Result<Bytes, TransportError> {
-        let result = self.send(request).await;
+    pub async fn call(
+        &self,
+        request: v1::CallRequest,
+        memory: &MemoryBudget,
+    ) -> Result<Bytes, TransportError> {
+        let result = self.send(request, memory).await;
         let mut support = self.support.lock();
         *support = match (&result, *support) {
             (Ok(_), StreamSupport::Unknown) => StreamSupport::Assumed,
@@ -76,7 +81,7 @@ impl CallConnections {
         result
     }
 
-    async fn send(&self, request: v1::CallRequest) -> Result<Bytes, TransportError> {
+    async fn send(&self, request: v1::CallRequest, memory: &MemoryBudget) -> Result<Bytes, TransportError> {
         let next_idle = || self.idle.lock().pop();
         while let Some((permit, stream)) = next_idle() {
             if let Some(result) = stream.send(request.clone()).await {
@@ -84,7 +89,9 @@ impl CallConnections {
             }
         }
         let permit = self.acquire()?;
-        let mut peer = client(permit.channel.clone());
+        let mut peer = PeerClient::new(BoundedChannel::new(permit.channel.clone(), memory))
+            .max_decoding_message_size(net::LARGEST_MESSAGE)
+            .max_encoding_message_size(net::LARGEST_MESSAGE);
         if *self.support.lock() == StreamSupport::Assumed {
             match CallStream::open(request.clone(), |requests| peer.stream_calls(requests)).await {
                 Err(status) if status.code() == Code::Unimplemented => {

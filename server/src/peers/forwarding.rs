@@ -13,8 +13,8 @@ use elastickv_consensus::Member;
 use elastickv_proto as proto;
 use elastickv_proto::v1;
 use elastickv_store::{
-    CommittedWrite, Consistency, DeleteRangeResult, Destination, EncodedCall, KeyHistory, Mutations,
-    RangeScan, ReadAt, ReadOutput, ReadValue, ScanPage, StoreError, Transport, TransportError,
+    CommittedWrite, Consistency, DeleteRangeResult, Destination, EncodedCall, KeyHistory, MemoryExhausted,
+    Mutations, RangeScan, ReadAt, ReadOutput, ReadValue, ScanPage, StoreError, Transport, TransportError,
     TransportFuture, Write,
 };
 use elastickv_types::{GroupId, LogIndex, RequestId, Timestamp, millis};
@@ -28,11 +28,13 @@ use tonic_prost::ProstCodec;
 use super::Peers;
 use crate::access::{CLUSTER_HEADER, FORWARDED_HEADER, REQUEST_ID_HEADER};
 use crate::error_response::remote_error;
+use crate::listener::{BoundedChannel, is_refused_response};
 use crate::net;
 
 pub(super) fn transport_error(status: &Status) -> TransportError {
     match remote_error(status) {
         Some(error) => TransportError::Failed(StoreError::Remote(error.into())),
+        None if is_refused_response(status) => TransportError::Failed(MemoryExhausted.into()),
         None if net::never_sent(status) => TransportError::NotSent,
         None => TransportError::ConnectionLost,
     }
@@ -60,6 +62,7 @@ impl Peers {
             headers.insert(REQUEST_ID_HEADER, id);
         }
         let channel = self.connections.to(&to.member.name, &to.member.address);
+        let channel = channel.map(|channel| BoundedChannel::new(channel, &self.memory));
         Box::pin(async move {
             let mut client = Grpc::new(channel.map_err(|_| TransportError::NotSent)?)
                 .max_decoding_message_size(net::LARGEST_MESSAGE)
@@ -79,7 +82,10 @@ impl Transport for Peers {
         let EncodedCall { procedure, request, needs_leader, is_repeated } = call;
         let envelope = Some(self.envelope(GroupId::CONTROL, &to));
         let request = v1::CallRequest { envelope, procedure, request, needs_leader, is_repeated };
-        Box::pin(async move { connections.map_err(|_| TransportError::NotSent)?.call(request).await })
+        let memory = self.memory.clone();
+        Box::pin(
+            async move { connections.map_err(|_| TransportError::NotSent)?.call(request, &memory).await },
+        )
     }
 
     fn begin(&self, to: Destination<'_>, at: ReadAt) -> TransportFuture<Timestamp> {

@@ -14,6 +14,7 @@ mod deletes;
 mod full_disk;
 mod full_leader;
 mod late_learner;
+mod memory_budget;
 mod snapshot_transfer;
 mod start_on_full_disk;
 mod unauthenticated;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_store::{MEMORY_UNIT_BYTES, MemoryAccount, MemoryCharge};
 use http::StatusCode;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
@@ -13,7 +14,6 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use crate::service::{ClientStream, DynamodbService};
@@ -24,28 +24,14 @@ const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 const MAX_HEADER_BYTES: usize = 16 << 10;
 const MAX_BODY_BYTES: usize = 16 << 20;
-/// This part of each body needs no budget. So large requests cannot lock out small ones.
-const FREE_BODY_BYTES: usize = 16 << 10;
-
-/// The memory for the bodies of all unanswered requests. A signature covers the body, so the node must read the body
-/// before it knows the client. Unknown clients have their own budget.
-#[derive(Debug)]
-pub struct BodyBudgets {
-    trusted: Semaphore,
-    unknown: Semaphore,
-}
-
-impl Default for BodyBudgets {
-    fn default() -> Self {
-        Self { trusted: Semaphore::new(16 * MAX_BODY_BYTES), unknown: Semaphore::new(4 * MAX_BODY_BYTES) }
-    }
-}
 
 pub struct Connection {
     pub service: Arc<DynamodbService>,
     pub address: SocketAddr,
     /// With a sequence number, this identifies a request that the store forwards twice.
     pub session: Bytes,
+    /// The current request and the unsent responses.
+    memory: MemoryAccount,
     state: Mutex<ConnectionState>,
 }
 
@@ -64,7 +50,8 @@ pub async fn serve(service: Arc<DynamodbService>, stream: Box<dyn ClientStream>,
         deadline: Instant::now() + AUTHENTICATION_TIMEOUT,
     };
     let session = Bytes::copy_from_slice(&service.settings.random.bytes16());
-    let connection = &Connection { service, address, session, state: Mutex::new(state) };
+    let memory = service.store.memory().new_account();
+    let connection = &Connection { service, address, session, memory, state: Mutex::new(state) };
     connection.extend_deadline();
     let handler = service_fn(|request| async move {
         connection.extend_deadline();
@@ -72,12 +59,16 @@ pub async fn serve(service: Arc<DynamodbService>, stream: Box<dyn ClientStream>,
         connection.extend_deadline();
         response
     });
-    let served =
-        http1::Builder::new().max_buf_size(MAX_HEADER_BYTES).serve_connection(TokioIo::new(stream), handler);
+    // With `writev`, the library keeps the charged buffer of a response instead of a copy.
+    let served = http1::Builder::new()
+        .max_buf_size(MAX_HEADER_BYTES)
+        .writev(true)
+        .serve_connection(TokioIo::new(stream), handler);
     let (mut served, mut expired) = (pin!(served), pin!(connection.expired()));
     tokio::select! {
         _ = &mut served => return,
         () = &mut expired => return,
+        () = connection.memory.evicted() => return,
         _ = closing.wait_for(|is_closing| *is_closing) => {}
     }
     served.as_mut().graceful_shutdown();
@@ -87,10 +78,10 @@ pub async fn serve(service: Arc<DynamodbService>, stream: Box<dyn ClientStream>,
     }
 }
 
-/// A complete body. It counts against its budget until it is dropped.
-pub struct RequestBody<'a> {
+/// A complete body. It counts against the memory budget until it is dropped.
+pub struct RequestBody {
     pub bytes: Bytes,
-    _charge: Option<SemaphorePermit<'a>>,
+    _charge: MemoryCharge,
 }
 
 impl Connection {
@@ -119,35 +110,36 @@ impl Connection {
         }
     }
 
-    pub async fn read_body(&self, mut body: Incoming) -> Result<RequestBody<'_>, StatusCode> {
-        let budgets = &self.service.budgets;
-        let budget = if self.state.lock().is_trusted { &budgets.trusted } else { &budgets.unknown };
-        let result = collect(&mut body, budget).await;
+    /// The response counts against the memory budget until it is sent.
+    pub fn charge_response(&self, body: Bytes) -> Bytes {
+        if body.len() < MEMORY_UNIT_BYTES { body } else { self.memory.attach(body) }
+    }
+
+    pub async fn read_body(&self, mut body: Incoming) -> Result<RequestBody, StatusCode> {
+        // A signature covers the body, so the node must read the body before it knows the client.
+        let is_trusted = self.state.lock().is_trusted;
+        let account = if is_trusted { &self.memory } else { self.service.store.memory().unauthenticated() };
+        let result = collect(&mut body, account).await;
         // If the node closed the connection while the client is sending, the client would not see the error.
         while result.is_err() && matches!(body.frame().await, Some(Ok(_))) {}
         result
     }
 }
 
-async fn collect<'a>(
+async fn collect(
     body: &mut (impl Body<Data = Bytes> + Unpin),
-    budget: &'a Semaphore,
-) -> Result<RequestBody<'a>, StatusCode> {
-    let (mut bytes, mut charge) = (Vec::new(), None::<SemaphorePermit<'_>>);
+    account: &MemoryAccount,
+) -> Result<RequestBody, StatusCode> {
+    let (mut bytes, charge) = (Vec::new(), account.new_charge());
     while let Some(frame) = body.frame().await {
         let data = frame.map_err(|_| StatusCode::BAD_REQUEST)?.into_data().unwrap_or_default();
         if bytes.len() + data.len() > MAX_BODY_BYTES {
             return Err(StatusCode::PAYLOAD_TOO_LARGE);
         }
         bytes.extend_from_slice(&data);
-        let charged = FREE_BODY_BYTES + charge.as_ref().map_or(0, SemaphorePermit::num_permits);
-        if let Ok(missing @ 1..) = u32::try_from(bytes.len().saturating_sub(charged)) {
-            // Waiting could deadlock, because every request holds a part of the budget.
-            let permit = budget.try_acquire_many(missing).map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
-            match &mut charge {
-                Some(charge) => charge.merge(permit),
-                None => charge = Some(permit),
-            }
+        // Unauthenticated callers share one account. A small request must fit even if that account is full.
+        if bytes.len() >= MEMORY_UNIT_BYTES {
+            charge.resize(bytes.len()).map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
         }
     }
     Ok(RequestBody { bytes: bytes.into(), _charge: charge })
@@ -160,19 +152,20 @@ mod tests {
 
     use super::*;
 
-    async fn receive(frames: usize, budget: &Semaphore) -> Result<RequestBody<'_>, StatusCode> {
-        let frames = (0..frames).map(|_| Ok::<_, ()>(Frame::data(Bytes::from(vec![0; FREE_BODY_BYTES]))));
-        collect(&mut StreamBody::new(futures_util::stream::iter(frames)), budget).await
+    async fn receive(frames: usize, account: &MemoryAccount) -> Result<RequestBody, StatusCode> {
+        let frame = |_| Ok::<_, ()>(Frame::data(Bytes::from(vec![0; MEMORY_UNIT_BYTES / 2])));
+        collect(&mut StreamBody::new(futures_util::stream::iter((0..frames).map(frame))), account).await
     }
 
     #[tokio::test]
-    async fn large_bodies_share_a_budget_and_small_ones_always_fit() {
-        let budget = Semaphore::new(3 * FREE_BODY_BYTES);
-        let first = receive(3, &budget).await.unwrap();
-        assert_eq!(receive(3, &budget).await.err(), Some(StatusCode::SERVICE_UNAVAILABLE));
-        let second = receive(2, &budget).await.unwrap();
-        assert!(budget.available_permits() == 0 && receive(1, &budget).await.is_ok());
+    async fn large_bodies_of_unknown_clients_share_a_quota_and_small_ones_always_fit() {
+        let budget = elastickv_store::MemoryBudget::new(8 * 3 * MEMORY_UNIT_BYTES);
+        let account = budget.unauthenticated();
+        let first = receive(4, account).await.unwrap();
+        assert_eq!(receive(4, account).await.err(), Some(StatusCode::SERVICE_UNAVAILABLE));
+        let second = receive(3, account).await.unwrap();
+        assert!(receive(1, account).await.is_ok());
         drop((first, second));
-        assert_eq!(budget.available_permits(), 3 * FREE_BODY_BYTES);
+        assert_eq!(budget.statistics().used, 0);
     }
 }

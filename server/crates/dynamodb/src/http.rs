@@ -57,7 +57,7 @@ pub async fn respond(
         .status(u16::try_from(status).unwrap_or(500))
         .header(header::CONTENT_TYPE, json_type(&request).unwrap_or(PLAIN_JSON))
         .header("x-amz-crc32", crc32fast::hash(&body))
-        .body(Full::new(body))
+        .body(Full::new(connection.charge_response(body)))
 }
 
 impl Exchange<'_> {

@@ -14,7 +14,7 @@ use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
-use crate::connection::{self, BodyBudgets};
+use crate::connection;
 use crate::executor::Executor;
 use crate::maintenance;
 
@@ -56,7 +56,6 @@ pub struct DynamodbService {
     pub(crate) store: Store,
     pub(crate) settings: DynamodbSettings,
     pub(crate) executor: Arc<Executor>,
-    pub(crate) budgets: BodyBudgets,
     /// Each connection has a receiver.
     pub(crate) closing: watch::Sender<bool>,
 }
@@ -67,13 +66,7 @@ impl DynamodbService {
     pub fn start(store: Store, settings: DynamodbSettings) -> io::Result<Arc<Self>> {
         let executor = Executor::start(store.clone(), settings.random.clone(), settings.gc_retention)?;
         task::spawn(maintenance::run(executor.clone()));
-        Ok(Arc::new(Self {
-            store,
-            settings,
-            executor,
-            budgets: BodyBudgets::default(),
-            closing: watch::Sender::new(false),
-        }))
+        Ok(Arc::new(Self { store, settings, executor, closing: watch::Sender::new(false) }))
     }
 
     /// Serves one client until its connection ends.

@@ -53,7 +53,8 @@ impl<'t> Context<'t> {
         let (command, mut args) = Command::find(words)?;
         let handler =
             command.data.ok_or(CommandError::fixed("ERR This Redis command is not allowed from script"))?;
-        // Plain reads need no limit, because no write waits for them.
+        self.storage.rows.meter().release();
+        // The store limits the time of plain reads.
         if self.scripts.is_some() {
             self.storage.limit_time(self.shared.script_time());
         }

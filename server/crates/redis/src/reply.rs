@@ -82,6 +82,7 @@ impl Reply {
     /// Uses the error codes for which Redis clients have their own handling, such as a retry.
     pub fn from_store_error(error: &StoreError) -> Self {
         let code = match error.kind() {
+            _ if matches!(error, StoreError::ReadTimedOut(_)) => "ERR",
             ErrorKind::Unavailable => "CLUSTERDOWN",
             ErrorKind::Conflict | ErrorKind::Locked | ErrorKind::Busy => "TRYAGAIN",
             ErrorKind::StorageFull => "OOM",

@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use elastickv_consensus::GroupError;
 use elastickv_mvcc::RowError;
-use elastickv_txn::{LimitError, ReadFailure, WriteError};
+use elastickv_txn::{LimitError, MemoryExhausted, ReadFailure, WriteError};
 use elastickv_types::FullNodeId;
 
 use crate::{Identity, Role, StepRejection};
@@ -59,6 +60,12 @@ pub enum StoreError {
     Lagging,
     #[error("too many requests are waiting for the leader; try again")]
     TooManyCalls,
+    #[error("too many long reads are running; try again, or read less data at once")]
+    TooManyLongReads,
+    #[error("the read exceeded its time limit of {0:?}; read less data at once")]
+    ReadTimedOut(Duration),
+    #[error(transparent)]
+    Memory(#[from] MemoryExhausted),
     #[error("another member runs an older release without {0:?}; upgrade all members")]
     UnknownProcedure(String),
     #[error("a member does not answer")]
@@ -106,12 +113,13 @@ impl StoreError {
             Self::NoLeader
             | Self::DataGroupUnavailable
             | Self::ReadInterrupted(_)
+            | Self::ReadTimedOut(_)
             | Self::Stopping
             | Self::Lagging
             | Self::Unreachable
             | Self::UnknownProcedure(_) => ErrorKind::Unavailable,
             Self::WriteInterrupted(_) => ErrorKind::OutcomeUnknown,
-            Self::TooManyCalls => ErrorKind::Busy,
+            Self::TooManyCalls | Self::TooManyLongReads | Self::Memory(_) => ErrorKind::Busy,
             Self::MalformedMessage => ErrorKind::Damaged,
             Self::Remote(error) => error.kind,
         }
@@ -163,6 +171,7 @@ impl StoreError {
 fn read_kind(failure: &ReadFailure) -> ErrorKind {
     match failure {
         ReadFailure::Group(_) | ReadFailure::NotOwner => ErrorKind::Unavailable,
+        ReadFailure::Memory(_) => ErrorKind::Busy,
         ReadFailure::Rows(error) if error.waits_for().is_some() => ErrorKind::Unavailable,
         ReadFailure::Rows(RowError::ReadTimestampCompacted { .. }) => ErrorKind::Conflict,
         ReadFailure::Rows(RowError::MalformedToken { .. } | RowError::ForeignToken { .. })

@@ -11,6 +11,7 @@ mod groups;
 mod internal_calls;
 mod leaders;
 mod procedure;
+mod read_limits;
 mod reads;
 mod reserved_keys;
 mod responses;
@@ -38,8 +39,8 @@ pub use elastickv_fsm::{CommittedWrite, KeySpan, Mutation, Mutations, MutationsB
 pub use elastickv_mvcc::{ChangedVersion, KeyHistory, KeyVersion, ReadValue, ScanToken, ScannedPair};
 pub use elastickv_tls::PresentedCertificate;
 pub use elastickv_txn::{
-    Consistency, DeleteRangeResult, ExpectedKeyState, HoldId, KeyCondition, LimitError, RangeScan, ReadAt,
-    ReadOutput, ScanPage,
+    Consistency, DeleteRangeResult, ExpectedKeyState, HoldId, KeyCondition, LimitError, MEMORY_UNIT_BYTES,
+    MemoryAccount, MemoryBudget, MemoryCharge, MemoryExhausted, RangeScan, ReadAt, ReadOutput, ScanPage,
 };
 
 pub use access::{
@@ -50,6 +51,7 @@ pub use error::{ErrorKind, RemoteError, StoreError};
 pub use groups::{Group, Groups, SAMPLE_EVERY, Sample, replica_store_id};
 pub use internal_calls::{GroupProcedure, MemberProcedure};
 pub use procedure::{CallKind, EncodedCall, Procedure};
+pub use read_limits::Meter;
 pub use responses::EarlierResponse;
 pub use routing::{CallOrigin, REPEAT_WINDOW};
 pub use transaction::{Freshness, PendingTransaction, Row, RowPage, Transaction, WriteSize};
@@ -86,6 +88,7 @@ pub struct Store {
     leader_hints: Arc<leaders::LeaderHints>,
     cluster_clock: Arc<cluster_clock::ClusterClock>,
     read_changes: Arc<watch::ReadChanges>,
+    read_queues: Arc<read_limits::ReadQueues>,
     outcome_batches: across_groups::OutcomeBatches,
     /// Set once all members are known to support parallel commits.
     may_stage: Arc<AtomicBool>,
@@ -107,6 +110,7 @@ impl Store {
         let parts = Arc::new(parts);
         let store = Self {
             parts,
+            read_queues: Arc::default(),
             procedures,
             leader_hints,
             cluster_clock,
@@ -126,6 +130,11 @@ impl Store {
 
     pub fn groups(&self) -> &Groups {
         &self.parts.groups
+    }
+
+    /// The memory budget of this node.
+    pub fn memory(&self) -> &MemoryBudget {
+        self.groups().control().memory()
     }
 
     pub fn request_timeout(&self) -> Duration {

@@ -130,7 +130,14 @@ impl Store {
             let is_repeated = was_sent.swap(true, Ordering::Relaxed);
             let call = EncodedCall { is_repeated, ..EncodedCall::new::<P>(request, true) };
             let response = self.parts.transport.serve_call(leader, call);
-            response.map(|response| decode(response?).map_err(|_| TransportError::ConnectionLost)).boxed()
+            let decode = move |response: Result<Bytes, _>| match response {
+                // This node had no memory for the response, but the leader has executed the call.
+                Err(TransportError::Failed(StoreError::Memory(_))) if kind != CallKind::Read => {
+                    Err(TransportError::ConnectionLost)
+                }
+                response => decode(response?).map_err(|_| TransportError::ConnectionLost),
+            };
+            response.map(decode).boxed()
         };
         self.route_to_control(Requester::INTERNAL, RequestKind::Procedure(kind)).run(local, remote).await
     }

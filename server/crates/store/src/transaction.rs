@@ -16,17 +16,16 @@ use std::num::NonZeroUsize;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use elastickv_consensus::GroupError;
 use elastickv_engine::Direction;
 use elastickv_fsm::{KeySet, KeySpan, Mutation, Mutations, ReadSet};
 use elastickv_mvcc::{ValueExpiry, expiry};
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_txn::{Consistency, LimitError, Limits, ReadFailure, ReadPoint, WriteError, WriteRequest};
+use elastickv_txn::{Consistency, LimitError, Limits, ReadPoint, WriteError, WriteRequest};
 use elastickv_types::Timestamp;
 
 use crate::across_groups::Plan;
 use crate::snapshot::{ClusterSnapshot, Snapshot};
-use crate::{Requester, Role, Store, StoreError};
+use crate::{Meter, Requester, Role, Store, StoreError};
 
 /// The maximum number of rows that the open savepoints may change together.
 const MAX_SAVEPOINT_ROWS: usize = 250_000;
@@ -108,6 +107,7 @@ pub struct Transaction {
     may_commit: bool,
     layers: RefCell<Vec<WriteLayer>>,
     reads: RefCell<RecordedReads>,
+    meter: Meter,
 }
 
 /// A transaction whose timestamp is chosen, but whose snapshot is not open yet.
@@ -117,6 +117,7 @@ pub struct PendingTransaction {
     /// If the ceiling cannot be raised, the snapshot is older than this time. A TTL must not start in the past then.
     wall_time: Timestamp,
     limits: Limits,
+    pub(crate) meter: Meter,
 }
 
 #[derive(Debug)]
@@ -138,7 +139,23 @@ impl PendingTransaction {
             Source::Cluster(store, at) => (Snapshot::Cluster(ClusterSnapshot::new(store, at)), self.limits),
         };
         let now_ms = view.now().max(self.wall_time).unix_ms();
-        Ok(Transaction { view, now_ms, limits, may_commit: true, layers, reads: RefCell::default() })
+        Ok(Transaction {
+            view,
+            now_ms,
+            limits,
+            may_commit: true,
+            layers,
+            reads: RefCell::default(),
+            meter: self.meter,
+        })
+    }
+
+    pub(crate) fn open_read_only(self) -> Result<Transaction, StoreError> {
+        Ok(Transaction { may_commit: false, ..self.open()? })
+    }
+
+    pub(crate) fn is_local(&self) -> bool {
+        matches!(self.source, Source::Local(_))
     }
 }
 
@@ -161,33 +178,8 @@ impl Store {
             }
             Freshness::Settled => Source::Local(coordinator.settled_read_point().await?),
         };
-        Ok(PendingTransaction { source, wall_time, limits: *coordinator.limits() })
-    }
-
-    /// Runs a short, linearizable, read-only transaction on this node, which must be the leader.
-    pub async fn read_local<T: Send + 'static>(
-        &self,
-        read: impl Fn(&Transaction) -> T + Clone + Send + 'static,
-    ) -> Result<T, StoreError> {
-        let attempt = async |freshness| {
-            let (pending, read) = (self.begin_local(freshness).await?, read.clone());
-            let is_local = matches!(pending.source, Source::Local(_));
-            let run = move || {
-                let transaction = Transaction { may_commit: false, ..pending.open()? };
-                let output = read(&transaction);
-                Ok::<_, StoreError>((output, transaction.needs_settled_snapshot()))
-            };
-            // A thread of the pool must not wait for another lookup, which may need a thread of the pool too.
-            let output = match is_local {
-                true => self.groups().control().read_pool().run(run).await,
-                false => elastickv_sys::task::blocking_for_client(run).await.ok(),
-            };
-            output.ok_or_else(|| ReadFailure::from(GroupError::Stopped("a read panicked".to_owned())))?
-        };
-        match attempt(Freshness::Acknowledged).await? {
-            (output, false) => Ok(output),
-            (_, true) => Ok(attempt(Freshness::Settled).await?.0),
-        }
+        let meter = Meter::new(&self.memory().new_account());
+        Ok(PendingTransaction { source, wall_time, limits: *coordinator.limits(), meter })
     }
 
     /// Commits a transaction, and waits until a majority has stored it. A transaction without writes needs no commit.
@@ -228,6 +220,10 @@ impl Transaction {
         self.view.timestamp()
     }
 
+    pub fn meter(&self) -> &Meter {
+        &self.meter
+    }
+
     pub fn get(&self, key: &Bytes) -> Result<Option<Row>, StoreError> {
         let row = self.get_unvalidated(key)?;
         if self.may_commit && self.written(key).is_none() {
@@ -262,9 +258,10 @@ impl Transaction {
             missed.insert(key.clone());
             return Ok(None);
         }
-        let stored = self.view.get(key)?;
+        let stored = self.meter.load(key, || self.view.get(key))?;
         let row = stored.and_then(|stored| self.visible(stored.value, stored.expire_at));
         self.reads.borrow_mut().cache_row(key, row.clone());
+        self.meter.record_rows(size_of_row(key, row.as_ref()), self.reads.borrow().cached_bytes)?;
         Ok(row)
     }
 
@@ -301,6 +298,7 @@ impl Transaction {
     /// Whether the key was written or deleted after a timestamp. Includes the writes of this transaction.
     pub fn changed_after(&self, key: &Bytes, timestamp: Timestamp) -> Result<bool, StoreError> {
         self.limits.check_key(key)?;
+        self.meter.check(key.len())?;
         self.reads.borrow_mut().keys.entry(key.clone()).or_default();
         Ok(self.view.changed_after(key, timestamp)? || self.written(key).is_some())
     }
@@ -348,6 +346,8 @@ impl Transaction {
             return Ok(RowPage { rows: Vec::new(), next: None });
         }
         let page = self.view.scan(start, end, direction, limit, self.limits.page_bytes)?;
+        let bytes = page.pairs.iter().map(|pair| CACHE_ENTRY_BYTES + pair.key.len() + pair.value.len()).sum();
+        self.meter.record_rows(bytes, bytes + self.reads.borrow().cached_bytes)?;
         let next = page.next.map(|token| token.position().clone());
         let (start, end) = match direction {
             Direction::Forward => (start, next.as_ref().unwrap_or(end)),

@@ -16,7 +16,6 @@ use elastickv_fsm::{KeySet, KeySpan, LockStatistics};
 use elastickv_mvcc::{
     KeyHistory, PageLimit, ReadPins, ReadValue, RowError, ScanRequest, ScanToken, ScannedPair, expiry,
 };
-use elastickv_sys::task;
 use elastickv_types::{LogIndex, Timestamp};
 
 use crate::background::BackgroundTask;
@@ -27,6 +26,7 @@ use crate::holds::{HoldId, HoldStats, Holds};
 use crate::limits::{LimitError, Limits};
 use crate::lock_cleanup;
 use crate::lock_waits::LockWaits;
+use crate::memory::{MEMORY_UNIT_BYTES, MemoryBudget, MemoryCharge};
 use crate::proposer::{AdmissionCheck, Proposer};
 use crate::read_pool::ReadPool;
 use crate::reads::{Consistency, ReadAt, ReadCoordinator, ReadFailure, ReadPoint, TimestampedView};
@@ -94,6 +94,7 @@ pub struct CoordinatorParts {
     /// The rate of garbage collection in rows per second; `None` disables it.
     pub gc_rate: Option<NonZeroU32>,
     pub read_pool: ReadPool,
+    pub memory: MemoryBudget,
     pub lock_waits: LockWaits,
     pub rules: ReadSafetyRules,
 }
@@ -106,6 +107,7 @@ pub struct Coordinator {
     proposer: Proposer,
     reads: ReadCoordinator,
     read_pool: ReadPool,
+    memory: MemoryBudget,
     limits: Limits,
     admission: AdmissionCheck,
     pins: ReadPins,
@@ -125,6 +127,7 @@ impl Coordinator {
             retention,
             gc_rate,
             read_pool,
+            memory,
             lock_waits,
             rules,
         } = parts;
@@ -155,6 +158,7 @@ impl Coordinator {
             proposer,
             reads,
             read_pool,
+            memory,
             limits,
             admission,
             pins,
@@ -171,6 +175,11 @@ impl Coordinator {
 
     pub fn limits(&self) -> &Limits {
         &self.limits
+    }
+
+    /// The memory budget of the node.
+    pub fn memory(&self) -> &MemoryBudget {
+        &self.memory
     }
 
     pub fn clock(&self) -> &HybridClock {
@@ -238,10 +247,18 @@ impl Coordinator {
             return Ok(ReadOutput { index, at, found: found.pop().flatten() });
         }
         let point = self.reads.single_read_point(KeySet::Key(&key), at, consistency).await?;
-        self.look_up(move || {
-            read_output(point.open_for(KeySet::Key(&key))?, |read| Ok(read.rows().get(&key, read.at)?))
-        })
-        .await
+        let large_keys = self.read_pool.large_keys().clone();
+        let is_large = {
+            let (large_keys, key) = (large_keys.clone(), key.clone());
+            move || large_keys.contains(&key)
+        };
+        let lookup = move || {
+            let read = point.open_for(KeySet::Key(&key))?;
+            let output = read_output(read, |read| Ok(read.rows().get(&key, read.at)?))?;
+            large_keys.record(&key, value_bytes(&output.found));
+            Ok(output)
+        };
+        self.look_up_values(lookup, is_large, value_bytes).await
     }
 
     /// Reads several keys at one timestamp, in the given order. Stops when a page is full, but returns at
@@ -254,6 +271,11 @@ impl Coordinator {
     ) -> Result<ReadOutput<Vec<Option<ReadValue>>>, ReadFailure> {
         self.limits.check_keys(keys)?;
         let (key_set, keys, page_bytes) = (KeySet::Keys(keys), keys.to_vec(), self.limits.page_bytes);
+        let large_keys = self.read_pool.large_keys().clone();
+        let is_large = {
+            let (large_keys, keys) = (large_keys.clone(), keys.clone());
+            move || keys.iter().any(|key| large_keys.contains(key))
+        };
         let read_page = move |point: ReadPoint| {
             let read = point.open_for(KeySet::Keys(&keys))?;
             let (mut found, mut bytes, mut has_expired) = (Vec::with_capacity(keys.len()), 0, false);
@@ -261,7 +283,8 @@ impl Coordinator {
                 let value = read.rows().get(key, read.settled)?;
                 has_expired |=
                     value.as_ref().is_some_and(|value| expiry::is_expired(value.expire_at, read.at));
-                bytes += value.as_ref().map_or(0, |found| found.value.len());
+                bytes += value_bytes(&value);
+                large_keys.record(key, value_bytes(&value));
                 if bytes > page_bytes && !found.is_empty() {
                     break;
                 }
@@ -270,13 +293,14 @@ impl Coordinator {
             read_output(read, |_| Ok((found, has_expired)))
         };
         let read_again = read_page.clone();
+        let size = |(values, _): &(Vec<_>, bool)| values.iter().map(value_bytes).sum::<usize>();
         let point = self.reads.single_read_point(key_set, at, consistency).await?;
-        let mut output = self.look_up(move || read_page(point)).await?;
+        let mut output = self.look_up_values(move || read_page(point), is_large.clone(), size).await?;
         if output.found.1 {
             // The result contains a value that has just expired. Other readers may already have seen the value as
             // expired. So wait for pending writes and read again at a later timestamp.
             let point = self.reads.repeatable_read_point(key_set, at, consistency).await?;
-            output = self.look_up(move || read_again(point)).await?;
+            output = self.look_up_values(move || read_again(point), is_large, size).await?;
         }
         let ReadOutput { index, at, found: (found, _) } = output;
         Ok(ReadOutput { index, at, found })
@@ -288,6 +312,28 @@ impl Coordinator {
     ) -> Result<T, ReadFailure> {
         let output = self.read_pool.run(lookup).await;
         output.ok_or_else(|| GroupError::Stopped("a row lookup panicked".to_owned()))?
+    }
+
+    /// The values count against the memory budget until the caller runs again. Large values are read like pages, so
+    /// that the lookup threads stay available.
+    async fn look_up_values<T: Send + 'static>(
+        &self,
+        lookup: impl FnOnce() -> Result<ReadOutput<T>, ReadFailure> + Send + 'static,
+        is_large: impl FnOnce() -> bool + Send + 'static,
+        size: fn(&T) -> usize,
+    ) -> Result<ReadOutput<T>, ReadFailure> {
+        let memory = self.memory.clone();
+        let lookup = move || {
+            let output = lookup()?;
+            Ok::<_, ReadFailure>((charge_result(&memory, size(&output.found))?, output))
+        };
+        // The check runs as late as possible, because an earlier lookup in the queue may find the first large value.
+        let unless_large = move || Ok(if is_large() { Err(lookup) } else { Ok(lookup()?) });
+        let (_charge, output) = match self.look_up(unless_large).await? {
+            Ok(charged) => charged,
+            Err(lookup) => Box::pin(self.read_pool.read_page(lookup)).await?,
+        };
+        Ok(output)
     }
 
     pub async fn scan(
@@ -306,8 +352,10 @@ impl Coordinator {
         let pairs = NonZeroUsize::new(max_pairs.min(self.limits.page_pairs));
         let limit =
             pairs.map(|pairs| PageLimit { pairs, bytes: self.limits.page_bytes, visited: MAX_VISITED_ROWS });
-        let mut output = task::in_place(|| read_output(read, |read| Ok(scan.page(read, max_pairs, limit)?)))?;
+        let read_page = || read_output(read, |read| Ok(scan.page(read, max_pairs, limit)?));
+        let mut output = self.read_pool.read_page(read_page).await?;
         let page = &mut output.found;
+        charge_result(&self.memory, page.pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum())?;
         if page.truncated && !scan.resumes {
             return Err(ReadFailure::ScanTooLarge { pairs: page.pairs.len() });
         }
@@ -335,7 +383,10 @@ impl Coordinator {
         let pairs = limit.unwrap_or(usize::MAX).min(self.limits.page_pairs);
         let pairs = NonZeroUsize::new(pairs).unwrap_or(NonZeroUsize::MIN);
         let limit = PageLimit { pairs, bytes: self.limits.page_bytes, visited: MAX_VISITED_ROWS };
-        task::in_place(|| read_output(read, |read| Ok(read.rows().history(key, read.at, limit)?)))
+        let read_page = || read_output(read, |read| Ok(read.rows().history(key, read.at, limit)?));
+        let output = self.read_pool.read_page(read_page).await?;
+        charge_result(&self.memory, output.found.versions.iter().map(|version| version.value.len()).sum())?;
+        Ok(output)
     }
 
     /// Allocates timestamps for clients. The new timestamps are above all previously assigned timestamps and below all
@@ -410,6 +461,15 @@ impl RangeScan {
         let truncated = page.next.is_some() && page.pairs.len() < max_pairs;
         Ok(ScanPage { pairs: page.pairs, truncated, next: page.next, at, held_until: None })
     }
+}
+
+fn value_bytes(found: &Option<ReadValue>) -> usize {
+    found.as_ref().map_or(0, |found| found.value.len())
+}
+
+/// Fails if the memory budget has no room for a result of this size.
+fn charge_result(memory: &MemoryBudget, bytes: usize) -> Result<Option<MemoryCharge>, ReadFailure> {
+    Ok((bytes >= MEMORY_UNIT_BYTES).then(|| memory.new_account().reserve(bytes)).transpose()?)
 }
 
 fn read_output<T>(

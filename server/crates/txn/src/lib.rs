@@ -10,9 +10,11 @@ mod coordinator;
 mod digest;
 mod gc_scheduler;
 mod holds;
+mod large_keys;
 mod limits;
 mod lock_cleanup;
 mod lock_waits;
+mod memory;
 mod proposer;
 mod read_pool;
 mod reads;
@@ -33,8 +35,12 @@ pub use coordinator::{
 pub use digest::{DigestPosition, ReplicaDigest};
 pub use gc_scheduler::GcStats;
 pub use holds::{HoldId, HoldStats};
+pub use large_keys::LargeKeys;
 pub use limits::{LimitError, Limits};
 pub use lock_waits::LockWaits;
+pub use memory::{
+    MEMORY_UNIT_BYTES, MemoryAccount, MemoryBudget, MemoryCharge, MemoryExhausted, MemoryStatistics,
+};
 pub use proposer::AdmissionCheck;
 pub use read_pool::ReadPool;
 pub use reads::{Consistency, ReadAt, ReadFailure, ReadPoint, TimestampedView};

@@ -18,7 +18,9 @@ use std::time::Duration;
 use elastickv_sys::clock::SystemClock;
 use elastickv_sys::task;
 use parking_lot::{Condvar, Mutex};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, Semaphore, oneshot};
+
+use crate::LargeKeys;
 
 type Lookup = Box<dyn FnOnce() + Send>;
 
@@ -30,6 +32,11 @@ const THREADS_PER_BATCH: usize = 2;
 /// A lookup in memory is faster than this, and a read from a disk is slower.
 const SLOW_LOOKUP: Duration = Duration::from_micros(100);
 
+/// A page is in memory before its size is known. This limit bounds the memory that the budget does not count yet.
+const MAX_RUNNING_PAGES: usize = 8;
+/// A waiter for a page checks again after this time, because the notified waiter may belong to a stalled stream.
+const PAGE_RETRY_DELAY: Duration = Duration::from_millis(100);
+
 /// The pool runs until the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct ReadPool(Arc<PoolGuard>);
@@ -40,6 +47,9 @@ struct PoolGuard {
     shared: Arc<SharedQueue>,
     /// Wakes a thread if a lookup is waiting.
     waker: Waker,
+    pages: Semaphore,
+    page_ended: Notify,
+    large_keys: LargeKeys,
 }
 
 #[derive(Default, derive_more::Debug)]
@@ -61,7 +71,7 @@ struct LookupQueue {
 impl ReadPool {
     pub fn start() -> io::Result<Self> {
         let shared = Arc::<SharedQueue>::default();
-        let guard = PoolGuard { waker: shared.clone().into(), shared };
+        let guard = PoolGuard::new(shared);
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         for number in 0..MAX_THREADS.min(cores * THREADS_PER_CORE) {
             let shared = guard.shared.clone();
@@ -85,6 +95,39 @@ impl ReadPool {
         }));
         task::wake_after_ready_tasks(&self.0.waker);
         answer.await.ok()
+    }
+
+    pub fn large_keys(&self) -> &LargeKeys {
+        &self.0.large_keys
+    }
+
+    /// Reads a page of rows or a large value on the current thread. Only a few such reads run at a time.
+    pub async fn read_page<T>(&self, read: impl FnOnce() -> T) -> T {
+        let PoolGuard { pages, page_ended, .. } = &*self.0;
+        // `acquire` would hand a permit to a waiter that is not polled anymore, because its client does not read.
+        let permit = loop {
+            if let Ok(permit) = pages.try_acquire() {
+                break permit;
+            }
+            drop(tokio::time::timeout(PAGE_RETRY_DELAY, page_ended.notified()).await);
+        };
+        let page = task::in_place(read);
+        drop(permit);
+        page_ended.notify_one();
+        page
+    }
+}
+
+impl PoolGuard {
+    fn new(shared: Arc<SharedQueue>) -> Self {
+        let pages = Semaphore::new(MAX_RUNNING_PAGES);
+        Self {
+            waker: shared.clone().into(),
+            shared,
+            pages,
+            page_ended: Notify::new(),
+            large_keys: LargeKeys::default(),
+        }
     }
 }
 
@@ -172,7 +215,7 @@ mod tests {
     async fn a_lookup_is_skipped_if_its_caller_is_gone() {
         // Without threads, the lookups stay in the queue.
         let shared = Arc::<SharedQueue>::default();
-        let pool = ReadPool(Arc::new(PoolGuard { waker: shared.clone().into(), shared: shared.clone() }));
+        let pool = ReadPool(Arc::new(PoolGuard::new(shared.clone())));
         let (sender, results) = std::sync::mpsc::channel();
         let [abandoned, _awaited] = ["abandoned", "awaited"].map(|name| {
             let sender = sender.clone();

@@ -28,6 +28,7 @@ use elastickv_types::{LogIndex, RequestId, Term, Timestamp, TransactionId, milli
 use crate::ceiling::latest_readable;
 use crate::limits::LimitError;
 use crate::lock_waits::LockWaits;
+use crate::memory::MemoryExhausted;
 use crate::proposer::Proposer;
 use crate::safety_rules::ReadSafetyRules;
 use crate::timestamp_oracle::TimestampOracle;
@@ -63,6 +64,8 @@ pub enum ReadFailure {
     /// The client does not support scan tokens and would mistake the first page for the whole result.
     #[error("the result does not fit into one response, which would end after {pairs} pairs")]
     ScanTooLarge { pairs: usize },
+    #[error(transparent)]
+    Memory(#[from] MemoryExhausted),
     #[error("a range of the request is moving to another group; try again")]
     NotOwner,
 }
@@ -72,6 +75,7 @@ impl From<ReadFailure> for WriteError {
         match failure {
             ReadFailure::Group(error) => error.into(),
             ReadFailure::NotOwner => WriteError::NotOwner,
+            ReadFailure::Memory(_) => WriteError::Busy,
             ReadFailure::Rows(RowError::ReadTimestampCompacted { asked, oldest }) => {
                 WriteError::ReadTimestampCompacted { asked, oldest }
             }

@@ -100,7 +100,12 @@ impl Server {
 }
 
 async fn call(connections: &CallConnections, procedure: &str) -> Result<Bytes, TransportError> {
-    connections.call(v1::CallRequest { procedure: procedure.to_owned(), ..Default::default() }).await
+    connections
+        .call(
+            v1::CallRequest { procedure: procedure.to_owned(), ..Default::default() },
+            &MemoryBudget::new(1 << 30),
+        )
+        .await
 }
 
 #[tokio::test]
@@ -111,7 +116,10 @@ async fn calls_reuse_a_stream_unless_it_has_carried_a_large_message() {
     }
     assert!(server.count("StreamCalls") < 50 && server.count("Call") == 0);
     let request = vec![0; MAX_REUSED_MESSAGE_BYTES + 1].into();
-    connections.call(v1::CallRequest { request, ..Default::default() }).await.unwrap();
+    connections
+        .call(v1::CallRequest { request, ..Default::default() }, &MemoryBudget::new(1 << 30))
+        .await
+        .unwrap();
     assert!(connections.idle.lock().is_empty());
 }
 

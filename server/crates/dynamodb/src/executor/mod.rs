@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_store::{
-    CallKind, CallOrigin, EarlierResponse, Freshness, Procedure, Store, StoreError, Transaction,
+    CallKind, CallOrigin, EarlierResponse, Freshness, MemoryBudget, Procedure, Store, StoreError, Transaction,
 };
 use elastickv_sys::random::SharedRandom;
 use elastickv_sys::task;
@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use crate::error::{Error, Exception, Result};
 use crate::operations::{self, Access, Operation};
 use crate::storage::{Database, RecordKind, SharedState};
-use parsing::{ParsedBody, Parser};
+use parsing::ParsedBody;
 use writer::Writer;
 
 /// Larger responses are not stored. If such a response is lost, the client gets an error.
@@ -64,7 +64,6 @@ pub struct Response {
 pub struct Executor {
     pub store: Store,
     shared: Arc<SharedState>,
-    parser: Parser,
     writer: Writer,
     schema_changes: Notify,
 }
@@ -93,13 +92,7 @@ impl Executor {
     pub fn start(store: Store, random: SharedRandom, gc_retention: Duration) -> io::Result<Arc<Self>> {
         let shared = Arc::new(SharedState::new(random, gc_retention, store.request_timeout()));
         let writer = Writer::start(store.clone())?;
-        let executor = Arc::new(Self {
-            store,
-            shared,
-            parser: Parser::default(),
-            writer,
-            schema_changes: Notify::new(),
-        });
+        let executor = Arc::new(Self { store, shared, writer, schema_changes: Notify::new() });
         executor.store.register(executor.clone());
         Ok(executor)
     }
@@ -118,8 +111,9 @@ impl Executor {
         freshness: Freshness,
         work: impl FnOnce(&Database<'_>) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let shared = self.shared.clone();
-        self.long_read(freshness, move |rows| work(&Database::for_background(rows, &shared))).await?
+        let (shared, pending) = (self.shared.clone(), self.store.begin_local(freshness).await?);
+        let read = move || work(&Database::for_background(&pending.open()?, &shared));
+        task::blocking_for_client(read).await.map_err(|_| StoreError::Stopping)?
     }
 
     /// Runs background work that writes. This node must be the leader. The work may run several times.
@@ -137,17 +131,6 @@ impl Executor {
     pub async fn schema_changed(&self) {
         self.schema_changes.notified().await;
     }
-
-    async fn long_read<T: Send + 'static>(
-        &self,
-        freshness: Freshness,
-        work: impl FnOnce(&Transaction) -> T + Send + 'static,
-    ) -> Result<T, StoreError> {
-        let pending = self.store.begin_local(freshness).await?;
-        task::blocking_for_client(move || Ok(work(&pending.open()?)))
-            .await
-            .unwrap_or(Err(StoreError::Stopping))
-    }
 }
 
 impl Procedure for Executor {
@@ -156,7 +139,7 @@ impl Procedure for Executor {
     type Response = Response;
 
     async fn execute(&self, call: Arc<Call>, origin: CallOrigin) -> Result<Response, StoreError> {
-        let parsed = match ParsedCall::new(call, &self.parser).await {
+        let parsed = match ParsedCall::new(call, self.store.memory()) {
             Ok(parsed) => Arc::new(parsed),
             Err(error) => return Ok(error.into()),
         };
@@ -164,10 +147,7 @@ impl Procedure for Executor {
             (parsed.operation.access, parsed.call.may_write, self.shared.clone());
         if !may_write {
             let read = move |rows: &Transaction| parsed.run(rows, &shared).into();
-            return match access {
-                Access::Read => self.store.read_local(read).await,
-                _ => self.long_read(Freshness::Acknowledged, read).await,
-            };
+            return self.store.read_local(Freshness::Acknowledged, self.store.request_timeout(), read).await;
         }
         let response = self.writer.run(move |rows| parsed.write(rows, &shared, origin)).await;
         if access == Access::Schema {
@@ -178,15 +158,20 @@ impl Procedure for Executor {
 }
 
 impl ParsedCall {
-    async fn new(call: Arc<Call>, parser: &Parser) -> Result<Self> {
+    fn new(call: Arc<Call>, memory: &MemoryBudget) -> Result<Self> {
         let operation =
             operations::find(&call.operation).ok_or_else(|| Error::new(Exception::UnknownOperation, ""))?;
-        let body = parser.parse(&call.body).await?;
+        let body = parsing::parse(&call.body, memory)?;
         Ok(Self { call, operation, body })
     }
 
     fn run(&self, rows: &Transaction, shared: &SharedState) -> Result<Bytes> {
-        self.operation.run(&Database::for_client(rows, shared, &self.call.region), &self.body.json)
+        let body =
+            self.operation.run(&Database::for_client(rows, shared, &self.call.region), &self.body.json);
+        rows.meter().release();
+        let body = body?;
+        rows.meter().charge_result(body.len())?;
+        Ok(body)
     }
 
     fn write(&self, rows: &Transaction, shared: &SharedState, origin: CallOrigin) -> Response {

@@ -3,14 +3,14 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use elastickv_store::{Direction, Row};
+use elastickv_store::{Direction, Row, Transaction};
 
 use super::layout::{KeyRange, row_key, successor};
 use super::streams::Actor;
 use super::{Database, DatasetId};
 use crate::error::{Error, Result};
 use crate::table::{Index, IndexProjection, Table};
-use crate::value::{Item, decode_item, encode_item, item_size};
+use crate::value::{Item, decode_item, encode_item, item_overhead, item_size};
 
 #[derive(Clone, derive_more::Debug)]
 #[debug("ItemRange({direction:?})")]
@@ -62,7 +62,10 @@ impl<'a> Database<'a> {
     /// `key` may have further attributes.
     pub fn get_item(&self, table: &Table, key: &Item) -> Result<Option<Item>> {
         self.deadline.check()?;
-        self.rows.get(&Entry::of_table(table, key)?.key)?.map(|row| parse_item(&row.value)).transpose()
+        self.rows
+            .get(&Entry::of_table(table, key)?.key)?
+            .map(|row| parse_charged(self.rows, &row.value))
+            .transpose()
     }
 
     /// Replaces, creates or deletes an item, and updates the indexes and the stream. `old` must be the stored item.
@@ -151,7 +154,10 @@ impl<'a> Database<'a> {
                 Direction::Backward => rows.end = rows.end.min(key),
             }
         }
-        Ok(self.scan(rows, range.direction, range.expected).map(|row| parse_item(&row?.1)))
+        let transaction = self.rows;
+        Ok(self
+            .scan(rows, range.direction, range.expected)
+            .map(move |row| parse_charged(transaction, &row?.1)))
     }
 }
 
@@ -161,6 +167,13 @@ impl KeyRange<'_> {
         let rows = self.rows(&table.secret, index.map_or(table.dataset, |index| index.dataset));
         rows.zip(row_key(table, index, key)).is_some_and(|(rows, key)| rows.contains(&key))
     }
+}
+
+/// Charges the decoded item, and the copies of its JSON text, to the memory budget.
+fn parse_charged(rows: &Transaction, value: &[u8]) -> Result<Item> {
+    let item = parse_item(value)?;
+    rows.meter().charge(item_overhead(&item) + 3 * value.len())?;
+    Ok(item)
 }
 
 pub fn parse_item(value: &[u8]) -> Result<Item> {

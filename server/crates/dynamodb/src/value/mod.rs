@@ -99,6 +99,25 @@ pub fn item_size(item: &Item) -> usize {
     item.iter().map(|(name, value)| name.len() + value.size()).sum()
 }
 
+/// The approximate memory of a decoded item, without its text and binary data.
+pub fn item_overhead(item: &Item) -> usize {
+    /// The first node of a B-tree.
+    const TREE_BYTES: usize = 640;
+    const VALUE_BYTES: usize = 96;
+    fn of_value(value: &AttributeValue) -> usize {
+        VALUE_BYTES
+            + match value {
+                AttributeValue::SS(set) => TREE_BYTES + set.len() * VALUE_BYTES,
+                AttributeValue::NS(set) => TREE_BYTES + set.len() * VALUE_BYTES,
+                AttributeValue::BS(set) => TREE_BYTES + set.len() * VALUE_BYTES,
+                AttributeValue::L(list) => list.iter().map(of_value).sum(),
+                AttributeValue::M(map) => item_overhead(map),
+                _ => 0,
+            }
+    }
+    TREE_BYTES + item.values().map(of_value).sum::<usize>()
+}
+
 /// Bytes for a row key. They sort like [`AttributeValue::compare`], and equal values have equal bytes.
 /// Returns `None` if the type is not allowed in a key.
 pub fn ordered_bytes(value: &AttributeValue) -> Option<Cow<'_, [u8]>> {

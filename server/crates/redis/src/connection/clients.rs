@@ -1,12 +1,12 @@
-//! The connected clients of a node, and the budget for their memory.
+//! The connected clients of a node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use bytes::Bytes;
-use elastickv_store::Identity;
+use elastickv_store::{Identity, MemoryAccount, MemoryCharge};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -15,12 +15,6 @@ use crate::pubsub::Mailbox;
 use crate::reply::Protocol;
 use crate::service::ClientOrigin;
 use crate::statistics::Statistics;
-
-/// The limit for incomplete requests, queued commands, subscriptions and unsent replies of all clients together. Above
-/// it, the clients that use the most memory are disconnected.
-const MEMORY_BUDGET_BYTES: usize = 512 << 20;
-/// Memory is counted in multiples of this size. So small requests never touch the shared counter.
-const MEMORY_UNIT_BYTES: usize = 16 << 10;
 
 /// The part of a connection that other connections can see.
 #[derive(derive_more::Debug)]
@@ -34,9 +28,9 @@ pub struct Client {
     pub mailbox: Arc<Mailbox>,
     pub labels: Mutex<ClientLabels>,
     pub activity: Mutex<ClientActivity>,
-    memory: AtomicUsize,
+    /// Incomplete requests, queued commands, subscriptions and unsent replies. Only the connection changes it.
+    pub memory: MemoryCharge,
     is_killed: AtomicBool,
-    is_evicted: AtomicBool,
 }
 
 #[derive(Clone, Default)]
@@ -83,25 +77,10 @@ impl Client {
     pub fn is_killed(&self) -> bool {
         self.is_killed.load(Relaxed)
     }
-
-    pub fn is_evicted(&self) -> bool {
-        self.is_evicted.load(Relaxed)
-    }
-
-    pub async fn evicted(&self) {
-        while !self.is_evicted() {
-            self.mailbox.signal.notified().await;
-        }
-    }
-
-    pub fn memory(&self) -> usize {
-        self.memory.load(Relaxed)
-    }
 }
 
 pub struct Clients {
     registry: Mutex<Registry>,
-    memory: AtomicUsize,
     statistics: Arc<Statistics>,
     client_removed: Notify,
 }
@@ -115,11 +94,16 @@ struct Registry {
 impl Clients {
     pub fn new(limit: usize, statistics: Arc<Statistics>) -> Self {
         let registry = Mutex::new(Registry { by_id: BTreeMap::new(), last_id: 0, limit });
-        Self { registry, memory: AtomicUsize::new(0), statistics, client_removed: Notify::new() }
+        Self { registry, statistics, client_removed: Notify::new() }
     }
 
     /// Returns `None` if there are too many clients.
-    pub fn add(&self, origin: ClientOrigin, session_id: Bytes) -> Option<Arc<Client>> {
+    pub fn add(
+        &self,
+        origin: ClientOrigin,
+        session_id: Bytes,
+        account: &MemoryAccount,
+    ) -> Option<Arc<Client>> {
         let mut registry = self.registry.lock();
         if registry.by_id.len() >= registry.limit {
             self.statistics.rejected_connections.fetch_add(1, Relaxed);
@@ -134,9 +118,8 @@ impl Clients {
             mailbox: Arc::default(),
             labels: Mutex::default(),
             activity: Mutex::default(),
-            memory: AtomicUsize::new(0),
+            memory: account.new_charge(),
             is_killed: AtomicBool::new(false),
-            is_evicted: AtomicBool::new(false),
         });
         registry.by_id.insert(client.id, client.clone());
         self.statistics.accepted_connections.fetch_add(1, Relaxed);
@@ -145,7 +128,7 @@ impl Clients {
     }
 
     pub fn remove(&self, client: &Client) {
-        self.set_memory(client, 0);
+        client.memory.record(0);
         self.registry.lock().by_id.remove(&client.id);
         self.statistics.connected_clients.fetch_sub(1, Relaxed);
         self.client_removed.notify_one();
@@ -161,41 +144,13 @@ impl Clients {
     }
 
     pub fn memory(&self) -> usize {
-        self.memory.load(Relaxed)
+        self.registry.lock().by_id.values().map(|client| client.memory.bytes()).sum()
     }
 
-    /// Only the task of the client may call this method. It may evict any client, including this one.
-    pub fn set_memory(&self, client: &Client, bytes: usize) {
-        let bytes = bytes - bytes % MEMORY_UNIT_BYTES;
-        let before = client.memory.swap(bytes, Relaxed);
-        if bytes < before {
-            self.memory.fetch_sub(before - bytes, Relaxed);
-        } else if bytes > before {
-            self.memory.fetch_add(bytes - before, Relaxed);
-            if self.memory() > MEMORY_BUDGET_BYTES {
-                self.evict_largest();
-            }
-        }
-    }
-
-    pub fn evict(&self, client: &Client) {
-        if !client.is_evicted.swap(true, Relaxed) {
-            self.statistics.evicted_clients.fetch_add(1, Relaxed);
-            let (address, bytes) = (client.origin.address, client.memory());
-            tracing::debug!(%address, bytes, "a Redis client is disconnected, because it uses too much memory");
-        }
-        client.kill();
-    }
-
-    fn evict_largest(&self) {
-        let registry = self.registry.lock();
-        // Clients that are already evicted will soon release their memory.
-        let remaining = || registry.by_id.values().filter(|client| !client.is_evicted());
-        while remaining().map(|client| client.memory()).sum::<usize>() > MEMORY_BUDGET_BYTES
-            && let Some(largest) = remaining().max_by_key(|client| client.memory())
-        {
-            self.evict(largest);
-        }
+    pub fn record_eviction(&self, client: &Client) {
+        self.statistics.evicted_clients.fetch_add(1, Relaxed);
+        let (address, bytes) = (client.origin.address, client.memory.bytes());
+        tracing::debug!(%address, bytes, "a Redis client is disconnected, because it uses too much memory");
     }
 
     pub async fn close_all(&self) {

@@ -2,15 +2,18 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_store::{CallKind, StoreError};
-use tokio::time::Instant;
+use futures_util::FutureExt;
+use tokio::time::{Instant, sleep_until};
 
+use super::clients::Client;
 use super::codec::memory_of;
 use super::handler::InTransaction;
 use super::session::UnknownOutcome;
-use super::socket::Transport;
+use super::socket::{Socket, Transport};
 use super::{Connection, Disconnect};
 use crate::commands::{Command, Scheduling};
 use crate::error::{CommandError, Result};
@@ -19,6 +22,10 @@ use crate::executor::{Invocation, Outcome, Request, RequestKind, Response};
 /// A pipeline is sent to the leader when it reaches one of these sizes.
 const PIPELINE_BYTES: usize = 1 << 20;
 const PIPELINE_COMMANDS: usize = 1000;
+/// How often a connection checks during its reads whether the client is still there.
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
+/// A client may close only its sending side and still wait for replies. Its reads get this much time each.
+const HALF_CLOSED_READ_TIME: Duration = Duration::from_secs(1);
 
 /// Data commands that were parsed, but not yet executed.
 #[derive(Default)]
@@ -79,6 +86,31 @@ fn is_http(words: &[Bytes]) -> bool {
         .is_some_and(|name| name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:"))
 }
 
+/// Waits for a read, unless the client leaves or is evicted. Dropping the read ends it on the leader too.
+async fn unless_disconnected<T>(
+    socket: &mut Socket<impl Transport>,
+    client: &Client,
+    next_probe: &mut Instant,
+    read: impl Future<Output = T>,
+) -> Result<T, Disconnect> {
+    let (mut read, began) = (std::pin::pin!(read), Instant::now());
+    loop {
+        tokio::select! {
+            biased;
+            output = &mut read => return Ok(output),
+            () = sleep_until(*next_probe) => *next_probe = Instant::now() + PROBE_INTERVAL,
+        }
+        // If the client has left, the write of an earlier reply fails.
+        let has_failed = socket.transfer().now_or_never().is_some_and(|result| result.is_err());
+        if has_failed || client.memory.account().is_evicted() {
+            return Err(Disconnect::Immediate);
+        }
+        if socket.is_input_closed && began.elapsed() >= HALF_CLOSED_READ_TIME {
+            return Err(Disconnect::Graceful);
+        }
+    }
+}
+
 impl<S: Transport> Connection<S> {
     /// Executes all complete commands in the input.
     pub(super) async fn execute_input(&mut self) -> Result<(), Disconnect> {
@@ -119,7 +151,15 @@ impl<S: Transport> Connection<S> {
         }
         let Some(handler) = command.session else { return self.add_to_pipeline(command, words).await };
         self.execute_pipeline().await?;
-        let reply = self.session.run_locally((command, handler), &words, args).await?;
+        let is_read = command.name == "exec"
+            && self.session.transaction.as_ref().is_some_and(|queued| queued.only_reads());
+        let client = self.session.client.clone();
+        let run = self.session.run_locally((command, handler), &words, args);
+        let reply = if is_read {
+            Box::pin(unless_disconnected(&mut self.socket, &client, &mut self.next_probe, run)).await??
+        } else {
+            run.await?
+        };
         share_the_worker(&reply).await;
         self.finish_command(&reply).await
     }
@@ -245,8 +285,13 @@ impl<S: Transport> Connection<S> {
     ) -> Result<Result<Response, StoreError>, Disconnect> {
         let service = self.session.service.clone();
         let mut call = std::pin::pin!(service.call_leader(Arc::new(request), kind));
-        if !matches!(kind, CallKind::BlockingWrite) {
-            return Ok(call.await);
+        match kind {
+            CallKind::Read => {
+                let client = &self.session.client;
+                return unless_disconnected(&mut self.socket, client, &mut self.next_probe, call).await;
+            }
+            CallKind::Write => return Ok(call.await),
+            CallKind::BlockingWrite => {}
         }
         self.is_blocked = true;
         let result = loop {

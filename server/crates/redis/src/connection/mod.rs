@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::Role;
+use elastickv_store::{MEMORY_UNIT_BYTES, Role};
 use futures_util::FutureExt;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -72,12 +72,14 @@ struct Connection<S> {
     is_blocked: bool,
     last_activity: Instant,
     next_authorization: Instant,
+    /// When a running read checks next whether the client is still there.
+    next_probe: Instant,
 }
 
 pub async fn serve(service: Arc<RedisService>, stream: impl Transport, origin: ClientOrigin) {
     let mut socket = Socket::new(stream);
     let session_id = Bytes::copy_from_slice(&service.settings.random.bytes16());
-    let Some(client) = service.clients.add(origin, session_id) else {
+    let Some(client) = service.clients.add(origin, session_id, &service.store.memory().new_account()) else {
         Reply::error("ERR max number of clients reached").encode(Protocol::Resp2, &mut socket.output);
         return drop(socket.close().await);
     };
@@ -88,6 +90,7 @@ pub async fn serve(service: Arc<RedisService>, stream: impl Transport, origin: C
         is_blocked: false,
         last_activity: client.connected_at,
         next_authorization: client.connected_at,
+        next_probe: client.connected_at,
         session: Session::new(service, client),
     };
     let Err(disconnect) = connection.run().await;
@@ -111,17 +114,21 @@ impl<S: Transport> Connection<S> {
         session.subscriptions.clear();
         let client = &session.client;
         client.kill();
+        let account = client.memory.account();
+        if account.is_evicted() {
+            session.service.clients.record_eviction(client);
+        }
         match disconnect {
             Disconnect::Graceful => {}
             Disconnect::WithError(error) => error.into_reply().encode(session.protocol, &mut socket.output),
             Disconnect::Immediate => return,
         }
-        session.service.clients.set_memory(client, socket.memory());
-        let holds_memory = client.memory() > 0;
+        client.memory.record(socket.memory());
+        let holds_memory = socket.memory() >= MEMORY_UNIT_BYTES;
         // The client may already be gone, so errors are expected.
         tokio::select! {
             _ = socket.close() => {}
-            () = client.evicted(), if holds_memory => {}
+            () = account.evicted(), if holds_memory => {}
         }
     }
 
@@ -133,6 +140,7 @@ impl<S: Transport> Connection<S> {
         self.check_memory()?;
         self.update_activity();
         let is_waiting = self.is_blocked || !self.session.subscriptions.is_empty();
+        let holds_memory = self.session.client.memory.bytes() >= MEMORY_UNIT_BYTES;
         let timer = async {
             match deadline {
                 Some(deadline) => sleep_until(deadline).await,
@@ -147,6 +155,7 @@ impl<S: Transport> Connection<S> {
                 self.last_activity = Instant::now();
             }
             () = self.session.client.mailbox.signal.notified() => {}
+            () = self.session.client.memory.account().evicted(), if holds_memory => {}
             () = timer => {}
         }
         Ok(())
@@ -180,14 +189,14 @@ impl<S: Transport> Connection<S> {
 
     /// Reports the memory of this connection. Fails if the connection was evicted or killed.
     fn check_memory(&self) -> Result<(), Disconnect> {
-        let Session { service, client, access, .. } = &self.session;
+        let Session { client, access, .. } = &self.session;
         let memory =
             self.socket.memory() + self.decoder.memory() + self.pipeline.memory() + self.session.memory();
         if memory > MAX_UNAUTHENTICATED_MEMORY_BYTES && !access.is_authenticated() {
             return Err(Disconnect::Immediate);
         }
-        service.clients.set_memory(client, memory);
-        match (client.is_evicted(), client.is_killed()) {
+        client.memory.record(memory);
+        match (client.memory.account().is_evicted(), client.is_killed()) {
             // An error would be wrong for a blocked command, because the command may already have had its effect.
             (true, _) if self.is_blocked => Err(Disconnect::Immediate),
             (true, _) => Err(Disconnect::WithError(CommandError::fixed(
@@ -199,7 +208,7 @@ impl<S: Transport> Connection<S> {
     }
 
     fn evict(&self) -> Disconnect {
-        self.session.service.clients.evict(&self.session.client);
+        self.session.service.clients.record_eviction(&self.session.client);
         Disconnect::Immediate
     }
 

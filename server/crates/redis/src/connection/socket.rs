@@ -28,6 +28,8 @@ pub struct Socket<S> {
     pub output: BytesMut,
     /// The client will send nothing more, but it may still read.
     pub is_input_closed: bool,
+    /// The bytes that were sent from the buffer of `output`. They stay allocated until the buffer is replaced.
+    sent_bytes: usize,
     needs_flush: bool,
 }
 
@@ -38,12 +40,13 @@ impl<S: Transport> Socket<S> {
             input: BytesMut::new(),
             output: BytesMut::new(),
             is_input_closed: false,
+            sent_bytes: 0,
             needs_flush: false,
         }
     }
 
     pub fn memory(&self) -> usize {
-        self.input.len() + self.output.len()
+        self.input.len() + self.output.len() + self.sent_bytes
     }
 
     pub fn is_input_full(&self) -> bool {
@@ -83,8 +86,16 @@ impl<S: Transport> Socket<S> {
         if !self.output.is_empty() {
             match ready!(Pin::new(&mut self.stream).poll_write(cx, &self.output))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                written if written == self.output.len() => self.output = BytesMut::new(),
-                written => self.output.advance(written),
+                written if written == self.output.len() => {
+                    (self.output, self.sent_bytes) = (BytesMut::new(), 0)
+                }
+                written => {
+                    self.output.advance(written);
+                    self.sent_bytes += written;
+                }
+            }
+            if self.sent_bytes > 3 * self.output.len() {
+                (self.output, self.sent_bytes) = (BytesMut::from(&self.output[..]), 0);
             }
             (self.needs_flush, progress) = (true, Poll::Ready(Ok(())));
         }

@@ -72,6 +72,7 @@ impl<'t> Execution<'t> {
             && self.response.outcome() == Outcome::Executed
             && replies.len() < self.request.commands.len()
             && replies.iter().map(Bytes::len).sum::<usize>() < PIPELINE_REPLY_BYTES
+            && !self.rows.meter().should_yield()
     }
 
     pub fn step(&mut self) -> Result<StepEffects, Interruption> {
@@ -94,6 +95,7 @@ impl<'t> Execution<'t> {
             rows.for_each_written_key(|key| written_keys.push(key.clone()));
             Ok(())
         });
+        rows.meter().release();
         if result.is_err() {
             self.response.replies.truncate(answered);
         } else {
@@ -131,11 +133,13 @@ impl<'t> Execution<'t> {
         for Invocation { database, words } in commands.iter().skip(answered).take(count) {
             context.database.set(database_index(*database));
             let reply = if is_transaction { context.run_nested(words) } else { context.run(words) }?;
-            bytes += reply.size();
+            let size = reply.size();
+            bytes += size;
             if bytes > MAX_REPLY_BYTES {
                 let text = "ERR the reply is larger than 64 MiB; use a smaller range, or a SCAN command";
                 return Err(CommandError::Abort(text.into()));
             }
+            self.rows.meter().charge_result(size)?;
             self.response.replies.push(reply.to_bytes(self.request.protocol()));
         }
         if let Some(position) = context.unfinished.take() {

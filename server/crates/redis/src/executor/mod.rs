@@ -35,6 +35,8 @@ use waiting_reads::WaitingReads;
 use writer::{Job, Writer};
 
 const DEFAULT_SCRIPT_TIME_MS: u64 = 5_000;
+/// The time limit for a read that visits a whole database, such as `KEYS`.
+const DATABASE_READ_TIME: Duration = Duration::from_secs(60);
 const DEFAULT_STREAM_TRIM_STEP: u64 = 100;
 /// After this time, a script is interrupted and moves to a thread for slow scripts.
 const QUICK_SCRIPT_TIME: Duration = Duration::from_millis(100);
@@ -51,7 +53,7 @@ pub struct SharedState {
     /// The number of commands that wait for a key on the writer.
     blocked_writes: AtomicUsize,
     waiting_reads: WaitingReads,
-    /// The time limit for a script, and for a command or transaction that writes.
+    /// The time limit for a script, a command or a transaction.
     pub script_time_ms: AtomicU64,
     /// Approximate trimming removes stream entries in steps of this size.
     pub stream_trim_step: AtomicU64,
@@ -128,13 +130,12 @@ impl Executor {
         let is_slow = request.has_command(|command| command.scheduling == Scheduling::Slow);
         let shared = self.shared.clone();
         let read = move |rows: &_| Execution::new(rows, &shared, None, &request).read();
-        if !is_slow {
-            return self.store.read_local(read).await?;
+        let time_limit = self.shared.script_time();
+        if is_slow {
+            self.store.read_local(Freshness::Settled, time_limit.max(DATABASE_READ_TIME), read).await?
+        } else {
+            self.store.read_local(Freshness::Acknowledged, time_limit, read).await?
         }
-        let pending = self.store.begin_local(Freshness::Settled).await?;
-        task::blocking_for_client(move || read(&pending.open()?))
-            .await
-            .map_err(|_| StoreError::outcome_unknown())?
     }
 }
 

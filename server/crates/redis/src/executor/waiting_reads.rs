@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_store::{Freshness, StoreError, Transaction};
-use elastickv_sys::task;
 use parking_lot::Mutex;
 use rustc_hash::FxBuildHasher;
 use tokio::sync::watch;
@@ -146,18 +145,17 @@ pub async fn read(shared: &Arc<SharedState>, mut request: Arc<Request>) -> Resul
 }
 
 async fn attempt(shared: &Arc<SharedState>, request: &Arc<Request>) -> Result<Attempt, StoreError> {
-    // The writer may have given up on a commit that still takes effect. It would not wake this read again.
-    let pending = shared.store.begin_local(Freshness::Settled).await?;
+    let (store, time_limit) = (&shared.store, shared.script_time());
     let (shared, request) = (shared.clone(), request.clone());
-    let read = move || {
-        let rows = pending.open()?;
-        let mut execution = Execution::new(&rows, &shared, None, &request);
+    let read = move |rows: &Transaction| {
+        let mut execution = Execution::new(rows, &shared, None, &request);
         let Err(Interruption::Blocked(blocked)) = execution.step() else {
-            return Ok(Attempt::Answered(execution.response));
+            return Attempt::Answered(execution.response);
         };
         let database = database_index(request.commands.first().map_or(0, |command| command.database));
         let keys = blocked.keys.iter().map(|key| hash(&root_key(database, key))).collect();
-        Ok(Attempt::Blocked(blocked, keys))
+        Attempt::Blocked(blocked, keys)
     };
-    task::blocking_for_client(read).await.unwrap_or(Err(StoreError::Stopping))
+    // The writer may have given up on a commit that still takes effect. It would not wake this read again.
+    store.read_local(Freshness::Settled, time_limit, read).await
 }

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::sync::Weak;
 use std::time::Duration;
 
+use elastickv_store::MemoryAccount;
 use tokio::time::Instant;
 
 use super::interpreter::{Interpreter, ScriptCall};
@@ -28,12 +29,14 @@ pub struct ScriptRunner<'t> {
     deadline: Instant,
     /// `None` on the writer.
     caller: Option<&'t Weak<()>>,
+    /// Set by [`Self::of`].
+    account: Option<&'t MemoryAccount>,
 }
 
 impl<'t> ScriptRunner<'t> {
     pub fn new(engine: &'t ScriptEngine, time_limit: Duration) -> Self {
         const UNLIMITED: Duration = Duration::from_hours(365 * 24);
-        Self { engine, deadline: Instant::now() + time_limit.min(UNLIMITED), caller: None }
+        Self { engine, deadline: Instant::now() + time_limit.min(UNLIMITED), caller: None, account: None }
     }
 
     /// For threads other than the writer. The scripts are aborted when the caller drops its reference.
@@ -51,7 +54,8 @@ impl<'t> ScriptRunner<'t> {
                 "ERR scripts are turned off by the setting redis-scripts of the leader",
             ));
         }
-        context.scripts.ok_or(CommandError::fixed("ERR scripts cannot run on this thread"))
+        let runner = context.scripts.ok_or(CommandError::fixed("ERR scripts cannot run on this thread"))?;
+        Ok(Self { account: Some(context.storage.rows.meter().account()), ..runner })
     }
 
     /// The writer runs a read-only script only as a part of a transaction.
@@ -75,7 +79,8 @@ impl<'t> ScriptRunner<'t> {
             return Err(CommandError::TimedOut);
         }
         let mut interpreter = self.engine.idle.take().map_or_else(Interpreter::new, Ok)?;
-        watchdog::start(&interpreter.lua, self.deadline, self.caller.cloned());
+        let memory = self.account.map(MemoryAccount::new_charge);
+        watchdog::start(&interpreter.lua, self.deadline, self.caller.cloned(), memory);
         let result = work(&mut interpreter);
         watchdog::stop(&interpreter.lua)?;
         if matches!(result, Ok(_) | Err(CommandError::Reply(_)))

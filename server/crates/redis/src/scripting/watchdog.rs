@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::sync::Weak;
 
+use elastickv_store::{MemoryCharge, StoreError};
 use mlua::{Lua, LuaString};
 use tokio::time::Instant;
 
@@ -18,17 +19,23 @@ pub const OUT_OF_MEMORY: CommandError =
 const MAX_OUTPUT_BYTES: usize = 64 << 20;
 /// The approximate memory of a value, without its data.
 const VALUE_OVERHEAD_BYTES: usize = 16;
+/// The memory of a script counts against the memory budget in steps of this size.
+const MEMORY_STEP_BYTES: usize = 1 << 20;
 /// A step takes about as long as the processing of one byte.
 const STEPS_PER_CHECK: usize = 16 << 10;
 
 struct Watchdog {
     deadline: Instant,
     caller: Option<Weak<()>>,
+    /// The growth of the interpreter since `start`, and the data of the current [`Meter`].
+    memory: Option<MemoryCharge>,
+    initial_bytes: usize,
     abort_reason: Option<CommandError>,
 }
 
-pub fn start(lua: &Lua, deadline: Instant, caller: Option<Weak<()>>) {
-    lua.set_app_data(Watchdog { deadline, caller, abort_reason: None });
+pub fn start(lua: &Lua, deadline: Instant, caller: Option<Weak<()>>, memory: Option<MemoryCharge>) {
+    let initial_bytes = lua.used_memory();
+    lua.set_app_data(Watchdog { deadline, caller, memory, initial_bytes, abort_reason: None });
 }
 
 /// Stops the watchdog. If the script was aborted, returns the reason as an error.
@@ -38,12 +45,23 @@ pub fn stop(lua: &Lua) -> Result<()> {
 
 /// Fails if the script must end.
 pub fn check(lua: &Lua) -> mlua::Result<()> {
-    let must_end = lua.app_data_ref::<Watchdog>().is_some_and(|watchdog| {
-        watchdog.abort_reason.is_some()
+    check_with(lua, 0)
+}
+
+/// The script also uses `outside_bytes` outside of the interpreter.
+fn check_with(lua: &Lua, outside_bytes: usize) -> mlua::Result<()> {
+    let reason = lua.app_data_ref::<Watchdog>().and_then(|watchdog| {
+        if watchdog.abort_reason.is_some()
             || Instant::now() >= watchdog.deadline
             || watchdog.caller.as_ref().is_some_and(|caller| caller.strong_count() == 0)
+        {
+            return Some(CommandError::TimedOut);
+        }
+        let bytes = lua.used_memory().saturating_sub(watchdog.initial_bytes) + outside_bytes;
+        let error = watchdog.memory.as_ref()?.resize(bytes - bytes % MEMORY_STEP_BYTES).err()?;
+        Some(StoreError::from(error).into())
     });
-    if must_end { Err(abort(lua, CommandError::TimedOut)) } else { Ok(()) }
+    reason.map_or(Ok(()), |reason| Err(abort(lua, reason)))
 }
 
 /// Use this function to create strings in a loop. Lua compares a new string with all strings that have the same hash,
@@ -79,7 +97,7 @@ impl<'l> Meter<'l> {
             return Ok(());
         }
         self.steps = 0;
-        check(self.lua)
+        check_with(self.lua, self.bytes)
     }
 
     /// Call this before the allocation.

@@ -30,8 +30,6 @@ use crate::error::{CommandError, Result};
 
 /// The largest string. Elements of collections must be slightly smaller.
 pub const MAX_VALUE_BYTES: usize = 16 << 20;
-/// How much data one command, transaction or script may read. This limits its memory.
-const READ_BUDGET_BYTES: usize = 1 << 30;
 /// The approximate memory of an element in a reply, without its data.
 const ELEMENT_OVERHEAD_BYTES: usize = 96;
 /// Only every nth check of the time limit reads the clock. So a small command never fails, even if the process stalls.
@@ -47,7 +45,6 @@ pub fn root_type(rows: &Transaction, root_key: &Bytes) -> Result<Option<KeyType>
 #[debug("Storage({rows:?})")]
 pub struct Storage<'t> {
     pub rows: &'t Transaction,
-    read_bytes: Cell<usize>,
     /// When the time limit began, and its length.
     time_limit: OnceCell<(Instant, Duration)>,
     time_checks: Cell<u64>,
@@ -57,8 +54,8 @@ pub struct Storage<'t> {
 
 impl<'t> Storage<'t> {
     pub fn new(rows: &'t Transaction) -> Self {
-        let (read_bytes, time_limit, time_checks, maybe_empty) = Default::default();
-        Self { rows, read_bytes, time_limit, time_checks, maybe_empty }
+        let (time_limit, time_checks, maybe_empty) = Default::default();
+        Self { rows, time_limit, time_checks, maybe_empty }
     }
 
     pub fn database(&'t self, index: u8) -> Database<'t> {
@@ -70,7 +67,8 @@ impl<'t> Storage<'t> {
         self.time_limit.get_or_init(|| (Instant::now(), limit));
     }
 
-    fn check_time(&self) -> Result<()> {
+    pub fn check_time(&self) -> Result<()> {
+        self.rows.meter().check(0)?;
         self.time_checks.update(|count| count + 1);
         let is_late = self.time_checks.get().is_multiple_of(CHECKS_PER_CLOCK_READ)
             && self.time_limit.get().is_some_and(|(began, limit)| began.elapsed() >= *limit);
@@ -79,12 +77,10 @@ impl<'t> Storage<'t> {
         if is_late { Err(CommandError::Abort(text.into())) } else { Ok(()) }
     }
 
-    /// Counts one element of this size against the read budget, and checks the time limit.
+    /// Counts one element of this size against the memory budget until the command ends, and checks the time limit.
     pub fn charge(&self, bytes: usize) -> Result<()> {
         self.check_time()?;
-        self.read_bytes.set(self.read_bytes.get() + bytes + ELEMENT_OVERHEAD_BYTES);
-        let text = "ERR the request reads more than 1 GiB; use a smaller range, or a SCAN command";
-        if self.read_bytes.get() > READ_BUDGET_BYTES { Err(CommandError::Abort(text.into())) } else { Ok(()) }
+        Ok(self.rows.meter().charge(bytes + ELEMENT_OVERHEAD_BYTES)?)
     }
 
     /// Deletes a batch of keys from these databases, starting at `from`. Returns where to continue. The keys are not in

@@ -2,7 +2,6 @@
 
 use elastickv_fsm::{GroupState, KeySet};
 use elastickv_mvcc::{ChangeFeed, ChangedVersion, ReadPin};
-use elastickv_sys::task;
 use elastickv_types::{Span, Timestamp};
 
 use super::{Coordinator, ReadOutput};
@@ -30,7 +29,8 @@ impl Coordinator {
         spans.iter().try_for_each(|span| read.check_owner(KeySet::Span(span.keys())))?;
         let state = &read.applied().state;
         let at = below_prepared(state, spans, closed.max(state.last_commit_ts).max(state.oldest));
-        let found = task::in_place(|| feed.step(&read.rows(), self.group.recent_changes(), at))?;
+        let found =
+            self.read_pool.read_page(|| feed.step(&read.rows(), self.group.recent_changes(), at)).await?;
         Ok(ReadOutput { index: read.index(), at, found })
     }
 

@@ -244,6 +244,7 @@ impl InProcessCluster {
             retention,
             gc_rate,
             read_pool: ReadPool::start().unwrap(),
+            memory: elastickv_txn::MemoryBudget::new(1 << 30),
             lock_waits: LockWaits::default(),
             rules,
         });

@@ -11,6 +11,9 @@ use crate::reply::Reply;
 /// The limit for the product of both lengths. Time and memory are proportional to it.
 const MAX_TABLE_CELLS: usize = 32 << 20;
 
+/// The time limit is checked after this many cells.
+const CELLS_PER_CHECK: usize = 4 << 10;
+
 /// A run of bytes that both strings contain.
 #[derive(PartialEq, Eq, Debug)]
 struct CommonRun {
@@ -37,7 +40,7 @@ pub fn lcs(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let too_long = "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len";
     let cells = first.len().checked_mul(second.len()).filter(|cells| *cells <= MAX_TABLE_CELLS);
     context.storage.charge(cells.ok_or(CommandError::fixed(too_long))?)?;
-    let runs = common_runs(&first, &second);
+    let runs = common_runs(&first, &second, || context.storage.check_time())?;
     let len: usize = runs.iter().map(|run| run.len).sum();
     Ok(if wants_indexes {
         let matches = runs.iter().filter(|run| run.len >= min_run_len).map(|run| run.reply(with_run_len));
@@ -66,8 +69,8 @@ impl CommonRun {
 }
 
 /// The runs of a longest common subsequence, from the last to the first.
-fn common_runs(first: &[u8], second: &[u8]) -> Vec<CommonRun> {
-    let (table, mut runs) = (shortening_table(first, second), Vec::<CommonRun>::new());
+fn common_runs(first: &[u8], second: &[u8], check_time: impl Fn() -> Result<()>) -> Result<Vec<CommonRun>> {
+    let (table, mut runs) = (shortening_table(first, second, check_time)?, Vec::<CommonRun>::new());
     let (mut first_rest, mut second_rest) = (first, second);
     while let ([first_init @ .., first_byte], [second_init @ .., second_byte]) = (first_rest, second_rest) {
         let (first_start, second_start) = (first_init.len(), second_init.len());
@@ -82,17 +85,20 @@ fn common_runs(first: &[u8], second: &[u8]) -> Vec<CommonRun> {
             second_rest = second_init;
         }
     }
-    runs
+    Ok(runs)
 }
 
 /// Has one entry for each pair of prefixes. The entry is true if dropping the last byte of the first prefix leaves a
 /// longer common subsequence than dropping the last byte of the second prefix.
-fn shortening_table(first: &[u8], second: &[u8]) -> Vec<bool> {
+fn shortening_table(first: &[u8], second: &[u8], check_time: impl Fn() -> Result<()>) -> Result<Vec<bool>> {
     let (mut table, mut lengths) =
         (Vec::with_capacity(first.len() * second.len()), vec![0_u16; second.len()]);
     for first_byte in first {
         let (mut diagonal, mut left) = (0, 0);
         for (second_byte, length) in second.iter().zip(&mut lengths) {
+            if table.len().is_multiple_of(CELLS_PER_CHECK) {
+                check_time()?;
+            }
             let above = *length;
             table.push(above > left);
             // A length is at most the square root of `MAX_TABLE_CELLS`, so it fits into a `u16`.
@@ -100,7 +106,7 @@ fn shortening_table(first: &[u8], second: &[u8]) -> Vec<bool> {
             (diagonal, left) = (above, *length);
         }
     }
-    table
+    Ok(table)
 }
 
 #[cfg(test)]
@@ -110,7 +116,7 @@ mod tests {
     #[test]
     fn adjacent_bytes_form_one_run() {
         let run = |first_start, second_start, len| CommonRun { first_start, second_start, len };
-        assert_eq!(common_runs(b"ohmytext", b"mynewtext"), [run(4, 5, 4), run(2, 0, 2)]);
-        assert_eq!(common_runs(b"", b"text"), []);
+        assert_eq!(common_runs(b"ohmytext", b"mynewtext", || Ok(())).unwrap(), [run(4, 5, 4), run(2, 0, 2)]);
+        assert_eq!(common_runs(b"", b"text", || Ok(())).unwrap(), []);
     }
 }

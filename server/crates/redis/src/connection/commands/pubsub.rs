@@ -128,7 +128,9 @@ async fn publish(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
 /// The message is sent after the commit. So the reply can count only the subscribers on the leader.
 fn publish_nested(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let message = parse_message(args)?;
-    context.storage.charge(message.channel.len() + message.payload.len())?;
+    context.storage.check_time()?;
+    let bytes = size_of_val(&message) + message.channel.len() + message.payload.len();
+    context.storage.rows.meter().charge_result(bytes)?;
     let receivers = context.shared.pubsub.subscribers.count_receivers(&message);
     context.messages.borrow_mut().push(message);
     Ok(receivers.into())

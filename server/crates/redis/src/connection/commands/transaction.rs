@@ -9,8 +9,8 @@ use elastickv_store::{CallKind, Role, StoreError};
 use tokio::time::Instant;
 
 use crate::args::Args;
-use crate::commands::Command;
 use crate::commands::utility::parse_database;
+use crate::commands::{Command, DataAccess};
 use crate::connection::codec::{MAX_REQUEST_BYTES, memory_of};
 use crate::connection::dispatch::call_kind;
 use crate::connection::{Session, SessionHandler};
@@ -72,6 +72,10 @@ impl QueuedCommands {
     /// Makes `EXEC` fail.
     pub fn fail(&mut self) {
         *self = Self { has_failed: true, ..Self::default() };
+    }
+
+    pub fn only_reads(&self) -> bool {
+        self.commands.iter().all(|(command, _)| command.access == DataAccess::Read)
     }
 
     /// The commands that run on the leader.
