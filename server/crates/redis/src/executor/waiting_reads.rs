@@ -83,8 +83,12 @@ impl WaitingReads {
     /// Executes `CLIENT UNBLOCK`. Returns false if the session has no waiting read.
     pub fn unblock(&self, request: &Request) -> bool {
         let registry = self.0.lock();
-        let found = registry.reads.values().filter(|(session, _)| *session == request.session);
-        found.map(|(_, signal)| signal.send_replace(Some(request.kind()))).count() > 0
+        let mut is_found = false;
+        for (_, signal) in registry.reads.values().filter(|(session, _)| *session == request.session) {
+            signal.send_replace(Some(request.kind()));
+            is_found = true;
+        }
+        is_found
     }
 
     fn register(&self, session: Bytes, keys: BTreeSet<KeyHash>) -> Registration<'_> {
