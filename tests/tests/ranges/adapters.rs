@@ -77,6 +77,9 @@ async fn delay_push(cluster: &Cluster, storing: &Node, timeout: &'static str) ->
 
 async fn fail_without(cluster: &Cluster, storing: &Node) -> Result<()> {
     cluster.kill(&[storing.index])?;
+    // This client leaves at once. Its transactions would keep the connection busy for many minutes.
+    let gateway = cluster.node(cluster.leader(TIMEOUT).await?);
+    gateway.redis().await?.send_raw("MULTI\r\nSET b 1\r\nEXEC\r\n".repeat(500).as_bytes()).await?;
     let redis = async |node: &Node, line: &str| {
         let reply = node.redis().await?.call(&line.split(' ').collect::<Vec<_>>()).await?;
         ensure!(reply.is_error("CLUSTERDOWN a data group"), "{line} on {}: {reply:?}", node.name);
@@ -95,6 +98,12 @@ async fn fail_without(cluster: &Cluster, storing: &Node) -> Result<()> {
     let nodes = cluster.others(storing.index).repeat(CLIENTS_PER_NODE);
     let requests = try_join_all(nodes.into_iter().map(|index| all_requests(cluster.node(index))));
     tokio::time::timeout(TIMEOUT, requests).await.context("requests hang")??;
+    wait::until("the closed connections to end", TIMEOUT, || async {
+        let info = gateway.redis().await?.run("INFO clients").await?.text()?;
+        ensure!(info.lines().any(|line| line == "connected_clients:1"), "{info}");
+        Ok(())
+    })
+    .await?;
     cluster.start(storing.index)?;
     cluster.settle(TIMEOUT).await?;
     wait::until("a write to succeed", TIMEOUT, || async {

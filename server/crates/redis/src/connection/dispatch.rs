@@ -22,6 +22,8 @@ use crate::executor::{Invocation, Outcome, Request, RequestKind, Response};
 /// A pipeline is sent to the leader when it reaches one of these sizes.
 const PIPELINE_BYTES: usize = 1 << 20;
 const PIPELINE_COMMANDS: usize = 1000;
+/// A connection sends its replies after this time, even if more commands are waiting.
+const MAX_REPLY_DELAY: Duration = Duration::from_secs(1);
 /// How often a connection checks during its reads whether the client is still there.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// A client may close only its sending side and still wait for replies. Its reads get this much time each.
@@ -114,7 +116,13 @@ async fn unless_disconnected<T>(
 impl<S: Transport> Connection<S> {
     /// Executes all complete commands in the input.
     pub(super) async fn execute_input(&mut self) -> Result<(), Disconnect> {
+        let mut flushed_at = Instant::now();
         loop {
+            // During an outage, each command can take seconds. Only a failed write shows that the client has left.
+            if flushed_at.elapsed() >= MAX_REPLY_DELAY {
+                self.socket.transfer().now_or_never().transpose().map_err(|_| Disconnect::Immediate)?;
+                flushed_at = Instant::now();
+            }
             match self.decoder.decode(&mut self.socket.input, self.session.access.is_authenticated()) {
                 Ok(Some(words)) => self.dispatch(words).await?,
                 Ok(None) if self.pipeline.commands.is_empty() => return Ok(()),

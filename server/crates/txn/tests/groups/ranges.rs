@@ -161,8 +161,9 @@ fn put_many(count: u64) -> WriteRequest {
 async fn a_large_store_is_collected_after_many_writes_or_on_a_full_disk_or_after_a_pause() {
     const KEYS: u64 = 3_000;
     static IS_FULL: AtomicBool = AtomicBool::new(false);
-    let admission =
-        |_: DiskUse<'_>| if IS_FULL.load(Ordering::Relaxed) { Err(AdmissionError::StorageFull) } else { Ok(()) };
+    let admission = |_: DiskUse<'_>| {
+        if IS_FULL.load(Ordering::Relaxed) { Err(AdmissionError::StorageFull) } else { Ok(()) }
+    };
     let settings = CoordinatorSettings { gc_rate: NonZeroU32::new(1_000), admission, ..retaining(1) };
     let cluster = InProcessCluster::start(1, settings).await;
     let write_old_rows = async |count: u64| {
