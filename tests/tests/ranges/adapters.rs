@@ -29,6 +29,7 @@ async fn delayed_commits_lose_nothing_and_requests_fail_while_a_data_group_is_do
     cluster.move_all_keys_to(learner).await?;
     delay_push(&cluster, learner, "1").await.context("BLPOP with a timeout")?;
     delay_push(&cluster, learner, "0").await.context("BLPOP without a timeout")?;
+    restart_during_prepare(&cluster, learner).await?;
     fail_without(&cluster, learner).await?;
     cluster.finish().await
 }
@@ -72,6 +73,22 @@ async fn delay_push(cluster: &Cluster, storing: &Node, timeout: &'static str) ->
     let is_delivered_once =
         (popped == expected && left == Reply::Nil) || (popped == Reply::Nil && left == Reply::bulk("job"));
     ensure!(is_delivered_once, "BLPOP: {popped:?}, LPOP: {left:?}");
+    Ok(())
+}
+
+/// The leader of the data group fails before it answers. The batch is aborted, so it can be committed again.
+async fn restart_during_prepare(cluster: &Cluster, storing: &Node) -> Result<()> {
+    let (points, point) = (&storing.fault_points, PausePoint::WriteRouted.name());
+    let pauses = points.count(point, "held")?;
+    points.pause_at(point, 1)?;
+    let mut client = cluster.node(cluster.leader(TIMEOUT).await?).redis().await?;
+    client.send(&["INCR", "counter"]).await?;
+    points.wait_for_pause(point, pauses + 1, TIMEOUT).await?;
+    cluster.kill(&[storing.index])?;
+    points.release(point)?;
+    cluster.start(storing.index)?;
+    let reply = client.receive().await?;
+    ensure!(reply == Reply::Integer(1), "INCR: {reply:?}");
     Ok(())
 }
 

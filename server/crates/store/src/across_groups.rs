@@ -158,7 +158,10 @@ impl Plan {
     fn may_retry_after(&self, error: &StoreError) -> bool {
         let has_no_read_set =
             matches!(&self.own, Share::Write { request, is_summarized: false } if request.reads.is_none());
-        error.kind() == ErrorKind::Busy || (has_no_read_set && error.is_changed_read())
+        // A participant may have changed its leader during the attempt.
+        matches!(error, StoreError::NoLeader)
+            || error.kind() == ErrorKind::Busy
+            || (has_no_read_set && error.is_changed_read())
     }
 }
 

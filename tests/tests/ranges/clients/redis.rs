@@ -167,6 +167,10 @@ async fn key_space(connection: &mut Connection) -> Result<()> {
     ensure!(keys.iter().eq(expected), "{keys:?}");
     expect(connection, "KEYS *-list", "b-list c-list").await?;
     expect(connection, "DBSIZE", &expected.len().to_string()).await?;
+    // These keys are too large for one commit.
+    for number in 0..40 {
+        connection.run(&format!("SET {}{number} v", "e".repeat(60_000))).await?;
+    }
     expect(connection, "FLUSHALL", "OK").await?;
     expect(connection, "DBSIZE", "0").await
 }

@@ -91,10 +91,19 @@ impl<'t> Storage<'t> {
         from: Option<&Bytes>,
     ) -> Result<Option<Bytes>> {
         const LIMIT: NonZeroUsize = NonZeroUsize::new(10_000).unwrap();
+        // With data groups, the keys of one commit may total 2 MiB.
+        const MAX_KEY_BYTES: usize = 512 << 10;
         let (start, _) = layout::root_range(*databases.start(), &Bytes::new());
         let (_, end) = layout::root_range(*databases.end(), &Bytes::new());
         let page = self.rows.scan_unvalidated(from.map_or(&start, |from| from.max(&start)), &end, LIMIT)?;
-        page.rows.into_iter().try_for_each(|(key, _)| self.rows.delete(key))?;
+        let mut key_bytes = 0;
+        for (key, _) in page.rows {
+            if key_bytes >= MAX_KEY_BYTES {
+                return Ok(Some(key));
+            }
+            key_bytes += key.len();
+            self.rows.delete(key)?;
+        }
         Ok(page.next)
     }
 
