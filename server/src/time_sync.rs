@@ -83,8 +83,13 @@ impl MemberProcedure for ReadSystemClock {
     }
 }
 
+/// Empty until this node is a member. Before that, it may know only the voters of a long time ago.
 fn voters(store: &Store) -> Vec<FullNodeId> {
-    store.members().into_iter().filter(|member| member.is_voter).map(|member| member.name.full_id()).collect()
+    let members = store.members();
+    if !members.iter().any(|member| member.is_me) {
+        return Vec::new();
+    }
+    members.into_iter().filter(|member| member.is_voter).map(|member| member.name.full_id()).collect()
 }
 
 pub fn start(store: Store, hosting: Arc<Hosting>, system_clock: SharedClock) {
