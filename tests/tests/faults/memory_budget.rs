@@ -217,6 +217,7 @@ async fn attack(node: &Node) -> Result<Attackers> {
     let scripts = [
         script("local t={('x'):rep(7000):byte(1,-1)} t[0.5]=1 table.insert(t,-16777216,1)", Vec::new()),
         script("return #ARGV", (0..100_000).map(colliding).collect()),
+        script("local name=('x'):rep(60000) for i=1,1e9 do redis.call('get',name..i) end", Vec::new()),
         script("local t={} for i=1,1e9 do t[i]=('x'):rep(1e6)..i end", Vec::new()),
     ];
     let commands = commands.into_iter().chain(scripts.map(|script| (scale::pick(1, 4), script)));

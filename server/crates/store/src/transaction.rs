@@ -31,6 +31,8 @@ use crate::{Meter, Requester, Role, Store, StoreError};
 const MAX_SAVEPOINT_ROWS: usize = 250_000;
 /// A transaction caches the rows that it has read, up to this size.
 const MAX_CACHED_BYTES: usize = 16 << 20;
+/// A transaction records its reads up to this size. If it reads more, it cannot commit any writes.
+const MAX_RECORDED_BYTES: usize = 32 << 20;
 /// The approximate memory of a cached row, without its key and value.
 const CACHE_ENTRY_BYTES: usize = 128;
 
@@ -86,6 +88,8 @@ struct RecordedReads {
     keys: HashMap<Bytes, Option<u64>>,
     ranges: Vec<(Bytes, Bytes)>,
     scanned_rows: usize,
+    /// The size of the keys and ranges, including those that were not recorded because of the limit.
+    bytes: usize,
     /// The commit must happen before this expiry.
     first_expiry: Option<ValueExpiry>,
     /// A value expired after the timestamp of the snapshot. A pending write may still extend its life.
@@ -227,7 +231,10 @@ impl Transaction {
     pub fn get(&self, key: &Bytes) -> Result<Option<Row>, StoreError> {
         let row = self.get_unvalidated(key)?;
         if self.may_commit && self.written(key).is_none() {
-            self.reads.borrow_mut().keys.insert(key.clone(), row.as_ref().and_then(|row| row.expire_at));
+            let mut reads = self.reads.borrow_mut();
+            if reads.keys.contains_key(key) || reads.has_room_for(key.len()) {
+                reads.keys.insert(key.clone(), row.as_ref().and_then(|row| row.expire_at));
+            }
         }
         Ok(row)
     }
@@ -318,7 +325,9 @@ impl Transaction {
     ) -> Result<RowPage, StoreError> {
         self.scan_page(direction, start, end, limit, |start, end, rows| {
             let mut reads = self.reads.borrow_mut();
-            reads.ranges.push((start.clone(), end.clone()));
+            if reads.has_room_for(start.len() + end.len()) {
+                reads.ranges.push((start.clone(), end.clone()));
+            }
             reads.scanned_rows += rows;
         })
     }
@@ -458,7 +467,10 @@ impl Transaction {
         recorded.keys.keys().try_for_each(|key| reads.key(key)).map_err(LimitError::from)?;
         reads.spans(recorded.ranges.iter().map(|(start, end)| KeySpan { start, end }).collect());
         let (reads, Limits { validated_rows, page_bytes, .. }) = (reads.build(), self.limits);
-        if recorded.scanned_rows > validated_rows || reads.encoded_len() > 4 * page_bytes {
+        if recorded.scanned_rows > validated_rows
+            || recorded.bytes > MAX_RECORDED_BYTES
+            || reads.encoded_len() > 4 * page_bytes
+        {
             return Err(WriteError::TooMuchRead { limit: validated_rows }.into());
         }
         Ok((Some(reads), recorded.first_expiry, mutations))
@@ -493,6 +505,11 @@ impl WriteSize {
 }
 
 impl RecordedReads {
+    fn has_room_for(&mut self, bytes: usize) -> bool {
+        self.bytes += bytes;
+        self.bytes <= MAX_RECORDED_BYTES
+    }
+
     fn require_unexpired(&mut self, key: &Bytes) {
         let expiry = self.keys.get(key).copied().flatten().map(|at| ValueExpiry { key: key.clone(), at });
         self.first_expiry = ValueExpiry::earliest(self.first_expiry.take(), expiry);

@@ -17,7 +17,7 @@ use elastickv_store::{Freshness, StoreError};
 use elastickv_sys::task;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::execution::Execution;
 use super::request::{Outcome, Request, Response};
@@ -123,7 +123,13 @@ impl ScriptThread {
             let _permit = permit;
             let rows = pending.open()?;
             let runner = ScriptRunner::new(engine, short_limit.unwrap_or(full_limit)).for_caller(&caller);
-            let response = Execution::new(&rows, &shared, Some(runner), &request).read()?;
+            let (mut execution, began) =
+                (Execution::new(&rows, &shared, Some(runner), &request), Instant::now());
+            // The rest of a long pipeline comes as a new request, after the requests of other clients.
+            while execution.step().is_ok() && execution.has_next_step() && began.elapsed() < QUICK_SCRIPT_TIME
+            {
+            }
+            let response = execution.response;
             if response.replies.is_empty() && response.outcome() == Outcome::Executed {
                 return Ok(Run::TimedOut);
             }
