@@ -46,7 +46,12 @@ impl AccessMiddleware {
             }
             return Err(refusal);
         }
-        let memory = CallMemory::new(request, class, &caller).for_watcher(request)?;
+        // The sender of a peer call is checked only after its message has arrived. Until then, a node that is not a
+        // member must not use the memory for replication.
+        let is_stranger = class == AccessClass::Peer
+            && matches!(&caller.actor, Identity::Node(name) if !self.node.control_group().is_member(name.full_id()));
+        let charged_as = if is_stranger { AccessClass::Known } else { class };
+        let memory = CallMemory::new(request, charged_as, &caller).for_watcher(request)?;
         Ok((class, Arc::new(caller), memory))
     }
 }

@@ -53,7 +53,7 @@ reasons! {
         BadHold MalformedToken BadTransaction WrappedKeyRefused LocalEpochOutOfRange NotControlGroup
         StepNotOfOperation DeadlineNotReached Refused BootstrappedOtherwise KeyIdUsed KeyStateWrong
         KeyPurposeWrong CloseIndexWrong NotInKeyFloor FloorHoldsOwnKey RewrapIncomplete RewrapTwice
-        CommitmentWrong CreatedTooLate FloorBeforeCutover CountBroken CatalogChanged;
+        CommitmentWrong CreatedTooLate FloorBeforeCutover CountBroken CatalogChanged TermTooHigh;
     UnknownGroup: UnknownGroup;
     BadLogLevel: BadLogLevel;
     NotReady: NotReady KeyNotOpen UnknownProcedure;
@@ -75,7 +75,7 @@ reasons! {
     SnapshotFailed: SnapshotFailed BackupGone;
     NodeIdCollision: NodeIdCollision;
     InvitationRefused: InvitationRefused NotWaiting;
-    Stranger: Removed;
+    Stranger: Removed NotAMember;
     WriteTooLarge: TooManyMutations TooMuchRead WriteTooLarge TooManyStamps;
     BadName: BadNodeName BadAddress;
     NotElastickv: UnknownCall;
