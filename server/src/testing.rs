@@ -94,7 +94,7 @@ enum DisabledRule {
     ReservedKeys,
     WriterWatchdog,
     MemoryBudget,
-    /// The store keeps no writes in memory, so it refuses every write on a full disk.
+    /// The store keeps no writes in memory, so it refuses every write on a full disk. The node can still lead then.
     Memtables,
 }
 
@@ -109,6 +109,7 @@ impl DisabledRule {
             DisabledRule::FreshSaltsAndMembers => &[SafetyRule::FreshSalts, SafetyRule::MembersBeforeRebuild],
             DisabledRule::Erase => &[SafetyRule::EraseAfterRewrite, SafetyRule::RewriteByCompaction],
             DisabledRule::Merges => &[SafetyRule::RewriteByCompaction],
+            DisabledRule::Memtables => &[SafetyRule::FullDiskStepDown],
             DisabledRule::Roles => &[SafetyRule::Roles],
             DisabledRule::RequestLimits => &[SafetyRule::RequestLimits],
             DisabledRule::LocalReadSets => &[SafetyRule::LocalReadSets],
@@ -139,7 +140,6 @@ impl DisabledRule {
             | DisabledRule::Ceiling
             | DisabledRule::StrictlyAbove
             | DisabledRule::Locks
-            | DisabledRule::Memtables
             | DisabledRule::KeyFloor => &[],
         }
     }

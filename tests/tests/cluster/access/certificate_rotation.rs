@@ -75,7 +75,7 @@ async fn create_certificates(cluster: &Cluster) -> Result<PathBuf> {
     let certs = async |what: &str| succeed(cluster, &format!("certs {what} --dir {}", dir.display())).await;
     certs("ca").await?;
     for node in cluster.nodes() {
-        certs(&format!("node {} --host 127.0.0.1 --host localhost", node.name)).await?;
+        certs(&format!("node {} --cluster-name test --host 127.0.0.1 --host localhost", node.name)).await?;
     }
     certs(&format!("client {OWNER}")).await?;
     Ok(dir)
