@@ -42,7 +42,9 @@ fn limits(operator: &mut Operator) -> Result<()> {
     operator.run_successfully("kv export --prefix many/ --file many.ndjson")?;
     fs::write(operator.home().join("list"), [TYPE_MARKER, &[KeyType::List as u8]].concat())?;
     operator.run_successfully("kv put many/list --value-file list")?;
-    operator.expect_error("EK-1929", "kv export --prefix many/list --file list.ndjson", 0)?;
+    let [text, json] =
+        ["a", "b"].map(|name| format!("kv export --prefix many/list --file list-{name}.ndjson"));
+    operator.expect_error_of_each("EK-1929", &text, &json, 0)?;
     operator.run_successfully("kv delete-range --prefix many/ --yes --expect-cluster test")
 }
 
