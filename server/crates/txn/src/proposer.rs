@@ -139,6 +139,10 @@ impl Proposer {
         }
     }
 
+    pub fn is_raising_ceiling(&self) -> bool {
+        self.renewing.load(Ordering::Acquire)
+    }
+
     pub fn pending_writes(&self) -> usize {
         self.limiter.in_use()
     }

@@ -36,6 +36,7 @@ use crate::write::WriteError;
 
 /// How far the timestamp that a single read reports may be behind the clock.
 const MAX_LAG: Duration = Duration::from_secs(5);
+const MAX_CEILING_WAIT: Duration = Duration::from_secs(1);
 const MAX_CLOCK_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -366,15 +367,30 @@ impl ReadCoordinator {
         loop {
             let term = self.lead_for(keys, ReadAt::Newest).await?;
             let at = self.oracle.clock().now();
-            // The next leader reaches wall time by itself. It reaches a later time only through the ceiling.
-            let is_ahead = at.unix_ms() > self.oracle.clock().wall_time().unix_ms();
-            // This fails on a full disk. The reported timestamp then lags further.
-            self.ensure_ceiling_above(at.saturating_sub_ms(if is_ahead { 0 } else { self.max_lag_ms })).await;
+            self.follow_with_ceiling(at).await;
             let settled = self.oracle.settled_up_to(at.min(self.oracle.ceiling().limit()));
             if self.group.wait_for_acknowledged_writes().await? == term {
                 self.wait_until_settled(&self.prepared_writers(keys, at)).await?;
                 return Ok(ReadTimestamp::Settled { at, settled });
             }
+        }
+    }
+
+    /// Keeps the ceiling close to `at`. If the group cannot commit, for example because the disks of the followers are
+    /// full, the read continues. The timestamp that it reports then lags further.
+    async fn follow_with_ceiling(&self, at: Timestamp) {
+        // The next leader reaches wall time by itself. It reaches a later time only through the ceiling.
+        let is_ahead = at.unix_ms() > self.oracle.clock().wall_time().unix_ms();
+        if !is_ahead && self.proposer.is_raising_ceiling() {
+            return;
+        }
+        let raised =
+            self.ensure_ceiling_above(if is_ahead { at } else { at.saturating_sub_ms(self.max_lag_ms) });
+        if self.oracle.ceiling().limit() == Timestamp::ZERO {
+            // There is no older timestamp to report.
+            raised.await;
+        } else if tokio::time::timeout(MAX_CEILING_WAIT, raised).await.is_err() {
+            self.proposer.raise_ceiling_early(at);
         }
     }
 
