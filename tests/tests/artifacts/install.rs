@@ -92,7 +92,7 @@ fn check_unit(prefix: &Path) -> Result<()> {
 
 /// Check the drop-in that the operator guide describes for a KEK change.
 fn check_drop_in(prefix: &Path) -> Result<()> {
-    let guide = fs::read_to_string(workspace::root().join("docs/operator-guide.md"))?;
+    let guide = fs::read_to_string(workspace::root().join("docs/operator-guide/install.md"))?;
     let (_, text) = guide.split_once("drop-in adds ").context("the guide describes no drop-in")?;
     let text = text.split("\n\n").next().unwrap_or(text);
     let lines: Vec<&str> = text.split('`').skip(1).step_by(2).collect();
