@@ -32,7 +32,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .bytes(".")
         .skip_debug(["."])
         .enum_attribute(".elastickv.v1.Role", "#[derive(Debug)]")
-        .extern_path(".PreWriteRequest", "crate::PreWriteRequest")
         .compile_fds(descriptors)?;
     Ok(())
 }

@@ -43,6 +43,7 @@ kinds! {
     model::placement::RebalanceReport,
     model::SnapshotReport,
     model::StatusReport,
+    model::UpgradeReport,
     model::WaitReport,
     model::CompletionsReport,
     model::ContextReport,
@@ -180,7 +181,7 @@ mod tests {
         for (kind, path) in [
             ("ClusterStatus", "/data/leader"),
             ("ClusterStatus", "/data/members/*/{name,role,build/sha}"),
-            ("ClusterStatus", "/data/members/0/build/formats/log"),
+            ("ClusterStatus", "/data/members/0/build/newest_cluster_version"),
             ("ClusterStatus", "/warnings/*/code"),
             ("EncryptionStatus", "/data/members/*/{name,kek/version,previous_kek/version}"),
             ("EncryptionKeys", "/data/keys/*/{kek/version,kek/key}"),

@@ -9,6 +9,9 @@
 #: each restart, the script waits until all members and their replicas are ready. A member hands over only its
 #: leadership, so no data moves unless a restart takes longer than `cluster rebalance --dead-after`.
 #:
+#: The script does not raise the cluster version, so you can roll back: install the previous build and run the script
+#: again. When you no longer need a rollback, run `elastickv-admin cluster finalize-upgrade`.
+#:
 #: Exit status:
 #:   8  some members were not ready within EK_PATIENCE
 set -eu
@@ -41,3 +44,8 @@ for name in $order; do
 done
 await ready
 say "all members of $cluster were restarted"
+active=$(ask /data/cluster_version cluster status)
+supported=$(ask '/data/members/*/build/newest_cluster_version' cluster status)
+newest=$(printf '%s\n' "$supported" | sort -n | head -n 1)
+[ "$newest" = "$active" ] ||
+    say "to raise the cluster version to $newest, run '$EK_ADMIN cluster finalize-upgrade'; it prevents a rollback"

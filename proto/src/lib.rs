@@ -8,9 +8,7 @@
 tonic::include_proto!("_");
 
 mod codec;
-mod pre_write;
 
-pub use pre_write::PreWriteRequest;
 pub use rotate_dek_request::Purpose as DekPurpose;
 
 pub mod v1 {

@@ -173,7 +173,10 @@ impl From<IdentityError> for StopReason {
                 ("IdentityUnreadable", "check the file system and the owner of the data directory")
             }
             IdentityError::Damaged { .. } => ("IdentityDamaged", IDENTITY_DAMAGED),
-            IdentityError::Format { .. } => ("IdentityFormat", "start the build that wrote it"),
+            IdentityError::Format { .. } => (
+                "DataDirFormat",
+                "start the build that wrote it; to move the data to this build, use `elastickv-admin kv export` and `kv import`",
+            ),
         };
         StopReason::refused(name, error, remedy)
     }
@@ -235,7 +238,8 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             load(dir.path(), "n1").unwrap_err().name
         };
-        assert_eq!(refusal(&good.replace("\"format\": 1", "\"format\": 2")), "IdentityFormat");
+        assert_eq!(refusal(&good.replace("\"format\": 2", "\"format\": 1")), "DataDirFormat");
+        assert_eq!(refusal(r#"{"format": 3, "other_field": 1}"#), "DataDirFormat");
         assert_eq!(refusal(&good.replace("store_id", "stored_id")), "IdentityDamaged");
         assert_eq!(refusal(&good.replace("0101-", "0102-")), "IdentityDamaged");
         assert_eq!(refusal(""), "IdentityDamaged");

@@ -3,9 +3,8 @@
 use std::io;
 
 use elastickv_engine::LsmOptions;
-use elastickv_fsm::PlanningRules;
+use elastickv_fsm::{PlanningRules, SupportedVersions};
 use elastickv_kek::Kek;
-use elastickv_proto::v1;
 use elastickv_sys::clock::{SharedClock, SystemClock};
 use elastickv_sys::files::{SharedFiles, SystemFiles};
 use elastickv_txn::{HybridClock, ReadSafetyRules};
@@ -46,7 +45,7 @@ impl TestingSettings {
         kek
     }
 
-    pub fn build(&self, build: v1::Build) -> v1::Build {
-        build
+    pub fn versions(&self) -> SupportedVersions {
+        SupportedVersions::THIS_BUILD
     }
 }

@@ -4,8 +4,6 @@ use std::sync::Arc;
 
 use elastickv_ranges::{LocalNode, NodeFacts};
 
-use crate::build;
-use crate::config::Config;
 use crate::disk_space::DiskSpaceMonitor;
 use crate::hosting::Hosting;
 use crate::node::ServingState;
@@ -13,23 +11,16 @@ use crate::node::ServingState;
 /// What the balancer needs to know about its node.
 #[derive(Debug)]
 pub struct BalancerHost {
-    pub format: u32,
     pub zone: String,
     pub hosting: Arc<Hosting>,
     pub space: Arc<DiskSpaceMonitor>,
     pub serving_state: Arc<ServingState>,
 }
 
-/// The version of the format "ranges" that this node reports to others.
-pub fn supported_format(config: &Config) -> u32 {
-    config.testing.build(build::own()).formats.get("ranges").copied().unwrap_or(0)
-}
-
 impl LocalNode for BalancerHost {
     fn facts(&self) -> NodeFacts {
         let (state, problems) = (&self.serving_state, self.hosting.problems().into_iter());
         NodeFacts {
-            format: self.format,
             zone: self.zone.clone(),
             drains_replicas: state.drains_replicas(),
             accepts_work: !state.is_stopping() && self.hosting.obstacle().is_none(),

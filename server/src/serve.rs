@@ -221,12 +221,12 @@ async fn grpc(
             operations: operations.clone(),
             stopped: stopped.clone(),
         })))
-        .with(RaftAdminServer::new(RaftAdminService { node: node.clone(), operations }))
+        .with(RaftAdminServer::new(RaftAdminService { node: node.clone(), operations: operations.clone() }))
         .with(AdminServer::from_arc(node.clone()))
         .with(DistributionServer::from_arc(node.clone()))
         .with(large!(RangesServer::from_arc(node.clone())))
         .with(large!(TxnServer::new(rpc::txn::TxnService { node: node.clone() })))
-        .with(ClusterServer::new(rpc::cluster::ClusterService { node: node.clone(), logs }))
+        .with(ClusterServer::new(rpc::cluster::ClusterService { node: node.clone(), logs, operations }))
         .with(dynamodb_server::DynamodbServer::new(tables))
         .with(JobsServer::new(runner.clone()))
         .with(large!(BackupServer::new(rpc::backup::BackupService::new(runner.clone()))))

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use elastickv_consensus::GroupWaitReason;
+use elastickv_fsm::SupportedVersions;
 use elastickv_store::MemoryBudget;
 use elastickv_sys::files::{Files, SystemFiles};
 use http::{Request, Response};
@@ -33,7 +34,7 @@ pub struct Startup {
     pub memory: MemoryBudget,
     data_dir: PathBuf,
     storage_reserve: u64,
-    ranges_format: u32,
+    versions: SupportedVersions,
     keys: OnceLock<KeyManager>,
     node: OnceLock<Arc<Node>>,
     /// The information that this node gives to other members during its startup.
@@ -49,7 +50,7 @@ impl Startup {
             memory: MemoryBudget::new(config.memory_budget),
             data_dir,
             storage_reserve,
-            ranges_format: crate::ranges::supported_format(config),
+            versions: config.testing.versions(),
             keys: OnceLock::new(),
             node: OnceLock::new(),
             starting: Mutex::default(),
@@ -68,8 +69,8 @@ impl Startup {
 
     /// From now on, members can identify this node.
     pub fn set_identity(&self, identity: &Arc<LocalIdentity>, encryption: bool) {
-        let (identity, ranges_format) = (identity.clone(), self.ranges_format);
-        *self.starting.lock() = Some(StartingNode { identity, encryption, ranges_format, start_info: None });
+        let (identity, versions) = (identity.clone(), self.versions);
+        *self.starting.lock() = Some(StartingNode { identity, encryption, versions, start_info: None });
     }
 
     /// From now on, this node reports the token that identifies its process. It also checks the writer registrations of

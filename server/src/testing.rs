@@ -6,9 +6,8 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use elastickv_crypto::nonce_hooks;
 use elastickv_engine::LsmOptions;
-use elastickv_fsm::{PlanningRule, PlanningRules};
+use elastickv_fsm::{PlanningRule, PlanningRules, SupportedVersions};
 use elastickv_kek::Kek;
-use elastickv_proto::v1;
 use elastickv_sys::clock::{SharedClock, SystemClock};
 use elastickv_sys::files::{SharedFiles, SystemFiles};
 use elastickv_sys::safety_rules::SafetyRule;
@@ -42,9 +41,14 @@ pub struct TestingSettings {
     /// File that controls when KEKs are unavailable.
     #[arg(long = "testing-kek-fault-file", value_name = "FILE")]
     kek_fault_file: Option<PathBuf>,
-    /// Pretend not to support this format.
-    #[arg(long = "testing-lacks-format", value_name = "FORMAT")]
-    lacks_format: Option<String>,
+    /// Pretend to be a build that supports these cluster versions.
+    #[arg(long = "testing-cluster-versions", value_name = "OLDEST-NEWEST", value_parser = parse_versions)]
+    cluster_versions: Option<SupportedVersions>,
+}
+
+fn parse_versions(text: &str) -> Result<SupportedVersions, std::num::ParseIntError> {
+    let (oldest, newest) = text.split_once('-').unwrap_or((text, text));
+    Ok(SupportedVersions::new(oldest.parse()?, newest.parse()?))
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -225,11 +229,7 @@ impl TestingSettings {
         }
     }
 
-    /// The build that this node reports to the leader.
-    pub fn build(&self, mut build: v1::Build) -> v1::Build {
-        if let Some(format) = &self.lacks_format {
-            build.formats.remove(format);
-        }
-        build
+    pub fn versions(&self) -> SupportedVersions {
+        self.cluster_versions.unwrap_or(SupportedVersions::THIS_BUILD)
     }
 }

@@ -36,15 +36,6 @@ pub fn free() -> Result<SocketAddr> {
     bail!("no free port between {FIRST_PORT} and {END_PORT}")
 }
 
-/// Reserves a port below the range that [`free`] uses. If another process has reserved it, waits until that process
-/// exits. Call it only once per port and process.
-pub fn fixed(port: u16) -> Result<SocketAddr> {
-    let lock = lock_file(port)?;
-    lock.lock().with_context(|| format!("cannot reserve port {port}"))?;
-    locked(&RESERVED).insert(port, lock);
-    Ok(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))
-}
-
 fn lock_file(port: u16) -> Result<File> {
     let dir = lock_dir();
     std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;

@@ -127,6 +127,17 @@ Examples:
   elastickv-admin cluster undrain n2 && elastickv-admin cluster wait --for healthy")]
     Undrain(ClusterNodeArgs),
 
+    /// Raise the cluster version after all members were upgraded; this is irreversible
+    #[command(after_help = "\
+Until you run this command, upgraded members use only formats that the previous
+build understands, so you can return to that build. All voters and learners must
+answer and support the new version. `cluster status -o wide` shows the versions.
+
+Examples:
+  elastickv-admin cluster finalize-upgrade
+  elastickv-admin cluster finalize-upgrade --yes --expect-cluster prod-tokyo")]
+    FinalizeUpgrade(FinalizeUpgradeArgs),
+
     /// Wait until the given conditions are true; exits with 8 if --deadline passes first
     #[command(after_help = "\
 Conditions:
@@ -164,6 +175,7 @@ impl ClusterCommand {
             Self::AddLearner(args) => Some(SafetyOptions::of_change(&args.change)),
             Self::Promote(args) => Some(SafetyOptions::of_change(&args.change)),
             Self::Remove(args) => Some(SafetyOptions::of_change(&args.change).asking()),
+            Self::FinalizeUpgrade(args) => Some(SafetyOptions::of_change(&args.change).asking()),
             Self::TransferLeader(args) => Some(SafetyOptions::of_change(&args.change)),
             Self::Rebalance(args) => (!args.dry_run).then(|| SafetyOptions::of_many(&args.change.expect)),
             Self::Drain(DrainArgs { node: args, .. }) | Self::Undrain(args) => {
@@ -230,6 +242,15 @@ pub struct RemoveArgs {
     pub yes: bool,
     #[command(flatten)]
     pub previous: PreviousIndexArgs,
+    #[command(flatten)]
+    pub change: ChangeArgs,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct FinalizeUpgradeArgs {
+    /// Do not ask for confirmation; requires --expect-cluster
+    #[arg(long, help_heading = "Safety")]
+    pub yes: bool,
     #[command(flatten)]
     pub change: ChangeArgs,
 }

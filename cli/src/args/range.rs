@@ -14,8 +14,7 @@ Terms:
   placement  the automatic splitting, merging and moving of ranges
 
 After `cluster rebalance` has enabled placement, the cluster manages its ranges
-by itself. Older versions cannot read a cluster with more than one range or
-group, so the first change asks for confirmation.
+by itself.
 
 Examples:
   elastickv-admin range list
@@ -78,7 +77,7 @@ impl RangeCommand {
     pub fn safety(&self) -> Option<SafetyOptions<'_>> {
         match self {
             Self::List(_) | Self::Show(_) => None,
-            Self::Split(args) => Some(SafetyOptions::of_many(&args.change.expect)),
+            Self::Split(args) => Some(SafetyOptions::of_many(&args.expect)),
             Self::Merge(args) => Some(SafetyOptions::of_many(&args.expect)),
             Self::Move(args) => Some(SafetyOptions::of_many(&args.change.expect)),
         }
@@ -124,7 +123,7 @@ pub struct SplitArgs {
     #[arg(long, value_enum, default_value_t = Notation::Text, help_heading = "Notation")]
     pub keys: Notation,
     #[command(flatten)]
-    pub change: CatalogChangeArgs,
+    pub expect: ExpectArgs,
 }
 
 #[derive(Args, Debug, Clone)]
@@ -160,7 +159,7 @@ pub struct MoveArgs {
     pub change: CatalogChangeArgs,
 }
 
-/// Options of a change that may be the first change of the range catalog.
+/// Options of a change that may enable placement or reduce the number of copies.
 #[derive(Args, Debug, Clone)]
 pub struct CatalogChangeArgs {
     /// Do not ask for confirmation; requires --expect-cluster

@@ -8,10 +8,10 @@ use clap::Args;
 use super::range::CatalogChangeArgs;
 
 pub(super) const HELP: &str = "\
-The first use enables placement, and asks for confirmation: afterwards, older
-versions cannot read the cluster. From then on, the cluster balances itself when
-data grows and when nodes join or fail. You need this command again only to change
-a setting, or to wait until the cluster is balanced. Ctrl-C only stops the waiting.
+The first use enables placement, and asks for confirmation. From then on, the
+cluster balances itself when data grows and when nodes join or fail. You need this
+command again only to change a setting, or to wait until the cluster is balanced.
+Ctrl-C only stops the waiting.
 
 Examples:
   elastickv-admin cluster rebalance --dry-run

@@ -1,8 +1,6 @@
 //! Converts the response of the `Describe` RPC to a `NodeDescription`. The `*View` types also appear in the reports of
 //! commands.
 
-use std::collections::BTreeMap;
-
 use elastickv_proto::v1;
 use elastickv_types::{ClusterId, StoreId};
 use schemars::JsonSchema;
@@ -21,7 +19,9 @@ pub struct ReasonView {
 pub struct BuildView {
     pub version: String,
     pub sha: String,
-    pub formats: BTreeMap<String, u32>,
+    /// The range of cluster versions that the build supports.
+    pub oldest_cluster_version: u32,
+    pub newest_cluster_version: u32,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
@@ -36,7 +36,7 @@ pub struct DiskView {
 /// The log level that a member reports.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, JsonSchema)]
 pub struct LogView {
-    /// The current level. Empty if the member's build does not report it.
+    /// The current level.
     pub level: String,
     /// The level with which the node was started.
     pub configured: String,
@@ -53,7 +53,8 @@ impl From<v1::LogLevel> for LogView {
 
 impl From<v1::DescribeResponse> for NodeDescription {
     fn from(wire: v1::DescribeResponse) -> Self {
-        let v1::Build { version, sha, formats, .. } = wire.build.unwrap_or_default();
+        let v1::Build { version, sha, oldest_cluster_version, newest_cluster_version } =
+            wire.build.unwrap_or_default();
         let reason = |reason: v1::Reason| ReasonView { name: reason.name, message: reason.message };
         let files =
             [("access file", wire.access_file_rejected), ("certificates", wire.certificates_rejected)];
@@ -63,7 +64,8 @@ impl From<v1::DescribeResponse> for NodeDescription {
             cluster_id: ClusterId::from_slice(&wire.cluster_id).map(|id| id.to_string()).unwrap_or_default(),
             cluster_name: wire.cluster_name,
             address: wire.address,
-            build: BuildView { version, sha, formats: formats.into_iter().collect() },
+            build: BuildView { version, sha, oldest_cluster_version, newest_cluster_version },
+            cluster_version: wire.cluster_version,
             ready: wire.ready,
             reasons: wire.reasons.into_iter().map(reason).collect(),
             draining: wire.draining,

@@ -45,6 +45,7 @@ calls! {
     drain: ClusterClient(v1::DrainRequest) -> v1::DrainResponse;
     undrain: ClusterClient(v1::UndrainRequest) -> v1::UndrainResponse;
     set_log_level: ClusterClient(v1::SetLogLevelRequest) -> v1::SetLogLevelResponse;
+    raise_version: ClusterClient(v1::RaiseVersionRequest) -> v1::RaiseVersionResponse;
     inspect: ClusterClient(v1::InspectRequest) -> v1::InspectResponse;
     list_tables: DynamodbClient(v1::ListTablesRequest) -> v1::ListTablesResponse;
 }

@@ -20,12 +20,14 @@ pub struct NodeDescription {
     pub cluster_name: String,
     pub address: String,
     pub build: BuildView,
+    /// The active cluster version, as far as the node has applied the log.
+    pub cluster_version: u32,
     pub ready: bool,
     pub reasons: Vec<ReasonView>,
     pub draining: bool,
     pub uptime_ms: u64,
     pub disk: Option<DiskView>,
-    /// The node's wall-clock time when it answered. Zero if the node's build does not report the time.
+    /// The node's wall-clock time when it answered.
     pub unix_ms: u64,
     /// The cluster's time when the node answered, if the node knows it.
     pub cluster_time_ms: Option<u64>,
@@ -34,7 +36,7 @@ pub struct NodeDescription {
     /// Configuration files that the node could not reload. The node still uses their previous content.
     pub rejected_files: Vec<&'static str>,
     pub log: LogView,
-    /// Zero if the range catalog was never changed, or if the node's build has none.
+    /// Zero if the range catalog was never changed.
     pub catalog_version: u64,
     pub groups: Vec<GroupDescription>,
 }
@@ -254,6 +256,11 @@ impl Survey {
 
     pub fn member(&self, name: &str) -> Option<&SurveyedMember> {
         self.members.iter().find(|member| member.entry.name == name)
+    }
+
+    /// The highest active cluster version that a member reports.
+    pub fn cluster_version(&self) -> Option<u32> {
+        self.members.iter().filter_map(SurveyedMember::facts).map(|node| node.cluster_version).max()
     }
 
     /// Whether ranges were ever split or moved, or placement is enabled.

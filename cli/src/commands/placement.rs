@@ -38,18 +38,15 @@ pub fn warnings(answer: &Result<v1::PlacementStatus, String>) -> Vec<Warning> {
     }
 }
 
-/// Asks for confirmation if there are `consequences`, or if this is the first change of the range catalog.
+/// Asks for confirmation if there are `consequences`.
 pub async fn confirm_change(
     session: &Session,
     ui: &Ui,
     survey: &Survey,
     args: &CatalogChangeArgs,
-    mut consequences: Vec<String>,
+    consequences: Vec<String>,
 ) -> Result<(), CliError> {
     let cluster_name = &survey.cluster_name;
-    if !survey.uses_catalog() {
-        consequences.push(format!("{cluster_name} can never run a version without support for ranges again"));
-    }
     if consequences.is_empty() {
         return Ok(());
     }

@@ -130,6 +130,7 @@ mod tests {
     const CHANGES: &[&str] = &[
         "cluster add-learner n4 a:1",
         "cluster drain n1",
+        "cluster finalize-upgrade",
         "cluster log-level debug",
         "cluster promote n4",
         "cluster rebalance",

@@ -83,8 +83,8 @@ codes! {
         GateRefused GateWarns MemberSilent ForeignCluster WrongNode NodeNameUsed NotAVoter AlreadyAMember
         LastVoter LaggingLearner MembershipConflict ChangeInProgress ClusterMismatch StorageFull NoSuccessor
         MemberNotReady MemberLagging DiskLow MixedBuilds TwoLeaders Stranger MembershipPending EndpointSilent
-        NodeIdCollision InvitationRefused HandOverFailed PinnedOtherwise QuorumLoss OperationRunning
-        OperationGivenUp OperationIdSpent UnknownOperation NotBootstrapped NotCapable NoWayBack
+        NodeIdCollision InvitationRefused HandOverFailed PinnedOtherwise QuorumLoss VersionUnsupported
+        OperationRunning OperationGivenUp OperationIdSpent UnknownOperation NotBootstrapped NotCapable NoWayBack
     }
     data_keys {
         UnknownKeyId AmbiguousKeyId EpochNearlyExhausted KeyNotOpen TooManyKeys NonceBudgetLow KeyOld
@@ -117,7 +117,7 @@ codes! {
         OperationStands BackupOld NoSpareVoter NotAllSealed NotLookedAt FilesRejected ClusterTimeWrong
     }
     ranges {
-        UnknownRange NotAdjacent InvalidPlacement RangesUnsupported RangeBusy MoveFailed MovesGoOn
+        UnknownRange NotAdjacent InvalidPlacement RangeBusy MoveFailed MovesGoOn
         RangesUnavailable RangesUnderReplicated ReplicaBroken PlacementStands
     }
 }

@@ -94,8 +94,7 @@ reasons! {
     KekMismatch: KekMismatch;
     KekUnavailable: KekUnavailable;
     KekUnusable: KekRefused;
-    NotCapable: EncryptionUnsupported EncryptionNotEnabled PeerNotEncryptionCapable
-        PeerNotEncryptionRegistered;
+    NotCapable: EncryptionNotEnabled PeerNotEncryptionCapable PeerNotEncryptionRegistered;
     DataDirRolledBack: DataDirRolledBack LocalEpochRollback;
     OperationRunning: OperationRunning;
     OperationIdSpent: OperationIdExpired OperationIdUntimed OperationIdAhead OperationIdReused;
@@ -111,7 +110,7 @@ reasons! {
     UnknownRange: UnknownRange;
     NotAdjacent: NotAdjacent;
     InvalidPlacement: InvalidPlacement BadSplitKey;
-    RangesUnsupported: RangesUnsupported;
+    VersionUnsupported: ClusterVersionUnsupported;
     RangeBusy: RangeBusy RangeMoved;
     MoveFailed: MoveFailed;
 }

@@ -193,3 +193,26 @@ impl Report for UndrainReport {
         format!("{} serving\n", self.member)
     }
 }
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+pub struct UpgradeReport {
+    pub cluster_name: String,
+    /// The active cluster version after the command.
+    pub cluster_version: u32,
+    /// The cluster already had this version.
+    pub unchanged: bool,
+}
+
+impl Report for UpgradeReport {
+    const KIND: &'static str = "ClusterUpgrade";
+
+    fn table(&self) -> Table {
+        let when = if self.unchanged { "already" } else { "now" };
+        Table::new()
+            .line(format!("{} {when} has cluster version {}", self.cluster_name, self.cluster_version))
+    }
+
+    fn short(&self) -> String {
+        format!("{}\n", self.cluster_version)
+    }
+}

@@ -52,7 +52,7 @@ pub use leak::{LeakFinding, LeakReport};
 pub use log_level::{LogLevelReport, LogLevelRow};
 pub use members::{
     DrainReport, LeaderTransferReport, MemberEntry, MembersReport, MembershipChangeReport, MembershipStep,
-    UndrainReport,
+    UndrainReport, UpgradeReport,
 };
 pub use node_ids::{NodeIdRow, NodeIdsReport};
 pub use ranges::{RangeChangeReport, RangeListReport, RangeReport, RangeView};

@@ -22,6 +22,8 @@ pub const MAX_LAG: u64 = 10_000;
 pub struct StatusReport {
     pub cluster_name: String,
     pub taken_at: String,
+    /// The active cluster version; null if no member answered.
+    pub cluster_version: Option<u32>,
     /// The name of the leader; null if no leader answered.
     pub leader: Option<String>,
     pub term: Option<Decimal>,
@@ -88,6 +90,7 @@ impl StatusReport {
         Self {
             cluster_name: survey.cluster_name.clone(),
             taken_at: utc(unix_ms),
+            cluster_version: survey.cluster_version(),
             leader: leader.map(|member| member.entry.name.clone()),
             term: leader.and_then(SurveyedMember::control).map(|control| Decimal(control.term)),
             has_quorum: survey.working_leader().is_some(),
@@ -180,7 +183,13 @@ impl Report for StatusReport {
         let details = format!("{term}{}/{} voters answer", self.voters_answering, self.voters);
         let heading =
             heading(&self.cluster_name, self.leader.as_deref(), self.has_quorum, &details, &self.taken_at);
-        let table = Table::new().line(heading).grid(self.grid());
+        let mut table = Table::new().line(heading).grid(self.grid());
+        if let Some(version) = self.pending_version() {
+            let text = format!(
+                "All members support cluster version {version}; see `cluster finalize-upgrade --help`."
+            );
+            table = table.line("").line(text);
+        }
         match &self.placement {
             Some(placement) => placement.append_to(table.line("")),
             None => table,
@@ -200,6 +209,13 @@ impl Report for StatusReport {
 }
 
 impl StatusReport {
+    /// The next cluster version, if all members support it.
+    fn pending_version(&self) -> Option<u32> {
+        let next = self.cluster_version?.checked_add(1)?;
+        let supports_next = |build: &BuildView| build.newest_cluster_version >= next;
+        self.members.iter().all(|member| member.build.as_ref().is_some_and(supports_next)).then_some(next)
+    }
+
     fn grid(&self) -> Grid<Replica<'_>> {
         Grid::of(self.members.iter().map(control_replica))
             .left("NODE", Always, |(member, _)| &member.name)
@@ -221,6 +237,7 @@ impl StatusReport {
             .left("BUILD", IfRoom(5), |(member, _)| Cell::maybe(member.build.as_ref().map(build_text)))
             .left("SEEN", IfRoom(3), |(member, _)| seen_cell(&member.error, member.answered_after_ms))
             .may_be_cut(12)
+            .left("VERSION", Wide, |(member, _)| version_cell(self.cluster_version, member.build.as_ref()))
             .left("UP", Wide, |(member, _)| Cell::maybe(member.uptime_ms))
             .left("STORE", Wide, |(member, _)| &member.store_id)
     }
@@ -260,6 +277,13 @@ fn ready_cell(member: &MemberView) -> Cell {
         (Some(true), _) => "yes".into(),
         (Some(false), _) => Cell::new(Tone::Warn, member.reasons.first().map_or("no", |reason| &reason.name)),
     }
+}
+
+/// The active cluster version, and the range that the build of the member supports.
+fn version_cell(active: Option<u32>, build: Option<&BuildView>) -> Cell {
+    Cell::maybe(active.zip(build).map(|(active, build)| {
+        format!("{active} (supports {}-{})", build.oldest_cluster_version, build.newest_cluster_version)
+    }))
 }
 
 fn lag_cell(group: Option<&GroupView>) -> Cell {

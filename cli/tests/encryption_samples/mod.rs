@@ -284,7 +284,7 @@ pub fn judgement(n4_passes: bool) -> v1::Judgement {
     let checks = [
         ("settled", "no membership change in progress"),
         ("reachable", "reachable"),
-        ("formats", "build supports the formats in use"),
+        ("cluster-version", "build supports the cluster version"),
         ("enabled", "encryption enabled"),
         ("kek", "KEK unwraps the leader's test key"),
         ("sidecar", "sidecar in sync"),
@@ -292,9 +292,9 @@ pub fn judgement(n4_passes: bool) -> v1::Judgement {
     let mut gate = passed(v1::OperationKind::EnableStorage, &["n1", "n2", "n3", "n4"], &checks);
     set(&mut gate, "n3", "sidecar", Warns, "Behind", "2 entries behind, catching up");
     if !n4_passes {
-        let old = "build 71ab03 does not read command version 1";
+        let old = "its build 71ab03 does not support cluster version 2";
         let off = "it was started without --encryption-enabled";
-        set(&mut gate, "n4", "formats", Blocks, "FormatUnknown", old);
+        set(&mut gate, "n4", "cluster-version", Blocks, "ClusterVersionUnsupported", old);
         set(&mut gate, "n4", "enabled", Blocks, "EncryptionNotEnabled", off);
         set(&mut gate, "n4", "kek", NotAsked, "", "");
         set(&mut gate, "n4", "sidecar", NotAsked, "", "");

@@ -200,6 +200,10 @@ impl Cluster for FakeService {
         unused()
     }
 
+    async fn raise_version(&self, _: Request<v1::RaiseVersionRequest>) -> Reply<v1::RaiseVersionResponse> {
+        unused()
+    }
+
     async fn set_log_level(&self, _: Request<v1::SetLogLevelRequest>) -> Reply<v1::SetLogLevelResponse> {
         unused()
     }

@@ -1,6 +1,5 @@
 //! Sample surveys of healthy and unhealthy clusters. A survey contains the status answers of all nodes.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use elastickv_admin::client::survey::GroupRole;
@@ -74,8 +73,10 @@ fn node(number: u8, role: GroupRole, applied: u64, members: &[MembershipEntry]) 
         build: BuildView {
             version: "0.1.0".to_owned(),
             sha: "9f2c1e0b77aa".to_owned(),
-            formats: BTreeMap::from([("log".to_owned(), 1), ("snapshot".to_owned(), 1)]),
+            oldest_cluster_version: 1,
+            newest_cluster_version: 1,
         },
+        cluster_version: 1,
         ready: true,
         uptime_ms: 5_400_000,
         disk: Some(disk(420 << 30)),

@@ -29,7 +29,7 @@ use crate::keys::KeyManager;
 use crate::log_limit::LogLimit;
 use crate::node::{Node, ServingState, StoreHost};
 use crate::peers::{PeerConnections, Peers};
-use crate::ranges::{self, BalancerHost};
+use crate::ranges::BalancerHost;
 use crate::recorder::MetricsRecorder;
 use crate::rpc::startup::StartInfo;
 use crate::startup::Startup;
@@ -80,6 +80,7 @@ impl BootContext<'_> {
         let (opener, group) = (self.opener, GroupId::CONTROL);
         in_place(|| checks::probe_file_system(self.files, &self.config.data_dir))?;
         let engine = in_place(|| opener.open_store(group))?;
+        in_place(|| checks::check_cluster_version(self.config, &*engine))?;
         let log = in_place(|| opener.open_log(group))?;
         let dir = opener.dir(group);
         let key_startup = KeyStartup { context: self, group_dir: &dir, engine: &engine, log: &log };
@@ -203,7 +204,6 @@ pub async fn assemble(
     space.start(hosting.clone());
     crate::time_sync::start(store.clone(), hosting.clone(), clock.clone());
     let balancer_host = BalancerHost {
-        format: ranges::supported_format(&config),
         zone: config.locality.clone().unwrap_or_default(),
         hosting: hosting.clone(),
         space: space.clone(),

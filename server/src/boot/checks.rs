@@ -2,7 +2,10 @@
 
 use std::path::Path;
 
+use elastickv_consensus::OpenGroupError;
 use elastickv_datadir::LockError;
+use elastickv_engine::Engine;
+use elastickv_fsm::read_cluster_version;
 use elastickv_sys::files::{FileLock, SharedFiles};
 use elastickv_sys::{atomic_file, private_files};
 use elastickv_tls::NodeUri;
@@ -32,7 +35,7 @@ pub fn lock(files: &SharedFiles, dir: &Path) -> Result<FileLock, StopReason> {
     })
 }
 
-/// Makes the directory private. An older release or the operator may have created it with wider permissions.
+/// Makes the directory private. The operator may have created it with wider permissions.
 fn restrict_access(dir: &Path) -> Result<(), StopReason> {
     let previous_mode = private_files::restrict_directory(dir);
     let dir = dir.display();
@@ -73,6 +76,14 @@ pub fn check_has_data(files: &SharedFiles, dir: &Path, identity: &LocalIdentity)
     let has_data =
         exists(&elastickv_datadir::log_dir(&group))? || exists(&elastickv_datadir::state_dir(&group))?;
     if identity.cluster().is_some() && !has_data { Err(refusal::log_lost()) } else { Ok(()) }
+}
+
+/// Fails if this build does not support the cluster version in the store of the control group.
+pub fn check_cluster_version(config: &Config, store: &dyn Engine) -> Result<(), StopReason> {
+    let Some(version) = read_cluster_version(store).map_err(OpenGroupError::Store)? else { return Ok(()) };
+    config.testing.versions().check(version).map_err(|error| {
+        StopReason::refused("ClusterVersionUnsupported", format!("this build {error}"), error.remedy())
+    })
 }
 
 /// Fails if the certificate of this node is for another cluster than its data directory or its settings.

@@ -79,13 +79,12 @@ pub fn facts_from_wire(message: v1::CapabilityResponse) -> Option<MemberCapabili
     let disk = facts.disk?;
     let replicas = facts.groups.into_iter().map(replica_from_wire).collect::<Option<Vec<_>>>()?;
     let (mut control, data): (Vec<_>, _) = replicas.into_iter().partition(|it| it.group == GroupId::CONTROL);
-    let (control, rewrite) = (control.pop()?, facts.rewrite.and_then(part_from_wire));
     Some(MemberCapabilities {
         name: facts.node_name.parse().ok()?,
         store: StoreId::from_slice(&facts.store_id)?,
         cluster: ClusterId::from_slice(&facts.cluster_id),
+        versions: crate::build::versions_of(&build),
         build: build.sha,
-        formats: build.formats.into_iter().collect(),
         encryption: facts.encryption_enabled,
         kek: facts.kek.map(|kek| KekLabel { provider: kek.provider, key: kek.key, version: kek.version }),
         probe: message.probe.as_ref().map_or(KekProbeResult::NotAsked, probe_from_wire),
@@ -98,9 +97,8 @@ pub fn facts_from_wire(message: v1::CapabilityResponse) -> Option<MemberCapabili
         disk: DiskHeadroom { free: disk.free_bytes, reserve: disk.reserve_bytes },
         syncs_directories: facts.syncs_directories,
         sidecar: facts.sidecar_present,
-        // An older member has only the control group, and reports its progress only as that of the member.
-        control: ReplicaReport { rewrite: control.rewrite.or_else(|| rewrite.clone()), ..control },
-        rewrite,
+        control: control.pop()?,
+        rewrite: facts.rewrite.and_then(part_from_wire),
         data,
         closed_replicas: facts.closed_replicas,
     })
@@ -136,18 +134,14 @@ fn key_index_from_wire(message: &v1::KeyIndex) -> Option<(KeyId, LogIndex)> {
     Some((KeyId::from_u32(message.key_id)?, LogIndex::new(message.index)))
 }
 
-/// The reason that a member reports if its KEK test failed permanently.
-pub const KEK_REFUSED: &str = "KekRefused";
-
 fn probe_from_wire(probe: &v1::KekProbeResult) -> KekProbeResult {
+    let cause = || probe.reason.clone().unwrap_or_default().message;
     match probe.outcome() {
         ProbeOutcome::Unspecified | ProbeOutcome::Mismatch => KekProbeResult::Mismatch,
         ProbeOutcome::Opened => KekProbeResult::Opened,
         ProbeOutcome::OpenedByPrevious => KekProbeResult::OpenedByPrevious,
-        ProbeOutcome::Unavailable => match probe.reason.clone().unwrap_or_default() {
-            reason if reason.name == KEK_REFUSED => KekProbeResult::Refused(reason.message),
-            reason => KekProbeResult::Unavailable(reason.message),
-        },
+        ProbeOutcome::Unavailable => KekProbeResult::Unavailable(cause()),
+        ProbeOutcome::Refused => KekProbeResult::Refused(cause()),
         ProbeOutcome::NoKek => KekProbeResult::NoKek,
     }
 }
@@ -424,20 +418,6 @@ pub fn key(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_reason_of_a_failed_probe_tells_whether_a_retry_can_help() {
-        let read = |name: &str| {
-            let reason = Some(v1::Reason { name: name.to_owned(), message: "cause".to_owned() });
-            probe_from_wire(&v1::KekProbeResult {
-                outcome: ProbeOutcome::Unavailable.into(),
-                reason,
-                took_ms: 0,
-            })
-        };
-        assert_eq!(read(KEK_REFUSED), KekProbeResult::Refused("cause".to_owned()));
-        assert_eq!(read("KekUnavailable"), KekProbeResult::Unavailable("cause".to_owned()));
-    }
 
     fn facts_with(change: impl FnOnce(&mut v1::MemberFacts)) -> Option<MemberCapabilities> {
         let mut facts = v1::MemberFacts {

@@ -51,9 +51,7 @@ async fn run_probe(node: &Node, probe: &v1::KekProbe) -> (Outcome, Option<v1::Re
         Err(error) if error.is_transient() => {
             (Outcome::Unavailable, reason("KekUnavailable", error.to_string()))
         }
-        // The error is permanent, but there is no `Outcome` variant for this case. An older leader would treat a new
-        // variant as a mismatch. So use `Unavailable` with its own reason.
-        Err(error) => (Outcome::Unavailable, reason(encryption::KEK_REFUSED, error.to_string())),
+        Err(error) => (Outcome::Refused, reason("KekRefused", error.to_string())),
     }
 }
 
@@ -77,7 +75,7 @@ pub fn member_facts(node: &Node) -> v1::MemberFacts {
         cluster_id,
         cluster_name,
         address: node.config.advertise.to_string(),
-        build: Some(node.config.testing.build(build::own())),
+        build: Some(build::own(node.config.testing.versions())),
         encryption_enabled: node.config.encryption.enabled,
         kek: manager.map(|keys| encryption::kek(&keys.keks.current.label())),
         previous_kek: manager.and_then(|keys| Some(encryption::kek(&keys.keks.previous.as_ref()?.label()))),

@@ -171,7 +171,6 @@ impl Transport for Peers {
             mutations: mutations.iter().map(messages::locked_pair).collect(),
             start_ts: start_ts.get(),
             lock_ttl: ttl.map_or(0, millis),
-            between_members: true,
         };
         let convert = |response: proto::PreCommitResponse| match response.errors.is_empty() {
             true => Ok(()),

@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_consensus::{GroupHandle, GroupStatus, Member};
+use elastickv_fsm::ClusterVersion;
+use elastickv_lifecycle::{Operations, RaiseVersionError};
 use elastickv_proto::v1;
 use elastickv_proto::v1::cluster_server::Cluster;
 use elastickv_txn::DigestPosition;
 use elastickv_types::{LogIndex, Timestamp};
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use super::{RpcResult, wire};
 use crate::build;
@@ -23,6 +25,7 @@ use crate::node::{Node, NotReadyReason};
 pub struct ClusterService {
     pub node: Arc<Node>,
     pub logs: Arc<Logs>,
+    pub operations: Arc<Operations>,
 }
 
 pub fn member(status: &GroupStatus, member: &Member) -> v1::Member {
@@ -104,7 +107,7 @@ impl Cluster for ClusterService {
             cluster_id,
             cluster_name,
             address: node.config.advertise.to_string(),
-            build: Some(build::own()),
+            build: Some(build::own(node.config.testing.versions())),
             ready: reasons.is_empty(),
             reasons: reasons.into_iter().map(reason).collect(),
             draining: node.serving_state.is_draining(),
@@ -118,6 +121,7 @@ impl Cluster for ClusterService {
             certificates_rejected,
             catalog_version: node.store.groups().catalog().version.get(),
             cluster_time_ms: cluster_time(node).unix_ms(),
+            cluster_version: node.control_group().applied().state.cluster_version().0,
         }))
     }
 
@@ -188,6 +192,23 @@ impl Cluster for ClusterService {
         let set = self.logs.set(&request.level, duration);
         set.map_err(|error| ErrorResponse::bad_request("BadLogLevel", error))?;
         Ok(Response::new(v1::SetLogLevelResponse { before: Some(before), now: Some(self.logs.current()) }))
+    }
+
+    async fn raise_version(
+        &self,
+        request: Request<v1::RaiseVersionRequest>,
+    ) -> RpcResult<v1::RaiseVersionResponse> {
+        let raised = self.operations.raise_version(ClusterVersion(request.into_inner().version)).await;
+        let changed = raised.map_err(|error| match error {
+            RaiseVersionError::Propose(error) => ErrorResponse::proposal(self.node.control_group(), error),
+            RaiseVersionError::MembershipChanging => {
+                ErrorResponse::new(Code::Aborted, "ChangeInProgress", error)
+            }
+            RaiseVersionError::Blocked { .. } => {
+                ErrorResponse::precondition("ClusterVersionUnsupported", error)
+            }
+        })?;
+        Ok(Response::new(v1::RaiseVersionResponse { unchanged: !changed }))
     }
 
     async fn inspect(&self, _request: Request<v1::InspectRequest>) -> RpcResult<v1::InspectResponse> {

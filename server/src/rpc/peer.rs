@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use elastickv_consensus::{GroupHandle, SnapshotOfferAnswer, VoteCall};
 use elastickv_datadir::ClusterSecret;
+use elastickv_fsm::SupportedVersions;
 use elastickv_lifecycle::Operations;
 use elastickv_proto::v1;
 use elastickv_proto::v1::peer_server::Peer;
@@ -38,7 +39,7 @@ pub struct PeerService {
 pub fn identify_response(
     identity: &LocalIdentity,
     encryption_enabled: bool,
-    ranges_format: u32,
+    versions: SupportedVersions,
     load: Option<LoadToken>,
 ) -> v1::IdentifyResponse {
     let (cluster_id, cluster_name) = convert::cluster(identity.cluster());
@@ -48,7 +49,7 @@ pub fn identify_response(
         waiting: cluster_id.is_empty(),
         encryption_enabled,
         load_token: load.map_or(0, LoadToken::get),
-        ranges_format,
+        build: Some(crate::build::own(versions)),
         cluster_id,
         cluster_name,
     }
@@ -243,8 +244,8 @@ impl Peer for PeerService {
     async fn identify(&self, _request: Request<v1::IdentifyRequest>) -> RpcResult<v1::IdentifyResponse> {
         let encryption = self.node.config.encryption.enabled;
         let load = self.node.keys.as_ref().map(|keys| keys.store.load_token());
-        let ranges_format = crate::ranges::supported_format(&self.node.config);
-        Ok(Response::new(identify_response(&self.node.identity, encryption, ranges_format, load)))
+        let versions = self.node.config.testing.versions();
+        Ok(Response::new(identify_response(&self.node.identity, encryption, versions, load)))
     }
 
     async fn invite(&self, request: Request<v1::InviteRequest>) -> RpcResult<v1::InviteResponse> {

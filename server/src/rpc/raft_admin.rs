@@ -7,11 +7,10 @@ use std::time::Duration;
 use elastickv_consensus::{
     GroupError, GroupRole, GroupStatus, Member, MemberAdmission, MembershipChangeError, PeerError,
 };
-use elastickv_fsm::{OperationKind, Rejection};
+use elastickv_fsm::{ClusterVersion, OperationKind, Rejection, SupportedVersions};
 use elastickv_lifecycle::{AdmitError, Operations};
 use elastickv_proto::raft_admin_server::RaftAdmin;
 use elastickv_proto::*;
-use elastickv_ranges::FORMAT_VERSION;
 use elastickv_sys::pause_point;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{LogIndex, NodeName, PeerAddress, StoreId};
@@ -71,6 +70,17 @@ fn unreachable(name: &NodeName, address: &PeerAddress, text: impl ToString) -> E
 
 fn not_capable(name: &NodeName, text: String) -> ErrorResponse {
     ErrorResponse::precondition("PeerNotEncryptionCapable", text).with("member", name)
+}
+
+fn check_version(
+    name: &NodeName,
+    supported: SupportedVersions,
+    active: ClusterVersion,
+) -> Result<(), ErrorResponse> {
+    supported.check(active).map_err(|error| {
+        let text = format!("{name} cannot join, because its build {error}");
+        ErrorResponse::precondition("ClusterVersionUnsupported", text).with("member", name)
+    })
 }
 
 fn unknown_member(name: &NodeName) -> ErrorResponse {
@@ -162,7 +172,7 @@ impl RaftAdminService {
         name: NodeName,
         address: PeerAddress,
         status: &GroupStatus,
-    ) -> Result<Member, ErrorResponse> {
+    ) -> Result<(Member, SupportedVersions), ErrorResponse> {
         let short = name.full_id().short();
         if self.node.control_group().was_removed(name.full_id()) {
             let text = format!("{name} was removed from the cluster, and its name cannot be used again");
@@ -191,12 +201,9 @@ impl RaftAdminService {
             let text = format!("{name} was started without encryption, but this cluster has keys");
             return Err(not_capable(&name, text));
         }
-        if self.node.store.groups().catalog().is_changed() && found.ranges_format < FORMAT_VERSION {
-            let text =
-                format!("{name} runs a release that cannot read the ranges of this cluster; upgrade {name}");
-            return Err(ErrorResponse::precondition("RangesUnsupported", text).with("member", name));
-        }
-        Ok(Member { name, address, store_id })
+        let versions = crate::build::versions_of(&found.build.unwrap_or_default());
+        check_version(&name, versions, self.node.control_group().applied().state.cluster_version())?;
+        Ok((Member { name, address, store_id }, versions))
     }
 
     /// If the cluster has DEKs, this method checks that the node supports encryption, and registers the node as a
@@ -224,7 +231,10 @@ impl RaftAdminService {
             ErrorResponse::new(Code::Unavailable, "NotReady", "this node does not belong to a cluster yet")
         })?;
         let (group, applied) = (self.node.control_group(), self.node.control_group().applied());
-        let min_index = applied.last.filter(|_| applied.state.is_sealed()).map(|id| id.index);
+        // The new member may not support the cluster versions at which the log began.
+        let needs_snapshot =
+            applied.state.is_sealed() || applied.state.cluster_version() > ClusterVersion::FIRST;
+        let min_index = applied.last.filter(|_| needs_snapshot).map(|id| id.index);
         let required: RequiredSnapshots =
             min_index.map(|min_index| (group.group(), min_index)).into_iter().collect();
         let secret = self.node.identity.get_or_create_secret(&*self.node.random);
@@ -251,11 +261,11 @@ impl RaftAdminService {
         self.check_no_cutover()?;
         self.check_membership(&status, previous_index)?;
         self.wait_until_applied(&status).await?;
-        let _catalog_guard = self.node.balancer.delay_first_change().await;
-        let member = self.candidate(name, address, &status).await?;
+        let (member, versions) = self.candidate(name, address, &status).await?;
         self.invite(&member).await?;
         loop {
             let admission = self.admit(&member).await?;
+            check_version(&member.name, versions, admission.cluster_version)?;
             pause_point!(MemberAdmitted);
             let group = self.node.control_group();
             if group.member(member.id()).is_some_and(|known| known.address == member.address) {

@@ -32,10 +32,6 @@ impl Node {
         match error {
             RangesError::Store(error) => ErrorResponse::store(self.control_group(), error),
             RangesError::Rejected(rejection) => rejection_response(rejection),
-            RangesError::Unsupported(members) => {
-                let names: Vec<_> = members.iter().map(|(name, _)| name.as_str()).collect();
-                ErrorResponse::precondition("RangesUnsupported", message).with("member", names.join(","))
-            }
             RangesError::UnknownMember(name) => {
                 ErrorResponse::new(Code::NotFound, "UnknownMember", message).with("member", name)
             }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use elastickv_consensus::Membership;
-use elastickv_fsm::ControlState;
+use elastickv_fsm::{ControlState, SupportedVersions};
 use elastickv_proto::v1;
 use elastickv_proto::v1::register_writers_response::Result as RegistrationAnswer;
 use elastickv_store::Identity;
@@ -35,7 +35,7 @@ pub struct StartInfo {
 pub struct StartingNode {
     pub identity: Arc<LocalIdentity>,
     pub encryption: bool,
-    pub ranges_format: u32,
+    pub versions: SupportedVersions,
     pub start_info: Option<Arc<StartInfo>>,
 }
 
@@ -44,7 +44,7 @@ pub async fn answer(node: StartingNode, actor: Identity, request: Request<Body>)
     match request.uri().path() {
         "/elastickv.v1.Peer/Identify" => {
             let load = node.start_info.as_ref().map(|start_info| start_info.token);
-            let identity = identify_response(&node.identity, node.encryption, node.ranges_format, load);
+            let identity = identify_response(&node.identity, node.encryption, node.versions, load);
             Some(unary(request, move |_: v1::IdentifyRequest| identity).await)
         }
         // The caller treats the answer "not the leader" as "no objection". So answer only after this node has read its

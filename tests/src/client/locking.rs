@@ -20,7 +20,7 @@ impl Client {
         lock_ttl: u64,
         mutations: Vec<pb::Kv>,
     ) -> CallResult<Vec<pb::KeyError>> {
-        let request = pb::PreWriteRequest { mutations, start_ts, lock_ttl, ..Default::default() };
+        let request = pb::PreWriteRequest { mutations, start_ts, lock_ttl };
         Ok(self.call(self.transactional_kv().pre_write(self.request(request)).boxed()).await?.errors)
     }
 

@@ -39,7 +39,6 @@ pub struct ClusterConfig {
     pub(super) tls: bool,
     pub(super) redis: bool,
     pub(super) dynamodb: bool,
-    pub(super) first_port: Option<u16>,
     settings: Vec<(String, String)>,
     storage_reserve: String,
 }
@@ -60,7 +59,6 @@ impl ClusterConfig {
             tls: false,
             redis: false,
             dynamodb: false,
-            first_port: None,
             settings: Vec::new(),
             storage_reserve: "16MiB".to_owned(),
         }
@@ -83,11 +81,6 @@ impl ClusterConfig {
 
     pub fn nodes(self, nodes: usize) -> Self {
         Self { nodes, ..self }
-    }
-
-    /// Give the first node a [fixed port](crate::ports::fixed), because its data directory exists already.
-    pub fn first_port(self, port: u16) -> Self {
-        Self { first_port: Some(port), ..self }
     }
 
     /// Put a relay in front of every node, so that tests can cut links.

@@ -92,10 +92,7 @@ impl Cluster {
 
     async fn add_node(&mut self, name: String) -> Result<NodeIndex> {
         let index = NodeIndex(self.nodes.len());
-        let address = match self.config.first_port.filter(|_| self.nodes.is_empty()) {
-            Some(port) => ports::fixed(port)?,
-            None => ports::free()?,
-        };
+        let address = ports::free()?;
         let mut advertised = address;
         if let Some(links) = &self.links {
             advertised = ports::free()?;

@@ -207,7 +207,7 @@ fn many_pairs(count: usize) -> Vec<pb::Kv> {
     (0..count).map(|number| kv(&format!("many/{number}"), "v")).collect()
 }
 
-/// Clients of earlier versions expect the complete result in one response.
+/// Clients of the published RPCs expect the complete result in one response.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scan_without_paging_is_complete_or_rejected() -> Result<()> {
     let cluster = ClusterConfig::new("plain-scans").start().await?;

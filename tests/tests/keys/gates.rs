@@ -28,16 +28,14 @@ const SHORT_IDS: (&str, &str) = ("short-id-unique", "NodeIdCollision");
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum MemberProblem {
     Unreachable,
-    OldFormats,
     EncryptionDisabled,
     WrongKek,
     ClockSkew,
 }
 
 impl MemberProblem {
-    const ALL: [MemberProblem; 5] = [
+    const ALL: [MemberProblem; 4] = [
         MemberProblem::Unreachable,
-        MemberProblem::OldFormats,
         MemberProblem::EncryptionDisabled,
         MemberProblem::WrongKek,
         MemberProblem::ClockSkew,
@@ -47,7 +45,6 @@ impl MemberProblem {
     fn expected_finding(self) -> (&'static str, &'static str) {
         match self {
             MemberProblem::Unreachable => ("reachable", "Unreachable"),
-            MemberProblem::OldFormats => ("formats", "FormatTooOld"),
             MemberProblem::EncryptionDisabled => ("encryption-enabled", "EncryptionNotEnabled"),
             MemberProblem::WrongKek => ("kek-opens-probe", "KekMismatch"),
             MemberProblem::ClockSkew => ("clock", "ClockSkew"),
@@ -60,7 +57,7 @@ impl MemberProblem {
             MemberProblem::EncryptionDisabled => operator.expect_error("EK-1247", "encryption status", 0),
             MemberProblem::WrongKek => operator.expect_error("EK-1508", "encryption status", 0),
             MemberProblem::ClockSkew => operator.expect_error("EK-2011", "doctor", 9),
-            MemberProblem::Unreachable | MemberProblem::OldFormats => return Ok(()),
+            MemberProblem::Unreachable => return Ok(()),
         };
         result.map(drop)
     }
@@ -70,9 +67,6 @@ impl MemberProblem {
         let process = &cluster.node(index).process;
         match self {
             MemberProblem::Unreachable => {}
-            MemberProblem::OldFormats => {
-                replace_flags(process, &[], vec!["--testing-lacks-format=envelopes".into()])
-            }
             MemberProblem::EncryptionDisabled => replace_flags(process, ENCRYPTION_FLAGS, Vec::new()),
             MemberProblem::WrongKek => {
                 let other = cluster.scratch().join(format!("{}.kek", cluster.node(index).name));
@@ -193,14 +187,13 @@ async fn preflight_checks_find_all_problems_and_change_nothing() -> Result<()> {
     let lenient = |config: &mut ProcessConfig| config.arguments.push("--testing-without=short-ids".into());
     cluster.node(third).process.change(lenient);
     restart_with(&cluster, third, &[]).await?;
-    restart_with(&cluster, second, &[MemberProblem::OldFormats, MemberProblem::ClockSkew]).await?;
+    restart_with(&cluster, second, &[MemberProblem::ClockSkew]).await?;
     let colliding = admit(&mut cluster, third, &colliding).await?;
     cluster.transfer_leadership(leader, TIMEOUT).await?;
     restart_with(&cluster, third, &[MemberProblem::Unreachable]).await?;
     let mut all = vec![blocker("", "quorum-answers", "NoQuorum")];
     all.extend(["n1", &cluster.node(colliding).name].map(|member| blocker(member, SHORT_IDS.0, SHORT_IDS.1)));
     for (member, problem) in [
-        ("n2", MemberProblem::OldFormats),
         ("n2", MemberProblem::ClockSkew),
         ("n3", MemberProblem::Unreachable),
         ("n4", MemberProblem::WrongKek),

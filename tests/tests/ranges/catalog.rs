@@ -13,8 +13,6 @@ use pb::catalog_watch_event::Payload;
 use pb::distribution_client::DistributionClient;
 use tonic::{Code, Status, Streaming};
 
-const OLD_RELEASE: &str = "--testing-lacks-format=ranges";
-
 fn refusal<T>(result: Result<T, Status>) -> Result<CallError> {
     result.err().map(CallError::from).context("the call has succeeded")
 }
@@ -87,29 +85,14 @@ async fn check_boundaries_are_hidden_from_writers(cluster: &Cluster, leader: Nod
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn old_members_block_ranges_and_needed_members_cannot_be_removed() -> Result<()> {
+async fn needed_members_cannot_be_removed() -> Result<()> {
     let mut cluster = ClusterConfig::on_tmpfs("members").nodes(1).start().await?;
-    let (first, leader) = (NodeIndex(0), cluster.nodes()[0].client());
-    let old = cluster.join_node(&[OLD_RELEASE]).await?;
-    let split = v1::SplitRangesRequest { keys: vec!["m".into()] };
-    let refused = refusal(leader.ranges().split_ranges(split).await)?;
-    ensure!(
-        refused.is("RangesUnsupported") && refused.message.contains("n2 runs an older release"),
-        "{refused}"
-    );
-    cluster.kill(&[old])?;
-    let refused =
-        refusal(leader.ranges().configure_placement(v1::ConfigurePlacementRequest::default()).await)?;
-    ensure!(refused.is("RangesUnsupported") && refused.message.contains("n2 does not answer"), "{refused}");
-    cluster.remove(&[first], old).await?;
-
+    let first = NodeIndex(0);
     let current = cluster.join_node(&[]).await?;
-    cluster.ranges().move_key("m", &["n3"]).await?;
+    cluster.ranges().move_key("m", &["n2"]).await?;
     check_that_a_lost_empty_group_is_given_up(&mut cluster).await?;
     let refused = cluster.remove(&[first], current).await.err().context("the only replica was removed")?;
     ensure!(format!("{refused:#}").contains("DataQuorumLoss"), "{refused:#}");
-    let refused = cluster.join_node(&[OLD_RELEASE]).await.err().context("an old release has joined")?;
-    ensure!(format!("{refused:#}").contains("RangesUnsupported"), "{refused:#}");
 
     let one_replica =
         v1::ConfigurePlacementRequest { replicas: Some(1), paused: Some(true), ..Default::default() };
@@ -117,9 +100,9 @@ async fn old_members_block_ranges_and_needed_members_cannot_be_removed() -> Resu
     let drain = v1::DrainReplicasRequest { draining: true };
     cluster.node(current).client().ranges().drain_replicas(drain).await?;
     let is_empty = |status: &v1::PlacementStatus| {
-        status.nodes.iter().any(|node| node.node == "n3" && node.replicas == 0)
+        status.nodes.iter().any(|node| node.node == "n2" && node.replicas == 0)
     };
-    cluster.ranges().wait_for("n3 to be drained", TIMEOUT, is_empty).await?;
+    cluster.ranges().wait_for("n2 to be drained", TIMEOUT, is_empty).await?;
     cluster.remove(&[first], current).await?;
 
     cluster.ranges().split(&["c", "m"]).await?;
@@ -129,11 +112,11 @@ async fn old_members_block_ranges_and_needed_members_cannot_be_removed() -> Resu
     cluster.finish().await
 }
 
-/// The only range is on n3 before and after this check.
+/// The only range is on n2 before and after this check.
 async fn check_that_a_lost_empty_group_is_given_up(cluster: &mut Cluster) -> Result<()> {
     let node = cluster.join_node(&[]).await?;
     let lost = cluster.ranges().move_key("m", &[&cluster.node(node).name]).await?;
-    cluster.ranges().move_key("m", &["n3"]).await?;
+    cluster.ranges().move_key("m", &["n2"]).await?;
     cluster.kill(&[node])?;
     cluster.remove(&[NodeIndex(0)], node).await?;
     let is_gone = |status: &v1::PlacementStatus| status.groups.iter().all(|group| group.group_id != lost);

@@ -20,4 +20,3 @@ mod hosting;
 mod moves;
 mod old_copies;
 mod requests;
-mod upgrade;

@@ -2,6 +2,7 @@
 
 mod digest;
 mod drain;
+mod finalize_upgrade;
 mod log_level;
 mod membership;
 mod rebalance;
@@ -29,6 +30,7 @@ pub async fn run(runner: CommandRunner<'_>, command: &ClusterCommand) -> ExitSta
         ClusterCommand::Rebalance(args) => runner.show(rebalance::run(session, ui, args)).await,
         ClusterCommand::Drain(args) => runner.show(drain::drain(session, args)).await,
         ClusterCommand::Undrain(args) => runner.show(drain::undrain(session, args)).await,
+        ClusterCommand::FinalizeUpgrade(args) => runner.show(finalize_upgrade::run(session, ui, args)).await,
         ClusterCommand::Wait(args) => runner.show(wait::run(session, args)).await,
         ClusterCommand::LogLevel(args) => runner.show(log_level::run(session, args)).await,
     }

@@ -19,11 +19,10 @@ use crate::model::{CommandOutput, Decimal, RangeChangeReport, RangeView, counted
 use crate::notation::Notation;
 use crate::ui::Ui;
 
-pub async fn split(session: &Session, ui: &Ui, args: &SplitArgs) -> CommandResult<RangeChangeReport> {
+pub async fn split(session: &Session, args: &SplitArgs) -> CommandResult<RangeChangeReport> {
     let keys = args.split_keys.iter().map(|typed| typed_bytes(typed, args.keys, "key").map(Into::into));
     let request = v1::SplitRangesRequest { keys: keys.collect::<Result<_, _>>()? };
-    let survey = begin(session, &args.change.expect).await?;
-    confirm_change(session, ui, &survey, &args.change, Vec::new()).await?;
+    let survey = begin(session, &args.expect).await?;
     session.set_unknown_outcome_hint("run it again; a repeated split changes nothing");
     let plan = CallPlan::idempotent_write(leader_target(&survey));
     let response = session.call(plan, &request, ranges_rpc::split_ranges).await?.message;

@@ -17,7 +17,7 @@ pub async fn run(runner: CommandRunner<'_>, command: &RangeCommand) -> ExitStatu
     match command {
         RangeCommand::List(args) => runner.show(list(session, args)).await,
         RangeCommand::Show(args) => runner.show(show(session, args)).await,
-        RangeCommand::Split(args) => runner.show(change::split(session, ui, args)).await,
+        RangeCommand::Split(args) => runner.show(change::split(session, args)).await,
         RangeCommand::Merge(args) => runner.show(change::merge(session, args)).await,
         RangeCommand::Move(args) => runner.show(change::move_range(session, ui, args)).await,
     }

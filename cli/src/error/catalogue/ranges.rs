@@ -21,13 +21,6 @@ super::entries! {
         story: "A placement setting is out of bounds, or the requested nodes cannot store the data. The message shows \
                 the reason. A range never moves back to the control group (group 1).",
     }
-    RangesUnsupported 2104 Refused {
-        title: "not all members have confirmed that they support ranges",
-        state: "nothing was changed",
-        hint: "{cli} cluster status   # start or upgrade the named members, or remove them",
-        story: "Older versions cannot read the range catalog. So before the first change of the catalog, the leader \
-                asks every member for its version. The change is refused if a member is too old or does not answer.",
-    }
     RangeBusy 2105 Conflict {
         title: "the range or its group takes part in a move",
         state: "nothing was changed by this command",

@@ -5,8 +5,8 @@ super::entries! {
         title: "a preflight check has failed",
         state: "nothing was changed",
         hint: "fix the listed problems, then: {cli} encryption check OPERATION",
-        story: "Before an encryption operation, the leader checks every member. Each member must answer, run a recent \
-                build, and have encryption enabled. Each member must also have the same KEK and the same encryption \
+        story: "Before an encryption operation, the leader checks every member. Each member must answer, support the \
+                cluster version, and have encryption enabled. Each member must also have the same KEK and the same encryption \
                 state as the leader. If a member is down, start it or remove it. You can run the same checks at any \
                 time with `encryption check`. A refused `retire-dek` may have one harmless effect: the old DEK can no \
                 longer encrypt new data. The DEK can still decrypt data.",
@@ -210,6 +210,14 @@ super::entries! {
                 same rule applies to each data group with a replica on the member. `cluster drain` moves these \
                 replicas away.",
     }
+    VersionUnsupported 1231 Refused {
+        title: "a node has not confirmed that it supports the cluster version",
+        state: "nothing was changed",
+        hint: "{cli} cluster status -o wide   # then upgrade, start or remove the named nodes",
+        story: "Each build supports a range of cluster versions. A new member must support the active version. \
+                `cluster finalize-upgrade` raises the version only if every voter and every learner answers and \
+                supports the new one.",
+    }
     OperationRunning 1240 Conflict {
         title: "another encryption operation is running",
         state: "nothing was changed by this command",
@@ -252,7 +260,7 @@ super::entries! {
         title: "a node cannot take part in encryption",
         state: "nothing was changed",
         hint: "start the node with --encryption-enabled and the cluster's KEK, then: {cli} encryption status",
-        story: "The node was started without encryption or without a KEK, or its build does not support encryption. \
+        story: "The node was started without encryption or without a KEK. \
                 This error also occurs if the node has not registered with the leader. A node must register before it \
                 can encrypt. Every member of an encrypted cluster must be able to encrypt and decrypt.",
     }

@@ -15,7 +15,7 @@ use super::enum_names::{KekView, NEW_DATA_SEALED, purpose_word, stage_word};
 use super::operation::WaitingView;
 use super::{KeyView, OperationView, Verification, key_hex};
 use crate::client::{RpcFailure, Survey, SurveyedMember};
-use crate::error::{Blocker, CliError, Code, RejectionReason};
+use crate::error::{Blocker, CliError, Code};
 use crate::model::missing_answers::missing_answers_error;
 use crate::model::warnings::last_contact_text;
 use crate::model::{BuildView, Decimal, Millis, non_empty, role_name, unix_ms, utc};
@@ -260,8 +260,7 @@ fn member(survey: &Survey, surveyed: &SurveyedMember, replies: &MemberReply) -> 
     let reply = replies.get(&surveyed.entry.name);
     let facts = reply.and_then(|reply| reply.as_ref().ok()).and_then(|response| response.facts.as_ref());
     let failure = reply.and_then(|reply| reply.as_ref().err());
-    let unsupported = failure.is_some_and(lacks_encryption_support);
-    let answered = facts.is_some() || unsupported;
+    let answered = facts.is_some();
     let base = EncryptionMember {
         name: surveyed.entry.name.clone(),
         address: surveyed.entry.address.clone(),
@@ -269,9 +268,7 @@ fn member(survey: &Survey, surveyed: &SurveyedMember, replies: &MemberReply) -> 
         answered,
         answered_after_ms: surveyed.reply.as_ref().filter(|_| answered).map(|reply| reply.took.into()),
         last_contact_text: last_contact_text(surveyed),
-        error: surveyed.error().or_else(|| failure.filter(|_| !unsupported).map(RpcFailure::brief)),
-        capable: unsupported.then_some(false),
-        incapable_because: unsupported.then_some("build"),
+        error: surveyed.error().or_else(|| failure.map(RpcFailure::brief)),
         build: surveyed.facts().map(|facts| facts.build.clone()),
         applied_index: surveyed.control().map(|control| Decimal(control.applied)),
         ..EncryptionMember::default()
@@ -279,16 +276,6 @@ fn member(survey: &Survey, surveyed: &SurveyedMember, replies: &MemberReply) -> 
     match facts {
         Some(facts) => with_facts(base, facts),
         None => base,
-    }
-}
-
-fn lacks_encryption_support(failure: &RpcFailure) -> bool {
-    match failure {
-        RpcFailure::Refused { reason, .. } => {
-            matches!(reason, RejectionReason::UnknownCall | RejectionReason::EncryptionUnsupported)
-        }
-        RpcFailure::Unnamed { status, .. } => *status == tonic::Code::Unimplemented,
-        _ => false,
     }
 }
 

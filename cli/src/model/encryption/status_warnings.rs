@@ -45,7 +45,6 @@ fn member_warnings(member: &EncryptionMember) -> Vec<(Code, String)> {
         let reason = match because {
             "off" => "it was started without encryption",
             "no KEK" => "it has no KEK",
-            "build" => "its build does not support encryption",
             other => other,
         };
         found.push((Code::NotCapable, format!("{name} cannot take part in encryption: {reason}")));

@@ -11,8 +11,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use elastickv_engine::EngineError;
 use elastickv_fsm::{
-    ApplyBatch, Command, Decision, EntryForm, EntryHeader, FinishedBatch, KeyringUpdates, LogEncryption,
-    MembershipRecord, Payload, PerformError, PlanningRules, check_entry_header, decode_command, plan,
+    ApplyBatch, Command, Decision, EntryForm, EntryHeader, FinishedBatch, GroupState, KeyringUpdates,
+    LogEncryption, MembershipRecord, Payload, PerformError, PlanningRules, SupportedVersions,
+    check_entry_header, decode_command, plan,
 };
 use elastickv_keyring::KeyLookupError;
 use elastickv_log::{Log, LogSpace};
@@ -48,6 +49,7 @@ pub struct StateMachine {
     pub durable_end: DurableEnd,
     pub log: Log,
     pub rules: PlanningRules,
+    pub versions: SupportedVersions,
     pub stopwatch: Stopwatch,
     pub buffer: ReusableBuffer,
 }
@@ -125,8 +127,23 @@ impl StateMachine {
         config: &GroupConfig,
     ) -> Self {
         let (log, durable_end) = (store.log.clone(), store.durable_end());
-        let (rules, stopwatch) = (config.rules, config.stopwatch.clone());
-        Self { replica, snapshots, durable_end, log, rules, stopwatch, buffer: ReusableBuffer::default() }
+        Self {
+            replica,
+            snapshots,
+            durable_end,
+            log,
+            rules: config.rules,
+            versions: config.versions,
+            stopwatch: config.stopwatch.clone(),
+            buffer: ReusableBuffer::default(),
+        }
+    }
+
+    /// Fails if the cluster has moved on to a version that this build does not know. Lower versions are accepted,
+    /// because a rebuild of the store passes through them.
+    fn check_version(&self, state: &GroupState) -> io::Result<()> {
+        let checked = self.versions.check(state.cluster_version().max(self.versions.oldest));
+        checked.map_err(|error| io::Error::other(format!("this build {error}; {}", error.remedy())))
     }
 
     /// Waits until an entry is durable on this node. A majority can commit the entry earlier than that. This wait
@@ -177,6 +194,7 @@ impl StateMachine {
                     pending.uses_replaced_key |= self.replica.uses_replaced_key();
                 }
                 pending.batch.perform(decision.actions).map_err(|error| fault(id, error))?;
+                self.check_version(pending.batch.state())?;
                 decision.answer
             }
             EntryPayload::Membership(membership) => {
@@ -258,6 +276,7 @@ impl StateMachine {
         self.wait_until_durable(last).await?;
         let started = self.stopwatch.now();
         let updates = batch.keyring_updates();
+        let is_read_at_startup = membership.is_some() || batch.changes_cluster_version();
         let write = match (uses_replaced_key, batch.changes_ownership()) {
             (true, _) => Replica::write_under_replaced_key,
             (false, true) => Replica::write_with_latch,
@@ -280,9 +299,9 @@ impl StateMachine {
         if updates.sidecar {
             self.wait_for_space(persist).await?;
             failpoint!(BatchDurable);
-        } else if membership.is_some() {
-            // The startup checks and the offline commands read the members from the store. However, a full disk must
-            // not block a change of the members.
+        } else if is_read_at_startup {
+            // The startup checks and the offline commands read the members and the cluster version from the store.
+            // However, a full disk must not block a change of the members.
             match persist(&self.replica) {
                 Ok(()) | Err(EngineError::Full { .. }) => {}
                 Err(error) => return Err(io::Error::other(error)),
@@ -369,6 +388,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, _meta: &SnapshotMeta, snapshot: SnapshotFile) -> io::Result<()> {
+        self.check_version(&snapshot.head.applied.state)?;
         let (replica, snapshots) = (self.replica.clone(), self.snapshots.clone());
         let install = move || snapshots.install(&replica, snapshot);
         task::blocking(install).await.map_err(io::Error::other)?.map_err(io::Error::other)

@@ -1,7 +1,7 @@
 //! `identity.json`: the node and the cluster that a data directory belongs to.
 //!
 //! ```json
-//! { "format": 1, "node_name": "n1", "store_id": "…", "cluster_id": "…", "cluster_name": "demo",
+//! { "format": 2, "node_name": "n1", "store_id": "…", "cluster_id": "…", "cluster_name": "demo",
 //!   "crc32c": "…" }
 //! ```
 //!
@@ -23,7 +23,8 @@ use elastickv_types::{ClusterId, ClusterName, NodeName, StoreId};
 const FILE: &str = "identity.json";
 /// The name of the file during a restore.
 const RESTORING: &str = "identity.json.restoring";
-const FORMAT: u32 = 1;
+/// The format of the whole data directory. Within one format, the cluster version decides what a build may write.
+const FORMAT: u32 = 2;
 const MAX_BYTES: u64 = 64 << 10;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -61,8 +62,8 @@ pub enum IdentityError {
     Io { path: PathBuf, error: io::Error },
     #[error("{} {reason}", path.display())]
     Damaged { path: PathBuf, reason: String },
-    #[error("{} has format {found}, but this build supports {FORMAT}", path.display())]
-    Format { path: PathBuf, found: u32 },
+    #[error("the data directory {} has format {found}, but this build supports only format {FORMAT}", dir.display())]
+    Format { dir: PathBuf, found: u32 },
 }
 
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
@@ -82,6 +83,11 @@ struct IdentityFile {
     /// Checksum of the fields above, as JSON without whitespace. Without the checksum, a changed character in an id
     /// would not be noticed.
     crc32c: String,
+}
+
+#[derive(serde::Deserialize)]
+struct FormatField {
+    format: u32,
 }
 
 pub fn identity_path(dir: &Path) -> PathBuf {
@@ -136,11 +142,13 @@ pub fn activate_restored_identity(files: &dyn Files, dir: &Path) -> Result<(), I
 
 fn parse(path: &Path, bytes: &[u8]) -> Result<Identity, IdentityError> {
     let damaged = |reason: String| IdentityError::Damaged { path: path.to_owned(), reason };
-    let record: IdentityFile =
-        serde_json::from_slice(bytes).map_err(|error| damaged(format!("is invalid: {error}")))?;
-    if record.format != FORMAT {
-        return Err(IdentityError::Format { path: path.to_owned(), found: record.format });
+    let invalid = |error| damaged(format!("is invalid: {error}"));
+    // Another format may have other fields, so the number is read first.
+    let FormatField { format } = serde_json::from_slice(bytes).map_err(invalid)?;
+    if format != FORMAT {
+        return Err(IdentityError::Format { dir: path.parent().unwrap_or(path).to_owned(), found: format });
     }
+    let record: IdentityFile = serde_json::from_slice(bytes).map_err(invalid)?;
     let computed = record.checksum().map_err(|error| damaged(error.to_string()))?;
     if record.crc32c != computed {
         return Err(damaged(format!("has checksum {computed} instead of {}", record.crc32c)));

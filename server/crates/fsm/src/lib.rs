@@ -49,7 +49,8 @@ pub use command::*;
 pub use keyspaces::{Generation, GroupKeyspaces};
 pub use perform::{
     AppliedState, ApplyBatch, FinishedBatch, GroupStore, KeyringUpdates, MembershipRecord, PerformError,
-    StoredRequests, StoredTransactions, drop_other_tables, read_applied, read_membership, read_tables,
+    StoredRequests, StoredTransactions, drop_other_tables, read_applied, read_cluster_version,
+    read_membership, read_tables,
 };
 pub use plan::{
     ChangedKey, CommandAnswer, CommittedData, CommittedWrite, Decision, EntryForm, EntryHeader,
@@ -61,12 +62,13 @@ pub use snapshot::{
     SnapshotWriter, read_snapshot_head,
 };
 pub use state::{
-    Catalog, CatalogChange, ChangeResult, CommitPosition, ControlState, CrossGroupTransactions, DataGroup,
-    EncryptionMilestone, EncryptionStage, Fingerprint, FreshKey, GroupState, GroupTables, JobPhase, KeyLock,
-    KeyRow, KeyRows, KeyState, LockStatistics, LockTable, LogEncryption, MilestoneReached, OperationHistory,
-    OperationRecord, OperationResult, Ownership, PlacementSettings, PlannedAction, PreparedTransaction,
-    RangeDescriptor, RangeMove, RangeRecordKey, Rejection, Replica, ReplicaState, RequestTable,
-    RequiredKeyState, RestoreError, RestoreParameters, RewriteJob, RunningOperation, Segment,
-    StagedTransaction, StateRecordError, StateRecordKey, TransactionOutcome, TransactionRecord, Transfer,
-    WriteRejection, WriterRegistry,
+    Catalog, CatalogChange, ChangeResult, ClusterVersion, CommitPosition, ControlState,
+    CrossGroupTransactions, DataGroup, EncryptionMilestone, EncryptionStage, Fingerprint, FreshKey,
+    GroupState, GroupTables, JobPhase, KeyLock, KeyRow, KeyRows, KeyState, LockStatistics, LockTable,
+    LogEncryption, MilestoneReached, OperationHistory, OperationRecord, OperationResult, Ownership,
+    PlacementSettings, PlannedAction, PreparedTransaction, RangeDescriptor, RangeMove, RangeRecordKey,
+    Rejection, Replica, ReplicaState, RequestTable, RequiredKeyState, RestoreError, RestoreParameters,
+    RewriteJob, RunningOperation, Segment, StagedTransaction, StateRecordError, StateRecordKey,
+    SupportedVersions, TransactionOutcome, TransactionRecord, Transfer, UnsupportedVersion, WriteRejection,
+    WriterRegistry,
 };

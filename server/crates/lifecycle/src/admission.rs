@@ -50,7 +50,7 @@ impl Operations {
     /// the cluster has no keys, every node is admitted.
     pub async fn admit(&self, candidate: &Member) -> Result<MemberAdmission, AdmitError> {
         let view = self.cluster_view().await?;
-        let admission = MemberAdmission { control_index: view.control.control_index };
+        let admission = MemberAdmission::at(&view.control);
         if view.control.stage.bootstrap().is_none() {
             return Ok(admission);
         }

@@ -19,6 +19,7 @@
 //! for its members. It knows no wire format and does not use the Raft library.
 
 mod admission;
+mod cluster_version;
 mod keks;
 mod member_report;
 mod metrics;
@@ -31,6 +32,7 @@ mod rewrite;
 mod tests;
 
 pub use admission::AdmitError;
+pub use cluster_version::RaiseVersionError;
 pub use keks::{KEK_TIMEOUT, Keks, UsedKek};
 pub use member_report::{
     DiskHeadroom, JobPart, KekProbeResult, MemberCapabilities, MemberKey, MemberReport, MemberRowCount,

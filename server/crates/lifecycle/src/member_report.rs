@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use elastickv_consensus::Member;
-use elastickv_fsm::Fingerprint;
+use elastickv_fsm::{Fingerprint, SupportedVersions};
 use elastickv_mvcc::rewrite::RowAmount;
 use elastickv_types::{
     ClusterId, GroupId, KekLabel, KeyId, LoadToken, LocalEpoch, LogIndex, NodeName, OperationId, Purpose,
@@ -17,8 +17,7 @@ pub struct MemberCapabilities {
     pub store: StoreId,
     pub cluster: Option<ClusterId>,
     pub build: String,
-    /// The newest version of each format that the node's build supports.
-    pub formats: BTreeMap<String, u32>,
+    pub versions: SupportedVersions,
     /// The node was started with encryption.
     pub encryption: bool,
     pub kek: Option<KekLabel>,

@@ -24,7 +24,7 @@ use elastickv_store::{Store, StoreError};
 use elastickv_sys::task;
 use elastickv_types::{NodeName, Term};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, RwLock, RwLockReadGuard};
+use tokio::sync::Notify;
 
 use crate::RangesError;
 use crate::mover::Mover;
@@ -39,10 +39,6 @@ pub use activities::{Activity, ActivityKind};
 pub use manual::{DEFAULT_SETTINGS, MoveTarget};
 pub use status::{GroupHealth, GroupPlacement, NodePlacement, PlacementStatus, ReplicaPlacement, Usage};
 pub use survey::{NodeState, Survey};
-
-/// The version of the format "ranges" that every member must support before the catalog changes. Version 2 adds
-/// parallel commits.
-pub const FORMAT_VERSION: u32 = 2;
 
 const HEARTBEATS_PER_IDLE_ROUND: u32 = 6;
 
@@ -59,8 +55,6 @@ struct BalancerParts {
     reporter: Arc<Reporter>,
     /// Starts the next round early.
     wake: Notify,
-    /// The first change of the catalog takes the write lock, so that no unchecked member joins in the meantime.
-    first_change: RwLock<()>,
     finished_tasks: AtomicU64,
     failed_tasks: AtomicU64,
 }
@@ -94,15 +88,8 @@ impl Balancer {
         let reporter = Arc::new(Reporter { node, mover, statistics, catch_up_goals: Default::default() });
         store.register_for_members(reporter.clone());
         store.register_for_groups(Arc::new(replicas::MembershipSteps));
-        let (wake, first_change, finished_tasks, failed_tasks) = Default::default();
-        let parts = BalancerParts {
-            store: store.clone(),
-            reporter,
-            wake,
-            first_change,
-            finished_tasks,
-            failed_tasks,
-        };
+        let (wake, finished_tasks, failed_tasks) = Default::default();
+        let parts = BalancerParts { store: store.clone(), reporter, wake, finished_tasks, failed_tasks };
         let balancer = Arc::new(Self { parts: Arc::new(parts), leader: Mutex::default() });
         task::spawn(balancer.clone().run());
         balancer
@@ -114,11 +101,6 @@ impl Balancer {
         let mut current = self.leader.lock();
         current.take_if(|leader| leader.term < term);
         Ok(current.get_or_insert_with(|| ControlLeader::new(self.parts.clone(), term)).clone())
-    }
-
-    /// While the guard exists, an unchanged catalog stays unchanged. Take it before you check a new member.
-    pub async fn delay_first_change(&self) -> RwLockReadGuard<'_, ()> {
-        self.parts.first_change.read().await
     }
 
     /// Fails if a data group would have no quorum without this member.
@@ -234,24 +216,10 @@ impl ControlLeader {
         }
     }
 
-    /// Changes the catalog. Before the first change, checks that all members can read the result.
     async fn propose(&self, command: CatalogCommand) -> Result<RangeChange, RangesError> {
-        let _guard = match self.catalog().is_changed() {
-            true => None,
-            false => Some(self.parts.first_change.write().await),
-        };
-        self.check_support().await?;
         match self.parts.store.groups().control().propose(&Command::Catalog(command)).await? {
             CommandAnswer::Ranges(answer) => Ok(answer?),
             _ => Err(StoreError::outcome_unknown().into()),
         }
-    }
-
-    async fn check_support(&self) -> Result<(), RangesError> {
-        if self.catalog().is_changed() {
-            return Ok(());
-        }
-        let unsupported = self.complete_survey().await?.unsupported_members();
-        if unsupported.is_empty() { Ok(()) } else { Err(RangesError::Unsupported(unsupported)) }
     }
 }

@@ -12,9 +12,6 @@ pub enum RangesError {
     Store(#[from] StoreError),
     #[error(transparent)]
     Rejected(#[from] RangeRejection),
-    /// The members, each with the reason.
-    #[error("all members must support ranges: {}. Upgrade, start or remove these members", reasons(.0))]
-    Unsupported(Vec<(NodeName, String)>),
     #[error("{0} is not a member")]
     UnknownMember(NodeName),
     #[error("{0}")]
@@ -28,10 +25,6 @@ pub enum RangesError {
          away first: `elastickv-admin cluster drain {node}`"
     )]
     QuorumLoss { node: NodeName, group: GroupId },
-}
-
-fn reasons(members: &[(NodeName, String)]) -> String {
-    members.iter().map(|(name, reason)| format!("{name} {reason}")).collect::<Vec<_>>().join("; ")
 }
 
 impl RangesError {

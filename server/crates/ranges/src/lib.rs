@@ -12,9 +12,8 @@ pub mod statistics;
 mod stored_rows;
 
 pub use balancer::{
-    Activity, ActivityKind, Balancer, BalancerMetrics, ControlLeader, DEFAULT_SETTINGS, FORMAT_VERSION,
-    GroupHealth, GroupPlacement, MoveTarget, NodePlacement, NodeState, PlacementStatus, ReplicaPlacement,
-    Survey, Usage,
+    Activity, ActivityKind, Balancer, BalancerMetrics, ControlLeader, DEFAULT_SETTINGS, GroupHealth,
+    GroupPlacement, MoveTarget, NodePlacement, NodeState, PlacementStatus, ReplicaPlacement, Survey, Usage,
 };
 pub use error::RangesError;
 pub use report::{LocalNode, NodeFacts};

@@ -24,8 +24,6 @@ pub trait LocalNode: Debug + Send + Sync {
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct NodeFacts {
-    /// The newest version of the format "ranges" that the node supports, or zero.
-    pub format: u32,
     pub zone: String,
     /// An operator has asked to move the replicas away.
     pub drains_replicas: bool,

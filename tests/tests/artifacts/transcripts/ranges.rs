@@ -24,7 +24,7 @@ async fn range_commands_and_errors_match_their_transcripts() -> Result<()> {
     let mut operator = Operator::of(&cluster)?;
     operator.run_successfully("kv put user/zoe blue")?;
     operator.record("cluster rebalance --dry-run", 0)?;
-    silent_member(&mut operator, &cluster).await?;
+    unfinished_upgrade(&mut operator, &cluster).await?;
     splits_and_merges(&mut operator)?;
     failed_move(&mut operator, &cluster).await?;
     moved_range(&mut operator).await?;
@@ -37,17 +37,19 @@ async fn range_commands_and_errors_match_their_transcripts() -> Result<()> {
     transcripts::compare_commands(&commands)
 }
 
-async fn silent_member(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
+async fn unfinished_upgrade(operator: &mut Operator, cluster: &Cluster) -> Result<()> {
     cluster.kill(&[THIRD])?;
-    operator.expect_error("EK-2104", &format!("range split order/ {YES}"), 3)?;
+    cluster
+        .node(THIRD)
+        .process
+        .change(|config| config.arguments.push("--testing-cluster-versions=1-2".into()));
     cluster.start(THIRD)?;
-    cluster.settle(TIMEOUT).await.map(drop)
+    cluster.settle(TIMEOUT).await?;
+    operator.expect_error("EK-1231", &format!("cluster finalize-upgrade {YES}"), 3).map(drop)
 }
 
 fn splits_and_merges(operator: &mut Operator) -> Result<()> {
-    let unconfirmed = operator.run_json("range split order/")?;
-    ensure!(unconfirmed["error"]["code"] == "EK-0006", "{unconfirmed}");
-    operator.record_text(&format!("range split order/ stock/ user/ {YES}"), 0)?;
+    operator.record_text("range split order/ stock/ user/", 0)?;
     operator.record_json("range split order/", 0)?;
     operator.expect_error("EK-2101", "range show 99", 2)?;
     operator.expect_error("EK-2102", "range merge 1 1", 3)?;

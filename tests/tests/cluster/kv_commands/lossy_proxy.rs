@@ -121,6 +121,10 @@ impl Cluster for LossyProxy {
         Err(Status::unimplemented("not here"))
     }
 
+    async fn raise_version(&self, _request: Request<RaiseVersionRequest>) -> Answer<RaiseVersionResponse> {
+        Err(Status::unimplemented("not here"))
+    }
+
     async fn set_log_level(&self, _request: Request<SetLogLevelRequest>) -> Answer<SetLogLevelResponse> {
         Err(Status::unimplemented("not here"))
     }

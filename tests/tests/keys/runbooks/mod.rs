@@ -7,6 +7,7 @@
 
 pub mod node_control;
 mod style;
+mod upgrade;
 
 use std::collections::BTreeMap;
 use std::fs;

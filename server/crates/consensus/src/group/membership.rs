@@ -5,6 +5,7 @@ mod reconfiguration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use elastickv_fsm::{ClusterVersion, ControlState};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task;
 use elastickv_types::{FullNodeId, LogIndex, Term};
@@ -21,12 +22,19 @@ use reconfiguration::MembershipChange;
 /// How often a leader checks for an unfinished membership change.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Proof that a node passed the checks for new members. A change of the keys or of the encryption stage makes the proof
-/// invalid.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// Proof that a node passed the checks for new members. A change of the keys, the encryption stage or the cluster
+/// version makes the proof invalid.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct MemberAdmission {
     /// The log index of the last change to the keys or the stage, at the time of the checks.
     pub control_index: Option<LogIndex>,
+    pub cluster_version: ClusterVersion,
+}
+
+impl MemberAdmission {
+    pub fn at(control: &ControlState) -> Self {
+        Self { control_index: control.control_index, cluster_version: control.cluster_version }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -49,7 +57,7 @@ pub enum MembershipChangeError {
     QuorumLoss { removed: String, voters: usize, silent: Vec<String> },
     #[error("{0} does not answer the leader, so it cannot become a voter")]
     SilentLearner(String),
-    #[error("keys or encryption stage have changed since the node was checked")]
+    #[error("the keys, the encryption stage or the cluster version have changed since the node was checked")]
     AdmissionExpired,
     #[error("the change was proposed, but its outcome is unknown")]
     OutcomeUnknown,
@@ -159,7 +167,7 @@ impl GroupHandle {
     async fn check_admission(&self, admission: MemberAdmission) -> Result<Term, MembershipChangeError> {
         let term = self.wait_until_ready_to_lead().await?;
         let control = self.applied().state.control.clone();
-        match control.and_then(|control| control.control_index) == admission.control_index {
+        match control.as_deref().map(MemberAdmission::at).unwrap_or_default() == admission {
             true => Ok(term),
             false => Err(MembershipChangeError::AdmissionExpired),
         }

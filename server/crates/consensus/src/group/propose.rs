@@ -53,7 +53,7 @@ impl GroupHandle {
     /// cutover. If the cutover succeeds, no user data follows it in plaintext. If the cutover fails, the encrypted
     /// entries are rejected and proposed again.
     pub async fn propose(&self, term: Term, command: &Command, done: ProposalCallback) {
-        let done = match command.changes_keys() {
+        let done = match command.changes_admission() {
             true => self.block_admissions(done).await,
             false => done,
         };

@@ -25,6 +25,7 @@ fn state_machine(engine: &Arc<ModelEngine>) -> StateMachine {
         durable_end: watch::channel(LogIndex::new(u64::MAX)).1,
         log,
         rules: PlanningRules::default(),
+        versions: SupportedVersions::THIS_BUILD,
         stopwatch: Stopwatch::disabled(),
         buffer: ReusableBuffer::default(),
     }
@@ -46,4 +47,25 @@ async fn earlier_writes_are_durable_before_the_sidecar_can_drop_a_key() {
     let stopped = machine.flush(pending).await.unwrap_err().to_string();
     assert!(stopped.contains("was started without encryption"), "{stopped}");
     assert_eq!(engine.unpersisted(), 0, "after a power failure, the row would need the dropped key again");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_stops_before_it_stores_an_unsupported_cluster_version() {
+    use elastickv_fsm::{ClusterVersion, encode_payload};
+    use elastickv_types::Term;
+
+    let id = |index| LogId::new(Term::new(1), LogIndex::new(index));
+    let payload = encode_payload(&Command::RaiseVersion { to: ClusterVersion(2), membership: id(0) });
+    for (newest, is_supported) in [(1, false), (2, true)] {
+        let mut machine = state_machine(&Arc::new(ModelEngine::default()));
+        machine.versions = SupportedVersions::new(1, newest);
+        let replica = machine.replica.clone();
+        let mut pending = PendingBatch::begin(&replica, machine.rules).unwrap();
+        pending.add_membership(id(0), &Membership::default());
+        let payload = EntryPayload::Normal(convert::Proposal(payload.clone()));
+        let entry = RaftEntry { log_id: convert::raft_log_id(id(1)), payload };
+        let error = machine.add(&mut pending, entry, None).await.err();
+        assert_eq!(error.is_none(), is_supported, "{error:?}");
+        assert!(error.is_none_or(|error| error.to_string().contains("does not support cluster version 2")));
+    }
 }

@@ -4,7 +4,7 @@
 //! memtables. A *checkpoint* flushes the memtables to tables and makes all trees durable at the same batch.
 //!
 //! - `store` holds the trees and writes checkpoints. `manifest` is the file that defines the last checkpoint.
-//! - `tree` opens and verifies one tree. `upgrade` converts a store of the previous format.
+//! - `tree` opens and verifies one tree.
 //! - `background` runs flushes and compactions, and slows down writers if these fall behind.
 //! - `erase` removes overwritten values from the files, and can rewrite values on the way. `full_compaction`
 //!   does the main part without blocking writers.
@@ -31,7 +31,6 @@ mod table_checksums;
 #[cfg(test)]
 mod tests;
 mod tree;
-mod upgrade;
 mod view;
 
 use std::io;

@@ -22,7 +22,7 @@ use super::pacing::StoreLoad;
 use super::row_cache::RowCache;
 use super::tree::{KEYSPACES, KeyspaceTree, PinnedTree, TreesByName};
 use super::view::OpenViews;
-use super::{POLL_INTERVAL, manifest, upgrade};
+use super::{POLL_INTERVAL, manifest};
 use crate::{Batch, BatchOp, EngineError, KeyspaceName, Result};
 
 pub(super) const LOCK_FILE: &str = "lock";
@@ -31,7 +31,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 const OP_BYTES: u64 = 80;
 /// How many bytes of large tables to verify at startup, in addition to all small tables. Verifying everything would
 /// take too long. The other tables are verified block by block when they are read.
-pub(super) const VERIFY_BUDGET_BYTES: u64 = 256 * 1024 * 1024;
+const VERIFY_BUDGET_BYTES: u64 = 256 * 1024 * 1024;
 
 pub(super) struct LsmStore {
     pub(super) dir: PathBuf,
@@ -101,9 +101,6 @@ impl LsmStore {
             manifest::replace(files, &self.dir, &[])
                 .and_then(|()| files.sync_dir(&self.dir))
                 .map_err(failed)?;
-        } else if upgrade::is_needed(&names) {
-            self.upgrade(&names)?;
-            return self.remove_leftovers().map_err(failed);
         }
         let (mut budget, mut trees) = (VERIFY_BUDGET_BYTES, TreesByName::new());
         for entry in manifest::read(files, &self.dir).map_err(failed)? {
@@ -115,15 +112,14 @@ impl LsmStore {
         self.remove_leftovers().map_err(failed)
     }
 
-    /// Removes the keyspaces that are not in the manifest, and the files of the previous format.
+    /// Removes the keyspaces that are not in the manifest.
     fn remove_leftovers(&self) -> io::Result<()> {
         let files = &*self.options.files;
         files.create_dir_all(&self.dir.join(KEYSPACES))?;
         for id in self.unlisted_keyspaces()? {
             files.remove_dir_all(&self.tree_dir(id))?;
         }
-        let mut obsolete = files.list(&self.dir)?.into_iter().filter(|name| upgrade::is_obsolete(name));
-        obsolete.try_for_each(|name| files.remove(&self.dir.join(name)))
+        Ok(())
     }
 
     fn keyspace_dirs(&self) -> io::Result<Vec<u64>> {

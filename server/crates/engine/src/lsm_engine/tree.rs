@@ -261,7 +261,7 @@ fn ignore_missing(removed: io::Result<()>) -> io::Result<()> {
 }
 
 /// Reads the list of tables that lsm-tree would use, and verifies its checksum.
-pub(super) fn read_current_list(files: &dyn Files, dir: &Path) -> io::Result<TableList> {
+fn read_current_list(files: &dyn Files, dir: &Path) -> io::Result<TableList> {
     let current = files.read(&dir.join(CURRENT), CURRENT_BYTES)?;
     let version = u64::from_le_bytes(*current.first_chunk().ok_or_else(|| invalid(CURRENT))?);
     let list = TableList { version, bytes: files.read(&dir.join(format!("v{version}")), MAX_LIST_BYTES)? };

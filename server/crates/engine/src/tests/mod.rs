@@ -12,7 +12,6 @@ mod pacing;
 mod random;
 mod row_cache;
 mod scans;
-mod upgrade;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

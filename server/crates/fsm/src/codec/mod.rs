@@ -45,10 +45,11 @@ enum Opcode {
     Catalog = 0x20,
     Ownership = 0x21,
     Transaction = 0x22,
+    RaiseVersion = 0x23,
 }
 
 impl Opcode {
-    const ALL: [Opcode; 11] = [
+    const ALL: [Opcode; 12] = [
         Self::WriteBatch,
         Self::Ceiling,
         Self::RegisterWriter,
@@ -60,6 +61,7 @@ impl Opcode {
         Self::Catalog,
         Self::Ownership,
         Self::Transaction,
+        Self::RaiseVersion,
     ];
 }
 
@@ -162,6 +164,9 @@ fn put_command(command: &Command, out: &mut BytesMut) {
         Command::Job(command) => put(Opcode::Job, &job::to_wire(command), out),
         Command::Catalog(command) => after_head(Opcode::Catalog, out).put(serialized::encode(command)),
         Command::Ownership(command) => after_head(Opcode::Ownership, out).put(serialized::encode(command)),
+        Command::RaiseVersion { to, membership } => {
+            after_head(Opcode::RaiseVersion, out).put(serialized::encode(&(to, membership)))
+        }
         Command::Transaction(command) => {
             after_head(Opcode::Transaction, out).put(serialized::encode(command))
         }
@@ -216,6 +221,10 @@ fn read(opcode: Opcode, message: Bytes) -> Result<Command, DecodeError> {
         Opcode::Job => Command::Job(job::from_wire(decode_fields::read(message)?)?),
         Opcode::Catalog => Command::Catalog(read_serialized(&message)?),
         Opcode::Ownership => Command::Ownership(read_serialized(&message)?),
+        Opcode::RaiseVersion => {
+            let (to, membership) = read_serialized(&message)?;
+            Command::RaiseVersion { to, membership }
+        }
         Opcode::Transaction => Command::Transaction(read_serialized(&message)?),
     })
 }

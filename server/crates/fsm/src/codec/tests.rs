@@ -90,7 +90,7 @@ fn unknown_header_bytes_are_rejected() {
     assert_eq!(with(0, 2), CodecError::Format { found: 2 });
     assert_eq!(with(1, 1), CodecError::Sealed);
     assert_eq!(with(1, 2), CodecError::Kind { found: 2 });
-    for opcode in [0x01].into_iter().chain(0x06..=0x0f).chain(0x13..=0x1f).chain(0x23..=0xff) {
+    for opcode in [0x01].into_iter().chain(0x06..=0x0f).chain(0x13..=0x1f).chain(0x24..=0xff) {
         assert_eq!(with(2, opcode), CodecError::Opcode { found: opcode });
     }
     assert_eq!(with(3, 2), CodecError::Version { opcode: 0, found: 2 });

@@ -13,6 +13,7 @@
 //! Catalog           changes ranges, replicas or placement settings          control group
 //! Ownership         one step of a move of keys between groups               any group
 //! Transaction       one step of a transaction across groups                 any group
+//! RaiseVersion      raises the cluster version                              control group
 //! ```
 //!
 //! The types enforce the same size limits as the decoder. So a proposer cannot build a command that is too large to
@@ -32,6 +33,10 @@ mod registration;
 mod step;
 mod transaction;
 mod write;
+
+use elastickv_types::LogId;
+
+use crate::state::ClusterVersion;
 
 pub use bounded::{BoundedList, BoundedText, KeyIdSet};
 pub use elastickv_types::KeySpan;
@@ -70,6 +75,11 @@ pub enum Command {
     Catalog(CatalogCommand),
     Ownership(OwnershipCommand),
     Transaction(TransactionCommand),
+    /// All members of `membership` have confirmed that they support the version.
+    RaiseVersion {
+        to: ClusterVersion,
+        membership: LogId,
+    },
 }
 
 impl Command {
@@ -81,6 +91,11 @@ impl Command {
     /// Whether the command can change keys or the encryption stage.
     pub fn changes_keys(&self) -> bool {
         matches!(self, Command::Step(_) | Command::Group(_))
+    }
+
+    /// Whether the command can change what a new member must support.
+    pub fn changes_admission(&self) -> bool {
+        self.changes_keys() || matches!(self, Command::RaiseVersion { .. })
     }
 
     /// Whether the command concerns only keys or stages and contains no user data.

@@ -134,6 +134,10 @@ impl<'a> ApplyBatch<'a> {
         self.touched.contains(&StateRecordKey::Ranges(RangeRecordKey::Ownership))
     }
 
+    pub fn changes_cluster_version(&self) -> bool {
+        self.touched.contains(&StateRecordKey::ClusterVersion)
+    }
+
     pub fn keyring_updates(&self) -> KeyringUpdates {
         self.keyring_updates
     }

@@ -29,7 +29,7 @@ pub use locks::StoredTransactions;
 pub(crate) use locks::read_lock;
 pub use requests::StoredRequests;
 pub(crate) use stored::admitted_from_wire;
-pub use stored::{read_applied, read_membership};
+pub use stored::{read_applied, read_cluster_version, read_membership};
 
 /// A local error: this node cannot apply a committed entry.
 #[derive(Debug, thiserror::Error)]

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use elastickv_engine::{Direction, KeyRange, KeyValue, View};
-use elastickv_types::{FullNodeId, Timestamp};
+use elastickv_engine::{Direction, Engine, KeyRange, KeyValue, View};
+use elastickv_types::{FullNodeId, GroupId, Timestamp};
 use prost::Message;
 
 use super::{AppliedState, MembershipRecord, PerformError};
@@ -13,7 +13,7 @@ use crate::codec::fields::{log_id_from_wire, log_id_to_wire};
 use crate::command::UnixMillis;
 use crate::decode_fields::{self, DecodeError};
 use crate::keyspaces::{Generation, GroupKeyspaces};
-use crate::state::{GroupState, StateRecordKey};
+use crate::state::{ClusterVersion, GroupState, StateRecordKey};
 
 pub const APPLIED: &[u8] = b"applied";
 pub const MEMBERSHIP: &[u8] = b"membership";
@@ -124,6 +124,21 @@ pub fn read_applied(view: &dyn View, keyspaces: &GroupKeyspaces) -> Result<Appli
     state.transaction_horizon = record.over_horizon.map(Timestamp::from_u64);
     let generation = Generation::from_u64(record.generation);
     Ok(AppliedState { last: record.last.map(log_id_from_wire), generation, state })
+}
+
+/// Reads only the cluster version, so that a build can refuse a store whose other records it cannot decode. Returns
+/// `None` if the store is new.
+pub fn read_cluster_version(store: &dyn Engine) -> Result<Option<ClusterVersion>, PerformError> {
+    let keyspaces = GroupKeyspaces::new(GroupId::CONTROL);
+    if !store.keyspaces()?.contains(keyspaces.meta()) {
+        return Ok(None);
+    }
+    let view = store.view()?;
+    let Some(raw) = view.get(keyspaces.meta(), &StateRecordKey::ClusterVersion.encode())? else {
+        return Ok(view.get(keyspaces.meta(), APPLIED)?.map(|_| ClusterVersion::FIRST));
+    };
+    let invalid = || PerformError::Record { record: "e/version", reason: "it is not a number".to_owned() };
+    crate::serialized::decode(&raw).map(Some).ok_or_else(invalid)
 }
 
 fn read_records(view: &dyn View, keyspaces: &GroupKeyspaces) -> Result<Vec<KeyValue>, PerformError> {

@@ -18,6 +18,7 @@ mod answer;
 mod catalog;
 mod ceiling;
 mod checks;
+mod cluster_version;
 mod committed_data;
 mod entry_form;
 mod job;
@@ -97,6 +98,9 @@ pub fn plan(
         }
         Command::Operation(command) => into_decision(operation::plan(state, header.index, &command)),
         Command::Job(command) => into_decision(job::plan(state, header.index, &command)),
+        Command::RaiseVersion { to, membership } => {
+            into_decision(cluster_version::plan(state, header.index, to, membership))
+        }
         Command::Catalog(command) => {
             range_answer::decision(header.index, catalog::plan(state, header.index, command))
         }

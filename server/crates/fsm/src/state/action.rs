@@ -6,9 +6,10 @@ use std::sync::Arc;
 use elastickv_types::{KeyId, LogIndex, RequestId, Span, Timestamp, TransactionId};
 
 use super::{
-    CatalogChange, CommitPosition, ControlState, EncryptionStage, GroupState, KeyLock, KeyRow, LogEncryption,
-    OperationRecord, Ownership, PreparedTransaction, RangeRecordKey, RewriteJob, RunningOperation,
-    StagedTransaction, StateRecordKey, TransactionOutcome, TransactionRecord, put_or_remove,
+    CatalogChange, ClusterVersion, CommitPosition, ControlState, EncryptionStage, GroupState, KeyLock,
+    KeyRow, LogEncryption, OperationRecord, Ownership, PreparedTransaction, RangeRecordKey, RewriteJob,
+    RunningOperation, StagedTransaction, StateRecordKey, TransactionOutcome, TransactionRecord,
+    put_or_remove,
 };
 use crate::command::{Mutations, UnixMillis, WriterRegistryRow};
 
@@ -78,6 +79,8 @@ pub enum PlannedAction {
         at: LogIndex,
     },
 
+    #[debug("RaiseVersion({_0})")]
+    RaiseVersion(ClusterVersion),
     #[debug("SetStage({})", _0.as_str())]
     SetStage(EncryptionStage),
     #[debug("PutKey({key} {} {})", row.purpose, row.state)]
@@ -186,6 +189,10 @@ impl GroupState {
             PlannedAction::RaiseFloor { key, at } => {
                 self.raft_mut().floor.insert(*key, *at);
                 touched.insert(StateRecordKey::Floor(*key));
+            }
+            PlannedAction::RaiseVersion(version) => {
+                self.control_mut().cluster_version = *version;
+                touched.extend([StateRecordKey::Control, StateRecordKey::ClusterVersion]);
             }
             PlannedAction::SetStage(stage) => {
                 self.control_mut().stage = *stage;

@@ -135,7 +135,7 @@ impl Catalog {
     pub const MAX_RANGES: usize = 131_072;
     pub const MAX_BOUNDARY_BYTES: usize = 8 << 20;
 
-    /// Whether a command has ever changed the catalog. Older releases cannot read a changed catalog.
+    /// Whether a command has ever changed the catalog.
     pub fn is_changed(&self) -> bool {
         self.version != LogIndex::default()
     }

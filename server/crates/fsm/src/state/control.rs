@@ -3,13 +3,14 @@
 use elastickv_types::{FullNodeId, KeyId, LocalEpoch, LogIndex, OperationId, Purpose};
 
 use super::{
-    EncryptionStage, JobPhase, KeyRows, OperationHistory, Rejection, RewriteJob, RunningOperation,
-    WriterRegistry,
+    ClusterVersion, EncryptionStage, JobPhase, KeyRows, OperationHistory, Rejection, RewriteJob,
+    RunningOperation, WriterRegistry,
 };
 use crate::command::WriterRegistryRow;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ControlState {
+    pub cluster_version: ClusterVersion,
     pub stage: EncryptionStage,
     pub keys: KeyRows,
     pub writers: WriterRegistry,

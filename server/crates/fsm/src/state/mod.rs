@@ -7,6 +7,7 @@
 
 mod action;
 mod catalog;
+mod cluster_version;
 mod control;
 mod fingerprint;
 mod history;
@@ -36,6 +37,7 @@ pub use catalog::{
     Catalog, CatalogChange, DataGroup, PlacementSettings, RangeDescriptor, RangeMove, Replica, ReplicaState,
     Segment,
 };
+pub use cluster_version::{ClusterVersion, SupportedVersions, UnsupportedVersion};
 pub use control::ControlState;
 pub use fingerprint::Fingerprint;
 pub use history::{OperationHistory, OperationRecord, OperationResult};
@@ -102,6 +104,11 @@ impl GroupState {
     pub fn is_sealed(&self) -> bool {
         self.raft.cutover.is_some()
             || self.control.as_deref().is_some_and(|control| control.stage.storage().is_some())
+    }
+
+    /// Only the control group knows the cluster version. Other groups return the first version.
+    pub fn cluster_version(&self) -> ClusterVersion {
+        self.control.as_deref().map(|control| control.cluster_version).unwrap_or_default()
     }
 
     /// Index of the last entry that changed the table of keys.

@@ -120,13 +120,14 @@ mod tests {
     use elastickv_types::{GroupId, LoadToken, LocalEpoch};
 
     use super::*;
-    use crate::state::{ControlState, EncryptionStage};
+    use crate::state::{ClusterVersion, ControlState, EncryptionStage};
     use crate::tests::fixtures::{at, key, key_row, log_id, wrapping, writer};
 
     /// Storage key 1 is active, 2 is retiring and 3 is retired. Raft key 4 is active and 5 is closed.
     fn source() -> GroupState {
         let stage = EncryptionStage::of(Some(at(1)), Some(at(2)), Some(at(4))).unwrap();
-        let mut control = ControlState { stage, ..ControlState::default() };
+        let mut control =
+            ControlState { stage, cluster_version: ClusterVersion(2), ..ControlState::default() };
         let closed = KeyState::Closed { at: at(6) };
         let retired = KeyState::Retired { closed: at(5), at: at(6) };
         let rows = [
@@ -175,6 +176,7 @@ mod tests {
         assert_eq!(state.raft.floor.keys().map(|id| id.get()).collect::<Vec<_>>(), [4, 5]);
         assert!(state.raft.last_sealed.is_empty() && state.raft.cutover == Some(at(4)));
         assert_eq!(control.stage, source().control.unwrap().stage);
+        assert_eq!(control.cluster_version, ClusterVersion(2));
         let records: Vec<_> = state.records().collect();
         let read = GroupState::from_records(GroupId::CONTROL, records).unwrap();
         assert_eq!((read.raft, read.control), (state.raft, state.control));

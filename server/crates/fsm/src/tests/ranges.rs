@@ -152,7 +152,7 @@ fn commands_and_records_match_the_documented_bytes() {
     let mut control = Group::new(GroupId::CONTROL);
     assert!(
         control.state().records().all(|(key, _)| !key.starts_with(b"e/x/")),
-        "older releases must read this state"
+        "an unchanged catalog has no records"
     );
     control.catalog(split("m", None)).unwrap();
     control.step(stage(300, part(None, "k"))).unwrap();

@@ -217,7 +217,7 @@ enum Remaining {
     StoreAndLog,
     /// The store has to be rebuilt.
     LogOnly,
-    /// The load marks contain no epoch, as in the old format. This control case expects repeated nonces.
+    /// The load marks contain no epoch. This control case expects repeated nonces.
     WithoutEpochs,
 }
 

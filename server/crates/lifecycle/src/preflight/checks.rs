@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use elastickv_fsm::EncryptionWriter;
+use elastickv_fsm::{ClusterVersion, EncryptionWriter};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{FullNodeId, GroupId, KeyId, LoadToken, LocalEpoch, LogIndex, Purpose, millis};
 
@@ -16,10 +16,6 @@ use super::{
 };
 use crate::member_report::{KekProbeResult, MemberCapabilities, MemberReport};
 use crate::ports::ClusterView;
-
-/// The formats that every member must support before anything is encrypted.
-pub const REQUIRED_FORMATS: [(&str, u32); 4] =
-    [("encryption-commands", 1), ("envelopes", 1), ("sidecar", 1), ("wrapped-dek", 1)];
 
 /// Clock skew above `WARN_SKEW` causes a warning. Clock skew above `MAX_SKEW` blocks all operations except a
 /// rotation.
@@ -68,6 +64,15 @@ pub fn check_candidate<'a>(
     match (&report.answer, writer) {
         (Ok(facts), Some(writer)) if blockers.is_empty() => Ok((facts, writer.token)),
         _ => Err(blockers),
+    }
+}
+
+/// Why a member prevents the cluster from moving to a version. A member that does not answer prevents it too, because
+/// it could not start again with its current build.
+pub fn version_blocker(view: &ClusterView, report: &MemberReport, to: ClusterVersion) -> Option<GateProblem> {
+    match &report.answer {
+        Ok(facts) => identity(view, report, facts).or_else(|| version(to, facts)).map(|(_, problem)| problem),
+        Err(no_answer) => Some(GateProblem::NoAnswer(no_answer.0.clone())),
     }
 }
 
@@ -148,9 +153,9 @@ impl<'a> MemberChecks<'a> {
         };
         checks.record(GateCheck::Reachable, None);
         if !checks.record(GateCheck::Identity, identity(view, report, facts)) {
-            return checks.skip_from(GateCheck::Formats);
+            return checks.skip_from(GateCheck::Version);
         }
-        checks.record(GateCheck::Formats, formats(facts));
+        checks.record(GateCheck::Version, version(view.control.cluster_version, facts));
         if checks.record(GateCheck::Encryption, encryption(facts)) {
             match (&facts.probe, probed) {
                 (KekProbeResult::NotAsked, false) => checks.skip(GateCheck::Kek),
@@ -233,8 +238,8 @@ impl<'a> MemberChecks<'a> {
 
     /// Whether the member can unwrap and store a new key.
     fn can_hold_keys(&self) -> bool {
-        use GateCheck::{Encryption, Formats, Identity, Kek, ShortId};
-        let required = [ShortId, Identity, Formats, Encryption, Kek];
+        use GateCheck::{Encryption, Identity, Kek, ShortId, Version};
+        let required = [ShortId, Identity, Version, Encryption, Kek];
         self.report.answer.is_ok() && required.into_iter().all(|check| self.passes(check))
     }
 
@@ -281,12 +286,9 @@ fn identity(view: &ClusterView, report: &MemberReport, facts: &MemberCapabilitie
     None
 }
 
-fn formats(facts: &MemberCapabilities) -> Outcome {
-    let too_old = REQUIRED_FORMATS.into_iter().find_map(|(format, needs)| {
-        let has = facts.formats.get(format).copied().unwrap_or(0);
-        (has < needs).then(|| GateProblem::FormatTooOld { build: facts.build.clone(), format, has, needs })
-    });
-    too_old.and_then(blocks)
+fn version(needed: ClusterVersion, facts: &MemberCapabilities) -> Outcome {
+    let error = facts.versions.check(needed).err()?;
+    blocks(GateProblem::VersionUnsupported { build: facts.build.clone(), error })
 }
 
 fn encryption(facts: &MemberCapabilities) -> Outcome {

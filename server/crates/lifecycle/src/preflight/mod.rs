@@ -8,7 +8,7 @@ mod retirement;
 
 use elastickv_types::{KeyId, Purpose};
 
-pub use checks::{REQUIRED_FORMATS, check_candidate, judge};
+pub use checks::{check_candidate, judge, version_blocker};
 pub use judgement::{GateBlockers, GateFinding, GateVerdict, GroupRanges, JudgedMember, Judgement};
 pub use problem::{GateCheck, GateProblem};
 pub use proof::{

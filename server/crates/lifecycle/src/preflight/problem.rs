@@ -1,6 +1,7 @@
 //! The preflight checks and the problems that they can find.
 
 use elastickv_fsm::KeyState;
+use elastickv_fsm::UnsupportedVersion;
 use elastickv_types::{FullNodeId, GroupId, KeyId, LocalEpoch, LogIndex, NodeName, Purpose, StoreId};
 
 /// A preflight check. The variants are in the order in which the checks run and are shown.
@@ -14,7 +15,7 @@ pub enum GateCheck {
     ShortId,
     Reachable,
     Identity,
-    Formats,
+    Version,
     Encryption,
     Kek,
     State,
@@ -52,7 +53,7 @@ impl GateCheck {
         Self::ShortId,
         Self::Reachable,
         Self::Identity,
-        Self::Formats,
+        Self::Version,
         Self::Encryption,
         Self::Kek,
         Self::State,
@@ -80,7 +81,7 @@ impl GateCheck {
             Self::ShortId => ("short-id-unique", "short id is unique"),
             Self::Reachable => ("reachable", "reachable"),
             Self::Identity => ("identity", "node matches the membership"),
-            Self::Formats => ("formats", "build supports the formats in use"),
+            Self::Version => ("cluster-version", "build supports the cluster version"),
             Self::Encryption => ("encryption-enabled", "encryption enabled"),
             Self::Kek => ("kek-opens-probe", "KEK unwraps the leader's test key"),
             Self::State => ("state-in-sync", "encryption state in sync"),
@@ -118,8 +119,8 @@ pub enum GateProblem {
     WrongStore { found: StoreId },
     #[error("the node that answered belongs to another cluster, or to none")]
     WrongCluster,
-    #[error("its build {build} supports format {format} up to version {has}, but version {needs} is in use")]
-    FormatTooOld { build: String, format: &'static str, has: u32, needs: u32 },
+    #[error("its build {build} {error}")]
+    VersionUnsupported { build: String, error: UnsupportedVersion },
     #[error("it was started without encryption")]
     EncryptionNotEnabled,
     #[error("it has no KEK")]
@@ -204,7 +205,7 @@ impl GateProblem {
             GateProblem::NoAnswer(_) => "Unreachable",
             GateProblem::WrongNode { .. } | GateProblem::WrongStore { .. } => "WrongNode",
             GateProblem::WrongCluster => "ForeignCluster",
-            GateProblem::FormatTooOld { .. } => "FormatTooOld",
+            GateProblem::VersionUnsupported { .. } => "ClusterVersionUnsupported",
             GateProblem::EncryptionNotEnabled => "EncryptionNotEnabled",
             GateProblem::NoKek => "NoKek",
             GateProblem::KekMismatch => "KekMismatch",

@@ -12,7 +12,7 @@ pub fn sample() -> MemberCapabilities {
         store: StoreId::from_bytes([1; 16]),
         cluster: None,
         build: "build".to_owned(),
-        formats: Default::default(),
+        versions: SupportedVersions::THIS_BUILD,
         encryption: true,
         kek: None,
         probe: KekProbeResult::NotAsked,

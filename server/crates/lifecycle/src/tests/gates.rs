@@ -117,11 +117,10 @@ fn preflight_checks_fail_if_the_wrong_node_answers() {
 }
 
 #[test]
-fn preflight_checks_fail_if_a_member_runs_an_older_build() {
-    let case = with(3, |facts| _ = facts.formats.remove("envelopes"));
-    let problem =
-        GateProblem::FormatTooOld { build: "build-1".into(), format: "envelopes", has: 0, needs: 1 };
-    assert_eq!(case.blocker(Gate::EnableRaft, GateCheck::Formats, 3), problem);
+fn preflight_checks_fail_if_a_member_does_not_support_the_cluster_version() {
+    let case = with(3, |facts| facts.versions = SupportedVersions::new(2, 3));
+    let problem = case.blocker(Gate::EnableRaft, GateCheck::Version, 3).to_string();
+    assert_eq!(problem, "its build build-1 does not support cluster version 1, only versions 2 to 3");
 }
 
 #[test]
@@ -273,7 +272,7 @@ fn add_problem(case: &mut Case, position: usize, problem: u8) {
     match problem {
         0 => case.reports[position].answer = Err(NoAnswer("gone".into())),
         1 => facts.store = StoreId::from_bytes([99; 16]),
-        2 => facts.formats.clear(),
+        2 => facts.versions = SupportedVersions::new(2, 2),
         3 => facts.encryption = false,
         4 => facts.probe = KekProbeResult::Mismatch,
         5 => facts.fingerprint = Fingerprint::new([1; 32]),

@@ -15,7 +15,9 @@ mod sim;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_fsm::{EncryptionStage, KeyState, OperationKind, OperationRecord, Rejection};
+use elastickv_fsm::{
+    ClusterVersion, EncryptionStage, KeyState, OperationKind, OperationRecord, Rejection, SupportedVersions,
+};
 use elastickv_types::*;
 
 use self::sim::*;

@@ -88,10 +88,10 @@ async fn one_operation_at_a_time() {
 
 #[tokio::test(start_paused = true)]
 async fn failed_preflight_checks_name_all_blockers_and_change_nothing() {
-    use GateCheck::{Clock, Encryption, Formats, Quorum, Reachable};
+    use GateCheck::{Clock, Encryption, Quorum, Reachable, Version};
     let sim = Sim::start(4);
     sim.set(1, |node| node.down = true);
-    sim.set(2, |node| (node.formats, node.skew_ms) = (0, 3_600_000));
+    sim.set(2, |node| (node.versions, node.skew_ms) = (SupportedVersions::new(0, 0), 3_600_000));
     sim.set(3, |node| node.keks = None);
     let before = sim.control().control_index;
     let request = sim.request(OperationKind::Bootstrap, 1);
@@ -105,9 +105,9 @@ async fn failed_preflight_checks_name_all_blockers_and_change_nothing() {
         .blockers()
         .filter_map(|finding| Some((finding.check, finding.member.clone()?.to_string())))
         .collect();
-    let expected = [(Reachable, "n2"), (Formats, "n3"), (Encryption, "n4"), (Clock, "n3")];
+    let expected = [(Reachable, "n2"), (Version, "n3"), (Encryption, "n4"), (Clock, "n3")];
     assert_eq!(blocked, expected.map(|(check, name)| (check, name.to_owned())));
-    assert_eq!(*sim.refused.lock(), [Quorum, Reachable, Formats, Encryption, Clock], "once for each check");
+    assert_eq!(*sim.refused.lock(), [Quorum, Reachable, Version, Encryption, Clock], "once for each check");
     // A dry run of the checks gives the same result and proposes nothing.
     let proposed = sim.proposals();
     let checked = sim.ops[0].check(Gate::Bootstrap).await.unwrap();
@@ -253,4 +253,23 @@ async fn lagging_members_are_reported() {
     assert_eq!((waiting[0].name, waiting[0].member.as_ref().unwrap().as_str()), ("NotApplied", "n2"));
     sim.set(1, |node| node.stuck = false);
     assert_eq!(sim.ops[0].members_behind(first).await.unwrap(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_cluster_version_is_raised_only_if_every_member_confirms_its_support() {
+    let (sim, next) = (Sim::start(4), ClusterVersion(2));
+    let upgrade = |position| sim.set(position, |node| node.versions = SupportedVersions::new(1, 2));
+    (0..3).for_each(upgrade);
+    sim.set(1, |node| node.down = true);
+    let text = sim.ops[0].raise_version(next).await.unwrap_err().to_string();
+    for part in ["n2: no answer", "n4: its build build-1 does not support cluster version 2"] {
+        assert!(text.contains(part), "{text}");
+    }
+    assert_eq!(sim.control().cluster_version, ClusterVersion::FIRST);
+    upgrade(3);
+    assert!(sim.ops[0].raise_version(next).await.is_err(), "n2 is still down");
+    sim.set(1, |node| node.down = false);
+    assert_eq!(sim.ops[0].raise_version(next).await, Ok(true));
+    assert_eq!(sim.ops[0].raise_version(next).await, Ok(false));
+    assert_eq!(sim.control().cluster_version, next);
 }

@@ -19,7 +19,6 @@ use parking_lot::Mutex;
 
 use super::*;
 use crate::keks::KEK_TIMEOUT;
-use crate::preflight::REQUIRED_FORMATS;
 
 pub const START_MS: u64 = 1_700_000_000_000;
 
@@ -117,7 +116,7 @@ pub struct SimNode {
     pub opens: bool,
     pub open: BTreeSet<KeyId>,
     pub token: LoadToken,
-    pub formats: u32,
+    pub versions: SupportedVersions,
     pub skew_ms: i64,
     pub epoch: LocalEpoch,
     pub seals: u64,
@@ -195,7 +194,7 @@ impl Sim {
             opens: true,
             open: BTreeSet::new(),
             token: LoadToken::new(100 + position as u64),
-            formats: 1,
+            versions: SupportedVersions::THIS_BUILD,
             skew_ms: 0,
             epoch: LocalEpoch::ZERO,
             seals: 0,
@@ -474,8 +473,8 @@ fn capabilities(node: &SimNode, probe: KekProbeResult, now_ms: u64) -> MemberCap
         name: node.member.name.clone(),
         store: node.member.store_id,
         cluster: Some(cluster_id()),
-        build: format!("build-{}", node.formats),
-        formats: REQUIRED_FORMATS.iter().map(|(name, _)| ((*name).to_owned(), node.formats)).collect(),
+        build: format!("build-{}", node.versions.newest),
+        versions: node.versions,
         encryption: node.keks.is_some(),
         kek: node.keks.as_ref().map(|keks| keks.current.label()),
         probe,

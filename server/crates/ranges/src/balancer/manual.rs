@@ -59,9 +59,7 @@ impl ControlLeader {
             Duration::from_millis(dead_after_ms) >= election_timeout,
             format!("the dead-node timeout must be at least the election timeout, {election_timeout:?}"),
         )?;
-        if dry_run {
-            self.check_support().await?;
-        } else {
+        if !dry_run {
             self.propose(CatalogCommand::Configure(settings)).await?;
             self.parts.wake.notify_one();
         }
@@ -71,8 +69,6 @@ impl ControlLeader {
     /// Makes each key the start of a range. Returns the number of new ranges.
     pub async fn split_all(&self, keys: Vec<Bytes>) -> Result<u64, RangesError> {
         keys.iter().try_for_each(|key| self.check_key(key))?;
-        // Otherwise, each split would repeat a failing check.
-        self.check_support().await?;
         let splits =
             stream::iter(keys).map(|key| async move { self.while_busy(|| self.split(&key, None)).await });
         let count = |sum, is_new| async move { Ok(sum + u64::from(is_new)) };
@@ -208,7 +204,6 @@ impl ControlLeader {
     /// Groups are never deleted. So a group is created only if it can work.
     async fn check_new_group(&self, names: &BTreeSet<NodeName>) -> Result<(), RangesError> {
         require(!names.is_empty(), "name the nodes or the group to which the range moves".to_owned())?;
-        self.check_support().await?;
         let survey = self.complete_survey().await?;
         for name in names {
             let member = survey.members.get(&name.full_id());

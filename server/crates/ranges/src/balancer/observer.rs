@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::BalancerParts;
-use super::survey::{MeasuredRange, ObservedMember, Silence, Survey};
+use super::survey::{MeasuredRange, ObservedMember, Survey};
 use crate::RangesError;
 use crate::report::Report;
 use crate::statistics::RangeUsage;
@@ -102,10 +102,7 @@ impl Observations {
                 (member.report, member.silence) = (Some(Arc::new(report)), None);
                 usage.into_iter().for_each(|usage| self.record_usage(usage, catalog));
             }
-            Err(error) => {
-                let since = member.silence.as_ref().map_or(asked, |silence| silence.since);
-                member.silence = Some(Silence { since, error });
-            }
+            Err(_) => member.silence = member.silence.or(Some(asked)),
         }
     }
 

@@ -194,7 +194,7 @@ async fn execute_step(
         return Ok(false);
     }
     // Only the control group has keys, and every node has passed the checks of that group.
-    let (expected, admission) = (Some(membership), MemberAdmission { control_index: None });
+    let (expected, admission) = (Some(membership), MemberAdmission::default());
     let refused =
         |error: elastickv_consensus::LeaderTransferError| MembershipChangeError::Refused(error.to_string());
     match step {

@@ -139,7 +139,7 @@ impl Survey {
             replicas: hosted.clone().count(),
             leaders: hosted.filter(|group| group.leader.as_ref() == Some(&name)).count(),
             free_bytes: member.report.as_ref().map_or(0, |report| report.node.free_bytes),
-            silent_for: member.silence.as_ref().map_or(Duration::ZERO, |silence| self.taken - silence.since),
+            silent_for: member.silence.map_or(Duration::ZERO, |since| self.taken - since),
             name,
         }
     }

@@ -5,11 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_fsm::{Catalog, PlacementSettings, RangeDescriptor, Replica, ReplicaState};
-use elastickv_store::StoreError;
 use elastickv_types::{FullNodeId, GroupId, NodeName, RangeId, ReplicaId, Span};
 use tokio::time::Instant;
 
-use super::FORMAT_VERSION;
 use crate::report::{LeaderReport, Report};
 use crate::statistics::RangeUsage;
 
@@ -31,15 +29,9 @@ pub(super) struct ObservedMember {
     pub asked: Instant,
     /// The last report, however old it is.
     pub report: Option<Arc<Report>>,
-    pub silence: Option<Silence>,
+    /// Since when calls to the member have failed without interruption.
+    pub silence: Option<Instant>,
     pub problems_since: BTreeMap<(GroupId, ReplicaId), Instant>,
-}
-
-/// Calls to a member have failed without interruption.
-#[derive(Clone)]
-pub(super) struct Silence {
-    pub since: Instant,
-    pub error: StoreError,
 }
 
 #[derive(Clone)]
@@ -125,7 +117,7 @@ impl Survey {
         match (member.current_report(), &member.silence) {
             (Some(report), _) if report.node.drains_replicas => NodeState::Draining,
             (Some(_), _) => NodeState::Live,
-            (None, Some(silence)) if self.has_timed_out(silence.since) => NodeState::Dead,
+            (None, Some(since)) if self.has_timed_out(*since) => NodeState::Dead,
             (None, _) => NodeState::Unreachable,
         }
     }
@@ -161,17 +153,6 @@ impl Survey {
         })
     }
 
-    pub(super) fn unsupported_members(&self) -> Vec<(NodeName, String)> {
-        let reason = |member: &ObservedMember| match (&member.silence, member.current_report()) {
-            (_, Some(report)) if report.node.format >= FORMAT_VERSION => None,
-            (Some(Silence { error, .. }), _) if !is_unknown_procedure(error) => {
-                Some(format!("does not answer ({error})"))
-            }
-            _ => Some("runs an older release".to_owned()),
-        };
-        self.members.values().filter_map(|member| Some((member.name.clone(), reason(member)?))).collect()
-    }
-
     /// A data group that would have no quorum if `node` stopped now. An empty group that has already failed is ignored.
     pub(super) fn group_that_needs(&self, node: FullNodeId) -> Option<GroupId> {
         let working = self.catalog.groups.keys().copied().filter(|group| self.leader(*group).is_some());
@@ -202,8 +183,4 @@ impl Survey {
             None => BTreeMap::new(),
         }
     }
-}
-
-fn is_unknown_procedure(error: &StoreError) -> bool {
-    matches!(error, StoreError::Remote(error) if error.reason == "UnknownProcedure")
 }

@@ -15,6 +15,7 @@ pub enum StateRecordKey {
     Writer(KeyId, ShortNodeId),
     History(LogIndex),
     Job,
+    ClusterVersion,
     Ranges(RangeRecordKey),
 }
 
@@ -26,6 +27,7 @@ const KEY: &[u8] = b"e/key/";
 const WRITER: &[u8] = b"e/writer/";
 const HISTORY: &[u8] = b"e/history/";
 const JOB: &[u8] = b"e/job";
+const CLUSTER_VERSION: &[u8] = b"e/version";
 const RANGES: &[u8] = b"e/x/";
 
 impl StateRecordKey {
@@ -44,6 +46,7 @@ impl StateRecordKey {
             Self::Sealed(key) => [SEALED, &id(key)].concat(),
             Self::Control => CONTROL.to_vec(),
             Self::Job => JOB.to_vec(),
+            Self::ClusterVersion => CLUSTER_VERSION.to_vec(),
             Self::Ranges(key) => [RANGES, &key.encode()].concat(),
             Self::Key(key) => [KEY, &id(key)].concat(),
             Self::Writer(key, short) => [WRITER, &id(key), &short.get().to_be_bytes()].concat(),
@@ -57,6 +60,7 @@ impl StateRecordKey {
             CUTOVER => return Some(StateRecordKey::Cutover),
             CONTROL => return Some(StateRecordKey::Control),
             JOB => return Some(StateRecordKey::Job),
+            CLUSTER_VERSION => return Some(StateRecordKey::ClusterVersion),
             _ => {}
         }
         if let Some(rest) = raw.strip_prefix(RANGES) {

@@ -55,6 +55,10 @@ impl StateLoader {
             }
             StateRecordKey::Control => self.head = Some(message::read_control(value)?),
             StateRecordKey::Ranges(key) => self.ranges.read_record(key, &value)?,
+            StateRecordKey::ClusterVersion => {
+                self.control.cluster_version =
+                    crate::serialized::decode(&value).ok_or("cannot be decoded")?;
+            }
             StateRecordKey::Job => self.control.job = Some(message::read_job(value)?),
             StateRecordKey::Key(key) => self.control.keys.put(key, message::read_key_row(value)?),
             StateRecordKey::Writer(key, short) => {
@@ -94,9 +98,9 @@ impl StateLoader {
                 return Err(at(StateRecordKey::Control, "is only allowed in the control group"));
             }
             Some(head) => {
-                let ControlState { keys, writers, job, mut history, .. } = control;
+                let ControlState { cluster_version, keys, writers, job, mut history, .. } = control;
                 history.restore(head.history.newest(), head.history.forgotten());
-                control = ControlState { keys, writers, job, history, ..head };
+                control = ControlState { cluster_version, keys, writers, job, history, ..head };
             }
         }
         if control.stage.raft() != state.raft.cutover {

@@ -10,9 +10,10 @@
 //! e/writer/  ‖ key id u32 ‖ short id u16 full id u64 ‖ epoch u16 ‖ token u64
 //! e/history/ ‖ index u64                 HistoryRecord
 //! e/job                                  JobRecord    the running or the last job
+//! e/version                              the cluster version, once it has been raised
 //! ```
 //!
-//! Each key, writer and operation has its own record, so only the changed records have to be written. The last five
+//! Each key, writer and operation has its own record, so only the changed records have to be written. The last six
 //! kinds of records in the table exist only in the control group. The records under `e/x/` are described in [`ranges`].
 
 mod key;
@@ -25,7 +26,7 @@ mod wire;
 use bytes::{BufMut, Bytes, BytesMut};
 use elastickv_types::LogIndex;
 
-use super::GroupState;
+use super::{ClusterVersion, GroupState};
 use crate::command::EncryptionWriter;
 pub use key::StateRecordKey;
 pub use ranges::RangeRecordKey;
@@ -68,6 +69,7 @@ impl GroupState {
             .chain(control.and_then(|control| control.job.as_ref()).map(|_| StateRecordKey::Job))
             .chain(keys.map(|(key, _)| StateRecordKey::Key(key)))
             .chain(raft.last_sealed.keys().map(|key| StateRecordKey::Sealed(*key)))
+            .chain(self.raised_version().map(|_| StateRecordKey::ClusterVersion))
             .chain(writers.map(|(key, row)| StateRecordKey::Writer(key, row.node.short())))
             .chain(self.range_record_keys().map(StateRecordKey::Ranges))
     }
@@ -84,7 +86,12 @@ impl GroupState {
             StateRecordKey::History(index) => control?.history.at(index).map(message::record),
             StateRecordKey::Job => control?.job.as_ref().map(message::job),
             StateRecordKey::Ranges(key) => self.range_record(key),
+            StateRecordKey::ClusterVersion => self.raised_version().as_ref().map(crate::serialized::encode),
         }
+    }
+
+    fn raised_version(&self) -> Option<ClusterVersion> {
+        Some(self.cluster_version()).filter(|version| *version != ClusterVersion::FIRST)
     }
 }
 

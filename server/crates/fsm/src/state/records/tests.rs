@@ -281,7 +281,7 @@ fn rejections() -> Vec<Rejection> {
         Rejection::DeadlineNotReached { deadline: late, at: early },
         Rejection::DeadlinePassed { deadline: late },
         refused("GateRefused", "n3 does not answer"),
-        refused("", "of an earlier build"),
+        refused("", "without a name"),
         Rejection::MembershipChanged { named: log_id(1, 2), effective: Some(log_id(3, 4)) },
         Rejection::MembershipChanged { named: log_id(1, 2), effective: None },
         Rejection::NotBootstrapped,
