@@ -5,8 +5,7 @@ mod bootstrap;
 mod checks;
 mod consistency;
 mod keys;
-mod opener;
-pub mod refusal;
+mod startup;
 
 use std::sync::Arc;
 
@@ -15,13 +14,13 @@ use elastickv_sys::files::SharedFiles;
 use elastickv_sys::random::SharedRandom;
 
 use crate::config::Config;
+use crate::hosting::GroupOpener;
 use crate::identity::LocalIdentity;
 use crate::peers::Peers;
-use crate::startup::Startup;
 
 pub use assemble::{assemble, lock_data_dir};
 pub use bootstrap::create_or_join_cluster;
-pub use opener::GroupOpener;
+pub use startup::{StartInfo, StartingNode, Startup};
 
 /// The parts of a node that exist before its Raft group is opened.
 #[derive(Debug)]

@@ -1,5 +1,7 @@
 //! The validated settings of a node.
 
+pub mod args;
+pub mod dev;
 mod encryption;
 mod settings;
 mod size;

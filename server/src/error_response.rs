@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::fmt::Display;
 use std::sync::Arc;
 
 use elastickv_consensus::{
@@ -11,8 +12,7 @@ use elastickv_consensus::{
 };
 use elastickv_fsm::Rejection;
 use elastickv_lifecycle::{DekError, Judgement, SuppliedError};
-use elastickv_mvcc::RowError;
-use elastickv_store::{AuthenticationError, ErrorKind, Identity, RemoteError, StepRejection, StoreError};
+use elastickv_store::{AuthenticationError, StepRejection, StoreError};
 use elastickv_txn::{LimitError, ReadFailure, WriteError};
 use elastickv_types::{FullNodeId, Timestamp};
 use http::HeaderMap;
@@ -61,7 +61,7 @@ impl ErrorResponse {
         Self::new(Code::FailedPrecondition, reason, message)
     }
 
-    pub fn not_permitted(actor: &Identity, message: impl ToString) -> Self {
+    pub fn not_permitted(actor: &impl Display, message: impl ToString) -> Self {
         Self::new(Code::PermissionDenied, "NotPermitted", message).with("actor", actor)
     }
 
@@ -232,12 +232,8 @@ impl ErrorResponse {
             | StoreError::TooManyLongReads
             | StoreError::Memory(_)
             | StoreError::TooManyCalls => Self::new(Code::ResourceExhausted, "Busy", message).retryable(),
-            StoreError::UnknownProcedure(_) => Self::new(Code::Unavailable, "UnknownProcedure", message),
             StoreError::MalformedMessage => Self::malformed(message),
-            StoreError::Remote(error) => Self {
-                facts: error.facts.clone(),
-                ..Self::new(Code::from_i32(error.code), error.reason.clone(), message)
-            },
+            StoreError::Refused { reason, .. } => Self::new(Code::Unavailable, reason, message),
         }
     }
 
@@ -251,7 +247,11 @@ impl ErrorResponse {
             ReadFailure::ScanTooLarge { pairs } => {
                 Self::new(Code::OutOfRange, "ScanTooLarge", error).with("pairs", pairs)
             }
-            ReadFailure::Rows(error) => error.into(),
+            ReadFailure::Compacted { asked, oldest } => Self::compacted(*asked, *oldest, error),
+            ReadFailure::BadToken(_) => Self::bad_request("MalformedToken", error),
+            ReadFailure::NoKey(_) => Self::new(Code::Unavailable, "KeyNotOpen", error).retryable(),
+            ReadFailure::PlaintextRow => Self::new(Code::DataLoss, "UnsealedRow", error),
+            ReadFailure::Damaged(_) => Self::new(Code::DataLoss, "Fault", error),
         }
     }
 
@@ -345,34 +345,6 @@ impl From<AuthenticationError> for ErrorResponse {
     }
 }
 
-impl From<&RowError> for ErrorResponse {
-    fn from(error: &RowError) -> Self {
-        match error {
-            RowError::ReadTimestampCompacted { asked, oldest } => Self::compacted(*asked, *oldest, error),
-            RowError::MalformedToken { .. } | RowError::ForeignToken { .. } => {
-                Self::bad_request("MalformedToken", error)
-            }
-            // The row is intact, but its key is not unwrapped yet.
-            RowError::Key(_) if error.waits_for().is_some() => {
-                Self::new(Code::Unavailable, "KeyNotOpen", error).retryable()
-            }
-            RowError::UnsealedRow => Self::new(Code::DataLoss, "UnsealedRow", error),
-            RowError::Engine(_)
-            | RowError::RowKey { .. }
-            | RowError::Key(_)
-            | RowError::Keyring(_)
-            | RowError::Envelope(_)
-            | RowError::ReservedRowState { .. }
-            | RowError::ShortRow { .. }
-            | RowError::MissingRow { .. }
-            | RowError::TombstoneWithBody { .. }
-            | RowError::Sealed
-            | RowError::MalformedCursor { .. }
-            | RowError::CursorAhead { .. } => Self::new(Code::DataLoss, "Fault", error),
-        }
-    }
-}
-
 impl From<InboundError> for ErrorResponse {
     fn from(error: InboundError) -> Self {
         match &error {
@@ -413,28 +385,4 @@ pub fn grpc_code(headers: &HeaderMap) -> Option<Code> {
 /// The reason in a status that was received from another node.
 pub fn reason(status: &Status) -> Option<String> {
     status.get_details_error_info().map(|info| info.reason)
-}
-
-/// The error in a status from another node. Returns `None` if the status comes from the transport.
-pub fn remote_error(status: &Status) -> Option<RemoteError> {
-    let info = status.get_details_error_info()?;
-    let kind = match (status.code(), info.reason.as_str()) {
-        (Code::Internal, _) | (_, "OutcomeUnknown" | "RequestExpired") => ErrorKind::OutcomeUnknown,
-        (_, "Conflict" | "ConditionFailed" | "ReadTimestampCompacted") => ErrorKind::Conflict,
-        (_, "KeyLocked") => ErrorKind::Locked,
-        (_, "Busy") => ErrorKind::Busy,
-        (_, "StorageFull") => ErrorKind::StorageFull,
-        (Code::InvalidArgument | Code::OutOfRange, _) => ErrorKind::Invalid,
-        (Code::DataLoss, _) => ErrorKind::Damaged,
-        // A refusal for lack of permission concerns this node, not its client. Another node may serve the client.
-        _ => ErrorKind::Unavailable,
-    };
-    Some(RemoteError {
-        kind,
-        needs_leader: matches!(info.reason.as_str(), "NotLeader" | "NoLeader" | "NotReady"),
-        message: status.message().to_owned(),
-        code: status.code().into(),
-        reason: info.reason,
-        facts: info.metadata,
-    })
 }

@@ -5,10 +5,13 @@
 
 mod catalog;
 mod directory;
+pub mod disk_space;
 mod founding;
 mod leadership;
 mod lifetime;
+mod opener;
 mod replica;
+mod time_sync;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,11 +22,10 @@ use elastickv_sys::task;
 use elastickv_types::{FullNodeId, GroupId, ReplicaId};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, OnceCell, watch};
-
-use crate::boot::GroupOpener;
+use tokio::sync::{Notify, OnceCell};
 
 pub use leadership::LeadershipObstacle;
+pub use opener::GroupOpener;
 pub use replica::{HostedReplica, ReplicaServices};
 
 /// A replica that the catalog assigns to this node, but that is missing or cannot be opened.
@@ -57,8 +59,6 @@ pub struct Hosting {
     obstacles: Arc<leadership::Obstacles>,
     /// Set once this node has applied all entries that the control group had committed when the process started.
     catalog_confirmed: OnceCell<()>,
-    /// The first fault of a data group.
-    fault: watch::Sender<Option<String>>,
 }
 
 impl Hosting {
@@ -69,10 +69,12 @@ impl Hosting {
         keys: NodeKeys,
         services: ReplicaServices,
     ) -> std::io::Result<Arc<Self>> {
-        let existing = task::in_place(|| directory::clean_and_list(&*opener.files, &opener.config.data_dir))?;
-        store.register_for_groups(Arc::new(catalog::CommittedIndex));
+        let existing = task::in_place(|| {
+            directory::clean_and_list(&*opener.environment.files, &opener.config.data_dir)
+        })?;
+        store.register(Arc::new(catalog::CommittedIndex));
         let hosting = Arc::new(Self {
-            control: services.replica(None, store.groups().control().clone()),
+            control: services.replica(&store, None, store.groups().control().clone()),
             store,
             opener,
             keys,
@@ -81,13 +83,15 @@ impl Hosting {
             slot_freed: Notify::new(),
             obstacles: Arc::default(),
             catalog_confirmed: OnceCell::new(),
-            fault: watch::Sender::new(None),
         });
         existing.into_iter().for_each(|group| hosting.ensure_task(group));
-        hosting.store.register_for_members(hosting.obstacles.clone());
-        task::spawn(hosting.clone().follow_catalog());
-        task::spawn(hosting.clone().follow_writer_failures());
-        task::spawn(hosting.clone().step_down_while_unfit());
+        hosting.store.register(hosting.obstacles.clone());
+        let supervisor = hosting.store.supervisor();
+        supervisor.start("catalog", hosting.clone().follow_catalog());
+        supervisor.start("writer failures", hosting.clone().follow_writer_failures());
+        supervisor.start("unfit leader", hosting.clone().step_down_while_unfit());
+        supervisor.start("control group", hosting.clone().report_control_fault());
+        time_sync::start(&hosting);
         Ok(hosting)
     }
 
@@ -106,7 +110,7 @@ impl Hosting {
 
     fn ensure_task(self: &Arc<Self>, group: GroupId) {
         self.slots.lock().entry(group).or_insert_with(|| {
-            task::spawn(self.clone().host(group));
+            self.store.supervisor().start("replica", self.clone().host(group));
             ReplicaSlot::Opening
         });
     }
@@ -148,7 +152,7 @@ impl Hosting {
 
     /// The directories of all groups, including those that are being created or deleted.
     pub fn directory_names(&self) -> std::io::Result<Vec<String>> {
-        self.opener.files.list(&self.opener.config.data_dir.join(elastickv_datadir::GROUPS_DIR))
+        self.opener.environment.files.list(&self.opener.config.data_dir.join(elastickv_datadir::GROUPS_DIR))
     }
 
     fn select<T>(&self, pick: impl Fn(GroupId, &ReplicaSlot) -> Option<T>) -> Vec<T> {
@@ -188,19 +192,7 @@ impl Hosting {
         results.into_iter().collect()
     }
 
-    /// Returns when a fault has stopped one of the groups.
-    pub async fn fault(&self) -> String {
-        let mut faults = self.fault.subscribe();
-        tokio::select! {
-            fault = fault_of(self.control.handle()) => fault,
-            Ok(fault) = faults.wait_for(Option::is_some) => fault.clone().unwrap_or_default(),
-        }
-    }
-}
-
-async fn fault_of(group: &GroupHandle) -> String {
-    match group.faults().wait_for(Option::is_some).await {
-        Ok(fault) => fault.clone().unwrap_or_default(),
-        Err(_) => "the group has stopped".to_owned(),
+    async fn report_control_fault(self: Arc<Self>) {
+        self.store.supervisor().fail(self.control.handle().supervisor().wait_for_fault().await);
     }
 }

@@ -11,13 +11,14 @@ use elastickv_consensus::Membership;
 use elastickv_keyring::Keystore;
 use elastickv_lifecycle::Keks;
 use elastickv_sys::random::SharedRandom;
+use elastickv_sys::supervisor::Supervisor;
 use elastickv_types::KekLabel;
 
 use crate::peers::Peers;
 
 pub use opener::KeyOpener;
 pub use peers::KeyPeers;
-pub use writers::{WriterRegistrar, registration_rejected};
+pub use writers::{WriterRegistrar, later_load, registration_rejected};
 
 /// The DEKs, the KEKs that wrap them, and the background tasks for the keys.
 #[derive(Clone, Debug)]
@@ -36,9 +37,11 @@ impl KeyManager {
         peers: Arc<Peers>,
         stored: Membership,
         random: SharedRandom,
+        supervisor: &Supervisor,
     ) -> Self {
         let key_peers = KeyPeers::new(peers, stored);
-        let opener = KeyOpener::start(store.clone(), keks.clone(), key_peers.clone(), random);
+        let opener = KeyOpener::new(store.clone(), keks.clone(), key_peers.clone());
+        supervisor.start("key unwrapping", opener.clone().run(random));
         let writers = WriterRegistrar::new(store.clone(), key_peers);
         Self { store, keks, opener, writers }
     }

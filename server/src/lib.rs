@@ -1,53 +1,51 @@
 //! The `elastickv` server. One process is one node.
+//!
+//! The modules form layers. Each module uses only the modules above it.
 
-mod access;
-mod args;
-mod audit;
-mod boot;
 mod build;
-mod client_port;
-mod config;
-mod convert;
-mod dev;
-mod disk_space;
-mod dynamodb;
-mod error_response;
-mod exit;
 mod ffi;
-mod hosting;
-mod http;
-mod identity;
-mod keys;
-mod lifecycle;
-mod listener;
-mod log_limit;
-mod logging;
-mod metrics;
-mod middleware;
-mod net;
-mod node;
-mod peers;
-mod ranges;
-mod recorder;
-mod redis;
-mod revalidate;
-mod router;
-mod rpc;
-mod serve;
-mod slow_requests;
-mod startup;
-mod systemd;
+
+mod exit;
+
 #[cfg(feature = "testing")]
 mod testing;
 #[cfg(not(feature = "testing"))]
 #[path = "no_testing.rs"]
 mod testing;
-mod time_sync;
+
+mod config;
+mod identity;
+mod net;
+
+mod convert;
+mod environment;
+mod logging;
+mod recorder;
+mod refusal;
+
+mod error_response;
+mod listener;
+mod peers;
+
+mod keys;
+
+mod hosting;
+mod node;
+
+mod boot;
+mod lifecycle;
+mod metrics;
+
+mod ports;
+mod rpc;
+mod serve;
+#[cfg(feature = "testing")]
+pub mod simulation;
 
 use elastickv_sys::process;
 use mimalloc::MiMalloc;
 
-use crate::args::ServerCommand;
+use crate::config::args::{self, ServerCommand};
 use crate::exit::ServerExitCode;
 
 /// A write request allocates memory on one thread and frees it on another thread. With this pattern, the allocator of
@@ -63,7 +61,7 @@ pub fn main() -> ! {
 fn run() -> anyhow::Result<()> {
     process::create_private_files();
     process::disable_huge_pages();
-    match args::parse()? {
+    match args::parse(std::env::args_os())? {
         ServerCommand::Run(config) => {
             let logs = logging::start(&config);
             serve::run(*config, logs)
@@ -71,6 +69,37 @@ fn run() -> anyhow::Result<()> {
         ServerCommand::Check(settings) => {
             exit::print(&settings.to_string());
             Ok(())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    #[expect(clippy::disallowed_methods, reason = "the test reads the source code")]
+    fn code(path: &Path) -> String {
+        let Ok(entries) = std::fs::read_dir(path) else {
+            return std::fs::read_to_string(path).unwrap_or_default();
+        };
+        entries.map(|entry| code(&entry.unwrap().path())).collect()
+    }
+
+    #[test]
+    fn each_module_uses_only_the_modules_above_it() {
+        let declared =
+            |line: &'static str| line.trim_start_matches("pub ").strip_prefix("mod ")?.strip_suffix(';');
+        let mut modules: Vec<_> = include_str!("lib.rs").lines().filter_map(declared).collect();
+        modules.dedup();
+        for (position, module) in modules.iter().enumerate() {
+            let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(module);
+            let code = code(&path) + &code(&path.with_extension("rs"));
+            for line in code.lines().filter(|line| !line.trim_start().starts_with("//")) {
+                let is_used = |lower: &&&str| {
+                    ["::", ";"].iter().any(|end| line.contains(&format!("crate::{lower}{end}")))
+                };
+                assert_eq!(modules[position + 1..].iter().find(is_used), None, "{module}: {line}");
+            }
         }
     }
 }

@@ -29,10 +29,6 @@ pub fn start(node: &Arc<Node>, started_ms: u64) -> Arc<Operations> {
         metrics: node.metrics.clone(),
         rotate_older_than: node.config.encryption.rotate_on_startup.then(|| UnixMillis::new(started_ms)),
     });
-    elastickv_sys::task::spawn(operations.clone().run());
-    elastickv_sys::task::spawn(node.hosting.control().rewriter.clone().run());
-    if node.keys.is_some() {
-        elastickv_sys::task::spawn(groups::follow_control_group(node.clone()));
-    }
+    node.store.supervisor().start("encryption operations", operations.clone().run());
     operations
 }

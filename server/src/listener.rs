@@ -8,7 +8,9 @@
 //! access file also affects existing connections.
 
 mod accept;
+pub mod access;
 mod access_file;
+pub mod audit;
 mod authorize;
 mod bounded_body;
 mod call_memory;
@@ -21,7 +23,7 @@ mod throttle;
 
 pub use accept::Listener;
 pub use authorize::{AuthorizationRequest, Authorizer, check_is_node, not_a_member};
-pub use bounded_body::{BoundedChannel, is_refused_response};
+pub use bounded_body::{charge_responses, is_refused_response};
 pub use call_memory::CallMemory;
 pub use caller::Caller;
 pub use connection::{ConnectionInfo, Transport};

@@ -6,18 +6,21 @@
 //! Each line contains the name of the module that wrote it. Levels can be set per module. `support-bundle` uses the
 //! module name to recognize lines of this program.
 
+mod limit;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_proto::v1;
 use elastickv_sys::clock::{SharedClock, SystemClock};
 use elastickv_sys::task;
+use elastickv_types::millis;
 use parking_lot::Mutex;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
 use crate::config::{Config, LogFormat};
-use crate::convert::millis;
+pub use limit::LogLimit;
 
 /// Libraries log very little, because this program logs the important errors itself. For example,
 /// `lsm_tree::compaction` would log an error for each compaction that a shutdown cancels.
@@ -80,6 +83,18 @@ pub fn start(config: &Config) -> Arc<Logs> {
 }
 
 impl Logs {
+    /// For a node that shares its process with other nodes.
+    #[cfg(feature = "testing")]
+    pub fn unchangeable(config: &Config) -> Arc<Self> {
+        let reload = Box::new(|_| Err("the process has other nodes".to_owned()));
+        Arc::new(Self {
+            configured: config.log_level.clone(),
+            clock: SystemClock::shared(),
+            reload,
+            state: Mutex::default(),
+        })
+    }
+
     pub fn current(&self) -> v1::LogLevel {
         let state = self.state.lock().clone();
         v1::LogLevel {

@@ -3,12 +3,18 @@
 use std::error::Error;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use elastickv_tls::NodeDialer;
 use elastickv_types::PeerAddress;
+use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
+use http::{Request, Response};
 use tokio::net::TcpListener;
-use tonic::transport::{Channel, Endpoint};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::transport::Endpoint;
+use tower::ServiceExt;
 
 use crate::exit::StopReason;
 
@@ -43,6 +49,33 @@ pub fn server() -> tonic::transport::Server {
         .tcp_nodelay(true)
 }
 
+type ChannelFuture = BoxFuture<'static, Result<Response<Body>, Status>>;
+
+/// Carries gRPC calls to another node.
+#[derive(Clone, derive_more::Debug)]
+#[debug("Channel")]
+pub struct Channel(Arc<dyn Fn(Request<Body>) -> ChannelFuture + Send + Sync>);
+
+impl Channel {
+    pub fn new(call: impl Fn(Request<Body>) -> ChannelFuture + Send + Sync + 'static) -> Self {
+        Self(Arc::new(call))
+    }
+}
+
+impl tower::Service<Request<Body>> for Channel {
+    type Response = Response<Body>;
+    type Error = Status;
+    type Future = ChannelFuture;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Status>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> ChannelFuture {
+        self.0(request)
+    }
+}
+
 /// Returns a channel that connects on first use and reconnects after a failure.
 pub fn channel(address: &PeerAddress, dialer: Option<NodeDialer>) -> Result<Channel, String> {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| error.to_string())?;
@@ -56,16 +89,19 @@ pub fn channel(address: &PeerAddress, dialer: Option<NodeDialer>) -> Result<Chan
         .keep_alive_while_idle(true)
         // The data of cancelled calls counts as errors. So clients could make this node close the connection.
         .http2_max_local_error_reset_streams(None);
-    Ok(match dialer {
+    let channel = match dialer {
         Some(dialer) => {
             endpoint.connect_with_connector_lazy(tower::service_fn(move |uri| dialer.clone().dial(uri)))
         }
         None => endpoint.connect_lazy(),
-    })
+    };
+    Ok(Channel::new(move |request| {
+        channel.clone().oneshot(request).map_err(|error| Status::from_error(error.into())).boxed()
+    }))
 }
 
 /// Whether a call failed before a connection was established, so that nothing was sent.
-pub fn never_sent(status: &tonic::Status) -> bool {
+pub fn never_sent(status: &Status) -> bool {
     std::iter::successors(status.source(), |error| (*error).source())
         .any(|error| error.is::<tonic::ConnectError>())
 }

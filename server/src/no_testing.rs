@@ -7,10 +7,14 @@ use elastickv_fsm::{PlanningRules, SupportedVersions};
 use elastickv_kek::Kek;
 use elastickv_sys::clock::{SharedClock, SystemClock};
 use elastickv_sys::files::{SharedFiles, SystemFiles};
-use elastickv_txn::{HybridClock, ReadSafetyRules};
+use elastickv_txn::HybridClock;
 
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct TestingSettings {}
+
+pub fn is_internal(_: &http::HeaderMap) -> bool {
+    false
+}
 
 impl TestingSettings {
     pub fn files(&self) -> io::Result<SharedFiles> {
@@ -31,10 +35,6 @@ impl TestingSettings {
 
     pub fn store_options(&self, options: LsmOptions) -> LsmOptions {
         options
-    }
-
-    pub fn read_rules(&self) -> ReadSafetyRules {
-        ReadSafetyRules::default()
     }
 
     pub fn planning_rules(&self) -> PlanningRules {

@@ -1,5 +1,6 @@
 //! The state that all services of a node share.
 
+pub mod ranges;
 mod readiness;
 
 use std::sync::Arc;
@@ -17,13 +18,13 @@ use elastickv_types::{FullNodeId, GroupId};
 use tonic::Status;
 
 use crate::config::Config;
-use crate::disk_space::DiskSpaceMonitor;
 use crate::error_response::ErrorResponse;
 use crate::hosting::Hosting;
+use crate::hosting::disk_space::DiskSpaceMonitor;
 use crate::identity::LocalIdentity;
 use crate::keys::KeyManager;
 use crate::listener::Authorizer;
-use crate::log_limit::LogLimit;
+use crate::logging::LogLimit;
 use crate::peers::Peers;
 use crate::recorder::MetricsRecorder;
 

@@ -2,7 +2,6 @@
 
 mod calls;
 mod connections;
-mod forwarding;
 mod request_stream;
 
 use std::collections::BTreeMap;
@@ -19,20 +18,21 @@ use elastickv_log::Vote;
 use elastickv_proto::v1;
 use elastickv_proto::v1::peer_client::PeerClient;
 use elastickv_proto::v1::register_writers_response::Result as RegistrationAnswer;
+use elastickv_store::{EncodedCall, Transport, TransportError};
 use elastickv_types::{GroupId, KeyId, LogIndex, NodeName, PeerAddress, StoreId};
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, Stream, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use tonic::transport::Channel;
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 use crate::convert;
 use crate::error_response::reason;
 use crate::identity::{ClusterIdentity, LocalIdentity, RequiredSnapshots};
-use crate::net;
+use crate::net::Channel;
 
 pub use connections::PeerConnections;
-use connections::{AppendRoute, AppendStream};
+use connections::{AppendStream, client};
 pub use request_stream::{STREAM_LIFETIME, answer_stream};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,12 +42,6 @@ const CAPABILITY_TIMEOUT: Duration = Duration::from_millis(2500);
 const BULK_APPEND_BYTES: usize = 256 << 10;
 /// A snapshot transfer fails if the receiver reads nothing for this long.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
-
-pub fn client(channel: Channel) -> PeerClient<Channel> {
-    PeerClient::new(channel)
-        .max_decoding_message_size(net::LARGEST_MESSAGE)
-        .max_encoding_message_size(net::LARGEST_MESSAGE)
-}
 
 /// The final response to the registration of a writer. A retry would have the same result.
 pub type RegistrationResult = Result<(), v1::WritersRejected>;
@@ -229,29 +223,19 @@ impl Peers {
 
     async fn send_append(
         &self,
+        mut peer: PeerClient<Channel>,
         to: &Member,
         request: v1::AppendRequest,
     ) -> Result<Response<v1::AppendResponse>, Status> {
-        let peer = || self.connections.to(&to.name, &to.address).map(client).map_err(Status::unavailable);
-        let route = self.connections.for_append(&to.name, &to.address).map_err(Status::unavailable)?;
-        let answered = match route {
-            AppendRoute::SingleCall => return peer()?.append(request).await,
-            AppendRoute::Stream(Some(stream)) => stream.send(request.clone()).await,
-            AppendRoute::Stream(None) => None,
+        let answered = match self.connections.take_stream(&to.address) {
+            Some(stream) => stream.send(request.clone()).await,
+            None => None,
         };
         // Appends are idempotent, so they can be repeated after any failure.
-        let answered = match answered {
-            Some(Ok(answered)) => Ok(answered),
-            Some(Err(_)) | None => {
-                let mut peer = peer()?;
-                AppendStream::open(request.clone(), |requests| peer.stream_appends(requests)).await
-            }
+        let (stream, response) = match answered {
+            Some(Ok(answered)) => answered,
+            Some(Err(_)) | None => AppendStream::open(request, |requests| peer.append(requests)).await?,
         };
-        if answered.as_ref().is_err_and(|status| status.code() == Code::Unimplemented) {
-            self.connections.disable_streams(&to.address);
-            return peer()?.append(request).await;
-        }
-        let (stream, response) = answered?;
         self.connections.keep_stream(&to.address, stream);
         Ok(Response::new(response))
     }
@@ -327,6 +311,23 @@ fn chunk_stream(
     .boxed()
 }
 
+impl Transport for Peers {
+    fn send(&self, to: &Member, call: EncodedCall) -> BoxFuture<'static, Result<Bytes, TransportError>> {
+        let connections = self.connections.for_calls(&to.name, &to.address);
+        let EncodedCall { procedure, request, request_id } = call;
+        let request = v1::CallRequest {
+            envelope: Some(self.envelope(GroupId::CONTROL, to)),
+            procedure,
+            request,
+            request_id,
+        };
+        let memory = self.memory.clone();
+        Box::pin(
+            async move { connections.map_err(|_| TransportError::NotSent)?.call(request, &memory).await },
+        )
+    }
+}
+
 impl PeerTransport for Peers {
     fn append<'a>(
         &'a self,
@@ -340,12 +341,18 @@ impl PeerTransport for Peers {
             let bytes: usize = call.entries.iter().map(|entry| entry.payload.len()).sum();
             let request = convert::append_to_wire(self.envelope(group, to), call);
             let response = if bytes > BULK_APPEND_BYTES {
-                let response =
-                    self.wait_for_response(to, timeout, self.bulk_client(to)?.append(request)).await;
+                let mut peer = self.bulk_client(to)?;
+                let append = async {
+                    let (stream, response) =
+                        AppendStream::open(request, |requests| peer.append(requests)).await?;
+                    stream.close();
+                    Ok(Response::new(response))
+                };
+                let response = self.wait_for_response(to, timeout, append).await;
                 self.replace_bulk_after_timeout(to, &response);
                 response
             } else {
-                self.wait_for_response(to, timeout, self.send_append(to, request)).await
+                self.wait_for_response(to, timeout, self.send_append(self.client(to)?, to, request)).await
             };
             convert::append_answer_from_wire(response?).ok_or_else(|| Self::malformed(to))
         })

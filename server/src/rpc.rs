@@ -1,25 +1,99 @@
 //! The gRPC services and their shared helpers. Each service has its own file.
 
 mod admin;
-pub mod backup;
+mod backup;
 mod changes;
-pub mod cluster;
+mod cluster;
 mod distribution;
 pub mod dynamodb;
 mod encryption;
 mod encryption_admin;
-pub mod health;
+mod health;
 mod jobs;
-pub mod operations;
-pub mod peer;
-pub mod raft_admin;
+mod middleware;
+mod operations;
+mod peer;
+mod raft_admin;
 mod ranges;
 mod raw_kv;
-pub mod registration;
+mod registration;
+mod revalidate;
+mod router;
 mod single_write;
-pub mod startup;
+mod slow_requests;
+mod startup;
 mod transactional_kv;
-pub mod txn;
+mod txn;
 mod wire;
 
+use std::sync::Arc;
+
+use elastickv_proto::admin_server::AdminServer;
+use elastickv_proto::distribution_server::DistributionServer;
+use elastickv_proto::encryption_admin_server::EncryptionAdminServer;
+use elastickv_proto::raft_admin_server::RaftAdminServer;
+use elastickv_proto::raw_kv_server::RawKvServer;
+use elastickv_proto::transactional_kv_server::TransactionalKvServer;
+use elastickv_proto::v1::backup_server::BackupServer;
+use elastickv_proto::v1::cluster_server::ClusterServer;
+use elastickv_proto::v1::encryption_server::EncryptionServer;
+use elastickv_proto::v1::jobs_server::JobsServer;
+use elastickv_proto::v1::peer_server::PeerServer;
+use elastickv_proto::v1::ranges_server::RangesServer;
+use elastickv_proto::v1::txn_server::TxnServer;
+use tokio::sync::watch;
+
+use crate::logging::Logs;
+use crate::node::Node;
+use crate::{lifecycle, net};
+pub use middleware::Gateway;
+use operations::OperationRunner;
+use router::Router;
+
 type RpcResult<T> = Result<tonic::Response<T>, tonic::Status>;
+
+/// `started_ms` is the start time of the process in Unix milliseconds. `stopped` ends the streams of other members.
+pub fn start_services(
+    node: &Arc<Node>,
+    logs: Arc<Logs>,
+    started_ms: u64,
+    stopped: watch::Receiver<bool>,
+) -> anyhow::Result<Router> {
+    let reflection = || {
+        tonic_reflection::server::Builder::configure()
+            .register_encoded_file_descriptor_set(elastickv_proto::DESCRIPTORS)
+            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+    };
+    let (v1, v1alpha) = (reflection().build_v1()?, reflection().build_v1alpha()?);
+    macro_rules! large {
+        ($service:expr) => {
+            $service
+                .max_decoding_message_size(net::LARGEST_MESSAGE)
+                .max_encoding_message_size(net::LARGEST_MESSAGE)
+        };
+    }
+    let operations = lifecycle::start(node, started_ms);
+    let runner = OperationRunner { node: node.clone(), operations: operations.clone() };
+    let router = Router::default()
+        .with(large!(RawKvServer::from_arc(node.clone())))
+        .with(large!(TransactionalKvServer::from_arc(node.clone())))
+        .with(large!(PeerServer::new(peer::PeerService {
+            node: node.clone(),
+            operations: operations.clone(),
+            stopped,
+        })))
+        .with(RaftAdminServer::new(raft_admin::RaftAdminService { node: node.clone(), operations: operations.clone() }))
+        .with(AdminServer::from_arc(node.clone()))
+        .with(DistributionServer::from_arc(node.clone()))
+        .with(large!(RangesServer::from_arc(node.clone())))
+        .with(large!(TxnServer::new(txn::TxnService { node: node.clone() })))
+        .with(ClusterServer::new(cluster::ClusterService { node: node.clone(), logs, operations }))
+        .with(JobsServer::new(runner.clone()))
+        .with(large!(BackupServer::new(backup::BackupService::new(runner.clone()))))
+        .with(EncryptionServer::new(runner.clone()))
+        .with(EncryptionAdminServer::new(runner))
+        .with(health::service(node.clone()))
+        .with(v1)
+        .with(v1alpha);
+    Ok(router)
+}

@@ -1,23 +1,12 @@
 //! Runs the node: opens the listeners, starts the node, and serves until a signal or a fault.
 
+mod systemd;
+
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_proto::admin_server::AdminServer;
-use elastickv_proto::distribution_server::DistributionServer;
-use elastickv_proto::encryption_admin_server::EncryptionAdminServer;
-use elastickv_proto::raft_admin_server::RaftAdminServer;
-use elastickv_proto::raw_kv_server::RawKvServer;
-use elastickv_proto::transactional_kv_server::TransactionalKvServer;
-use elastickv_proto::v1::backup_server::BackupServer;
-use elastickv_proto::v1::cluster_server::ClusterServer;
 use elastickv_proto::v1::dynamodb_server;
-use elastickv_proto::v1::encryption_server::EncryptionServer;
-use elastickv_proto::v1::jobs_server::JobsServer;
-use elastickv_proto::v1::peer_server::PeerServer;
-use elastickv_proto::v1::ranges_server::RangesServer;
-use elastickv_proto::v1::txn_server::TxnServer;
 use elastickv_store::MemoryBudget;
 use elastickv_sys::clock::SystemClock;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -26,22 +15,17 @@ use elastickv_tls::ReloadingCertificates;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-use crate::config::Config;
-use crate::dynamodb::DynamodbServer;
+use crate::boot::{self, Startup};
+use crate::config::{Config, dev};
 use crate::exit::StopReason;
 use crate::hosting::HostedReplica;
 use crate::listener::{self, Authorizer, ConnectionLimit, Listener};
 use crate::logging::Logs;
-use crate::middleware::AccessMiddleware;
+use crate::net;
 use crate::node::Node;
-use crate::redis::RedisServer;
-use crate::router::Router;
+use crate::ports::{self, DynamodbServer, RedisServer, http};
 use crate::rpc::dynamodb::TableService;
-use crate::rpc::operations::OperationRunner;
-use crate::rpc::peer::PeerService;
-use crate::rpc::raft_admin::RaftAdminService;
-use crate::startup::Startup;
-use crate::{boot, client_port, dev, http, lifecycle, net, rpc, systemd};
+use crate::rpc::{self, Gateway};
 
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long a shutdown waits for running calls.
@@ -97,14 +81,14 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
         Some(address) => Some(net::listen(address).await?),
         None => None,
     };
-    let redis_socket = client_port::bind(&mut config.redis).await?;
-    let dynamodb_socket = client_port::bind(&mut config.dynamodb).await?;
+    let redis_socket = ports::bind(&mut config.redis).await?;
+    let dynamodb_socket = ports::bind(&mut config.dynamodb).await?;
     let authorizer = Arc::new(Authorizer::new(&config, SystemClock::shared())?);
-    let locked = boot::lock_data_dir(&config)?;
-    elastickv_sys::task::spawn(listener::reload_changed_files(authorizer.clone()));
-    let (max_clients, open_files) = client_port::share_files(&config, open_files::raise_limit());
+    let environment = boot::lock_data_dir(&config)?;
+    let (max_clients, open_files) = ports::share_files(&config, open_files::raise_limit());
     let startup = Arc::new(Startup::new(authorizer.clone(), &config));
-    elastickv_sys::task::spawn(return_free_memory(startup.memory.clone()));
+    startup.supervisor.start("certificates", listener::reload_changed_files(authorizer.clone()));
+    startup.supervisor.start("free memory", return_free_memory(startup.memory.clone()));
     let memory = (!SafetyRule::RequestLimits.is_disabled()).then(|| startup.memory.clone());
     let limit =
         Arc::new(ConnectionLimit::new(config.max_connections, open_files, SystemClock::shared(), memory));
@@ -114,27 +98,23 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
         let pages = Listener { socket, tls_config: ReloadingCertificates::http_config, ..listener.clone() };
         elastickv_sys::task::spawn(http::serve(pages, startup.clone()));
     }
-    let assembled = elastickv_sys::task::spawn(boot::assemble(config, locked, startup.clone()));
+    let gateway = Gateway::new(startup.clone());
+    let (stop_serving, stopped) = watch::channel(false);
+    let server = elastickv_sys::task::spawn(grpc(gateway.clone(), listener, stopped.clone()));
     let node = tokio::select! {
-        node = assembled => node??,
-        never = startup.answer_calls(&listener) => match never {},
+        node = elastickv_sys::task::spawn(boot::assemble(environment, startup)) => node??,
         () = &mut stop_requested => {
             tracing::info!("stopping during startup");
             return Ok(());
         }
     };
-    startup.set_node(&node);
     let redis = RedisServer::start(&node, redis_socket, max_clients)?;
     let dynamodb = DynamodbServer::start(&node, dynamodb_socket, max_clients)?;
+    let tables = dynamodb_server::DynamodbServer::new(TableService(dynamodb.service.clone()));
+    gateway.open(&node, rpc::start_services(&node, logs, started_ms, stopped)?.with(tables));
     systemd::started(&node);
-    let (stop_serving, stopped) = watch::channel(false);
-    let runner = OperationRunner { node: node.clone(), operations: lifecycle::start(&node, started_ms) };
-    let tables = TableService(dynamodb.service.clone());
-    let server = elastickv_sys::task::spawn(grpc(runner, tables, logs, listener, stopped));
     tokio::select! {
-        Err(stop) = become_ready(&node) => return Err(stop.into()),
-        stop = group_fault(&node) => return Err(stop.into()),
-        stop = refused_as_writer(&node) => return Err(stop.into()),
+        stop = run_until_failure(&node) => return Err(stop.into()),
         () = stop_requested => {}
     }
     systemd::stopping();
@@ -183,61 +163,25 @@ async fn refused_as_writer(node: &Node) -> StopReason {
     std::future::pending().await
 }
 
-async fn group_fault(node: &Node) -> StopReason {
-    let text = node.hosting.fault().await;
+pub async fn run_until_failure(node: &Arc<Node>) -> StopReason {
     let remedy = "correct the cause, then start the node again; acknowledged writes are on the other members";
-    StopReason::fault("Fault", text, remedy)
+    tokio::select! {
+        Err(stop) = become_ready(node) => stop,
+        fault = node.store.supervisor().wait_for_fault() => StopReason::fault("Fault", fault, remedy),
+        stop = refused_as_writer(node) => stop,
+    }
 }
 
 async fn grpc(
-    runner: OperationRunner,
-    tables: TableService,
-    logs: Arc<Logs>,
+    gateway: Gateway,
     listener: Listener,
     mut stopped: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
-    let reflection = || {
-        tonic_reflection::server::Builder::configure()
-            .register_encoded_file_descriptor_set(elastickv_proto::DESCRIPTORS)
-            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-    };
-    let (v1, v1alpha) = (reflection().build_v1()?, reflection().build_v1alpha()?);
-    macro_rules! large {
-        ($service:expr) => {
-            $service
-                .max_decoding_message_size(net::LARGEST_MESSAGE)
-                .max_encoding_message_size(net::LARGEST_MESSAGE)
-        };
-    }
     let connections = Box::pin(listener.connections());
-    // Close the listener, so that new clients are refused immediately and try another node.
+    // The socket must close with the stream, so that new clients are refused immediately and try another node.
     drop(listener);
-    let (node, operations) = (runner.node.clone(), runner.operations.clone());
-    let router = Router::default()
-        .with(large!(RawKvServer::from_arc(node.clone())))
-        .with(large!(TransactionalKvServer::from_arc(node.clone())))
-        .with(large!(PeerServer::new(PeerService {
-            node: node.clone(),
-            operations: operations.clone(),
-            stopped: stopped.clone(),
-        })))
-        .with(RaftAdminServer::new(RaftAdminService { node: node.clone(), operations: operations.clone() }))
-        .with(AdminServer::from_arc(node.clone()))
-        .with(DistributionServer::from_arc(node.clone()))
-        .with(large!(RangesServer::from_arc(node.clone())))
-        .with(large!(TxnServer::new(rpc::txn::TxnService { node: node.clone() })))
-        .with(ClusterServer::new(rpc::cluster::ClusterService { node: node.clone(), logs, operations }))
-        .with(dynamodb_server::DynamodbServer::new(tables))
-        .with(JobsServer::new(runner.clone()))
-        .with(large!(BackupServer::new(rpc::backup::BackupService::new(runner.clone()))))
-        .with(EncryptionServer::new(runner.clone()))
-        .with(EncryptionAdminServer::new(runner))
-        .with(rpc::health::service(node.clone()))
-        .with(v1)
-        .with(v1alpha);
-    let service = AccessMiddleware { router: Arc::new(router), node };
     let stop = async move { drop(stopped.wait_for(|stopped| *stopped).await) };
-    Ok(net::server().serve_with_incoming_shutdown(service, connections, stop).await?)
+    Ok(net::server().serve_with_incoming_shutdown(gateway, connections, stop).await?)
 }
 
 /// Rejects new calls, finishes running ones, transfers the leadership, and closes the groups.
@@ -266,6 +210,7 @@ async fn shut_down(
     stop_serving.send_replace(true);
     // Some streams do not end on their own.
     drop(tokio::time::timeout(FINISH_TIMEOUT, server).await);
+    node.store.supervisor().stop().await;
     node.hosting.shut_down().await.map_err(anyhow::Error::msg)?;
     tracing::info!("stopped");
     Ok(())

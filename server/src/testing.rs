@@ -14,7 +14,7 @@ use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_test_support::clock::ShiftedClock;
 use elastickv_test_support::lossy_files::{LossyFiles, SyncBehavior};
 use elastickv_test_support::{failing_kek, failpoints, nonce_recorder};
-use elastickv_txn::{HybridClock, ReadSafetyRules};
+use elastickv_txn::HybridClock;
 
 /// Flags that only test builds have.
 #[derive(Clone, Debug, Default, Args)]
@@ -107,6 +107,7 @@ impl DisabledRule {
     fn safety_rules(self) -> &'static [SafetyRule] {
         match self {
             DisabledRule::Readiness => &[SafetyRule::LeaderReadiness],
+            DisabledRule::FreshReads => &[SafetyRule::FreshReads],
             DisabledRule::FirstSnapshot => &[SafetyRule::FirstSnapshot],
             DisabledRule::FreshNonces => &[SafetyRule::FreshEpochs, SafetyRule::FreshSalts],
             DisabledRule::FreshSalts => &[SafetyRule::FreshSalts],
@@ -140,13 +141,17 @@ impl DisabledRule {
             DisabledRule::MemoryBudget => &[SafetyRule::MemoryBudget],
             DisabledRule::ReadValidation
             | DisabledRule::Sessions
-            | DisabledRule::FreshReads
             | DisabledRule::Ceiling
             | DisabledRule::StrictlyAbove
             | DisabledRule::Locks
             | DisabledRule::KeyFloor => &[],
         }
     }
+}
+
+/// Whether a test asks for access to the rows of the adapters.
+pub fn is_internal(headers: &http::HeaderMap) -> bool {
+    headers.contains_key("x-elastickv-testing-internal")
 }
 
 impl TestingSettings {
@@ -198,13 +203,6 @@ impl TestingSettings {
                 LsmOptions { memtable_bytes: 0, max_memtable_bytes: 0, ..options }
             }
             _ => options,
-        }
-    }
-
-    pub fn read_rules(&self) -> ReadSafetyRules {
-        match self.without {
-            Some(DisabledRule::FreshReads) => ReadSafetyRules::without_fresh_reads(),
-            _ => ReadSafetyRules::default(),
         }
     }
 

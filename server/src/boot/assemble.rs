@@ -1,6 +1,6 @@
 //! Creates the parts of a node and connects them.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_consensus::{GroupHandle, GroupWaitReason, NodeKeys, PreparedGroup};
@@ -8,7 +8,6 @@ use elastickv_engine::LsmOptions;
 use elastickv_lifecycle::NodeRewrite;
 use elastickv_ranges::Balancer;
 use elastickv_store::{Groups, Store, StoreParts};
-use elastickv_sys::files::{FileLock, SharedFiles};
 use elastickv_sys::latency::Stopwatch;
 use elastickv_sys::random::SystemRandom;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -19,42 +18,38 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use super::keys::{KeyStartup, StartedKeys, load_keks};
-use super::{BootContext, GroupOpener, checks, refusal};
+use super::{BootContext, StartInfo, Startup, checks};
 use crate::config::Config;
-use crate::disk_space::DiskSpaceMonitor;
+use crate::environment::{Environment, RealMachine};
 use crate::exit::StopReason;
-use crate::hosting::{Hosting, ReplicaServices};
+use crate::hosting::disk_space::DiskSpaceMonitor;
+use crate::hosting::{GroupOpener, Hosting, ReplicaServices};
 use crate::identity::LocalIdentity;
 use crate::keys::KeyManager;
-use crate::log_limit::LogLimit;
+use crate::logging::LogLimit;
+use crate::node::ranges::BalancerHost;
 use crate::node::{Node, ServingState, StoreHost};
 use crate::peers::{PeerConnections, Peers};
-use crate::ranges::BalancerHost;
 use crate::recorder::MetricsRecorder;
-use crate::rpc::startup::StartInfo;
-use crate::startup::Startup;
+use crate::refusal;
 
 /// The delay between attempts to open the group while the disk is full.
 const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How often to check what a starting group is waiting for.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Proof that this process has locked its data directory.
-#[derive(Debug)]
-pub struct LockedDataDir {
-    files: SharedFiles,
-}
-
 /// The lock is held until the process ends, because background threads may write to the directory until then.
-static DIRECTORY_LOCK: OnceLock<FileLock> = OnceLock::new();
-
-pub fn lock_data_dir(config: &Config) -> Result<LockedDataDir, StopReason> {
+pub fn lock_data_dir(config: &Config) -> Result<Environment, StopReason> {
     let unusable = |error| refusal::data_dir(&config.data_dir, &error);
     let files = config.testing.files().map_err(unusable)?;
-    let lock = checks::lock(&files, &config.data_dir)?;
+    std::mem::forget(checks::lock(&files, &config.data_dir)?);
     config.testing.activate().map_err(unusable)?;
-    DIRECTORY_LOCK.get_or_init(|| lock);
-    Ok(LockedDataDir { files })
+    Ok(Environment {
+        files,
+        clock: config.testing.clock(),
+        random: SystemRandom::shared(),
+        machine: Arc::new(RealMachine),
+    })
 }
 
 /// An opened group, and the keys that were prepared for it.
@@ -111,14 +106,10 @@ async fn start(prepared: PreparedGroup, startup: &Startup) -> Result<GroupHandle
 }
 
 /// Creates a node with a running group.
-pub async fn assemble(
-    config: Config,
-    locked: LockedDataDir,
-    startup: Arc<Startup>,
-) -> Result<Arc<Node>, StopReason> {
-    let clock = config.testing.clock();
-    let random = SystemRandom::shared();
-    let (dir, files) = (config.data_dir.clone(), locked.files);
+pub async fn assemble(environment: Environment, startup: Arc<Startup>) -> Result<Arc<Node>, StopReason> {
+    let Environment { files, clock, random, machine } = environment.clone();
+    let config = startup.config.clone();
+    let dir = config.data_dir.clone();
     let new_store_id = || StoreId::from_random(random.bytes16());
     let identity = Arc::new(LocalIdentity::load(&files, &dir, &config.node_name, new_store_id)?);
     checks::check_cluster_name(&config, &identity)?;
@@ -135,7 +126,11 @@ pub async fn assemble(
     let peers = Arc::new(Peers {
         me: config.node_name.clone(),
         identity: identity.clone(),
-        connections: PeerConnections::new(config.election_timeout, startup.authorizer.certificates()),
+        connections: PeerConnections::new(
+            machine,
+            config.election_timeout,
+            startup.authorizer.certificates(),
+        ),
         memory: startup.memory.clone(),
         removed_by: Mutex::default(),
         predecessor: Mutex::default(),
@@ -143,9 +138,7 @@ pub async fn assemble(
     });
     let opener = GroupOpener {
         config: config.clone(),
-        files: files.clone(),
-        clock: clock.clone(),
-        random: random.clone(),
+        environment,
         peers: peers.clone(),
         stopwatch: Stopwatch::new(clock.clone(), metrics.stages.clone()),
         caches: LsmOptions::default().caches,
@@ -166,7 +159,14 @@ pub async fn assemble(
     if let Some(StartedKeys { store, keks, members, control, rebuilds }) = started_keys {
         startup.set_start_info(StartInfo { token: store.load_token(), control, members: members.clone() });
         let rebuilds = rebuilds && !SafetyRule::MembersBeforeRebuild.is_disabled();
-        let keys = keys.insert(KeyManager::start(store, keks, peers.clone(), members, random.clone()));
+        let keys = keys.insert(KeyManager::start(
+            store,
+            keks,
+            peers.clone(),
+            members,
+            random.clone(),
+            &startup.supervisor,
+        ));
         startup.set_keys(keys);
         startup.set_waiting(rebuilds.then_some(GroupWaitReason::Majority));
         keys.writers.register_before_start(group.last_log(), rebuilds).await?;
@@ -188,11 +188,11 @@ pub async fn assemble(
         rewrite: NodeRewrite::new(group.clone(), clock.clone(), metrics.clone()),
         retention: config.gc_retention,
         gc_rate: config.gc_rate,
-        rules: config.testing.read_rules(),
     };
     let coordinator = services.coordinator(group);
     let store = Store::new(StoreParts {
         groups: Groups::start(coordinator),
+        supervisor: startup.supervisor.clone(),
         node: Arc::new(StoreHost { identity: identity.clone(), serving_state: serving_state.clone() }),
         transport: peers.clone(),
         authenticator: startup.authorizer.clone(),
@@ -201,8 +201,7 @@ pub async fn assemble(
     });
     let hosting = Hosting::start(store.clone(), opener, node_keys, services);
     let hosting = hosting.map_err(|error| refusal::data_dir(&dir, &error))?;
-    space.start(hosting.clone());
-    crate::time_sync::start(store.clone(), hosting.clone(), clock.clone());
+    space.start(&hosting);
     let balancer_host = BalancerHost {
         zone: config.locality.clone().unwrap_or_default(),
         hosting: hosting.clone(),
@@ -228,5 +227,6 @@ pub async fn assemble(
         serving_state,
     });
     node.require_first_snapshot();
+    startup.set_node(&node);
     Ok(node)
 }

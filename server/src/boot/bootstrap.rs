@@ -16,11 +16,11 @@ use elastickv_consensus::Member;
 use elastickv_types::{ClusterId, NodeName, PeerAddress, StoreId};
 use futures_util::future::join_all;
 
-use super::refusal;
 use crate::config::ClusterSetup;
 use crate::exit::StopReason;
 use crate::identity::{ClusterIdentity, IDENTITY_DAMAGED, RequiredSnapshots};
 use crate::node::Node;
+use crate::refusal;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const LOG_EVERY_N_ATTEMPTS: u32 = 50;

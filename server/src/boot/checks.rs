@@ -11,10 +11,10 @@ use elastickv_sys::{atomic_file, private_files};
 use elastickv_tls::NodeUri;
 use elastickv_types::GroupId;
 
-use super::refusal::{self, DISK_FULL};
 use crate::config::Config;
 use crate::exit::StopReason;
 use crate::identity::LocalIdentity;
+use crate::refusal::{self, DISK_FULL};
 
 const PROBE: &str = ".probe";
 

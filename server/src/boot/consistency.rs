@@ -5,8 +5,8 @@ use elastickv_fsm::GroupState;
 use elastickv_keyring::{DurableSidecar, KeyringError};
 use elastickv_types::{FullNodeId, LocalEpoch, Purpose};
 
-use super::refusal::SIDECAR_LOST;
 use crate::exit::{REJOIN, StopReason};
+use crate::refusal::SIDECAR_LOST;
 
 /// Checks that the short ids (the low 16 bits of the node ids) are unique. Equal short ids would cause equal nonces.
 pub fn check_short_ids(me: FullNodeId, membership: &Membership) -> Result<(), StopReason> {

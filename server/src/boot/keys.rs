@@ -34,12 +34,11 @@ use futures_util::future::join_all;
 
 use super::BootContext;
 use super::consistency::{check_behind, check_cutovers, check_exhausted, check_short_ids};
-use super::refusal::{self, OTHER_KEK};
 use crate::config::Config;
 use crate::exit::StopReason;
 use crate::ffi;
-use crate::keys::{KeyPeers, kek_name, registration_rejected};
-use crate::rpc::registration::later_load;
+use crate::keys::{KeyPeers, kek_name, later_load, registration_rejected};
+use crate::refusal::{self, OTHER_KEK};
 
 /// A wait is reported only if it takes longer than this.
 const REPORT_AFTER: Duration = Duration::from_millis(500);

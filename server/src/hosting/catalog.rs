@@ -1,11 +1,10 @@
 //! Reads and follows the catalog.
 
 use std::future::pending;
-use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_fsm::{Catalog, Replica};
-use elastickv_store::{Group, GroupProcedure, Store, StoreError};
+use elastickv_store::{Call, Procedure, StoreError};
 use elastickv_txn::ReadFailure;
 use elastickv_types::{GroupId, LogIndex, ReplicaId};
 
@@ -18,12 +17,12 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Returns an index that is at least as high as that of every committed entry.
 pub struct CommittedIndex;
 
-impl GroupProcedure for CommittedIndex {
+impl Procedure for CommittedIndex {
     const NAME: &'static str = "hosting.committed-index";
     type Request = ();
     type Response = LogIndex;
 
-    async fn execute(&self, _: &Store, group: &Arc<Group>, (): &()) -> Result<LogIndex, StoreError> {
+    async fn execute(&self, Call { group, .. }: Call<'_>, (): &()) -> Result<LogIndex, StoreError> {
         Ok(group.group().confirm_leadership().await.map_err(ReadFailure::from)?.index)
     }
 }

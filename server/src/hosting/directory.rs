@@ -4,11 +4,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use elastickv_datadir::{GROUPS_DIR, group_dir, log_load_mark_path, replica_load_mark_path, state_dir};
-use elastickv_engine::LsmEngine;
 use elastickv_keyring::{LoadMarkFile, renew_load_marks};
 use elastickv_sys::atomic_file;
 use elastickv_sys::files::{Files, SharedFiles};
 use elastickv_types::{GroupId, LoadToken, ReplicaId};
+
+use crate::environment::Machine;
 
 const ID_FILE: &str = "replica";
 const MAGIC: &[u8; 8] = b"EKVREPL1";
@@ -87,8 +88,8 @@ impl ReplicaDirectory {
     }
 
     /// Fails while the store is in use. That store could otherwise delete files of the next replica in this directory.
-    pub fn delete(&self) -> io::Result<()> {
-        if LsmEngine::is_in_use(&*self.files, &state_dir(&self.path))? {
+    pub fn delete(&self, machine: &dyn Machine) -> io::Result<()> {
+        if machine.is_store_in_use(&state_dir(&self.path))? {
             return Err(io::Error::other("its store is still in use"));
         }
         let temporary = self.path.with_extension(TEMPORARY);

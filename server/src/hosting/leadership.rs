@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use elastickv_consensus::{GroupHandle, LeaderTransferError};
 use elastickv_fsm::ReplicaState;
-use elastickv_store::{MemberProcedure, Store, StoreError};
+use elastickv_store::{Call, Procedure, StoreError};
 use elastickv_types::FullNodeId;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -56,12 +56,12 @@ pub(super) fn is_electable(obstacles: &BTreeSet<LeadershipObstacle>) -> bool {
     !obstacles.iter().any(|obstacle| obstacle.forbids_election())
 }
 
-impl MemberProcedure for Obstacles {
+impl Procedure for Obstacles {
     const NAME: &'static str = "hosting.obstacle";
     type Request = ();
     type Response = Option<LeadershipObstacle>;
 
-    async fn execute(&self, _: &Store, (): &()) -> Result<Self::Response, StoreError> {
+    async fn execute(&self, _: Call<'_>, (): &()) -> Result<Self::Response, StoreError> {
         Ok(self.0.borrow().last().copied())
     }
 }

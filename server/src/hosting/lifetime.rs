@@ -25,9 +25,9 @@ use elastickv_types::{GroupId, LoadToken, LogIndex, ReplicaId};
 
 use super::directory::ReplicaDirectory;
 use super::founding::is_founder;
-use super::{HostedReplica, Hosting, ReplicaProblem, ReplicaSlot, fault_of};
-use crate::boot::refusal;
+use super::{HostedReplica, Hosting, ReplicaProblem, ReplicaSlot};
 use crate::exit::{REJOIN, StopReason};
+use crate::refusal;
 
 const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -92,11 +92,11 @@ impl Hosting {
     }
 
     pub(super) fn directory(&self, group: GroupId) -> ReplicaDirectory {
-        ReplicaDirectory::new(self.opener.files.clone(), &self.opener.config.data_dir, group)
+        ReplicaDirectory::new(self.opener.environment.files.clone(), &self.opener.config.data_dir, group)
     }
 
     pub(super) fn renew_load_marks(&self, dir: &ReplicaDirectory) -> Result<(), StopReason> {
-        let renewed = in_place(|| dir.renew_load_marks(LoadToken::new(self.opener.random.u64())));
+        let renewed = in_place(|| dir.renew_load_marks(LoadToken::new(self.opener.environment.random.u64())));
         if renewed.map_err(|error| refusal::replica_dir(&dir.path, &error))?
             || SafetyRule::DataGroupMarks.is_disabled()
         {
@@ -150,19 +150,19 @@ impl Hosting {
         let obstacles = self.obstacles.0.borrow();
         handle.set_electable(super::leadership::is_electable(&obstacles));
         let group = self.store.groups().insert(self.services.coordinator(handle));
-        let replica = self.services.replica(Some(id), group);
+        let replica = self.services.replica(&self.store, Some(id), group);
         self.slots.lock().insert(replica.handle().group(), ReplicaSlot::Running(replica.clone()));
         replica
     }
 
-    /// Does the background work of a replica, and reports its fault.
+    /// Initializes a new group, and reports the fault of a replica.
     async fn run(&self, replica: &HostedReplica, id: ReplicaId) -> Infallible {
         let handle = replica.handle();
         let report_fault = async {
-            let fault = format!("group {}: {}", handle.group(), fault_of(handle).await);
-            self.fault.send_if_modified(|first| first.is_none() && first.replace(fault).is_none());
+            let fault = handle.supervisor().wait_for_fault().await;
+            self.store.supervisor().fail(format!("group {}: {fault}", handle.group()));
         };
-        tokio::join!(report_fault, self.found_group(handle, id), replica.rewriter.clone().run());
+        tokio::join!(report_fault, self.found_group(handle, id));
         pending().await
     }
 
@@ -183,7 +183,7 @@ impl Hosting {
             tracing::warn!(%group, error, "cannot persist the catalog before a replica is deleted");
         }
         for attempt in 1_u64.. {
-            match in_place(|| dir.delete()) {
+            match in_place(|| dir.delete(&*self.opener.environment.machine)) {
                 Ok(()) => break,
                 Err(error) if attempt % LOG_EVERY_N_ATTEMPTS == 0 => {
                     tracing::warn!(%group, %error, "cannot delete a removed replica yet")

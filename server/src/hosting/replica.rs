@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use elastickv_consensus::GroupHandle;
 use elastickv_lifecycle::{LocalRewriter, NodeRewrite, RowCounter};
-use elastickv_store::Group;
+use elastickv_store::{Group, Store};
 use elastickv_sys::clock::SharedClock;
 use elastickv_txn::{
     AdmissionCheck, Coordinator, CoordinatorParts, HybridClock, Limits, LockWaits, MemoryBudget, ReadPool,
-    ReadSafetyRules,
 };
 use elastickv_types::ReplicaId;
 
@@ -42,7 +41,6 @@ pub struct ReplicaServices {
     pub rewrite: Arc<NodeRewrite>,
     pub retention: Duration,
     pub gc_rate: Option<NonZeroU32>,
-    pub rules: ReadSafetyRules,
 }
 
 impl ReplicaServices {
@@ -57,13 +55,21 @@ impl ReplicaServices {
             read_pool: self.read_pool.clone(),
             memory: self.memory.clone(),
             lock_waits: self.lock_waits.clone(),
-            rules: self.rules,
         })
     }
 
-    pub(super) fn replica(&self, id: Option<ReplicaId>, group: Arc<Group>) -> Arc<HostedReplica> {
+    /// Starts the background work of a replica.
+    pub(super) fn replica(
+        &self,
+        store: &Store,
+        id: Option<ReplicaId>,
+        group: Arc<Group>,
+    ) -> Arc<HostedReplica> {
         let handle = group.group();
         let rewriter = Arc::new(LocalRewriter::new(handle.clone(), self.rewrite.clone()));
+        handle.supervisor().start("rewrite", rewriter.clone().run());
+        store.start_tasks(&group);
+        elastickv_ranges::mover::start_clearing(&group);
         let row_counter = RowCounter::new(handle.clone(), self.clock.clone());
         Arc::new(HostedReplica { id, group, rewriter, row_counter })
     }

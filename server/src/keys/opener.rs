@@ -32,16 +32,8 @@ pub struct KeyOpener {
 }
 
 impl KeyOpener {
-    /// Starts the task. The task ends when the keystore is dropped.
-    pub fn start(
-        store: Arc<Keystore>,
-        keks: Keks,
-        key_peers: Arc<KeyPeers>,
-        random: SharedRandom,
-    ) -> Arc<Self> {
-        let opener = Arc::new(Self { store, keks, key_peers, failures: Mutex::default() });
-        elastickv_sys::task::spawn(opener.clone().run(random));
-        opener
+    pub fn new(store: Arc<Keystore>, keks: Keks, key_peers: Arc<KeyPeers>) -> Arc<Self> {
+        Arc::new(Self { store, keks, key_peers, failures: Mutex::default() })
     }
 
     /// The keys that are still wrapped, and the last error for each key.
@@ -56,7 +48,7 @@ impl KeyOpener {
         self.failures.lock().get(&key).cloned()
     }
 
-    async fn run(self: Arc<Self>, random: SharedRandom) {
+    pub async fn run(self: Arc<Self>, random: SharedRandom) {
         let mut changes = self.store.changes();
         let mut backoff = MIN_RETRY_DELAY;
         loop {

@@ -16,9 +16,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_consensus::GroupHandle;
+use elastickv_fsm::{ControlState, EncryptionWriter, Rejection, WriterRegistryRow};
 use elastickv_keyring::{Keystore, WriterRegistration};
+use elastickv_lifecycle::RequestedRegistration;
 use elastickv_sys::failpoint;
-use elastickv_types::LogId;
+use elastickv_types::{FullNodeId, LogId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -87,8 +89,8 @@ impl WriterRegistrar {
 
     /// Starts the task that registers the node as a writer of new keys.
     pub fn start(self: &Arc<Self>, group: GroupHandle) {
-        self.key_peers.set_group(group);
-        elastickv_sys::task::spawn(self.clone().run());
+        self.key_peers.set_group(group.clone());
+        group.supervisor().start("writer registration", self.clone().run());
     }
 
     /// Receives the reason if the cluster rejects the registration. The node must then stop.
@@ -135,6 +137,19 @@ impl WriterRegistrar {
         failpoint!(LoadAccepted);
         Ok(())
     }
+}
+
+/// Checks that a starting node does not reuse an epoch. Any member can run this check on its own copy of the writer
+/// registry. Epochs never decrease, so even an outdated copy never rejects a valid epoch.
+pub fn later_load(
+    control: &ControlState,
+    node: FullNodeId,
+    rows: &[RequestedRegistration],
+) -> Option<Rejection> {
+    control.later_start(rows.iter().map(|row| {
+        let writer = EncryptionWriter { node, epoch: row.epoch, token: row.token };
+        WriterRegistryRow { key: row.key, writer }
+    }))
 }
 
 pub fn registration_rejected(reason: &str, message: &str) -> StopReason {

@@ -1,20 +1,13 @@
 //! Gives encryption operations access to the groups of the cluster.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use elastickv_consensus::{GroupError, GroupHandle, ProposalAnswer, ProposeError};
 use elastickv_fsm::Command;
 use elastickv_lifecycle::{ClusterGroups, ClusterView};
-use elastickv_store::Group;
-use elastickv_sys::periodic;
-use elastickv_types::{GroupId, LogIndex};
-use futures_util::future::{BoxFuture, join_all};
+use elastickv_types::LogIndex;
+use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 
 use crate::node::Node;
-
-const FOLLOW_INTERVAL: Duration = Duration::from_millis(200);
 
 async fn leader_view(node: &Node) -> Result<ClusterView, ProposeError> {
     let group = node.control_group();
@@ -55,21 +48,5 @@ impl ClusterGroups for Node {
 
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<ProposalAnswer, ProposeError>> {
         Box::pin(async move { propose(self.control_group(), &command).await })
-    }
-}
-
-/// Keeps the cutover and the key floor of the data groups that this node leads in step with the control group.
-pub async fn follow_control_group(node: Arc<Node>) {
-    loop {
-        periodic::sleep(FOLLOW_INTERVAL).await;
-        let is_led =
-            |group: &Arc<Group>| group.group().group() != GroupId::CONTROL && group.group().is_leader();
-        let follow = async |group: Arc<Group>| {
-            node.store.seal_new_group(&group).await?;
-            node.store.raise_key_floor(&group).await
-        };
-        // Failed attempts are repeated. An operation that waits for a group reports that group.
-        let groups = node.hosting.replicas().into_iter().map(|replica| replica.group.clone()).filter(is_led);
-        join_all(groups.map(|group| tokio::time::timeout(node.store.request_timeout(), follow(group)))).await;
     }
 }

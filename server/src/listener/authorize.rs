@@ -16,13 +16,12 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::access_file::AccessFile;
-use super::caller::origin;
 use super::connection::ConnectionInfo;
-use crate::access::{AccessClass, SNAPSHOT_RPC};
 use crate::config::{Config, TlsSettings};
 use crate::error_response::ErrorResponse;
 use crate::exit::StopReason;
-use crate::log_limit::LogLimit;
+use crate::listener::access::{AccessClass, SNAPSHOT_RPC};
+use crate::logging::LogLimit;
 
 /// Further actors share one rate limit for audit lines.
 const MAX_AUDIT_LIMITS: usize = 10_000;
@@ -60,7 +59,7 @@ impl<'a> AuthorizationRequest<'a> {
             (_, AccessClass::Known | AccessClass::State) | (Identity::Node(_), AccessClass::Peer) => true,
             // Before the leader retires a key, it may have to ask a member to take a snapshot.
             (Identity::Node(_), AccessClass::Operate) => self.path == SNAPSHOT_RPC,
-            (_, class) => class.role().is_some_and(|role| actor.may_use(role, origin(self.headers))),
+            (_, class) => class.role().is_some_and(|role| actor.has(role)),
         }
     }
 }
@@ -233,7 +232,7 @@ fn unknown_token() -> AuthenticationError {
     unauthenticated("UnknownToken", "unknown token")
 }
 
-/// The error for a node that is not a member. Only members may forward requests and request snapshots.
+/// The error for a node that is not a member. Only members may call procedures and request snapshots.
 pub fn not_a_member(actor: &Identity) -> ErrorResponse {
     ErrorResponse::not_permitted(actor, format!("{actor} is not a member of this cluster"))
         .with("needs", "cluster membership")
@@ -244,7 +243,6 @@ mod tests {
     use elastickv_store::Roles;
 
     use super::*;
-    use crate::access::FORWARDED_HEADER;
 
     const ALL: [AccessClass; 8] = [
         AccessClass::Open,
@@ -279,15 +277,13 @@ mod tests {
     }
 
     #[test]
-    fn nodes_may_only_forward_reads_and_writes() {
+    fn nodes_have_no_role() {
         use AccessClass::*;
         let node = Identity::Node("n1".parse().unwrap());
         assert_eq!(allowed(&node), [Open, Known, Peer, State]);
-        let forwarded = HeaderMap::from_iter([(FORWARDED_HEADER.parse().unwrap(), "1".parse().unwrap())]);
-        assert_eq!(allowed_for(&node, "/RawKV/RawGet", &forwarded), [Open, Known, Peer, State, Read, Write]);
         assert_eq!(allowed_for(&node, SNAPSHOT_RPC, &HeaderMap::new()), [Open, Known, Peer, State, Operate]);
         let client = Identity::Certificate("c".into(), Roles::new());
-        assert_eq!(allowed_for(&client, SNAPSHOT_RPC, &forwarded), [Open, Known, State]);
+        assert_eq!(allowed_for(&client, SNAPSHOT_RPC, &HeaderMap::new()), [Open, Known, State]);
     }
 
     #[test]

@@ -16,18 +16,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_store::{MEMORY_UNIT_BYTES, MemoryBudget, MemoryCharge, MemoryExhausted};
-use futures_util::future::BoxFuture;
-use http::{Request, Response};
 use http_body::Frame;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Sleep;
 use tonic::body::Body;
-use tonic::transport::Channel;
 use tonic::{Code, Status};
+use tower::Service;
 
 use crate::error_response::ErrorResponse;
-use crate::net::LARGEST_MESSAGE;
+use crate::net::{Channel, LARGEST_MESSAGE};
 
 const PREFIX_BYTES: usize = 5;
 /// The memory that a call needs while it waits for its client.
@@ -81,41 +79,21 @@ impl Default for BodyLimits {
     }
 }
 
-/// A connection to another member, for one call on behalf of a client. The responses are charged while they arrive.
-#[derive(Debug)]
-pub struct BoundedChannel {
-    channel: Channel,
-    memory: MemoryBudget,
-}
-
-impl BoundedChannel {
-    pub fn new(channel: Channel, memory: &MemoryBudget) -> Self {
-        Self { channel, memory: memory.clone() }
-    }
-}
-
-impl tower::Service<Request<Body>> for BoundedChannel {
-    type Response = Response<Body>;
-    type Error = tonic::transport::Error;
-    type Future = BoxFuture<'static, Result<Response<Body>, Self::Error>>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        self.channel.poll_ready(cx)
-    }
-
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let (response, charge) =
-            (self.channel.call(request), Arc::new(self.memory.new_account().new_charge()));
+/// Returns a channel for one call on behalf of a client. Its responses are charged while they arrive.
+pub fn charge_responses(channel: Channel, memory: &MemoryBudget) -> Channel {
+    let charge = Arc::new(memory.new_account().new_charge());
+    Channel::new(move |request| {
+        let (response, charge) = (channel.clone().call(request), charge.clone());
         let refusal = || Status::resource_exhausted(REFUSED_RESPONSE);
         let limits = BodyLimits { refusal, ..BodyLimits::default() };
         let bound = move |body| {
             Body::new(BoundedBody { is_response: true, ..BoundedBody::new(body, charge, limits) })
         };
         Box::pin(async move { Ok(response.await?.map(bound)) })
-    }
+    })
 }
 
-/// Whether a [`BoundedChannel`] has dropped the response. The other member has executed the call.
+/// Whether [`charge_responses`] has dropped the response. The other member has executed the call.
 pub fn is_refused_response(status: &Status) -> bool {
     status.code() == Code::ResourceExhausted && status.message() == REFUSED_RESPONSE
 }

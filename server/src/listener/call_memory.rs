@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use elastickv_store::{Identity, MemoryAccount, MemoryBudget, MemoryCharge};
+use elastickv_store::{MemoryAccount, MemoryBudget, MemoryCharge};
 use http::Request;
 use http_body_util::BodyExt;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -19,8 +19,8 @@ use tonic::body::Body;
 use super::bounded_body::{BodyLimits, BoundedBody, CALL_BYTES, WaitingCalls, busy};
 use super::caller::Caller;
 use super::connection::ConnectionInfo;
-use crate::access::{AccessClass, CALL_RPCS};
 use crate::error_response::ErrorResponse;
+use crate::listener::access::{AccessClass, CALL_RPC};
 
 const WATCH_RPC: &str = "/grpc.health.v1.Health/Watch";
 /// Health checks and reflection only send the name of a service.
@@ -62,11 +62,11 @@ impl CallMemory {
     pub fn new(request: &Request<Body>, class: AccessClass, caller: &Caller) -> Self {
         let Some(info) = request.extensions().get::<ConnectionInfo>() else { return Self::default() };
         let Some(memory) = &info.memory else { return Self::default() };
-        let is_forwarded =
-            caller.forwarded && matches!(caller.actor, Identity::Node(_) | Identity::Anonymous);
         let (mut limits, mut charges_response) = (BodyLimits::default(), true);
         match class {
             AccessClass::Open => limits.max_bytes = MAX_OPEN_MESSAGE_BYTES,
+            // Decoding copies the request of a procedure.
+            AccessClass::Peer => limits.decoded_factor = 2,
             AccessClass::Read => limits.decoded_factor = DECODED_READ_FACTOR,
             _ => {}
         }
@@ -76,11 +76,11 @@ impl CallMemory {
                 (limits.decoded_factor, charges_response) = (0, false);
                 memory.budget.unauthenticated().new_charge()
             }
-            AccessClass::Peer if !CALL_RPCS.contains(&caller.path.as_str()) => {
+            AccessClass::Peer if caller.path != CALL_RPC => {
                 (limits.decoded_factor, charges_response) = (0, false);
                 memory.budget.replication().new_charge()
             }
-            _ if is_forwarded || class == AccessClass::Peer => memory.budget.new_account().new_charge(),
+            AccessClass::Peer => memory.budget.new_account().new_charge(),
             _ => memory.account.new_charge(),
         };
         Self { request: Some((Arc::new(charge), limits)), charges_response, ..Self::default() }

@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use elastickv_fsm::ActorName;
-use elastickv_store::{CallOrigin, Identity, Requester};
+use elastickv_store::{Identity, Requester};
 use http::{HeaderMap, HeaderName};
 use tonic::metadata::MetadataMap;
 
 use super::connection::ConnectionInfo;
-use crate::access::FORWARDED_HEADER;
+use crate::testing;
 
 const REASON_HEADER: &str = "x-reason-bin";
 /// The maximum length of the reason that a caller gives. The history of encryption operations has the same limit.
@@ -22,8 +22,8 @@ pub struct Caller {
     pub address: Option<SocketAddr>,
     pub path: String,
     pub request_id: String,
-    /// The request was forwarded by another member.
-    pub forwarded: bool,
+    /// Only tests can set this. See [`Requester::is_internal`].
+    pub is_internal: bool,
     /// The reason given by the caller, or empty.
     pub reason: String,
 }
@@ -35,7 +35,7 @@ impl Caller {
             address: request.extensions().get::<ConnectionInfo>().map(|info| info.address),
             path: request.uri().path().to_owned(),
             request_id,
-            forwarded: request.headers().contains_key(FORWARDED_HEADER),
+            is_internal: testing::is_internal(request.headers()),
             reason: reason(request.headers()).unwrap_or_default(),
         }
     }
@@ -46,8 +46,7 @@ impl Caller {
     }
 
     pub fn requester(&self) -> Requester<'_> {
-        let origin = if self.forwarded { CallOrigin::Forwarded } else { CallOrigin::Local };
-        Requester { identity: &self.actor, origin, request_id: &self.request_id, is_internal: false }
+        Requester { identity: &self.actor, request_id: &self.request_id, is_internal: self.is_internal }
     }
 
     /// The caller's name for the history of operations. Anonymous callers are recorded with their IP address.
@@ -57,10 +56,6 @@ impl Caller {
             (actor, _) => actor.to_string(),
         })
     }
-}
-
-pub(super) fn origin(headers: &HeaderMap) -> CallOrigin {
-    if headers.contains_key(FORWARDED_HEADER) { CallOrigin::Forwarded } else { CallOrigin::Local }
 }
 
 fn reason(headers: &HeaderMap) -> Option<String> {

@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::bounded_body::WaitingCalls;
 use super::call_memory::ConnectionMemory;
-use crate::log_limit::LogLimit;
+use crate::logging::LogLimit;
 
 const MAX_HANDSHAKES: usize = 512;
 

@@ -49,7 +49,7 @@ impl InvalidFile {
     }
 }
 
-/// Checks the files until the process ends.
+/// Checks the files until it is cancelled.
 pub async fn reload_changed_files(authorizer: Arc<Authorizer>) {
     let mut state = ReloadState::default();
     while authorizer.authentication.is_some() {

@@ -6,20 +6,18 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use elastickv_fsm::serialized;
 use elastickv_proto::v1;
-use elastickv_proto::v1::peer_client::PeerClient;
-use elastickv_store::{MemoryBudget, StoreError, TransportError};
-use elastickv_tls::NodeDialer;
-use elastickv_types::PeerAddress;
+use elastickv_store::{MemoryBudget, MemoryExhausted, StoreError, TransportError};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tonic::transport::Channel;
-use tonic::{Code, Status};
+use tonic::Status;
 
-use super::forwarding::transport_error;
+use super::connections::{Connector, client};
 use super::request_stream::RequestStream;
-use crate::listener::BoundedChannel;
-use crate::net;
+use crate::error_response::reason;
+use crate::listener::{charge_responses, is_refused_response};
+use crate::net::{self, Channel};
 
 const MAX_CONNECTIONS: usize = 16;
 /// A cancelled call keeps its stream for a moment. So this limit is below the number of streams.
@@ -32,23 +30,10 @@ type CallStream = RequestStream<v1::CallRequest, v1::CallResponse>;
 
 #[derive(Debug)]
 pub struct CallConnections {
-    address: PeerAddress,
-    dialer: Option<NodeDialer>,
+    connector: Connector,
     /// Each connection with its free streams.
     connections: Mutex<Vec<(Channel, Arc<Semaphore>)>>,
     idle: Mutex<Vec<(StreamPermit, CallStream)>>,
-    support: Mutex<StreamSupport>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum StreamSupport {
-    /// Each call is a separate RPC until one succeeds. Before that, an older release without TLS closes the connection
-    /// after many unknown RPCs.
-    #[default]
-    Unknown,
-    Assumed,
-    /// The member runs an older release, which needs one RPC for each call.
-    Missing,
 }
 
 /// The permission to have one open stream on a connection.
@@ -59,9 +44,8 @@ struct StreamPermit {
 }
 
 impl CallConnections {
-    pub fn new(address: PeerAddress, dialer: Option<NodeDialer>) -> Self {
-        let (connections, idle, support) = Default::default();
-        Self { address, dialer, connections, idle, support }
+    pub fn new(connector: Connector) -> Self {
+        Self { connector, connections: Mutex::default(), idle: Mutex::default() }
     }
 
     /// The member executes the request at most once.
@@ -70,18 +54,6 @@ impl CallConnections {
         request: v1::CallRequest,
         memory: &MemoryBudget,
     ) -> Result<Bytes, TransportError> {
-        let result = self.send(request, memory).await;
-        let mut support = self.support.lock();
-        *support = match (&result, *support) {
-            (Ok(_), StreamSupport::Unknown) => StreamSupport::Assumed,
-            // The member may restart with another release.
-            (Err(TransportError::NotSent | TransportError::ConnectionLost), _) => StreamSupport::Unknown,
-            (_, unchanged) => unchanged,
-        };
-        result
-    }
-
-    async fn send(&self, request: v1::CallRequest, memory: &MemoryBudget) -> Result<Bytes, TransportError> {
         let next_idle = || self.idle.lock().pop();
         while let Some((permit, stream)) = next_idle() {
             if let Some(result) = stream.send(request.clone()).await {
@@ -89,23 +61,9 @@ impl CallConnections {
             }
         }
         let permit = self.acquire()?;
-        let mut peer = PeerClient::new(BoundedChannel::new(permit.channel.clone(), memory))
-            .max_decoding_message_size(net::LARGEST_MESSAGE)
-            .max_encoding_message_size(net::LARGEST_MESSAGE);
-        if *self.support.lock() == StreamSupport::Assumed {
-            match CallStream::open(request.clone(), |requests| peer.stream_calls(requests)).await {
-                Err(status) if status.code() == Code::Unimplemented => {
-                    *self.support.lock() = StreamSupport::Missing
-                }
-                result => return self.finish(&request, permit, result),
-            }
-        }
-        let procedure = request.procedure.clone();
-        let response = peer.call(request).await.map_err(|status| match status.code() {
-            Code::Unimplemented => TransportError::Failed(StoreError::UnknownProcedure(procedure)),
-            _ => transport_error(&status),
-        })?;
-        Ok(response.into_inner().response)
+        let mut peer = client(charge_responses(permit.channel.clone(), memory));
+        let result = CallStream::open(request.clone(), |requests| peer.call(requests)).await;
+        self.finish(&request, permit, result)
     }
 
     /// Returns the response, and keeps the stream for the next call.
@@ -115,12 +73,19 @@ impl CallConnections {
         permit: StreamPermit,
         result: Result<(CallStream, v1::CallResponse), Status>,
     ) -> Result<Bytes, TransportError> {
-        let (stream, v1::CallResponse { response }) = result.map_err(|status| transport_error(&status))?;
+        let (stream, v1::CallResponse { response, is_error }) =
+            result.map_err(|status| transport_error(&status))?;
         let is_small = request.request.len().max(response.len()) <= MAX_REUSED_MESSAGE_BYTES;
         let mut idle = self.idle.lock();
-        match is_small && idle.len() < MAX_IDLE_STREAMS {
-            true => idle.push((permit, stream)),
-            false => stream.close(),
+        if is_small && idle.len() < MAX_IDLE_STREAMS {
+            idle.push((permit, stream));
+        } else {
+            stream.close();
+        }
+        if is_error {
+            return Err(
+                serialized::decode(&response).map_or(TransportError::ConnectionLost, TransportError::Failed)
+            );
         }
         Ok(response)
     }
@@ -138,10 +103,23 @@ impl CallConnections {
             if connections.len() >= MAX_CONNECTIONS {
                 return Err(TransportError::Failed(StoreError::TooManyCalls));
             }
-            let channel = net::channel(&self.address, self.dialer.clone());
-            let channel = channel.map_err(|_| TransportError::NotSent)?;
+            let channel = self.connector.connect().map_err(|_| TransportError::NotSent)?;
             connections.push((channel, Arc::new(Semaphore::new(CALLS_PER_CONNECTION))));
         }
+    }
+}
+
+/// A status with a reason comes from the checks that precede a call. The errors of a procedure are in its response.
+fn transport_error(status: &Status) -> TransportError {
+    match reason(status) {
+        Some(reason) if reason == "NotReady" => TransportError::NotSent,
+        Some(reason) if reason == "Busy" => TransportError::Failed(MemoryExhausted.into()),
+        Some(reason) => {
+            TransportError::Failed(StoreError::Refused { reason, message: status.message().to_owned() })
+        }
+        None if is_refused_response(status) => TransportError::NoMemory,
+        None if net::never_sent(status) => TransportError::NotSent,
+        None => TransportError::ConnectionLost,
     }
 }
 

@@ -9,22 +9,44 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_proto::v1;
+use elastickv_proto::v1::peer_client::PeerClient;
 use elastickv_tls::{NodeDialer, ReloadingCertificates};
 use elastickv_types::{NodeName, PeerAddress};
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use tonic::transport::Channel;
 
 use super::calls::CallConnections;
 use super::request_stream::RequestStream;
-use crate::net;
+use crate::environment::Machine;
+use crate::net::{self, Channel};
 
 pub type AppendStream = RequestStream<v1::AppendRequest, v1::AppendResponse>;
+
+pub fn client(channel: Channel) -> PeerClient<Channel> {
+    PeerClient::new(channel)
+        .max_decoding_message_size(net::LARGEST_MESSAGE)
+        .max_encoding_message_size(net::LARGEST_MESSAGE)
+}
+
+/// Opens new connections to one node.
+#[derive(Clone, Debug)]
+pub struct Connector {
+    pub machine: Arc<dyn Machine>,
+    pub address: PeerAddress,
+    pub dialer: Option<NodeDialer>,
+}
+
+impl Connector {
+    pub fn connect(&self) -> Result<Channel, String> {
+        self.machine.connect(&self.address, self.dialer.clone())
+    }
+}
 
 /// The connections by address. Bulk transfers have separate connections, so that they do not delay heartbeats.
 #[derive(Debug)]
 pub struct PeerConnections {
     by_address: Mutex<HashMap<PeerAddress, PeerConnection>>,
+    machine: Arc<dyn Machine>,
     timeout: Duration,
     /// The certificates, if connections are encrypted.
     certificates: Option<Arc<ReloadingCertificates>>,
@@ -34,28 +56,24 @@ pub struct PeerConnections {
 struct PeerConnection {
     /// The node at the other end, and the generation (version number) of the certificate files.
     target: (NodeName, u64),
-    dialer: Option<NodeDialer>,
+    connector: Connector,
     channel: Channel,
     bulk: Channel,
     calls: Arc<CallConnections>,
-    /// Idle streams on `channel`. `None` if the other node runs an older release without streams.
-    idle_streams: Option<Vec<AppendStream>>,
+    /// Idle streams on `channel`.
+    idle_streams: Vec<AppendStream>,
     /// When the first of the unanswered calls was made.
     unanswered_since: Option<Instant>,
 }
 
-/// How to send an append.
-#[derive(Debug)]
-pub enum AppendRoute {
-    /// Use this idle stream. If it is `None`, open a new stream.
-    Stream(Option<Box<AppendStream>>),
-    SingleCall,
-}
-
 impl PeerConnections {
     /// Connections without an answer for `timeout` are replaced.
-    pub fn new(timeout: Duration, certificates: Option<Arc<ReloadingCertificates>>) -> Self {
-        Self { by_address: Mutex::default(), timeout, certificates }
+    pub fn new(
+        machine: Arc<dyn Machine>,
+        timeout: Duration,
+        certificates: Option<Arc<ReloadingCertificates>>,
+    ) -> Self {
+        Self { by_address: Mutex::default(), machine, timeout, certificates }
     }
 
     pub fn to(&self, node: &NodeName, address: &PeerAddress) -> Result<Channel, String> {
@@ -70,31 +88,15 @@ impl PeerConnections {
         })
     }
 
-    /// Like [`Self::for_request`], for an append.
-    pub fn for_append(&self, node: &NodeName, address: &PeerAddress) -> Result<AppendRoute, String> {
-        self.connection(node, address, |connection| {
-            connection.unanswered_since.get_or_insert_with(Instant::now);
-            match &mut connection.idle_streams {
-                None => AppendRoute::SingleCall,
-                Some(idle) => AppendRoute::Stream(idle.pop().map(Box::new)),
-            }
-        })
+    /// Takes an idle stream for an append.
+    pub fn take_stream(&self, address: &PeerAddress) -> Option<AppendStream> {
+        self.by_address.lock().get_mut(address)?.idle_streams.pop()
     }
 
     /// Keeps a stream for the next append.
     pub fn keep_stream(&self, address: &PeerAddress, stream: AppendStream) {
-        let mut by_address = self.by_address.lock();
-        if let Some(idle) =
-            by_address.get_mut(address).and_then(|connection| connection.idle_streams.as_mut())
-        {
-            idle.push(stream);
-        }
-    }
-
-    /// Makes each append use its own call, until the connection is replaced.
-    pub fn disable_streams(&self, address: &PeerAddress) {
         if let Some(connection) = self.by_address.lock().get_mut(address) {
-            connection.idle_streams = None;
+            connection.idle_streams.push(stream);
         }
     }
 
@@ -111,7 +113,7 @@ impl PeerConnections {
     pub fn bulk_unanswered(&self, address: &PeerAddress) {
         let mut by_address = self.by_address.lock();
         if let Some(connection) = by_address.get_mut(address)
-            && let Ok(bulk) = net::channel(address, connection.dialer.clone())
+            && let Ok(bulk) = connection.connector.connect()
         {
             connection.bulk = bulk;
         }
@@ -143,16 +145,16 @@ impl PeerConnections {
         }
         let dialer =
             self.certificates.clone().map(|certificates| NodeDialer { certificates, expected: node.clone() });
-        let channel = net::channel(address, dialer.clone())?;
-        let bulk = net::channel(address, dialer.clone())?;
-        let calls = Arc::new(CallConnections::new(address.clone(), dialer.clone()));
+        let connector = Connector { machine: self.machine.clone(), address: address.clone(), dialer };
+        let (channel, bulk) = (connector.connect()?, connector.connect()?);
+        let calls = Arc::new(CallConnections::new(connector.clone()));
         let connection = PeerConnection {
             target,
-            dialer,
+            connector,
             channel,
             bulk,
             calls,
-            idle_streams: Some(Vec::new()),
+            idle_streams: Vec::new(),
             unanswered_since: None,
         };
         Ok(select(by_address.entry(address.clone()).or_insert(connection)))
@@ -202,7 +204,7 @@ mod tests {
     #[tokio::test]
     async fn a_connection_without_responses_is_replaced() {
         let (address, accepted) = silent_server().await;
-        let connections = PeerConnections::new(TIMEOUT, None);
+        let connections = PeerConnections::new(Arc::new(crate::environment::RealMachine), TIMEOUT, None);
         call(&connections, &address).await;
         connections.answered(&address);
         call(&connections, &address).await;
@@ -214,7 +216,8 @@ mod tests {
     #[tokio::test]
     async fn a_silent_bulk_connection_is_replaced_and_the_request_connection_is_kept() {
         let (address, accepted) = silent_server().await;
-        let connections = PeerConnections::new(Duration::MAX, None);
+        let connections =
+            PeerConnections::new(Arc::new(crate::environment::RealMachine), Duration::MAX, None);
         call(&connections, &address).await;
         call_on(connections.bulk(&node(), &address).unwrap()).await;
         connections.bulk_unanswered(&address);

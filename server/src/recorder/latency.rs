@@ -19,7 +19,7 @@ pub struct ClientLatency(Mutex<Vec<Duration>>);
 impl ClientLatency {
     /// Records only calls that read or write user data. The duration of other calls does not reflect the load.
     pub fn record(&self, path: &str, took: Duration) {
-        if path.starts_with("/RawKV/") || path.starts_with("/elastickv.v1.Txn/") {
+        if ["/RawKV/", "/elastickv.v1.Txn/", "kv."].iter().any(|prefix| path.starts_with(prefix)) {
             self.add(took);
         }
     }

@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Returns the health service and starts the task that updates it.
 pub fn service(node: Arc<Node>) -> HealthServer<impl Health> {
     let (reporter, service) = tonic_health::server::health_reporter();
-    elastickv_sys::task::spawn(async move {
+    node.store.supervisor().clone().start("health", async move {
         let status = |on: bool| if on { ServingStatus::Serving } else { ServingStatus::NotServing };
         loop {
             let ready = status(node.reasons().is_empty());

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use elastickv_consensus::{GroupHandle, SnapshotOfferAnswer, VoteCall};
 use elastickv_datadir::ClusterSecret;
 use elastickv_fsm::SupportedVersions;
+use elastickv_fsm::serialized;
 use elastickv_lifecycle::Operations;
 use elastickv_proto::v1;
 use elastickv_proto::v1::peer_server::Peer;
-use elastickv_store::{EncodedCall, replica_store_id};
+use elastickv_store::replica_store_id;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{ClusterId, GroupId, LoadToken, LogIndex, NodeName, StoreId};
 use futures_util::stream::{BoxStream, StreamExt};
@@ -17,12 +18,14 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use super::slow_requests::RequestTimer;
 use super::{RpcResult, registration, wire};
 use crate::config::ClusterSetup;
 use crate::convert;
 use crate::error_response::ErrorResponse;
 use crate::identity::{ClusterIdentity, JoinError, LocalIdentity, RequiredSnapshots};
 use crate::lifecycle;
+use crate::listener::access::AccessClass;
 use crate::listener::{Caller, check_is_node, not_a_member};
 use crate::node::Node;
 use crate::peers::{STREAM_LIFETIME, answer_stream};
@@ -174,15 +177,24 @@ impl PeerService {
         caller: Arc<Caller>,
         call: v1::CallRequest,
     ) -> Result<v1::CallResponse, Status> {
-        let v1::CallRequest { envelope, procedure, request, needs_leader, is_repeated } = call;
+        let v1::CallRequest { envelope, procedure, request, request_id } = call;
         let (from, _) = self.check(&caller, envelope.as_ref())?;
         // A call can read data, and this node does not need it to catch up. So the cluster secret is not enough.
         if self.node.control_group().member(from.full_id()).is_none() {
             return Err(not_a_member(&caller.actor).into());
         }
-        let response =
-            self.node.store.serve_call(EncodedCall { procedure, request, needs_leader, is_repeated }).await;
-        Ok(v1::CallResponse { response: response.map_err(|error| self.node.refusal(error))? })
+        let timer = (!request_id.is_empty()).then(|| {
+            let client = Caller { path: procedure.clone(), request_id, ..Caller::default() };
+            RequestTimer::start(self.node.clone(), AccessClass::Read, Arc::new(client))
+        });
+        let result = self.node.store.serve_call(&procedure, request).await;
+        if let Some(timer) = timer {
+            timer.finish(
+                result.as_ref().map_or_else(|error| self.node.refusal(error.clone()).code(), |_| Code::Ok),
+            );
+        }
+        let is_error = result.is_err();
+        Ok(v1::CallResponse { response: result.unwrap_or_else(|error| serialized::encode(&error)), is_error })
     }
 
     async fn answer_append(
@@ -280,17 +292,9 @@ impl Peer for PeerService {
         Ok(Response::new(v1::InviteResponse {}))
     }
 
-    async fn append(&self, request: Request<v1::AppendRequest>) -> RpcResult<v1::AppendResponse> {
-        let (caller, request) = Caller::with_message(request);
-        self.clone().answer_append(caller, request).await.map(Response::new)
-    }
+    type AppendStream = BoxStream<'static, Result<v1::AppendResponse, Status>>;
 
-    type StreamAppendsStream = BoxStream<'static, Result<v1::AppendResponse, Status>>;
-
-    async fn stream_appends(
-        &self,
-        request: Request<Streaming<v1::AppendRequest>>,
-    ) -> RpcResult<Self::StreamAppendsStream> {
+    async fn append(&self, request: Request<Streaming<v1::AppendRequest>>) -> RpcResult<Self::AppendStream> {
         self.answer_stream(request, Self::answer_append).await
     }
 
@@ -390,17 +394,9 @@ impl Peer for PeerService {
         Ok(Response::new(v1::RegisterWritersResponse { result: Some(result) }))
     }
 
-    async fn call(&self, request: Request<v1::CallRequest>) -> RpcResult<v1::CallResponse> {
-        let (caller, message) = Caller::with_message(request);
-        self.clone().answer_call(caller, message).await.map(Response::new)
-    }
+    type CallStream = BoxStream<'static, Result<v1::CallResponse, Status>>;
 
-    type StreamCallsStream = BoxStream<'static, Result<v1::CallResponse, Status>>;
-
-    async fn stream_calls(
-        &self,
-        request: Request<Streaming<v1::CallRequest>>,
-    ) -> RpcResult<Self::StreamCallsStream> {
+    async fn call(&self, request: Request<Streaming<v1::CallRequest>>) -> RpcResult<Self::CallStream> {
         self.answer_stream(request, Self::answer_call).await
     }
 }

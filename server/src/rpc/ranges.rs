@@ -78,7 +78,7 @@ fn rejection_response(rejection: RangeRejection) -> ErrorResponse {
 pub(super) fn check_may_see(caller: &Caller, catalog: &Catalog) -> Result<(), StoreError> {
     match catalog.ranges().len() == 1 || caller.actor.has(Role::Read) || caller.actor.has(Role::Operate) {
         true => Ok(()),
-        false => Err(StoreError::Denied { identity: caller.actor.clone(), needs: Role::Read }),
+        false => Err(StoreError::Denied { identity: caller.actor.to_string(), needs: Role::Read }),
     }
 }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use elastickv_consensus::{GroupError, Member, ProposeError};
-use elastickv_fsm::{ControlState, EncryptionWriter, Rejection, WriterRegistryRow};
+use elastickv_fsm::Rejection;
 use elastickv_lifecycle::{Operations, RegisterError, RequestedRegistration};
 use elastickv_proto::v1;
 use elastickv_proto::v1::register_writers_response::Result as RegistrationAnswer;
@@ -13,6 +13,7 @@ use tonic::Code;
 
 use super::wire;
 use crate::error_response::ErrorResponse;
+use crate::keys::later_load;
 use crate::node::Node;
 
 /// The timeout of the call that checks whether a second process of a member is running.
@@ -56,19 +57,6 @@ pub async fn register(
         Err(RegisterError::Propose(error)) => not_leader(node, error),
         Err(error) => Err(ErrorResponse::new(Code::Internal, "Fault", error)),
     }
-}
-
-/// Checks that a starting node does not reuse an epoch. Any member can run this check on its own copy of the writer
-/// registry. Epochs never decrease, so even an outdated copy never rejects a valid epoch.
-pub fn later_load(
-    control: &ControlState,
-    node: FullNodeId,
-    rows: &[RequestedRegistration],
-) -> Option<Rejection> {
-    control.later_start(rows.iter().map(|row| {
-        let writer = EncryptionWriter { node, epoch: row.epoch, token: row.token };
-        WriterRegistryRow { key: row.key, writer }
-    }))
 }
 
 pub fn rejected_by(rejection: &Rejection) -> RegistrationAnswer {

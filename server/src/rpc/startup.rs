@@ -2,45 +2,76 @@
 //!
 //! Several members may start at the same time, and they must not wait for each other. So this node answers registration
 //! requests before it runs. It rejects a registration that conflicts with its stored registry. Otherwise, it answers
-//! "not the leader".
+//! "not the leader". All other calls are rejected with `NotReady`.
 
-use std::sync::Arc;
-
-use elastickv_consensus::Membership;
-use elastickv_fsm::{ControlState, SupportedVersions};
+use elastickv_consensus::GroupWaitReason;
 use elastickv_proto::v1;
 use elastickv_proto::v1::register_writers_response::Result as RegistrationAnswer;
 use elastickv_store::Identity;
-use elastickv_types::{LoadToken, NodeName};
+use elastickv_sys::files::{Files, SystemFiles};
+use elastickv_types::NodeName;
 use http::{Request, Response};
-use tonic::Status;
 use tonic::body::Body;
 use tonic::server::Grpc;
+use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
 use super::peer::identify_response;
-use super::registration::{later_load, registration_from_wire, rejected_by};
-use crate::identity::LocalIdentity;
-use crate::listener::check_is_node;
+use super::registration::{registration_from_wire, rejected_by};
+use crate::boot::{StartingNode, Startup};
+use crate::error_response::ErrorResponse;
+use crate::keys::later_load;
+use crate::listener::access::{AccessClass, class_of};
+use crate::listener::audit;
+use crate::listener::{CallMemory, Caller, check_is_node};
 
-/// The token that identifies this process, and the stored information about other members.
-#[derive(Debug)]
-pub struct StartInfo {
-    pub token: LoadToken,
-    pub control: Option<Arc<ControlState>>,
-    pub members: Membership,
-}
+impl Startup {
+    fn refusal(&self, class: AccessClass) -> ErrorResponse {
+        let reasons = self.reasons_for(class != AccessClass::Open);
+        let why = reasons.last().map_or("Starting", |reason| reason.name);
+        let messages: Vec<_> = reasons.iter().map(|reason| reason.message.as_str()).collect();
+        let mut text = format!("this node is not ready: {}", messages.join("; "));
+        // Add the disk space to the error, because `cluster status` cannot show it for a starting node.
+        if *self.waiting.lock() == Some(GroupWaitReason::DiskSpace)
+            && let Ok(space) = SystemFiles.space(&self.config.data_dir)
+        {
+            let (free, reserve) = (space.free >> 20, self.config.storage_reserve >> 20);
+            text +=
+                &format!(" ({free} MiB are free on its data disk, and its storage reserve is {reserve} MiB)");
+        }
+        ErrorResponse::new(Code::Unavailable, "NotReady", text).with("why", why)
+    }
 
-#[derive(Clone, Debug)]
-pub struct StartingNode {
-    pub identity: Arc<LocalIdentity>,
-    pub encryption: bool,
-    pub versions: SupportedVersions,
-    pub start_info: Option<Arc<StartInfo>>,
+    /// Answers the few member calls that are available during startup. Rejects all other calls.
+    pub(super) async fn answer(&self, request: Request<Body>) -> Response<Body> {
+        let class = class_of(request.uri().path()).unwrap_or(AccessClass::Known);
+        // Request ids are only assigned by a running node.
+        let actor = match audit::authorize(&self.authorizer, class, &request, "") {
+            Ok(actor) => actor,
+            Err(refusal) => return Status::from(refusal).into_http(),
+        };
+        let caller = Caller::new(actor, &request, String::new());
+        if class.is_privileged() {
+            audit::log_rejected(&self.authorizer, &caller, &self.refusal(class));
+        }
+        let starting = self.starting.lock().clone();
+        let answer = match starting {
+            Some(node) => {
+                let memory = CallMemory::new(&request, class, &caller);
+                answer_member(node, caller.actor, memory.bound_request(request)).await
+            }
+            None => None,
+        };
+        answer.unwrap_or_else(|| Status::from(self.refusal(class)).into_http())
+    }
 }
 
 /// Returns `None` if the call has to wait until the node runs.
-pub async fn answer(node: StartingNode, actor: Identity, request: Request<Body>) -> Option<Response<Body>> {
+async fn answer_member(
+    node: StartingNode,
+    actor: Identity,
+    request: Request<Body>,
+) -> Option<Response<Body>> {
     match request.uri().path() {
         "/elastickv.v1.Peer/Identify" => {
             let load = node.start_info.as_ref().map(|start_info| start_info.token);

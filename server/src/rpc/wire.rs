@@ -77,7 +77,7 @@ pub fn token(given: &[u8]) -> Result<Option<ScanToken>, ErrorResponse> {
     if given.is_empty() {
         return Ok(None);
     }
-    ScanToken::decode(given).map(Some).map_err(|error| (&error).into())
+    ScanToken::decode(given).map(Some).map_err(|error| ErrorResponse::bad_request("MalformedToken", error))
 }
 
 /// Parses the id of a hold, which keeps the timestamp of a scan readable. `None` if the request has no hold.

@@ -54,13 +54,13 @@ pub fn request_id() -> Bytes {
 pub struct Client {
     channel: Channel,
     deadline: Duration,
-    is_forwarding: bool,
+    is_internal: bool,
 }
 
 impl Client {
     /// Create a client for the node at `address` (`host:port`). Must be called inside a Tokio runtime.
     pub fn new(address: &str) -> Result<Self> {
-        Ok(Self { channel: endpoint(address)?.connect_lazy(), deadline: DEADLINE, is_forwarding: false })
+        Ok(Self { channel: endpoint(address)?.connect_lazy(), deadline: DEADLINE, is_internal: false })
     }
 
     /// Like [`Self::new`], but uses TLS and the dialer's certificate.
@@ -82,7 +82,7 @@ impl Client {
         Ok(Self {
             channel: endpoint(address)?.connect_with_connector_lazy(connector),
             deadline: DEADLINE,
-            is_forwarding: false,
+            is_internal: false,
         })
     }
 
@@ -91,10 +91,9 @@ impl Client {
         Self { deadline, ..self.clone() }
     }
 
-    /// Returns a client that claims to be a member that forwards requests. On a node without authentication, it can
-    /// reach the rows of the adapters. The node does not forward its requests.
-    pub fn as_member(&self) -> Self {
-        Self { is_forwarding: true, ..self.clone() }
+    /// Returns a client that can reach the rows of the adapters. Only a server with the feature `testing` allows this.
+    pub fn as_internal(&self) -> Self {
+        Self { is_internal: true, ..self.clone() }
     }
 
     pub fn raw_kv(&self) -> RawKvClient<Channel> {
@@ -196,10 +195,10 @@ impl Client {
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         request.set_timeout(self.deadline);
-        if self.is_forwarding {
+        if self.is_internal {
             request
                 .metadata_mut()
-                .insert("x-elastickv-forwarded", tonic::metadata::MetadataValue::from_static("1"));
+                .insert("x-elastickv-testing-internal", tonic::metadata::MetadataValue::from_static("1"));
         }
         request
     }

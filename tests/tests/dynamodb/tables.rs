@@ -198,7 +198,7 @@ async fn check_expiry(node: &Node, mut items: Items) -> Result<()> {
 }
 
 async fn check_expiry_skips_junk_rows(leader: &Node) -> Result<()> {
-    let (mut client, grpc) = (leader.dynamodb(), leader.client().as_member());
+    let (mut client, grpc) = (leader.dynamodb(), leader.client().as_internal());
     client.create_table(simple_table("junk")).await?;
     let expired = json!({"pk": {"S": "1"}, "expiry": {"N": (Timestamp::now().as_second() - 60).to_string()}});
     client.run("PutItem", json!({"TableName": "junk", "Item": expired})).await?;
@@ -224,6 +224,6 @@ async fn check_expiry_skips_junk_rows(leader: &Node) -> Result<()> {
 }
 
 async fn count_rows(node: &Node) -> Result<usize> {
-    let rows = node.client().as_member().scan_all(Stale).await?;
+    let rows = node.client().as_internal().scan_all(Stale).await?;
     Ok(rows.iter().filter(|(key, _)| key.starts_with(PREFIX) && !key.starts_with(RESPONSE_PREFIX)).count())
 }

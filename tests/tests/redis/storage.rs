@@ -177,6 +177,6 @@ async fn check_pages_are_deleted(leader: &Node, node: &Node) -> Result<()> {
 }
 
 async fn count_pages(leader: &Node) -> Result<usize> {
-    let rows = leader.client().as_member().scan_all(Linearizable).await?;
+    let rows = leader.client().as_internal().scan_all(Linearizable).await?;
     Ok(rows.iter().filter(|(key, _)| key.starts_with(PAGE_PREFIX)).count())
 }

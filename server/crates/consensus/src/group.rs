@@ -14,6 +14,7 @@ mod step_down;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -26,8 +27,8 @@ use elastickv_fsm::{
 use elastickv_log::{Log, Vote};
 use elastickv_mvcc::RecentChanges;
 use elastickv_sys::files::SharedFiles;
-use elastickv_sys::periodic;
 use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_sys::supervisor::Supervisor;
 use elastickv_types::{FullNodeId, GroupId, LogId, LogIndex, RequestId, Term, Timestamp};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ForwardReason, ForwardToLeader, InitializeError, RaftError};
@@ -61,7 +62,7 @@ const WAITING_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) type RaftHandle = openraft::Raft<TypeConfig, StateMachine>;
 
 /// Why this node cannot serve a request to the group.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 pub enum GroupError {
     #[error("this node is not the leader of the group")]
     NotLeader { leader: Option<FullNodeId> },
@@ -124,7 +125,7 @@ struct GroupInner {
     /// If this node is a new member, the minimum index of its first snapshot. 0 means that there is no minimum.
     required_snapshot: AtomicU64,
     quorum: Arc<Quorum>,
-    faults: watch::Sender<Option<String>>,
+    supervisor: Supervisor,
     /// The last node that refused a leadership transfer or was unreachable during a transfer.
     declined_successor: watch::Sender<Option<FullNodeId>>,
     /// Notified when a member needs a snapshot, but the store is too damaged to provide a snapshot.
@@ -337,17 +338,10 @@ impl GroupHandle {
     /// Waits until the entry at `index` is applied on this node.
     pub async fn wait_applied(&self, index: LogIndex) -> Result<(), GroupError> {
         let mut applied_end = self.inner.replica.applied_end();
-        let mut faults = self.faults();
-        let stopped = |text: &str| GroupError::Stopped(text.to_owned());
         tokio::select! {
-            reached = applied_end.wait_for(|end| *end > index) => match reached {
-                Ok(_) => Ok(()),
-                Err(_) => Err(stopped("it was closed")),
-            },
-            fault = faults.wait_for(Option::is_some) => match fault {
-                Ok(text) => Err(stopped(text.as_deref().unwrap_or_default())),
-                Err(_) => Err(stopped("it was closed")),
-            },
+            biased;
+            Ok(_) = applied_end.wait_for(|end| *end > index) => Ok(()),
+            fault = self.supervisor().wait_for_fault() => Err(GroupError::Stopped(fault)),
         }
     }
 
@@ -370,9 +364,41 @@ impl GroupHandle {
         StoredTransactions { keyspaces, generation }.get(&*read.view, start_ts)
     }
 
-    /// A channel that receives the reason when a fault stops the group.
-    pub fn faults(&self) -> watch::Receiver<Option<String>> {
-        self.inner.faults.subscribe()
+    /// Its tasks end when the group stops. Its fault is the fault of the group.
+    pub fn supervisor(&self) -> &Supervisor {
+        &self.inner.supervisor
+    }
+
+    /// Starts `work` each time this node becomes the leader, and cancels it when the term ends.
+    pub fn while_leading<F>(&self, name: &'static str, work: impl Fn() -> F + Send + 'static)
+    where
+        F: Future<Output = ()> + Send,
+    {
+        let mut metrics = self.inner.raft.server_metrics();
+        self.supervisor().start(name, async move {
+            while let Ok(elected) = metrics.wait_until(|now| now.state == ServerState::Leader).await {
+                let mut ended =
+                    pin!(metrics.wait_until(|now| now.state != elected.state || now.vote != elected.vote));
+                tokio::select! {
+                    () = work() => drop(ended.await),
+                    _ = &mut ended => {}
+                }
+            }
+        });
+    }
+
+    /// Like [`Supervisor::repeat`], but only while this node is the leader.
+    pub fn repeat_while_leading<C, F>(
+        &self,
+        name: &'static str,
+        interval: Duration,
+        context: C,
+        work: fn(C) -> F,
+    ) where
+        C: Clone + Send + 'static,
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.while_leading(name, move || elastickv_sys::periodic::repeat(interval, context.clone(), work));
     }
 
     pub fn is_leader(&self) -> bool {
@@ -448,7 +474,7 @@ impl GroupHandle {
         let applied = self.inner.replica.applied();
         let stored = &metrics.membership_config;
         let membership = convert::membership(stored.membership());
-        let fault = self.inner.faults.borrow().clone();
+        let fault = self.supervisor().fault();
         GroupStatus {
             role: role(&metrics, fault.is_some()),
             leader: metrics.current_leader.and_then(FullNodeId::from_u64),
@@ -480,19 +506,17 @@ impl GroupHandle {
         persisted.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 
-    /// Like [`Self::shutdown`], for a process that keeps running. Also ends the tasks of the group and all waits for
-    /// it. They see the fault "its replica was removed from this node".
+    /// Like [`Self::shutdown`], for a process that keeps running. Also ends all waits for the group. They
+    /// see the fault "its replica was removed from this node".
     pub async fn close(&self) -> Result<(), String> {
-        crate::watchdog::report_fault(
-            &self.inner.faults,
-            "its replica was removed from this node".to_owned(),
-        );
+        self.supervisor().fail("its replica was removed from this node".to_owned());
         self.inner.replica.is_closed.store(true, Ordering::Relaxed);
         self.shutdown().await
     }
 
     /// Stops the group. Persists the store first, so that few entries must be replayed after a restart.
     pub async fn shutdown(&self) -> Result<(), String> {
+        self.supervisor().stop().await;
         self.inner.raft.shutdown().await.map_err(|error| error.to_string())?;
         let engine = self.inner.replica.engine.clone();
         let persisted = elastickv_sys::task::blocking(move || engine.persist()).await;
@@ -507,14 +531,6 @@ impl GroupHandle {
             Err(error) => return Err(error.to_string()),
         }
         self.inner.log.clone().close().map_err(|error| error.to_string())
-    }
-}
-
-/// Waits for the next tick. Returns `false` once the group has stopped.
-async fn next_tick(interval: Duration, faults: &mut watch::Receiver<Option<String>>) -> bool {
-    tokio::select! {
-        () = periodic::sleep(interval) => true,
-        _ = faults.changed() => false,
     }
 }
 

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_sys::supervisor::Supervisor;
 use elastickv_sys::task;
-use tokio::sync::watch;
 
 use crate::replica::Replica;
 
@@ -16,7 +16,7 @@ const CHECKS_PER_DEADLINE: u32 = 10;
 
 /// Starts a thread that reports a fault if a call to `apply` takes longer than `deadline`. An async task is not enough,
 /// because the hanging call may block the worker thread that runs the timers.
-pub fn start(replica: &Arc<Replica>, deadline: Duration, faults: watch::Sender<Option<String>>) {
+pub fn start(replica: &Arc<Replica>, deadline: Duration, supervisor: Supervisor) {
     // In simulation tests, the clock exists only inside the async runtime, so a separate thread cannot use it.
     if !task::has_threads() {
         return;
@@ -26,7 +26,7 @@ pub fn start(replica: &Arc<Replica>, deadline: Duration, faults: watch::Sender<O
         while let Some(busy) = replica.upgrade().map(|replica| replica.applying_for()) {
             if let Some(busy) = busy.filter(|busy| *busy > deadline) {
                 let text = format!("applying an entry of group {group} has not finished for {busy:?}");
-                return report_fault(&faults, text);
+                return supervisor.fail(text);
             }
             std::thread::sleep(deadline / CHECKS_PER_DEADLINE);
         }
@@ -34,10 +34,6 @@ pub fn start(replica: &Arc<Replica>, deadline: Duration, faults: watch::Sender<O
     if let Err(error) = task::thread("watchdog", check) {
         tracing::warn!(%group, %error, "cannot start the thread that detects a hanging apply");
     }
-}
-
-pub fn report_fault(faults: &watch::Sender<Option<String>>, reason: String) {
-    faults.send_if_modified(|fault| fault.is_none() && fault.replace(reason).is_none());
 }
 
 #[cfg(test)]
@@ -55,8 +51,8 @@ mod tests {
         let engine = Arc::new(LsmEngine::open(dir.path(), LsmOptions::default()).unwrap());
         let replica =
             Arc::new(Replica::open(GroupId::CONTROL, engine, NodeKeys::none(), clock.clone()).unwrap());
-        let (deadline, (faults, mut fault)) = (Duration::from_millis(10), watch::channel(None));
-        start(&replica, deadline, faults);
+        let (deadline, supervisor) = (Duration::from_millis(10), Supervisor::default());
+        start(&replica, deadline, supervisor.clone());
         let (_unblock, blocked) = std::sync::mpsc::channel::<()>();
         let applying = replica.clone();
         task::spawn(async move {
@@ -64,7 +60,7 @@ mod tests {
             clock.advance(deadline * 2);
             blocked.recv()
         });
-        let fault = fault.wait_for(Option::is_some).await.unwrap().clone().unwrap();
+        let fault = supervisor.wait_for_fault().await;
         assert!(fault.contains("has not finished"), "{fault}");
     }
 }

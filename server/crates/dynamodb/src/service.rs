@@ -9,7 +9,6 @@ use std::time::Duration;
 use elastickv_store::Store;
 use elastickv_sys::clock::SharedClock;
 use elastickv_sys::random::SharedRandom;
-use elastickv_sys::task;
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
@@ -65,7 +64,7 @@ impl DynamodbService {
     /// nodes.
     pub fn start(store: Store, settings: DynamodbSettings) -> io::Result<Arc<Self>> {
         let executor = Executor::start(store.clone(), settings.random.clone(), settings.gc_retention)?;
-        task::spawn(maintenance::run(executor.clone()));
+        maintenance::start(executor.clone());
         Ok(Arc::new(Self { store, settings, executor, closing: watch::Sender::new(false) }))
     }
 

@@ -89,7 +89,7 @@ pub type KeyValue = (Bytes, Bytes);
 /// Key-value pairs in the requested direction. The iterator ends after an error.
 pub type KeyValueIter<'v> = Box<dyn Iterator<Item = Result<KeyValue>> + Send + 'v>;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
 pub enum Direction {
     Forward,
     Backward,

@@ -4,9 +4,10 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use elastickv_sys::files::SharedFiles;
-use elastickv_sys::task;
+use elastickv_sys::{random, task};
 use elastickv_types::{GroupId, LogId, LogIndex};
 use parking_lot::{Condvar, Mutex};
 
@@ -29,6 +30,8 @@ struct OpenLog {
     shared: Arc<SharedLogState>,
     max_payload: u64,
     writer: Mutex<Option<JoinHandle<()>>>,
+    /// In a simulated cluster, the writer has no thread. It is taken out while it works.
+    simulated_writer: Mutex<Option<LogWriter>>,
 }
 
 impl fmt::Debug for Log {
@@ -63,9 +66,14 @@ impl Log {
         let max_payload = options.max_payload_bytes;
         let journal = Journal::at(position, preallocator, options.stopwatch.clone());
         let writer = LogWriter::new(Arc::clone(&shared), journal, log_dir, options)?;
-        let writer = task::thread(&format!("log-{group}"), move || writer.run());
-        let writer = writer.map_err(LogError::io("starting a thread for", dir))?;
-        Ok(Self { open: Arc::new(OpenLog { shared, max_payload, writer: Mutex::new(Some(writer)) }) })
+        let (writer, simulated_writer) = if task::is_simulated() {
+            (None, Some(writer))
+        } else {
+            let thread = task::thread(&format!("log-{group}"), move || writer.run());
+            (Some(thread.map_err(LogError::io("starting a thread for", dir))?), None)
+        };
+        let (writer, simulated_writer) = (writer.into(), simulated_writer.into());
+        Ok(Self { open: Arc::new(OpenLog { shared, max_payload, writer, simulated_writer }) })
     }
 
     /// Appends entries to the log. They are readable as soon as this call returns. `done` runs when they are durable.
@@ -81,6 +89,9 @@ impl Log {
         }
         state.append(&entries, self.open.max_payload)?;
         let work = if entries.is_empty() { WriterTask::Nothing } else { WriterTask::Append(entries) };
+        if task::is_simulated() && state.queue.is_empty() {
+            task::spawn(self.open.clone().write_after_simulated_sync());
+        }
         state.enqueue(work, done);
         drop(state);
         self.open.shared.wake.notify_one();
@@ -231,6 +242,7 @@ impl Log {
                 state.enqueue(work, done);
                 drop(state);
                 self.open.shared.wake.notify_one();
+                self.open.write_simulated();
             }
             Err(refusal) => {
                 drop(state);
@@ -278,6 +290,21 @@ impl Log {
 }
 
 impl OpenLog {
+    /// Most syncs take a millisecond, and a few stall.
+    async fn write_after_simulated_sync(self: Arc<Self>) {
+        let longest = if random::fast_u64().is_multiple_of(200) { 300 } else { 1 };
+        task::sleep(Duration::from_millis(1 + random::fast_u64() % longest)).await;
+        self.write_simulated();
+    }
+
+    /// Has no effect outside of a simulated cluster.
+    fn write_simulated(&self) {
+        let writer = self.simulated_writer.lock().take();
+        if let Some(writer) = writer.and_then(LogWriter::run_while_busy) {
+            *self.simulated_writer.lock() = Some(writer);
+        }
+    }
+
     fn shut_down(&self) {
         let writer = {
             let mut state = self.shared.state.lock();
@@ -285,6 +312,7 @@ impl OpenLog {
             self.shared.wake.notify_one();
             self.writer.lock().take()
         };
+        self.write_simulated();
         // A callback on the writer thread may drop the last handle. The writer thread must not join itself.
         let other_thread = writer.filter(|writer| writer.thread().id() != std::thread::current().id());
         if other_thread.is_some_and(|writer| task::in_place(|| writer.join()).is_err()) {

@@ -81,7 +81,7 @@ impl Preallocator {
     /// Starts creating the next segment, unless it exists or is being created.
     pub(crate) fn preallocate_next(&mut self, preallocation: Preallocation) -> Result<(), LogError> {
         self.preallocation = preallocation;
-        if self.ready.is_empty() && self.pending.is_none() {
+        if self.ready.is_empty() && self.pending.is_none() && !task::is_simulated() {
             self.create_in_background(Duration::ZERO)
         } else {
             Ok(())

@@ -16,7 +16,7 @@ use elastickv_types::LogId;
 
 use crate::journal::Journal;
 use crate::recovery::LogDir;
-use crate::state::{LogCallback, LogSpace, QueuedCall, SharedLogState, WriterTask, WrittenEntry};
+use crate::state::{LogCallback, LogSpace, LogState, QueuedCall, SharedLogState, WriterTask, WrittenEntry};
 use crate::{LogError, LogOptions, Vote};
 
 pub(crate) struct LogWriter {
@@ -77,21 +77,27 @@ impl LogWriter {
     }
 
     pub(crate) fn run(mut self) {
-        let panic_guard = PanicGuard(Arc::clone(&self.shared));
-        loop {
-            let (outcome, last) = match self.wait() {
-                WakeReason::Calls(committed) => (self.work(committed), false),
-                WakeReason::Idle(committed) => (self.idle(committed), false),
-                WakeReason::Closing(committed) => (self.close(committed), true),
-            };
-            if let Err(fault) = &outcome {
-                self.fail(fault);
-            }
-            if last || outcome.is_err() {
-                break;
-            }
+        let _panic_guard = PanicGuard(Arc::clone(&self.shared));
+        while self.step() {}
+    }
+
+    /// Like [`Self::run`], but never waits. Returns the writer unless the log has stopped.
+    pub(crate) fn run_while_busy(mut self) -> Option<Self> {
+        let is_busy = |state: &LogState| !state.queue.is_empty() || state.closing;
+        while is_busy(&self.shared.state.lock()) {
+            self.step().then_some(())?;
         }
-        drop(panic_guard);
+        Some(self)
+    }
+
+    /// Returns whether the log is still running.
+    fn step(&mut self) -> bool {
+        let (outcome, is_last) = match self.wait() {
+            WakeReason::Calls(committed) => (self.work(committed), false),
+            WakeReason::Idle(committed) => (self.idle(committed), false),
+            WakeReason::Closing(committed) => (self.close(committed), true),
+        };
+        outcome.inspect_err(|fault| self.fail(fault)).is_ok() && !is_last
     }
 
     fn wait(&mut self) -> WakeReason {

@@ -30,7 +30,7 @@ impl KeyVersion {
     }
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
 pub struct KeyHistory {
     /// The versions, newest first.
     pub versions: Vec<KeyVersion>,

@@ -6,7 +6,7 @@ use crate::row_reader::RowReader;
 use crate::rowkey::RowKey;
 
 /// A value with its commit timestamp and expiry time.
-#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug, serde::Serialize, serde::Deserialize)]
 #[debug("ReadValue({} bytes at {commit_ts})", value.len())]
 pub struct ReadValue {
     pub value: Bytes,

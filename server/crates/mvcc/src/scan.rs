@@ -27,7 +27,7 @@ impl PageLimit {
 }
 
 /// One key of a page. The value is empty if only keys were requested.
-#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug, serde::Serialize, serde::Deserialize)]
 #[debug("ScannedPair({} and {} bytes)", key.len(), value.len())]
 pub struct ScannedPair {
     pub key: Bytes,

@@ -32,7 +32,7 @@ pub struct ScanRequest {
 }
 
 /// A position in a scan, with the parameters of the scan.
-#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug, serde::Serialize, serde::Deserialize)]
 // The position is a user key, so debug output shows only its length.
 #[debug("ScanToken({direction:?} at {at}, position of {} bytes)", position.len())]
 pub struct ScanToken {

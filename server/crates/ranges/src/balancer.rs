@@ -21,7 +21,6 @@ use std::time::Duration;
 use elastickv_consensus::{GroupError, GroupHandle};
 use elastickv_fsm::{Catalog, CatalogCommand, Command, CommandAnswer, RangeChange};
 use elastickv_store::{Store, StoreError};
-use elastickv_sys::task;
 use elastickv_types::{NodeName, Term};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -86,12 +85,13 @@ impl Balancer {
     pub fn start(store: &Store, node: Arc<dyn LocalNode>) -> Arc<Self> {
         let (mover, statistics) = (Mover::register(store), Statistics::start(store));
         let reporter = Arc::new(Reporter { node, mover, statistics, catch_up_goals: Default::default() });
-        store.register_for_members(reporter.clone());
-        store.register_for_groups(Arc::new(replicas::MembershipSteps));
+        store.register(reporter.clone());
+        store.register(Arc::new(replicas::MembershipSteps));
         let (wake, finished_tasks, failed_tasks) = Default::default();
         let parts = BalancerParts { store: store.clone(), reporter, wake, finished_tasks, failed_tasks };
         let balancer = Arc::new(Self { parts: Arc::new(parts), leader: Mutex::default() });
-        task::spawn(balancer.clone().run());
+        let running = balancer.clone();
+        balancer.parts.control().while_leading("balancer", move || running.clone().run());
         balancer
     }
 
@@ -131,6 +131,7 @@ impl Balancer {
         let BalancerParts { store, wake, .. } = &*self.parts;
         let heartbeat = self.parts.control().config().heartbeat;
         let mut pause = heartbeat;
+        let _forget_term = scopeguard::guard((), |()| drop(self.leader.lock().take()));
         while !store.is_stopping() {
             // A change is usually followed by another one, so the rounds slow down gradually.
             pause = match tokio::time::timeout(pause, wake.notified()).await {
@@ -138,9 +139,7 @@ impl Balancer {
                 Err(_) => (pause + heartbeat / 2).min(heartbeat * HEARTBEATS_PER_IDLE_ROUND),
             };
             let catalog = store.groups().catalog();
-            if store.leading_term().is_none() {
-                self.leader.lock().take();
-            } else if (catalog.placement.is_some() || !catalog.groups.is_empty())
+            if (catalog.placement.is_some() || !catalog.groups.is_empty())
                 && let Err(error) = self.round().await
             {
                 tracing::debug!(%error, "the balancer has skipped a round");

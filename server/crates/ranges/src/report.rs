@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use elastickv_consensus::{GroupHandle, GroupStatus, Member, MemberProgress};
 use elastickv_fsm::serialized;
-use elastickv_store::{MemberProcedure, Store, StoreError};
+use elastickv_store::{Call, Procedure, StoreError};
 use elastickv_types::{FullNodeId, GroupId, LogIndex, MoveId, ReplicaId, Term};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -96,13 +96,17 @@ impl CatchUpGoals {
     }
 }
 
-impl MemberProcedure for Reporter {
+impl Procedure for Reporter {
     const NAME: &'static str = "ranges.report";
     /// The `usage_hash` of the last report that the caller has received.
     type Request = Option<u64>;
     type Response = Report;
 
-    async fn execute(&self, store: &Store, known_hash: &Option<u64>) -> Result<Report, StoreError> {
+    async fn execute(
+        &self,
+        Call { store, .. }: Call<'_>,
+        known_hash: &Option<u64>,
+    ) -> Result<Report, StoreError> {
         let usage = self.statistics.ranges();
         let mut report = Report {
             node: self.node.facts(),

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use elastickv_store::{CallOrigin, Procedure, Store, StoreError};
+use elastickv_store::{Call, Procedure, Store, StoreError};
 use elastickv_sys::task;
-use prost::Message;
+use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 pub use patterns::wildcard_bytes;
@@ -25,23 +25,13 @@ const BATCH_BYTES: usize = 1 << 20;
 /// A batch of this size is delivered directly on a worker of the runtime.
 const QUICK_MESSAGES: usize = 32;
 
-#[derive(Clone, PartialEq, prost::Message, derive_more::Debug)]
-#[prost(skip_debug)]
+#[derive(Clone, PartialEq, Default, Serialize, Deserialize, derive_more::Debug)]
 #[debug("PublishedMessage")]
 pub struct PublishedMessage {
-    #[prost(bytes = "bytes", tag = "1")]
     pub channel: Bytes,
-    #[prost(bytes = "bytes", tag = "2")]
     pub payload: Bytes,
     /// Whether the channel is a shard channel.
-    #[prost(bool, tag = "3")]
     pub is_sharded: bool,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct MessageBatch {
-    #[prost(message, repeated, tag = "1")]
-    messages: Vec<PublishedMessage>,
 }
 
 type QueuedMessage = (PublishedMessage, OwnedSemaphorePermit);
@@ -61,7 +51,9 @@ impl PubSub {
         let (subscribers, dropped_messages) = (Arc::<Subscribers>::default(), Arc::<AtomicU64>::default());
         let (queue, queued) = mpsc::unbounded_channel();
         store.register(subscribers.clone());
-        task::spawn(send_to_members(store.clone(), queued, dropped_messages.clone()));
+        store
+            .supervisor()
+            .start("Redis messages", send_to_members(store.clone(), queued, dropped_messages.clone()));
         Self {
             store,
             subscribers,
@@ -74,7 +66,7 @@ impl PubSub {
     /// Returns the number of subscribers that received the message, on all nodes.
     pub async fn publish(&self, message: PublishedMessage) -> u64 {
         let local = self.subscribers.deliver(&message);
-        let remote = self.store.call_members::<Subscribers>(&MessageBatch { messages: vec![message] }).await;
+        let remote = self.store.call_members::<Subscribers>(&vec![message]).await;
         remote.into_iter().fold(local, |sum, (_, count)| sum.saturating_add(count))
     }
 
@@ -82,7 +74,8 @@ impl PubSub {
     pub fn publish_in_background(&self, messages: Vec<PublishedMessage>) {
         for message in messages {
             self.subscribers.deliver(&message);
-            let bytes = u32::try_from(message.encoded_len() + MESSAGE_OVERHEAD_BYTES).unwrap_or(u32::MAX);
+            let bytes = u32::try_from(message.channel.len() + message.payload.len() + MESSAGE_OVERHEAD_BYTES)
+                .unwrap_or(u32::MAX);
             let permit = self.free_queue_bytes.clone().try_acquire_many_owned(bytes);
             if !permit.is_ok_and(|permit| self.queue.send((message, permit)).is_ok()) {
                 self.dropped_messages.fetch_add(1, Ordering::Relaxed);
@@ -104,7 +97,7 @@ async fn send_to_members(
             messages.push(message);
             permit.merge(its_permit);
         }
-        store.call_members::<Subscribers>(&MessageBatch { messages }).await;
+        store.call_members::<Subscribers>(&messages).await;
         let dropped = dropped_messages.swap(0, Ordering::Relaxed);
         if dropped > 0 {
             tracing::warn!(dropped, "published messages were not sent to other members: the queue is full");
@@ -114,13 +107,13 @@ async fn send_to_members(
 
 impl Procedure for Subscribers {
     const NAME: &'static str = "redis.publish";
-    type Request = MessageBatch;
+    type Request = Vec<PublishedMessage>;
     /// The number of deliveries.
     type Response = u64;
 
-    async fn execute(&self, batch: Arc<MessageBatch>, _: CallOrigin) -> Result<u64, StoreError> {
-        let deliver = || batch.messages.iter().map(|message| self.deliver(message)).sum();
+    async fn execute(&self, _: Call<'_>, messages: &Self::Request) -> Result<u64, StoreError> {
+        let deliver = || messages.iter().map(|message| self.deliver(message)).sum();
         // Matching many messages against many patterns can take seconds.
-        Ok(if batch.messages.len() <= QUICK_MESSAGES { deliver() } else { task::in_place(deliver) })
+        Ok(if messages.len() <= QUICK_MESSAGES { deliver() } else { task::in_place(deliver) })
     }
 }

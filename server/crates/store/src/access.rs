@@ -5,21 +5,20 @@ use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use elastickv_consensus::Member;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_tls::PresentedCertificate;
 use elastickv_types::NodeName;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
-use crate::{CallOrigin, Destination, Store, StoreError};
+use crate::{Store, StoreError};
 
 /// The log target of audit lines. They are written at any log level.
 pub const AUDIT_TARGET: &str = "audit";
 
 /// No role includes another role. For example, `admin` can manage keys but cannot read data.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
     Read,
@@ -59,7 +58,6 @@ pub struct AccessKey {
 #[derive(Clone, Copy, Debug)]
 pub struct Requester<'a> {
     pub identity: &'a Identity,
-    pub origin: CallOrigin,
     /// Identifies the request in the logs of all nodes that handle it.
     pub request_id: &'a str,
     /// The request comes from the code of this server, not from a client.
@@ -148,14 +146,9 @@ impl AuditLine<'_> {
     }
 }
 
-impl<'a> Requester<'a> {
+impl Requester<'_> {
     /// The server itself. It has already checked the role of the client, if there is one.
-    pub const INTERNAL: Self =
-        Self { identity: &Identity::Anonymous, origin: CallOrigin::Local, request_id: "", is_internal: true };
-
-    pub(crate) fn via(self, leader: Member) -> Destination<'a> {
-        Destination { member: leader, request_id: self.request_id }
-    }
+    pub const INTERNAL: Self = Self { identity: &Identity::Anonymous, request_id: "", is_internal: true };
 }
 
 impl Role {
@@ -202,21 +195,11 @@ impl Identity {
         }
     }
 
-    /// Like [`Self::has`]. But a node may forward a read or a write, because it has authorized the client itself.
-    pub fn may_use(&self, role: Role, origin: CallOrigin) -> bool {
-        self.has(role) || (self.is_forwarding(origin) && !role.is_privileged())
-    }
-
-    /// Whether the caller is a node that forwards a request. Without authentication, every caller can claim this.
-    pub fn is_forwarding(&self, origin: CallOrigin) -> bool {
-        matches!(self, Identity::Node(_) | Identity::Anonymous) && origin == CallOrigin::Forwarded
-    }
-
-    pub(crate) fn require(&self, needs: Role, origin: CallOrigin) -> Result<(), StoreError> {
-        match self.may_use(needs, origin) || SafetyRule::Roles.is_disabled() {
-            true => Ok(()),
-            false => Err(StoreError::Denied { identity: self.clone(), needs }),
+    pub fn require(&self, needs: Role) -> Result<(), StoreError> {
+        if self.has(needs) || SafetyRule::Roles.is_disabled() {
+            return Ok(());
         }
+        Err(StoreError::Denied { identity: self.to_string(), needs })
     }
 }
 
@@ -272,7 +255,7 @@ impl Store {
             log_refusal(actor.as_deref().unwrap_or("unknown"), "Unauthenticated");
             AccessError::Unauthenticated(message)
         })?;
-        if let Err(denied) = needs.iter().try_for_each(|role| identity.require(*role, CallOrigin::Local)) {
+        if let Err(denied) = needs.iter().try_for_each(|role| identity.require(*role)) {
             log_refusal(&identity.to_string(), "NotPermitted");
             return Err(AccessError::Denied(denied.to_string()));
         }

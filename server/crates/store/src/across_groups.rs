@@ -30,8 +30,9 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::{ErrorKind, Group, GroupProcedure, StepRejection, Store, StoreError};
+use crate::{Call, CallKind, ErrorKind, Group, Procedure, StepRejection, Store, StoreError};
 pub(crate) use outcome_batches::OutcomeBatches;
+pub(crate) use recovery::recover_transactions;
 pub(crate) use split::{first_key, split_write};
 
 /// The longest pause before a transaction is tried again, after it had to give way to another one.
@@ -65,16 +66,15 @@ enum Vote {
 
 struct Prepare;
 
-impl GroupProcedure for Prepare {
+impl Procedure for Prepare {
     const NAME: &'static str = "transaction.prepare";
-    const IS_IDEMPOTENT: bool = false;
+    const KIND: CallKind = CallKind::Write;
     type Request = (TransactionId, GroupId, Share);
     type Response = Vote;
 
     async fn execute(
         &self,
-        _: &Store,
-        group: &Arc<Group>,
+        Call { group, .. }: Call<'_>,
         request: &Self::Request,
     ) -> Result<Vote, StoreError> {
         let (id, coordinator, share) = request;
@@ -93,15 +93,14 @@ impl GroupProcedure for Prepare {
 
 struct Settle;
 
-impl GroupProcedure for Settle {
+impl Procedure for Settle {
     const NAME: &'static str = "transaction.settle";
     type Request = (TransactionId, Option<Timestamp>);
     type Response = ();
 
     async fn execute(
         &self,
-        _: &Store,
-        group: &Arc<Group>,
+        Call { group, .. }: Call<'_>,
         (id, commit_ts): &Self::Request,
     ) -> Result<(), StoreError> {
         Ok(group.settle(*id, *commit_ts).await?)
@@ -167,8 +166,8 @@ impl Plan {
 
 impl Store {
     pub(crate) fn start_transactions(&self) {
-        self.register_for_groups(Arc::new(Prepare));
-        self.register_for_groups(Arc::new(Settle));
+        self.register(Arc::new(Prepare));
+        self.register(Arc::new(Settle));
         outcome_batches::start(self);
         parallel::start(self);
         recovery::start(self);

@@ -12,7 +12,7 @@ use elastickv_txn::{ReadAt, ReadFailure};
 use elastickv_types::{GroupId, Timestamp};
 use futures_util::future::{join_all, try_join_all};
 
-use crate::{Group, GroupProcedure, MemberProcedure, Store, StoreError};
+use crate::{Call, Procedure, Store, StoreError};
 
 #[derive(Default, Debug)]
 pub(crate) struct ClusterClock {
@@ -25,15 +25,14 @@ pub(crate) struct ClusterClock {
 /// Returns the time of a leader. If the request has a timestamp, the leader first advances its clock to it.
 struct ReadClock;
 
-impl GroupProcedure for ReadClock {
+impl Procedure for ReadClock {
     const NAME: &'static str = "clock.group";
     type Request = Option<Timestamp>;
     type Response = Timestamp;
 
     async fn execute(
         &self,
-        _: &Store,
-        group: &Arc<Group>,
+        Call { group, .. }: Call<'_>,
         to: &Option<Timestamp>,
     ) -> Result<Timestamp, StoreError> {
         let time = match to {
@@ -47,15 +46,15 @@ impl GroupProcedure for ReadClock {
 /// [`ReadClock`] for several groups with one call. It fails unless the member leads all of them.
 struct ReadClocks;
 
-impl MemberProcedure for ReadClocks {
+impl Procedure for ReadClocks {
     const NAME: &'static str = "clock.member";
     type Request = (Vec<GroupId>, Option<Timestamp>);
     type Response = Timestamp;
 
-    async fn execute(&self, store: &Store, (ids, to): &Self::Request) -> Result<Timestamp, StoreError> {
+    async fn execute(&self, call: Call<'_>, (ids, to): &Self::Request) -> Result<Timestamp, StoreError> {
         let read = |id: &GroupId| {
-            let group = store.groups().by_id(*id).ok_or(StoreError::NoLeader);
-            async move { ReadClock.execute(store, &group?, to).await }
+            let group = call.store.groups().by_id(*id).ok_or(StoreError::NoLeader);
+            async move { ReadClock.execute(Call { group: &group?, ..call }, to).await }
         };
         Ok(latest(try_join_all(ids.iter().map(read)).await?))
     }
@@ -67,8 +66,8 @@ fn latest(times: Vec<Timestamp>) -> Timestamp {
 
 impl Store {
     pub(crate) fn register_clock_calls(&self) {
-        self.register_for_groups(Arc::new(ReadClock));
-        self.register_for_members(Arc::new(ReadClocks));
+        self.register(Arc::new(ReadClock));
+        self.register(Arc::new(ReadClocks));
     }
 
     /// A timestamp at or above all acknowledged commits, and below all future commits. This node must lead the control

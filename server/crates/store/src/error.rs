@@ -1,15 +1,14 @@
 //! The errors of the store. Their texts contain no keys and no values.
 
-use std::collections::HashMap;
-use std::sync::Arc;
+use std::borrow::Cow;
 use std::time::Duration;
 
 use elastickv_consensus::GroupError;
-use elastickv_mvcc::RowError;
 use elastickv_txn::{LimitError, MemoryExhausted, ReadFailure, WriteError};
 use elastickv_types::FullNodeId;
+use serde::{Deserialize, Serialize};
 
-use crate::{Identity, Role, StepRejection};
+use crate::{Role, StepRejection};
 
 /// What a client can do about an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,10 +30,10 @@ pub enum ErrorKind {
     Damaged,
 }
 
-#[derive(Clone, Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum StoreError {
     #[error(transparent)]
-    Read(Arc<ReadFailure>),
+    Read(#[from] ReadFailure),
     #[error(transparent)]
     Write(#[from] WriteError),
     #[error(transparent)]
@@ -43,7 +42,7 @@ pub enum StoreError {
     #[error("{}", .0.first().map_or("no reason was given", |first| &first.message))]
     Rejected(Vec<StepRejection>),
     #[error("permission denied: {identity} needs {}", .needs.requirement())]
-    Denied { identity: Identity, needs: Role },
+    Denied { identity: String, needs: Role },
     #[error("keys that start with the bytes ff ff are reserved for Redis and DynamoDB data")]
     ReservedKey,
     #[error("no leader can be reached; try again")]
@@ -51,9 +50,9 @@ pub enum StoreError {
     #[error("a data group has no leader or no quorum; try again, or run `elastickv-admin doctor`")]
     DataGroupUnavailable,
     #[error("{0} before the read was confirmed")]
-    ReadInterrupted(&'static str),
+    ReadInterrupted(Cow<'static, str>),
     #[error("{0} after the write was accepted; its outcome is unknown")]
-    WriteInterrupted(&'static str),
+    WriteInterrupted(Cow<'static, str>),
     #[error("this node is stopping")]
     Stopping,
     #[error("this node is too far behind the leader")]
@@ -66,35 +65,13 @@ pub enum StoreError {
     ReadTimedOut(Duration),
     #[error(transparent)]
     Memory(#[from] MemoryExhausted),
-    #[error("another member runs an older release without {0:?}; upgrade all members")]
-    UnknownProcedure(String),
     #[error("a member does not answer")]
     Unreachable,
     #[error("cannot decode a message from another member")]
     MalformedMessage,
-    #[error(transparent)]
-    Remote(Arc<RemoteError>),
-}
-
-/// An error that another member has returned.
-#[derive(thiserror::Error, derive_more::Debug)]
-#[error("{message}")]
-#[debug("RemoteError({reason}: {message})")]
-pub struct RemoteError {
-    pub kind: ErrorKind,
-    /// The member has done nothing, because it is not the leader or is not ready.
-    pub needs_leader: bool,
-    pub message: String,
-    /// The status code of the transport. With `reason` and `facts`, an adapter can pass the error on unchanged.
-    pub code: i32,
-    pub reason: String,
-    pub facts: HashMap<String, String>,
-}
-
-impl From<ReadFailure> for StoreError {
-    fn from(failure: ReadFailure) -> Self {
-        Self::Read(Arc::new(failure))
-    }
+    /// Another member does not accept calls from this node. `reason` is the stable name of the cause.
+    #[error("{message}")]
+    Refused { reason: String, message: String },
 }
 
 impl StoreError {
@@ -117,68 +94,61 @@ impl StoreError {
             | Self::Stopping
             | Self::Lagging
             | Self::Unreachable
-            | Self::UnknownProcedure(_) => ErrorKind::Unavailable,
+            | Self::Refused { .. } => ErrorKind::Unavailable,
             Self::WriteInterrupted(_) => ErrorKind::OutcomeUnknown,
             Self::TooManyCalls | Self::TooManyLongReads | Self::Memory(_) => ErrorKind::Busy,
             Self::MalformedMessage => ErrorKind::Damaged,
-            Self::Remote(error) => error.kind,
         }
     }
 
     /// Whether nothing was done, because a group does not serve a key of the request.
     pub fn is_moved(&self) -> bool {
-        match self {
-            Self::Read(failure) => matches!(**failure, ReadFailure::NotOwner),
-            Self::Write(error) => *error == WriteError::NotOwner,
-            _ => self.has_remote_reason("RangeMoved"),
-        }
+        matches!(self, Self::Read(ReadFailure::NotOwner) | Self::Write(WriteError::NotOwner))
     }
 
     /// Whether nothing was done, because the node that was asked has no quorum.
     pub(crate) fn lacks_quorum(&self) -> bool {
-        match self {
-            Self::Read(failure) => matches!(**failure, ReadFailure::Group(_)),
-            Self::Write(error) => *error == WriteError::Group(GroupError::NoQuorum),
-            _ => self.has_remote_reason("NoQuorum"),
-        }
+        matches!(
+            self,
+            Self::Read(ReadFailure::Group(_)) | Self::Write(WriteError::Group(GroupError::NoQuorum))
+        )
     }
 
     pub(crate) fn is_changed_read(&self) -> bool {
-        matches!(self, Self::Write(WriteError::Conflict { .. })) || self.has_remote_reason("Conflict")
-    }
-
-    fn has_remote_reason(&self, reason: &str) -> bool {
-        matches!(self, Self::Remote(error) if error.reason == reason)
+        matches!(self, Self::Write(WriteError::Conflict { .. }))
     }
 
     /// The leader that another member has named in its refusal.
     pub(crate) fn named_leader(&self) -> Option<FullNodeId> {
-        let Self::Remote(error) = self else { return None };
-        error.facts.get("leader").map(|name| FullNodeId::of_name(name))
+        match self.group_error()? {
+            GroupError::NotLeader { leader } => *leader,
+            _ => None,
+        }
     }
 
     /// Whether nothing was proposed, and the request may succeed on the leader.
     pub(crate) fn needs_leader(&self) -> bool {
+        matches!(self, Self::NoLeader) || matches!(self.group_error(), Some(GroupError::NotLeader { .. }))
+    }
+
+    fn group_error(&self) -> Option<&GroupError> {
         match self {
-            Self::Read(failure) => matches!(**failure, ReadFailure::Group(GroupError::NotLeader { .. })),
-            Self::Write(WriteError::Group(GroupError::NotLeader { .. })) | Self::NoLeader => true,
-            Self::Remote(error) => error.needs_leader,
-            _ => false,
+            Self::Read(ReadFailure::Group(error)) | Self::Write(WriteError::Group(error)) => Some(error),
+            _ => None,
         }
     }
 }
 
 fn read_kind(failure: &ReadFailure) -> ErrorKind {
     match failure {
-        ReadFailure::Group(_) | ReadFailure::NotOwner => ErrorKind::Unavailable,
+        ReadFailure::Group(_) | ReadFailure::NotOwner | ReadFailure::NoKey(_) => ErrorKind::Unavailable,
         ReadFailure::Memory(_) => ErrorKind::Busy,
-        ReadFailure::Rows(error) if error.waits_for().is_some() => ErrorKind::Unavailable,
-        ReadFailure::Rows(RowError::ReadTimestampCompacted { .. }) => ErrorKind::Conflict,
-        ReadFailure::Rows(RowError::MalformedToken { .. } | RowError::ForeignToken { .. })
+        ReadFailure::Compacted { .. } => ErrorKind::Conflict,
+        ReadFailure::BadToken(_)
         | ReadFailure::Limit(_)
         | ReadFailure::InFuture { .. }
         | ReadFailure::ScanTooLarge { .. } => ErrorKind::Invalid,
-        ReadFailure::Rows(_) => ErrorKind::Damaged,
+        ReadFailure::PlaintextRow | ReadFailure::Damaged(_) => ErrorKind::Damaged,
     }
 }
 

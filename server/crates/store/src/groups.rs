@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use elastickv_consensus::GroupHandle;
 use elastickv_fsm::{Catalog, Mutations};
-use elastickv_sys::{periodic, random};
+use elastickv_sys::random;
 use elastickv_txn::Coordinator;
 use elastickv_types::{GroupId, ReplicaId, StoreId, TransactionId};
 use parking_lot::{Mutex, RwLock};
@@ -98,7 +98,7 @@ impl Deref for Group {
 
 impl Group {
     fn start(coordinator: Coordinator) -> Arc<Self> {
-        let quorum = watch_quorum(coordinator.group().clone());
+        let quorum = watch_quorum(coordinator.group());
         Arc::new(Self {
             coordinator,
             quorum,
@@ -156,17 +156,16 @@ impl Group {
     }
 }
 
-fn watch_quorum(group: GroupHandle) -> watch::Receiver<bool> {
-    let (sender, receiver) = watch::channel(true);
-    elastickv_sys::task::spawn(async move {
-        loop {
+fn watch_quorum(group: &GroupHandle) -> watch::Receiver<bool> {
+    let (sender, receiver) = watch::channel(group.has_quorum());
+    group.supervisor().repeat(
+        "quorum",
+        group.config().heartbeat,
+        (group.clone(), sender),
+        |(group, sender)| async move {
             let has_quorum = group.has_quorum();
             sender.send_if_modified(|current| std::mem::replace(current, has_quorum) != has_quorum);
-            tokio::select! {
-                () = periodic::sleep(group.config().heartbeat) => {}
-                () = sender.closed() => return,
-            }
-        }
-    });
+        },
+    );
     receiver
 }

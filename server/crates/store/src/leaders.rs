@@ -8,7 +8,7 @@ use elastickv_types::{FullNodeId, GroupId};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
-use crate::{MemberProcedure, Store, StoreError};
+use crate::{Call, Procedure, Store, StoreError};
 
 /// For each data group, the node to try next.
 pub(crate) type LeaderHints = Mutex<HashMap<GroupId, FullNodeId>>;
@@ -16,19 +16,23 @@ pub(crate) type LeaderHints = Mutex<HashMap<GroupId, FullNodeId>>;
 /// Asks a member which node leads a group.
 pub(crate) struct FindLeader;
 
-impl MemberProcedure for FindLeader {
+impl Procedure for FindLeader {
     const NAME: &'static str = "group.leader";
     type Request = GroupId;
     type Response = Option<FullNodeId>;
 
-    async fn execute(&self, store: &Store, id: &GroupId) -> Result<Self::Response, StoreError> {
+    async fn execute(
+        &self,
+        Call { store, .. }: Call<'_>,
+        id: &GroupId,
+    ) -> Result<Self::Response, StoreError> {
         Ok(store.known_leader(*id))
     }
 }
 
 impl Store {
     pub(crate) fn register_leader_calls(&self) {
-        self.register_for_members(Arc::new(FindLeader));
+        self.register(Arc::new(FindLeader));
     }
 
     pub fn me(&self) -> FullNodeId {

@@ -8,7 +8,6 @@ mod across_groups;
 mod cluster_clock;
 mod error;
 mod groups;
-mod internal_calls;
 mod leaders;
 mod procedure;
 mod read_limits;
@@ -20,7 +19,6 @@ mod scans;
 mod sealing;
 mod snapshot;
 mod transaction;
-mod transport;
 mod two_phase;
 mod watch;
 mod writers;
@@ -28,10 +26,10 @@ mod writes;
 
 use std::fmt::Debug;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use elastickv_consensus::Member;
+use elastickv_sys::supervisor::Supervisor;
 use elastickv_types::{GroupId, NodeName, Term};
 
 pub use elastickv_engine::Direction;
@@ -47,15 +45,13 @@ pub use access::{
     AUDIT_TARGET, AccessError, AccessKey, AuditLine, AuthenticationError, Authenticator, Credentials,
     Identity, Requester, Role, Roles,
 };
-pub use error::{ErrorKind, RemoteError, StoreError};
+pub use error::{ErrorKind, StoreError};
 pub use groups::{Group, Groups, SAMPLE_EVERY, Sample, replica_store_id};
-pub use internal_calls::{GroupProcedure, MemberProcedure};
-pub use procedure::{CallKind, EncodedCall, Procedure};
+pub use procedure::{Call, EncodedCall, Procedure, Transport, TransportError};
 pub use read_limits::Meter;
 pub use responses::EarlierResponse;
-pub use routing::{CallOrigin, REPEAT_WINDOW};
+pub use routing::{CallKind, CallOrigin, REPEAT_WINDOW};
 pub use transaction::{Freshness, PendingTransaction, Row, RowPage, Transaction, WriteSize};
-pub use transport::{Destination, Transport, TransportError, TransportFuture};
 pub use two_phase::StepRejection;
 pub use watch::ChangeBatch;
 pub use writers::{SupervisedWriter, WriterFailure, WriterFailures, supervise};
@@ -71,6 +67,8 @@ pub trait NodeState: Debug + Send + Sync {
 #[derive(Debug)]
 pub struct StoreParts {
     pub groups: Groups,
+    /// Runs the background tasks of the node.
+    pub supervisor: Supervisor,
     pub node: Arc<dyn NodeState>,
     pub transport: Arc<dyn Transport>,
     pub authenticator: Arc<dyn Authenticator>,
@@ -90,8 +88,6 @@ pub struct Store {
     read_changes: Arc<watch::ReadChanges>,
     read_queues: Arc<read_limits::ReadQueues>,
     outcome_batches: across_groups::OutcomeBatches,
-    /// Set once all members are known to support parallel commits.
-    may_stage: Arc<AtomicBool>,
     writer_failures: tokio::sync::watch::Sender<WriterFailures>,
 }
 
@@ -105,8 +101,7 @@ pub struct MemberInfo {
 
 impl Store {
     pub fn new(parts: StoreParts) -> Self {
-        let (procedures, leader_hints, cluster_clock, read_changes, outcome_batches, may_stage) =
-            Default::default();
+        let (procedures, leader_hints, cluster_clock, read_changes, outcome_batches) = Default::default();
         let parts = Arc::new(parts);
         let store = Self {
             parts,
@@ -116,16 +111,29 @@ impl Store {
             cluster_clock,
             read_changes,
             outcome_batches,
-            may_stage,
             writer_failures: Default::default(),
         };
         store.register_leader_calls();
         store.register_clock_calls();
-        store.register_for_groups(Arc::new(scans::Hold));
-        store.register_for_groups(Arc::new(two_phase::RollBack));
-        store.register_for_groups(store.read_changes.clone());
+        reads::register(&store);
+        scans::register(&store);
+        writes::register(&store);
+        two_phase::register(&store);
+        store.register(store.read_changes.clone());
         store.start_transactions();
         store
+    }
+
+    /// Starts the background work for a replica on this node. It ends when the replica stops.
+    pub fn start_tasks(&self, group: &Arc<Group>) {
+        let (store, its_group) = (self.clone(), group.clone());
+        let recover = move || across_groups::recover_transactions(store.clone(), its_group.clone());
+        group.group().while_leading("transaction recovery", recover);
+        sealing::start(self, group);
+    }
+
+    pub fn supervisor(&self) -> &Supervisor {
+        &self.parts.supervisor
     }
 
     pub fn groups(&self) -> &Groups {

@@ -1,51 +1,68 @@
-//! Procedures: code of an adapter that runs on the leader, or on all members.
+//! Procedures: the only way in which the store and its users call another member (ADR 71).
 //!
-//! Every member registers the same procedures. A call to another member contains only the name of the procedure and the
-//! encoded request, so a new adapter needs no RPC of its own.
+//! Every member registers the same procedures. A call contains the name of the procedure and the
+//! [serialized](elastickv_fsm::serialized) request. So a changed message needs a new name and a new cluster version.
 
 use std::collections::{HashMap, HashSet};
+use std::fmt::Debug;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_consensus::Member;
+use elastickv_fsm::serialized;
 use elastickv_sys::task;
-use elastickv_types::{FullNodeId, NodeName};
-use futures_util::future::{BoxFuture, FutureExt};
+use elastickv_types::{FullNodeId, GroupId, NodeName};
+use futures_util::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
-use prost::Message;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
-use crate::routing::RequestKind;
-use crate::{CallOrigin, Requester, Store, StoreError, TransportError};
+use crate::routing::Route;
+use crate::{CallKind, CallOrigin, Group, Store, StoreError};
 
 /// How long [`Store::call_members`] waits for a member.
 const MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Code that runs on the leader of a group, or on a chosen member. Its future is dropped if the caller stops waiting.
 pub trait Procedure: Send + Sync + 'static {
-    /// Other members send this name, so it must never change.
     const NAME: &'static str;
-    type Request: Message + Default;
-    type Response: Message + Default;
+    /// How [`Store::call_group`] treats the procedure.
+    const KIND: CallKind = CallKind::Read;
+    type Request: Serialize + DeserializeOwned + Send + Sync;
+    type Response: Serialize + DeserializeOwned + Send + 'static;
 
-    /// The future is dropped if the caller stops waiting.
     fn execute(
         &self,
-        request: Arc<Self::Request>,
-        origin: CallOrigin,
+        call: Call<'_>,
+        request: &Self::Request,
     ) -> impl Future<Output = Result<Self::Response, StoreError>> + Send;
 }
 
-/// Decides whether a call is repeated if its outcome is unknown.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum CallKind {
-    /// The call has no effect, so it can always be repeated.
-    Read,
-    /// A forwarded call is repeated within [`REPEAT_WINDOW`](crate::REPEAT_WINDOW). So the procedure must deduplicate
-    /// all calls whose origin is not [`CallOrigin::Local`].
-    Write,
-    /// Like `Write`, but the call may block indefinitely before it writes. So the window does not apply.
-    BlockingWrite,
+/// Where a procedure runs.
+#[derive(Clone, Copy, Debug)]
+pub struct Call<'a> {
+    pub store: &'a Store,
+    /// The group that the caller has named. For a call to a member, this is the control group.
+    pub group: &'a Arc<Group>,
+    pub origin: CallOrigin,
+}
+
+/// Sends calls to other members. The server implements this with gRPC.
+pub trait Transport: Debug + Send + Sync {
+    /// The member passes the call to [`Store::serve_call`], at most once. Dropping the future cancels the call.
+    fn send(&self, to: &Member, call: EncodedCall) -> BoxFuture<'static, Result<Bytes, TransportError>>;
+}
+
+#[derive(Debug)]
+pub enum TransportError {
+    /// The member is unreachable or not ready, so the call had no effect.
+    NotSent,
+    /// The call may have had an effect.
+    ConnectionLost,
+    /// The member has executed the call, but this node has no memory for the response.
+    NoMemory,
+    Failed(StoreError),
 }
 
 /// A call on its way to another member.
@@ -54,10 +71,15 @@ pub enum CallKind {
 pub struct EncodedCall {
     pub procedure: String,
     pub request: Bytes,
-    /// The receiver must refuse the call unless it is the leader.
-    pub needs_leader: bool,
-    /// See [`CallOrigin::Repeated`].
-    pub is_repeated: bool,
+    /// See [`crate::Requester::request_id`]. Empty unless the call is the request of a gRPC client.
+    pub request_id: String,
+}
+
+/// The role in which the receiver must execute a call.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum Addressee {
+    Member,
+    Leader { group: GroupId, kind: CallKind, origin: CallOrigin },
 }
 
 #[derive(Default)]
@@ -67,141 +89,136 @@ pub(crate) struct Procedures {
     silent_members: Mutex<HashSet<FullNodeId>>,
 }
 
-impl Procedures {
-    pub fn insert(&self, name: &'static str, procedure: Arc<dyn EncodedProcedure>) {
-        self.by_name.write().insert(name, procedure);
-    }
-}
-
-pub(crate) trait EncodedProcedure: Send + Sync {
-    fn execute_encoded<'a>(
-        &'a self,
-        store: &'a Store,
-        request: Bytes,
-        origin: CallOrigin,
-    ) -> BoxFuture<'a, Result<Bytes, StoreError>>;
+trait EncodedProcedure: Send + Sync {
+    fn serve<'a>(&'a self, store: &'a Store, request: Bytes) -> BoxFuture<'a, Result<Bytes, StoreError>>;
 }
 
 impl<P: Procedure> EncodedProcedure for P {
-    fn execute_encoded<'a>(
-        &'a self,
-        _: &'a Store,
-        request: Bytes,
-        origin: CallOrigin,
-    ) -> BoxFuture<'a, Result<Bytes, StoreError>> {
+    fn serve<'a>(&'a self, store: &'a Store, request: Bytes) -> BoxFuture<'a, Result<Bytes, StoreError>> {
+        let decoded = serialized::decode::<(Addressee, P::Request)>(&request);
         Box::pin(async move {
-            let response = self.execute(Arc::new(decode(request)?), origin).await?;
-            Ok(response.encode_to_vec().into())
+            let response = match decoded.ok_or(StoreError::MalformedMessage)? {
+                (Addressee::Member, request) => {
+                    self.execute(store.as_member(CallOrigin::Forwarded), &request).await
+                }
+                (Addressee::Leader { group, kind, origin }, request) => {
+                    Route::new(store, group, kind, Duration::MAX)
+                        .attempt_locally(self, &request, origin)
+                        .await
+                }
+            };
+            Ok(serialized::encode(&response?))
         })
     }
 }
 
 impl EncodedCall {
-    fn new<P: Procedure>(request: &P::Request, needs_leader: bool) -> Self {
-        let request = request.encode_to_vec().into();
-        Self { procedure: P::NAME.to_owned(), request, needs_leader, is_repeated: false }
+    pub(crate) fn new<P: Procedure>(to: Addressee, request: &P::Request, request_id: &str) -> Self {
+        let request = serialized::encode(&(to, request));
+        Self { procedure: P::NAME.to_owned(), request, request_id: request_id.to_owned() }
     }
-}
-
-fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, StoreError> {
-    M::decode(bytes).map_err(|_| StoreError::MalformedMessage)
 }
 
 impl Store {
     /// Makes a procedure callable by other members.
     pub fn register<P: Procedure>(&self, procedure: Arc<P>) {
-        self.procedures.insert(P::NAME, procedure);
+        self.procedures.by_name.write().insert(P::NAME, procedure);
     }
 
-    /// Executes a procedure on the leader of the control group.
-    ///
-    /// The execution has no time limit. It ends when the procedure returns, the quorum is lost, or the leader changes.
-    /// After an attempt with an unknown outcome, every failure has the kind [`crate::ErrorKind::OutcomeUnknown`].
-    pub async fn call_on_leader<P: Procedure>(
+    /// Executes a procedure on the leader of a group. `timeout` includes the search for the leader.
+    pub fn call_group<'a, P: Procedure>(
+        &'a self,
+        procedure: &'a P,
+        group: GroupId,
+        request: &'a P::Request,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<P::Response, StoreError>> {
+        Box::pin(Route::new(self, group, P::KIND, timeout).run(procedure, request))
+    }
+
+    /// Executes a procedure on the leader of the control group, for a client of an adapter.
+    pub async fn call_leader<P: Procedure>(
         &self,
         procedure: &P,
-        request: Arc<P::Request>,
+        request: &P::Request,
         kind: CallKind,
     ) -> Result<P::Response, StoreError> {
-        let request = &request;
-        let local = |_, origin| self.as_leader(procedure.execute(request.clone(), origin));
-        let was_sent = AtomicBool::new(false);
-        let remote = |leader| {
-            let is_repeated = was_sent.swap(true, Ordering::Relaxed);
-            let call = EncodedCall { is_repeated, ..EncodedCall::new::<P>(request, true) };
-            let response = self.parts.transport.serve_call(leader, call);
-            let decode = move |response: Result<Bytes, _>| match response {
-                // This node had no memory for the response, but the leader has executed the call.
-                Err(TransportError::Failed(StoreError::Memory(_))) if kind != CallKind::Read => {
-                    Err(TransportError::ConnectionLost)
-                }
-                response => decode(response?).map_err(|_| TransportError::ConnectionLost),
-            };
-            response.map(decode).boxed()
-        };
-        self.route_to_control(Requester::INTERNAL, RequestKind::Procedure(kind)).run(local, remote).await
+        Route::new(self, GroupId::CONTROL, kind, self.request_timeout()).run(procedure, request).await
     }
 
-    /// Runs a procedure if this node leads the control group. If the procedure then finds no leader, it was looking for
-    /// the leader of a data group. Its caller must not retry, because it has already waited for the full timeout.
-    async fn as_leader<T>(
-        &self,
-        procedure: impl Future<Output = Result<T, StoreError>>,
-    ) -> Result<T, StoreError> {
-        let term = self.leading_term().ok_or(StoreError::NoLeader)?;
-        procedure.await.map_err(|error| match error {
-            StoreError::NoLeader if self.leading_term() == Some(term) => StoreError::DataGroupUnavailable,
-            error => error,
-        })
+    /// Executes a procedure on a member, which may be this node. The call is sent only once.
+    pub fn call_member<'a, P: Procedure>(
+        &'a self,
+        procedure: &'a P,
+        node: FullNodeId,
+        request: &'a P::Request,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<P::Response, StoreError>> {
+        let call = async move {
+            if node == self.me() {
+                return procedure.execute(self.as_member(CallOrigin::Local), request).await;
+            }
+            let member = self.member(node).ok_or(StoreError::Unreachable)?;
+            let response = self.send(&member, EncodedCall::new::<P>(Addressee::Member, request, "")).await;
+            response.map_err(|error| match error {
+                TransportError::Failed(error) => error,
+                _ => StoreError::Unreachable,
+            })
+        };
+        Box::pin(
+            async move { tokio::time::timeout(timeout, call).await.unwrap_or(Err(StoreError::Unreachable)) },
+        )
     }
 
     /// Executes a procedure on all other members in parallel, and returns the responses that arrive in time.
     ///
     /// If the last call to a member timed out, the member still gets this call, but the caller does not wait for it.
     pub async fn call_members<P: Procedure>(&self, request: &P::Request) -> Vec<(NodeName, P::Response)> {
-        let group = self.groups().control().group();
-        let (call, mut calls) = (EncodedCall::new::<P>(request, false), Vec::new());
-        for (id, member) in group.status().membership.members.into_iter().filter(|(id, _)| *id != group.me())
-        {
+        let call = EncodedCall::new::<P>(Addressee::Member, request, "");
+        let members = self.groups().control().group().status().membership.members;
+        let mut calls = Vec::new();
+        for (id, member) in members.into_iter().filter(|(id, _)| *id != self.me()) {
             let is_silent = self.procedures.silent_members.lock().contains(&id);
-            let (name, response) =
-                (member.name.clone(), task::spawn(self.clone().call_with_timeout(member, call.clone())));
-            calls.extend((!is_silent).then_some((name, response)));
+            let response = task::spawn(self.clone().send_with_timeout(member, call.clone()));
+            calls.extend((!is_silent).then_some(response));
         }
         let mut responses = Vec::new();
-        for (name, response) in calls {
-            responses
-                .extend(response.await.ok().flatten().and_then(|bytes| Some((name, decode(bytes).ok()?))));
+        for response in calls {
+            responses.extend(response.await.ok().flatten());
         }
         responses
     }
 
-    async fn call_with_timeout(self, member: Member, call: EncodedCall) -> Option<Bytes> {
-        let (id, silent_members) = (member.id(), &self.procedures.silent_members);
-        let Ok(response) =
-            tokio::time::timeout(MEMBER_TIMEOUT, self.parts.transport.serve_call(member, call)).await
-        else {
-            silent_members.lock().insert(id);
+    async fn send_with_timeout<T: DeserializeOwned>(
+        self,
+        to: Member,
+        call: EncodedCall,
+    ) -> Option<(NodeName, T)> {
+        let silent_members = &self.procedures.silent_members;
+        let Ok(response) = tokio::time::timeout(MEMBER_TIMEOUT, self.send(&to, call)).await else {
+            silent_members.lock().insert(to.id());
             return None;
         };
         let response = response.ok()?;
-        silent_members.lock().remove(&id);
-        Some(response)
+        silent_members.lock().remove(&to.id());
+        Some((to.name, response))
+    }
+
+    pub(crate) async fn send<T: DeserializeOwned>(
+        &self,
+        to: &Member,
+        call: EncodedCall,
+    ) -> Result<T, TransportError> {
+        serialized::decode(&self.parts.transport.send(to, call).await?).ok_or(TransportError::ConnectionLost)
+    }
+
+    fn as_member(&self, origin: CallOrigin) -> Call<'_> {
+        Call { store: self, group: self.groups().control(), origin }
     }
 
     /// Executes a call from another member. The server has checked that the sender is a member.
-    pub async fn serve_call(&self, call: EncodedCall) -> Result<Bytes, StoreError> {
-        let procedure = self.procedures.by_name.read().get(call.procedure.as_str()).cloned();
-        let procedure = procedure.ok_or(StoreError::UnknownProcedure(call.procedure))?;
-        let origin = if call.is_repeated { CallOrigin::Repeated } else { CallOrigin::Forwarded };
-        let response = procedure.execute_encoded(self, call.request, origin);
-        if !call.needs_leader {
-            return response.await;
-        }
-        tokio::select! {
-            biased;
-            response = self.as_leader(response) => response,
-            () = self.groups().control.quorum_lost() => Err(StoreError::WriteInterrupted("the quorum was lost")),
-        }
+    pub async fn serve_call(&self, procedure: &str, request: Bytes) -> Result<Bytes, StoreError> {
+        let procedure = self.procedures.by_name.read().get(procedure).cloned();
+        procedure.ok_or(StoreError::MalformedMessage)?.serve(self, request).await
     }
 }

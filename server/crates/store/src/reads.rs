@@ -12,23 +12,114 @@ use elastickv_txn::{Consistency, ReadAt, ReadOutput};
 use elastickv_types::{GroupId, LogIndex, Timestamp};
 use futures_util::future::try_join_all;
 
-use crate::routing::{RequestKind, Route};
-use crate::{CallOrigin, Group, Requester, Role, Store, StoreError};
+use crate::{Call, CallKind, Procedure, Requester, Role, Store, StoreError};
 
 type Values = ReadOutput<Vec<Option<ReadValue>>>;
+
+struct Begin;
+
+impl Procedure for Begin {
+    const NAME: &'static str = "kv.begin";
+    type Request = ReadAt;
+    type Response = Timestamp;
+
+    async fn execute(
+        &self,
+        Call { store, group, .. }: Call<'_>,
+        at: &Self::Request,
+    ) -> Result<Self::Response, StoreError> {
+        match at {
+            ReadAt::Newest => store.cluster_timestamp().await,
+            ReadAt::Timestamp(_) => Ok(group.begin(*at).await?),
+        }
+    }
+}
+
+struct AllocateTimestamps;
+
+impl Procedure for AllocateTimestamps {
+    const NAME: &'static str = "kv.allocate-timestamps";
+    type Request = NonZeroU32;
+    type Response = Timestamp;
+
+    async fn execute(
+        &self,
+        Call { store, group, .. }: Call<'_>,
+        count: &Self::Request,
+    ) -> Result<Self::Response, StoreError> {
+        if store.is_distributed() {
+            store.cluster_timestamp().await?;
+        }
+        Ok(group.allocate_timestamps(*count).await?.first)
+    }
+}
+
+struct Get;
+
+impl Procedure for Get {
+    const NAME: &'static str = "kv.get";
+    type Request = (Bytes, ReadAt, Consistency);
+    type Response = ReadOutput<Option<ReadValue>>;
+
+    async fn execute(
+        &self,
+        Call { group, .. }: Call<'_>,
+        (key, at, consistency): &Self::Request,
+    ) -> Result<Self::Response, StoreError> {
+        let read = group.get(key.clone(), *at, *consistency).await?;
+        group.sample(key, 0);
+        Ok(read)
+    }
+}
+
+struct GetMany;
+
+impl Procedure for GetMany {
+    const NAME: &'static str = "kv.get-many";
+    type Request = (Vec<Bytes>, ReadAt);
+    type Response = Values;
+
+    async fn execute(
+        &self,
+        Call { group, .. }: Call<'_>,
+        (keys, at): &Self::Request,
+    ) -> Result<Self::Response, StoreError> {
+        let read = group.get_many(keys, *at, Consistency::Linearizable).await?;
+        keys.iter().for_each(|key| group.sample(key, 0));
+        Ok(read)
+    }
+}
+
+struct History;
+
+impl Procedure for History {
+    const NAME: &'static str = "kv.history";
+    type Request = (Bytes, ReadAt, Option<usize>);
+    type Response = (KeyHistory, LogIndex);
+
+    async fn execute(
+        &self,
+        Call { group, .. }: Call<'_>,
+        (key, from, limit): &Self::Request,
+    ) -> Result<Self::Response, StoreError> {
+        let read = group.history(key, *from, *limit, Consistency::Linearizable).await?;
+        Ok((read.found, read.index))
+    }
+}
+
+pub(crate) fn register(store: &Store) {
+    store.register(Arc::new(Begin));
+    store.register(Arc::new(AllocateTimestamps));
+    store.register(Arc::new(Get));
+    store.register(Arc::new(GetMany));
+    store.register(Arc::new(History));
+}
 
 impl Store {
     /// Returns a timestamp for repeatable reads, and for the start of a transaction.
     pub async fn begin(&self, requester: Requester<'_>, at: ReadAt) -> Result<Timestamp, StoreError> {
-        requester.identity.require(Role::Read, requester.origin)?;
-        let local = |control: Arc<Group>, _| async move {
-            match at {
-                ReadAt::Newest => self.cluster_timestamp().await,
-                ReadAt::Timestamp(_) => Ok(control.begin(at).await?),
-            }
-        };
-        let remote = |leader| self.parts.transport.begin(requester.via(leader), at);
-        self.route_to_control(requester, RequestKind::Read).run(local, remote).await
+        requester.identity.require(Role::Read)?;
+        self.route_to_control(requester, CallKind::Read).run(&Begin, &at).await
     }
 
     /// The timestamp at which a read of several groups takes place.
@@ -43,24 +134,13 @@ impl Store {
         }
     }
 
-    pub(crate) fn route_to_control(&self, requester: Requester<'_>, kind: RequestKind) -> Route<'_> {
-        Route::new(self, GroupId::CONTROL, kind, requester.origin, self.request_timeout())
-    }
-
     /// Allocates consecutive timestamps and returns the first one. The client needs no role.
     pub async fn allocate_timestamps(
         &self,
         requester: Requester<'_>,
         count: NonZeroU32,
     ) -> Result<Timestamp, StoreError> {
-        let local = |control: Arc<Group>, _| async move {
-            if self.is_distributed() {
-                self.cluster_timestamp().await?;
-            }
-            Ok(control.allocate_timestamps(count).await?.first)
-        };
-        let remote = |leader| self.parts.transport.allocate_timestamps(requester.via(leader), count);
-        self.route_to_control(requester, RequestKind::Read).run(local, remote).await
+        self.route_to_control(requester, CallKind::Read).run(&AllocateTimestamps, &count).await
     }
 
     pub async fn get(
@@ -71,13 +151,8 @@ impl Store {
         consistency: Consistency,
     ) -> Result<ReadOutput<Option<ReadValue>>, StoreError> {
         requester.check_keys([key])?;
-        let local = |group: Arc<Group>, _| async move {
-            let read = group.get(key.clone(), at, consistency).await?;
-            group.sample(key, 0);
-            Ok(read)
-        };
-        let remote = |leader| self.parts.transport.get(requester.via(leader), key, at, consistency);
-        self.run_at_key(requester, key, RequestKind::read(consistency), local, remote).await
+        self.run_at_key(requester, key, CallKind::read(consistency), &Get, &(key.clone(), at, consistency))
+            .await
     }
 
     /// Reads several keys at one timestamp. If the values do not fit into one page, the last keys have no result.
@@ -88,32 +163,17 @@ impl Store {
         at: ReadAt,
     ) -> Result<Values, StoreError> {
         requester.check_keys(keys)?;
+        self.groups().control().limits().check_keys(keys)?;
         self.with_catalog(requester, Role::Read, |catalog| async move {
             let first = keys.first().map_or(GroupId::CONTROL, |key| catalog.range_of(key).group);
             let is_one_group =
                 !catalog.is_distributed() || keys.iter().all(|key| catalog.range_of(key).group == first);
-            match is_one_group || requester.origin == CallOrigin::Forwarded {
-                true => self.get_from_group(requester, (&catalog, first), keys, at).await,
-                false => Box::pin(self.get_from_groups(requester, &catalog, keys, at)).await,
+            if !is_one_group {
+                return Box::pin(self.get_from_groups(requester, &catalog, keys, at)).await;
             }
+            self.route(requester, &catalog, first, CallKind::Read).run(&GetMany, &(keys.to_vec(), at)).await
         })
         .await
-    }
-
-    async fn get_from_group(
-        &self,
-        requester: Requester<'_>,
-        (catalog, id): (&Catalog, GroupId),
-        keys: &[Bytes],
-        at: ReadAt,
-    ) -> Result<Values, StoreError> {
-        let local = |group: Arc<Group>, _| async move {
-            let read = group.get_many(keys, at, Consistency::Linearizable).await?;
-            keys.iter().for_each(|key| group.sample(key, 0));
-            Ok(read)
-        };
-        let remote = |leader| self.parts.transport.get_many(requester.via(leader), keys, at);
-        self.route(requester, catalog, id, RequestKind::Read).run(local, remote).await
     }
 
     async fn get_from_groups(
@@ -124,13 +184,13 @@ impl Store {
         at: ReadAt,
     ) -> Result<Values, StoreError> {
         let limits = self.groups().control().limits();
-        limits.check_keys(keys)?;
         let at = self.fixed_timestamp(requester, at).await?;
         let mut by_group = BTreeMap::<_, Vec<Bytes>>::new();
         keys.iter()
             .for_each(|key| by_group.entry(catalog.range_of(key).group).or_default().push(key.clone()));
         let read = |(id, keys): (GroupId, Vec<Bytes>)| async move {
-            let values = self.get_from_group(requester, (catalog, id), &keys, ReadAt::Timestamp(at)).await?;
+            let route = self.route(requester, catalog, id, CallKind::Read);
+            let values = route.run(&GetMany, &(keys, ReadAt::Timestamp(at))).await?;
             Ok::<_, StoreError>((id, values.found.into_iter()))
         };
         let mut values: BTreeMap<_, _> =
@@ -155,11 +215,6 @@ impl Store {
         limit: Option<usize>,
     ) -> Result<(KeyHistory, LogIndex), StoreError> {
         requester.check_keys([key])?;
-        let local = |group: Arc<Group>, _| async move {
-            let read = group.history(key, from, limit, Consistency::Linearizable).await?;
-            Ok((read.found, read.index))
-        };
-        let remote = |leader| self.parts.transport.history(requester.via(leader), key, from, limit);
-        self.run_at_key(requester, key, RequestKind::Read, local, remote).await
+        self.run_at_key(requester, key, CallKind::Read, &History, &(key.clone(), from, limit)).await
     }
 }

@@ -15,7 +15,7 @@ const CLIENT_KEYS: KeySpan<'static> = KeySpan { start: &[], end: RESERVED_PREFIX
 
 impl Requester<'_> {
     fn may_use_reserved_keys(self) -> bool {
-        self.is_internal || self.identity.is_forwarding(self.origin) || SafetyRule::ReservedKeys.is_disabled()
+        self.is_internal || SafetyRule::ReservedKeys.is_disabled()
     }
 
     pub(crate) fn check_keys(self, keys: impl IntoIterator<Item: AsRef<[u8]>>) -> Result<(), StoreError> {

@@ -12,9 +12,11 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
+use elastickv_fsm::serialized;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::millis;
-use prost::Message;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::{REPEAT_WINDOW, Row, StoreError, Transaction};
 
@@ -28,22 +30,22 @@ pub enum EarlierResponse<M> {
 
 impl Transaction {
     /// Returns `None` if the request has had no effect so far.
-    pub fn earlier_response<M: Message + Default>(
+    pub fn earlier_response<M: DeserializeOwned>(
         &self,
         key: &Bytes,
         sequence: u64,
     ) -> Result<Option<EarlierResponse<M>>, StoreError> {
         let Some(Row { value, .. }) = self.get(key)? else { return Ok(None) };
-        let Some((stored, _)) =
+        let Some((stored, response)) =
             value.split_first_chunk().filter(|_| !SafetyRule::StoredResponses.is_disabled())
         else {
             return Ok(None);
         };
         Ok(match u64::from_be_bytes(*stored).cmp(&sequence) {
             Ordering::Less => None,
-            Ordering::Equal => Some(
-                M::decode(value.slice(stored.len()..)).map_or(EarlierResponse::Lost, EarlierResponse::Found),
-            ),
+            Ordering::Equal => {
+                Some(serialized::decode(response).map_or(EarlierResponse::Lost, EarlierResponse::Found))
+            }
             Ordering::Greater => Some(EarlierResponse::Lost),
         })
     }
@@ -52,9 +54,9 @@ impl Transaction {
         &self,
         key: Bytes,
         sequence: u64,
-        response: &impl Message,
+        response: &impl Serialize,
     ) -> Result<(), StoreError> {
-        let value = [sequence.to_be_bytes().as_slice(), &response.encode_to_vec()].concat().into();
+        let value = [sequence.to_be_bytes().as_slice(), &serialized::encode(response)].concat().into();
         self.put(key, Row { value, expire_at: Some(self.now_ms() + 10 * millis(REPEAT_WINDOW)) })
     }
 }

@@ -13,14 +13,17 @@ use std::time::Duration;
 
 use elastickv_consensus::{GroupError, Member};
 use elastickv_fsm::Catalog;
-use elastickv_txn::{Consistency, ReadFailure, WriteError};
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_txn::{Consistency, MemoryExhausted, ReadFailure, WriteError};
 use elastickv_types::{GroupId, LogIndex};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::groups::Group;
-use crate::{CallKind, ErrorKind, Requester, Role, Store, StoreError, TransportError, TransportFuture};
+use crate::procedure::Addressee;
+use crate::{Call, EncodedCall, ErrorKind, Procedure, Requester, Role, Store, StoreError, TransportError};
 
-/// A forwarded [`CallKind::Write`] is repeated only within this time after it was first sent.
+/// A forwarded [`CallKind::RepeatableWrite`] is repeated only within this time after it was first sent.
 pub const REPEAT_WINDOW: Duration = Duration::from_secs(30);
 /// The delay before a retry during an election.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -29,7 +32,7 @@ const SHORT_RETRY_DELAY: Duration = Duration::from_millis(2);
 /// If a blocking procedure fails after it has run for this time, the search for a leader gets a new deadline.
 const LONG_ATTEMPT: Duration = Duration::from_secs(1);
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum CallOrigin {
     Local,
     /// Another member has sent the request.
@@ -38,15 +41,24 @@ pub enum CallOrigin {
     Repeated,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum RequestKind {
+/// Decides how long a call may run, and whether it is repeated if its outcome is unknown.
+///
+/// For the last three kinds, the timeout applies only to the search for a leader. Their execution ends when the
+/// procedure returns, the quorum is lost, or the leader changes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum CallKind {
+    /// A repeated call has no further effect.
     Read,
-    /// Any replica may answer.
+    /// Like `Read`, but any replica may answer.
     StaleRead,
     /// Never repeated after an unknown outcome.
     Write,
-    /// The timeout applies only to the search for a leader, not to the execution.
-    Procedure(CallKind),
+    LongRead,
+    /// A forwarded call is repeated within [`REPEAT_WINDOW`]. So the procedure must deduplicate all calls whose origin is
+    /// not [`CallOrigin::Local`]. After an unknown outcome, every failure has the kind [`ErrorKind::OutcomeUnknown`].
+    RepeatableWrite,
+    /// Like `RepeatableWrite`, but the call may block indefinitely before it writes. So the window does not apply.
+    BlockingWrite,
 }
 
 /// Why an attempt has no result.
@@ -59,9 +71,17 @@ enum Failure {
     Final(StoreError),
 }
 
-impl RequestKind {
-    pub fn read(consistency: Consistency) -> Self {
+impl CallKind {
+    pub(crate) fn read(consistency: Consistency) -> Self {
         if consistency == Consistency::Stale { Self::StaleRead } else { Self::Read }
+    }
+
+    fn is_read(self) -> bool {
+        matches!(self, Self::Read | Self::StaleRead | Self::LongRead)
+    }
+
+    fn is_long(self) -> bool {
+        matches!(self, Self::LongRead | Self::RepeatableWrite | Self::BlockingWrite)
     }
 }
 
@@ -71,17 +91,13 @@ pub(crate) struct Route<'a> {
     id: GroupId,
     /// The version of the catalog in which the group was found. `None` if the caller has named the group.
     catalog_version: Option<LogIndex>,
-    kind: RequestKind,
-    origin: CallOrigin,
+    kind: CallKind,
+    request_id: &'a str,
     timeout: Duration,
-    /// For a procedure, this is `None` until an attempt has failed.
+    /// For a long call, this is `None` until an attempt has failed.
     deadline: Option<Instant>,
     /// Set after a write with an unknown outcome: the time at which the first such attempt was sent.
     in_doubt_since: Option<Instant>,
-}
-
-pub(crate) fn not_leader(group: &Group) -> StoreError {
-    ReadFailure::from(GroupError::NotLeader { leader: group.group().leader() }).into()
 }
 
 impl Store {
@@ -96,15 +112,12 @@ impl Store {
     where
         F: Future<Output = Result<T, StoreError>>,
     {
-        requester.identity.require(needs, requester.origin)?;
+        requester.identity.require(needs)?;
         // A route gives up shortly before the timeout. It must not start again with a new timeout then.
         let deadline = Instant::now() + self.request_timeout().saturating_sub(RETRY_DELAY);
         loop {
             match request(self.groups().catalog()).await {
-                Err(error)
-                    if error.is_moved()
-                        && requester.origin == CallOrigin::Local
-                        && Instant::now() < deadline => {}
+                Err(error) if error.is_moved() && Instant::now() < deadline => {}
                 result => return result,
             }
             sleep(SHORT_RETRY_DELAY).await;
@@ -112,83 +125,88 @@ impl Store {
     }
 
     /// The route to a group that was found in `catalog`.
-    pub(crate) fn route(
-        &self,
-        requester: Requester<'_>,
+    pub(crate) fn route<'a>(
+        &'a self,
+        requester: Requester<'a>,
         catalog: &Catalog,
         id: GroupId,
-        kind: RequestKind,
-    ) -> Route<'_> {
-        let route = Route::new(self, id, kind, requester.origin, self.request_timeout());
-        Route { catalog_version: Some(catalog.version), ..route }
+        kind: CallKind,
+    ) -> Route<'a> {
+        Route { id, catalog_version: Some(catalog.version), ..self.route_to_control(requester, kind) }
     }
 
-    /// Runs a request in the group of a key.
-    pub(crate) async fn run_at_key<T, L>(
+    pub(crate) fn route_to_control<'a>(&'a self, requester: Requester<'a>, kind: CallKind) -> Route<'a> {
+        Route {
+            request_id: requester.request_id,
+            ..Route::new(self, GroupId::CONTROL, kind, self.request_timeout())
+        }
+    }
+
+    /// Checks the role of the client, and runs its request in the group of a key.
+    pub(crate) async fn run_at_key<P: Procedure>(
         &self,
         requester: Requester<'_>,
         key: &[u8],
-        kind: RequestKind,
-        local: impl Fn(Arc<Group>, CallOrigin) -> L,
-        remote: impl Fn(Member) -> TransportFuture<T>,
-    ) -> Result<T, StoreError>
-    where
-        L: Future<Output = Result<T, StoreError>>,
-    {
-        let needs = if kind == RequestKind::Write { Role::Write } else { Role::Read };
+        kind: CallKind,
+        procedure: &P,
+        request: &P::Request,
+    ) -> Result<P::Response, StoreError> {
+        let needs = if kind.is_read() { Role::Read } else { Role::Write };
         let run = |catalog: Arc<Catalog>| {
-            self.route(requester, &catalog, catalog.range_of(key).group, kind).run(&local, &remote)
+            self.route(requester, &catalog, catalog.range_of(key).group, kind).run(procedure, request)
         };
         self.with_catalog(requester, needs, run).await
     }
 }
 
 impl<'a> Route<'a> {
-    pub fn new(
-        store: &'a Store,
-        id: GroupId,
-        kind: RequestKind,
-        origin: CallOrigin,
-        timeout: Duration,
-    ) -> Self {
-        let deadline =
-            Instant::now().checked_add(timeout).filter(|_| !matches!(kind, RequestKind::Procedure(_)));
-        Self { store, id, catalog_version: None, kind, origin, timeout, deadline, in_doubt_since: None }
+    pub fn new(store: &'a Store, id: GroupId, kind: CallKind, timeout: Duration) -> Self {
+        let deadline = Instant::now().checked_add(timeout).filter(|_| !kind.is_long());
+        Self {
+            store,
+            id,
+            catalog_version: None,
+            kind,
+            request_id: "",
+            timeout,
+            deadline,
+            in_doubt_since: None,
+        }
     }
 
-    /// Calls `local` on this node, and `remote` if another member is the leader.
-    pub async fn run<T, L>(
+    /// Executes a procedure on this node, or on the leader if that is another member.
+    pub async fn run<P: Procedure>(
         mut self,
-        local: impl Fn(Arc<Group>, CallOrigin) -> L,
-        remote: impl Fn(Member) -> TransportFuture<T>,
-    ) -> Result<T, StoreError>
-    where
-        L: Future<Output = Result<T, StoreError>>,
-    {
+        procedure: &P,
+        request: &P::Request,
+    ) -> Result<P::Response, StoreError> {
         // The first refusal from a data group usually names its leader.
         let mut delay = if self.id == GroupId::CONTROL { RETRY_DELAY } else { SHORT_RETRY_DELAY };
+        let mut remote_origin = CallOrigin::Forwarded;
         loop {
             let began = Instant::now();
-            let origin = if self.in_doubt_since.is_some() { CallOrigin::Repeated } else { self.origin };
-            let mut refusal = match self.attempt_locally(|group| local(group, origin)).await {
+            let origin = if self.in_doubt_since.is_some() { CallOrigin::Repeated } else { CallOrigin::Local };
+            let mut refusal = match self.attempt_locally(procedure, request, origin).await {
                 Ok(done) => return Ok(done),
-                Err(error) if self.origin == CallOrigin::Forwarded => return Err(error),
                 Err(error) => error,
             };
             let mut failure = self.classify(refusal.clone(), origin);
             if matches!(failure, Failure::Refused(_))
                 && let Some(leader) = self.other_leader()
             {
+                let origin = std::mem::replace(&mut remote_origin, CallOrigin::Repeated);
+                let to = Addressee::Leader { group: self.id, kind: self.kind, origin };
+                let call = EncodedCall::new::<P>(to, request, self.request_id);
                 // This future is large. Without the box, requests that are not forwarded would also have to copy it.
-                match Box::pin(self.forward(leader, &remote)).await {
+                match Box::pin(self.forward(leader, call)).await {
                     Ok(done) => return Ok(done),
                     Err(remote_failure) => failure = remote_failure,
                 }
             }
             match &failure {
                 Failure::Refused(error) if error.is_moved() => refusal = error.clone(),
-                // A client cannot act on the name of a data group's leader.
-                _ if self.id != GroupId::CONTROL => refusal = StoreError::NoLeader,
+                // Only a gRPC client can act on the name of a leader, and only for the control group.
+                _ if self.id != GroupId::CONTROL || self.kind.is_long() => refusal = StoreError::NoLeader,
                 _ => {}
             }
             if let Err(error) = self.prepare_retry(failure, began, refusal) {
@@ -206,30 +224,36 @@ impl<'a> Route<'a> {
         }
     }
 
-    pub async fn attempt_locally<T, L>(&self, local: impl FnOnce(Arc<Group>) -> L) -> Result<T, StoreError>
-    where
-        L: Future<Output = Result<T, StoreError>>,
-    {
-        let group = self.store.groups().by_id(self.id).ok_or(StoreError::NoLeader)?;
-        // The replica of a data group may be about to be deleted. It would report that as a fault.
-        if self.id != GroupId::CONTROL && self.kind != RequestKind::StaleRead && !group.group().is_leader() {
-            return Err(not_leader(&group));
+    pub async fn attempt_locally<P: Procedure>(
+        &self,
+        procedure: &P,
+        request: &P::Request,
+        origin: CallOrigin,
+    ) -> Result<P::Response, StoreError> {
+        let group = &self.store.groups().by_id(self.id).ok_or(StoreError::NoLeader)?;
+        let term = group.group().leading_term();
+        let may_follow = self.kind == CallKind::StaleRead || SafetyRule::FreshReads.is_disabled();
+        if term.is_none() && !may_follow {
+            return Err(ReadFailure::from(GroupError::NotLeader { leader: group.group().leader() }).into());
         }
         // Without the box, this large future would be a part of all enclosing futures. Each of them would copy it.
-        let attempt = Box::pin(local(group.clone()));
-        tokio::select! {
+        let attempt = Box::pin(procedure.execute(Call { store: self.store, group, origin }, request));
+        let result = tokio::select! {
             biased;
             result = attempt => result,
             () = group.quorum_lost() => Err(self.interrupted("the quorum was lost")),
             () = self.time_limit() => Err(self.interrupted("the deadline passed")),
+        };
+        match result {
+            // The procedure has already waited for the leader of a data group, so its caller must not retry.
+            Err(StoreError::NoLeader) if self.kind.is_long() && group.group().leading_term() == term => {
+                Err(StoreError::DataGroupUnavailable)
+            }
+            result => result,
         }
     }
 
-    async fn forward<T>(
-        &self,
-        leader: Member,
-        remote: &impl Fn(Member) -> TransportFuture<T>,
-    ) -> Result<T, Failure> {
+    async fn forward<T: DeserializeOwned>(&self, leader: Member, call: EncodedCall) -> Result<T, Failure> {
         let asked = leader.id();
         let unanswered = |why| {
             tracing::debug!(why, "a forwarded request got no answer");
@@ -237,14 +261,18 @@ impl<'a> Route<'a> {
         };
         let failure = tokio::select! {
             biased;
-            answer = remote(leader) => match answer {
+            answer = self.store.send(&leader, call) => match answer {
                 Ok(done) => return Ok(done),
                 Err(TransportError::NotSent) => Failure::Unreachable,
+                Err(TransportError::Failed(error @ StoreError::Stopping)) => Failure::Refused(error),
+                Err(TransportError::Failed(error @ StoreError::ReadInterrupted(_))) => Failure::Unanswered(error),
                 Err(TransportError::Failed(error)) => self.classify(error, CallOrigin::Forwarded),
+                Err(TransportError::NoMemory) if self.kind.is_read() => Failure::Final(MemoryExhausted.into()),
+                Err(TransportError::NoMemory) => unanswered("this node had no memory for the response"),
                 Err(TransportError::ConnectionLost) => unanswered("the connection to the leader was lost"),
             },
             () = self.store.leader_replaced(self.id, asked) => unanswered("the leader changed"),
-            () = self.store.groups().control().quorum_lost(), if self.is_procedure() => unanswered("the quorum was lost"),
+            () = self.store.groups().control().quorum_lost(), if self.kind.is_long() => unanswered("the quorum was lost"),
             () = self.time_limit() => unanswered("the leader did not answer in time"),
         };
         match &failure {
@@ -259,7 +287,7 @@ impl<'a> Route<'a> {
     }
 
     fn classify(&self, error: StoreError, origin: CallOrigin) -> Failure {
-        let is_repeatable = self.is_procedure() && origin != CallOrigin::Local;
+        let is_repeatable = self.kind.is_long() && origin != CallOrigin::Local;
         match error.kind() {
             _ if error.needs_leader() || (error.is_moved() && self.catalog_version.is_some()) => {
                 Failure::Refused(error)
@@ -280,20 +308,20 @@ impl<'a> Route<'a> {
     ) -> Result<(), StoreError> {
         let now = Instant::now();
         // A client may be blocked through any number of leader changes. All other requests have one deadline.
-        let may_block = self.kind == RequestKind::Procedure(CallKind::BlockingWrite);
+        let may_block = self.kind == CallKind::BlockingWrite;
         if may_block && now - began >= LONG_ATTEMPT && !matches!(failure, Failure::Unreachable) {
             self.deadline = None;
         }
         match failure {
             Failure::Final(error) => return Err(error),
-            Failure::Unanswered(error) if self.kind == RequestKind::Write => return Err(error),
-            Failure::Unanswered(_) if !self.is_read() => {
+            Failure::Unanswered(error) if self.kind == CallKind::Write => return Err(error),
+            Failure::Unanswered(_) if !self.kind.is_read() => {
                 self.in_doubt_since = self.in_doubt_since.or(Some(began))
             }
             Failure::Unanswered(_) | Failure::Refused(_) | Failure::Unreachable => {}
         }
         let mut deadline = *self.deadline.get_or_insert_with(|| now + self.timeout);
-        if let (RequestKind::Procedure(CallKind::Write), Some(sent)) = (self.kind, self.in_doubt_since) {
+        if let (CallKind::RepeatableWrite, Some(sent)) = (self.kind, self.in_doubt_since) {
             deadline = deadline.min(sent + REPEAT_WINDOW);
         }
         if now + RETRY_DELAY < deadline { Ok(()) } else { Err(refusal) }
@@ -304,31 +332,24 @@ impl<'a> Route<'a> {
         if self.id != GroupId::CONTROL {
             return group.member(self.store.likely_leader(self.id).filter(|leader| *leader != group.me())?);
         }
-        // A procedure has no time limit. So it must not wait for a leader that this node no longer hears from.
-        let may_wait = !self.is_procedure() || group.has_quorum();
+        // A long call has no time limit. So it must not wait for a leader that this node no longer hears from.
+        let may_wait = !self.kind.is_long() || group.has_quorum();
         group.member(group.leader().filter(|leader| may_wait && *leader != group.me())?)
     }
 
     /// Waits until the current attempt must end.
     async fn time_limit(&self) {
         match self.deadline {
-            Some(deadline) if !self.is_procedure() => sleep_until(deadline).await,
+            Some(deadline) if !self.kind.is_long() => sleep_until(deadline).await,
             _ => pending().await,
         }
     }
 
     fn interrupted(&self, why: &'static str) -> StoreError {
-        if self.is_read() { StoreError::ReadInterrupted(why) } else { StoreError::WriteInterrupted(why) }
-    }
-
-    fn is_read(&self) -> bool {
-        matches!(
-            self.kind,
-            RequestKind::Read | RequestKind::StaleRead | RequestKind::Procedure(CallKind::Read)
-        )
-    }
-
-    fn is_procedure(&self) -> bool {
-        matches!(self.kind, RequestKind::Procedure(_))
+        if self.kind.is_read() {
+            StoreError::ReadInterrupted(why.into())
+        } else {
+            StoreError::WriteInterrupted(why.into())
+        }
     }
 }

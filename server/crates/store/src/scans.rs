@@ -7,31 +7,51 @@ use elastickv_engine::Direction;
 use elastickv_fsm::{Catalog, Segment};
 use elastickv_mvcc::{ScanRequest, ScanToken};
 use elastickv_txn::{Consistency, HoldId, RangeScan, ReadAt, ReadFailure, ReadOutput, ScanPage};
-use elastickv_types::{GroupId, LogIndex, Span, Timestamp};
+use elastickv_types::{LogIndex, Span, Timestamp};
 use futures_util::future::join_all;
 
-use crate::routing::RequestKind;
-use crate::{CallOrigin, Group, GroupProcedure, Requester, Role, Store, StoreError};
+use crate::{Call, CallKind, Procedure, Requester, Role, Store, StoreError};
 
 /// A page ends after this many calls to groups, if the client supports tokens.
 const MAX_SEGMENTS_PER_PAGE: usize = 32;
 
 /// Renews a hold, or releases it if the request has no timestamp.
-pub(crate) struct Hold;
+struct Hold;
 
-impl GroupProcedure for Hold {
+impl Procedure for Hold {
     const NAME: &'static str = "scan.hold";
     type Request = (HoldId, Option<Timestamp>);
     type Response = Option<Timestamp>;
 
     async fn execute(
         &self,
-        _: &Store,
-        group: &Arc<Group>,
+        Call { group, .. }: Call<'_>,
         (id, at): &Self::Request,
     ) -> Result<Self::Response, StoreError> {
         Ok(group.hold(*id, *at))
     }
+}
+
+struct Scan;
+
+impl Procedure for Scan {
+    const NAME: &'static str = "kv.scan";
+    type Request = (RangeScan, Consistency);
+    type Response = ReadOutput<ScanPage>;
+
+    async fn execute(
+        &self,
+        Call { group, .. }: Call<'_>,
+        (scan, consistency): &Self::Request,
+    ) -> Result<Self::Response, StoreError> {
+        group.sample(scan.remaining().start, 0);
+        Ok(group.scan(scan.clone(), *consistency).await?)
+    }
+}
+
+pub(crate) fn register(store: &Store) {
+    store.register(Arc::new(Hold));
+    store.register(Arc::new(Scan));
 }
 
 impl Store {
@@ -47,29 +67,13 @@ impl Store {
             let first = catalog.range_of(rest.start).group;
             let is_one_group =
                 !catalog.is_distributed() || catalog.ranges_in(rest).all(|range| range.group == first);
-            match is_one_group || requester.origin == CallOrigin::Forwarded {
-                true => self.scan_group(requester, (&catalog, first), scan, consistency).await,
-                false => Box::pin(self.scan_groups(requester, &catalog, scan)).await,
+            if !is_one_group {
+                return Box::pin(self.scan_groups(requester, &catalog, scan)).await;
             }
+            let route = self.route(requester, &catalog, first, CallKind::read(consistency));
+            route.run(&Scan, &(scan.clone(), consistency)).await
         })
         .await
-    }
-
-    async fn scan_group(
-        &self,
-        requester: Requester<'_>,
-        (catalog, id): (&Catalog, GroupId),
-        scan: &RangeScan,
-        consistency: Consistency,
-    ) -> Result<ReadOutput<ScanPage>, StoreError> {
-        // A stale scan needs the leader only if this node is behind the timestamp of the previous page.
-        let forwarded = || RangeScan { at: scan.page_at(consistency), ..scan.clone() };
-        let remote = |leader| self.parts.transport.scan(requester.via(leader), forwarded());
-        let local = |group: Arc<Group>, _| async move {
-            group.sample(scan.remaining().start, 0);
-            Ok(group.scan(scan.clone(), consistency).await?)
-        };
-        self.route(requester, catalog, id, RequestKind::read(consistency)).run(local, remote).await
     }
 
     /// Reads one page. The replicas of different groups have no common position, so the page is never stale.
@@ -110,8 +114,11 @@ impl Store {
                 resumes: true,
                 hold: None,
             };
-            let page =
-                self.scan_group(requester, (catalog, *group), &part, Consistency::Linearizable).await?.found;
+            let page = self
+                .route(requester, catalog, *group, CallKind::Read)
+                .run(&Scan, &(part, Consistency::Linearizable))
+                .await?
+                .found;
             // The page of one group may be full, so a page of several groups must be cut.
             let fits = page.pairs.iter().take_while(|pair| {
                 bytes += pair.key.len() + pair.value.len();

@@ -1,16 +1,38 @@
 //! The leader of a data group makes its log follow the encryption state of the control group (ADR 50).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use elastickv_fsm::{
     ActorName, Command, CommandOrigin, GroupChange, GroupCommand, KeyIdSet, KeyState, ReasonText, UnixMillis,
 };
-use elastickv_types::{OperationId, Purpose};
+use elastickv_types::{GroupId, OperationId, Purpose};
 
 use crate::{Group, Store, StoreError};
 
 /// A cutover is rejected if the membership of the group changes at the same time.
 const CUTOVER_ATTEMPTS: usize = 3;
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Failed attempts are repeated. An operation that waits for a group reports that group.
+pub(crate) fn start(store: &Store, group: &Arc<Group>) {
+    if group.id() == GroupId::CONTROL {
+        return;
+    }
+    let context = (store.clone(), group.clone());
+    group.group().repeat_while_leading(
+        "log encryption",
+        FOLLOW_INTERVAL,
+        context,
+        |(store, group)| async move {
+            let follow = async {
+                store.seal_new_group(&group).await?;
+                store.raise_key_floor(&group).await
+            };
+            drop(tokio::time::timeout(store.request_timeout(), follow).await);
+        },
+    );
+}
 
 impl Store {
     /// Starts to encrypt the log of a data group, if the cluster encrypts its logs. This node must lead the group.
@@ -33,7 +55,7 @@ impl Store {
     }
 
     /// Makes a data group with an encrypted log reject the raft keys that are closed. This node must lead the group.
-    pub async fn raise_key_floor(&self, group: &Arc<Group>) -> Result<(), StoreError> {
+    async fn raise_key_floor(&self, group: &Arc<Group>) -> Result<(), StoreError> {
         let raft = group.group().applied().state.raft;
         let control = self.groups().control().group().applied().state.control;
         let Some(control) = control.filter(|_| raft.cutover.is_some()) else { return Ok(()) };

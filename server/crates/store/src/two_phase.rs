@@ -3,7 +3,6 @@
 //! The locks of a transaction can be in any group, and a client does not have to name them when it ends the
 //! transaction. So the leader of the control group ends it, and includes all data groups.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,9 +12,8 @@ use elastickv_txn::{LimitError, TransactionStepError, WriteRequest};
 use elastickv_types::{GroupId, Timestamp};
 use futures_util::future::join_all;
 
-use crate::across_groups::{Plan, Share, first_key, split_write};
-use crate::routing::RequestKind;
-use crate::{CallOrigin, Group, GroupProcedure, Requester, Role, Store, StoreError};
+use crate::across_groups::{Plan, Share, split_write};
+use crate::{Call, CallKind, Procedure, Requester, Role, Store, StoreError};
 
 /// Why a step had no effect. Fields that do not apply are empty or zero.
 #[derive(Clone, Default, derive_more::Debug)]
@@ -43,16 +41,92 @@ impl StepRejection {
 }
 
 /// Releases the locks of a transaction that the control group has rolled back.
-pub(crate) struct RollBack;
+struct ReleaseLocks;
 
-impl GroupProcedure for RollBack {
+impl Procedure for ReleaseLocks {
     const NAME: &'static str = "locks.roll-back";
     type Request = Timestamp;
     type Response = ();
 
-    async fn execute(&self, _: &Store, group: &Arc<Group>, start_ts: &Timestamp) -> Result<(), StoreError> {
+    async fn execute(&self, Call { group, .. }: Call<'_>, start_ts: &Timestamp) -> Result<(), StoreError> {
         Ok(group.roll_back(*start_ts).await?)
     }
+}
+
+struct Prewrite;
+
+impl Procedure for Prewrite {
+    const NAME: &'static str = "kv.prewrite";
+    type Request = (Timestamp, Option<Duration>, Mutations);
+    type Response = ();
+
+    async fn execute(
+        &self,
+        Call { group, .. }: Call<'_>,
+        (start_ts, ttl, mutations): &Self::Request,
+    ) -> Result<Self::Response, StoreError> {
+        group.sample_writes(mutations);
+        Ok(group.prewrite(*start_ts, *ttl, mutations.clone()).await?)
+    }
+}
+
+struct Commit;
+
+impl Procedure for Commit {
+    const NAME: &'static str = "kv.commit";
+    type Request = (Timestamp, Vec<Bytes>);
+    type Response = CommittedWrite;
+
+    async fn execute(
+        &self,
+        Call { store, group: control, .. }: Call<'_>,
+        (start_ts, keys): &Self::Request,
+    ) -> Result<Self::Response, StoreError> {
+        // Only a leader knows all groups in which the client may hold locks.
+        control.wait_for_leadership().await?;
+        let catalog = store.groups().catalog();
+        if catalog.is_distributed() && !control.has_ended(*start_ts)? {
+            let result =
+                store.commit_across_groups(control.clone(), lock_plan(&catalog, *start_ts, keys)?).await;
+            if !matches!(result, Err(StoreError::Rejected(_))) || !control.has_ended(*start_ts)? {
+                return result;
+            }
+        }
+        let keys = KeyList::of(keys.iter().map(|key| &key[..])).map_err(LimitError::from)?;
+        Ok(control.commit(*start_ts, keys).await?)
+    }
+}
+
+struct RollBack;
+
+impl Procedure for RollBack {
+    const NAME: &'static str = "kv.roll-back";
+    type Request = Timestamp;
+    type Response = ();
+
+    async fn execute(
+        &self,
+        Call { store, group: control, .. }: Call<'_>,
+        start_ts: &Self::Request,
+    ) -> Result<Self::Response, StoreError> {
+        let result = match control.roll_back(*start_ts).await {
+            // The control group may have forgotten a transaction that still holds locks in data groups.
+            result @ (Ok(()) | Err(TransactionStepError::Rejected(_))) => result,
+            Err(error) => return Err(error.into()),
+        };
+        // The transaction can no longer commit. If a group misses the call, its locks expire.
+        let (catalog, timeout) = (store.groups().catalog(), store.request_timeout() / 2);
+        join_all(catalog.groups_in_use().map(|id| store.call_group(&ReleaseLocks, id, start_ts, timeout)))
+            .await;
+        Ok(result?)
+    }
+}
+
+pub(crate) fn register(store: &Store) {
+    store.register(Arc::new(ReleaseLocks));
+    store.register(Arc::new(Prewrite));
+    store.register(Arc::new(Commit));
+    store.register(Arc::new(RollBack));
 }
 
 impl Store {
@@ -69,23 +143,10 @@ impl Store {
         self.with_catalog(requester, Role::Write, |catalog| async move {
             self.groups().control().check_prewrite(mutations, ttl)?;
             let request = WriteRequest { mutations: mutations.clone(), ..WriteRequest::default() };
-            let parts = match requester.origin {
-                CallOrigin::Local if catalog.is_distributed() => split_write(&catalog, &request)?,
-                _ => BTreeMap::from([(catalog.range_of(first_key(&request)).group, request)]),
-            };
+            let parts = split_write(&catalog, &request)?;
             let lock = |(id, part): (GroupId, WriteRequest)| {
-                let route = self.route(requester, &catalog, id, RequestKind::Write);
-                async move {
-                    let mutations = &part.mutations;
-                    let local = |group: Arc<Group>, _| async move {
-                        group.sample_writes(mutations);
-                        Ok(group.prewrite(start_ts, ttl, mutations.clone()).await?)
-                    };
-                    let remote = |leader| {
-                        self.parts.transport.prewrite(requester.via(leader), start_ts, ttl, mutations)
-                    };
-                    route.run(local, remote).await
-                }
+                let route = self.route(requester, &catalog, id, CallKind::Write);
+                async move { route.run(&Prewrite, &(start_ts, ttl, part.mutations)).await }
             };
             let mut rejections = Vec::new();
             for result in join_all(parts.into_iter().map(lock)).await {
@@ -106,44 +167,16 @@ impl Store {
         start_ts: Timestamp,
         keys: &[Bytes],
     ) -> Result<CommittedWrite, StoreError> {
-        requester.identity.require(Role::Write, requester.origin)?;
+        requester.identity.require(Role::Write)?;
         requester.check_keys(keys)?;
         self.groups().control().check_commit(keys)?;
-        let list = &KeyList::of(keys.iter().map(|key| &key[..])).map_err(LimitError::from)?;
-        let local = |control: Arc<Group>, _| async move {
-            // Only a leader knows all groups in which the client may hold locks.
-            control.wait_for_leadership().await?;
-            let catalog = self.groups().catalog();
-            if catalog.is_distributed() && !control.has_ended(start_ts)? {
-                let result =
-                    self.commit_across_groups(control.clone(), lock_plan(&catalog, start_ts, keys)?).await;
-                if !matches!(result, Err(StoreError::Rejected(_))) || !control.has_ended(start_ts)? {
-                    return result;
-                }
-            }
-            Ok(control.commit(start_ts, list.clone()).await?)
-        };
-        let remote = |leader| self.parts.transport.commit(requester.via(leader), start_ts, keys);
-        self.route_to_control(requester, RequestKind::Write).run(local, remote).await
+        self.route_to_control(requester, CallKind::Write).run(&Commit, &(start_ts, keys.to_vec())).await
     }
 
     /// Later steps of the transaction are rejected.
     pub async fn roll_back(&self, requester: Requester<'_>, start_ts: Timestamp) -> Result<(), StoreError> {
-        requester.identity.require(Role::Write, requester.origin)?;
-        let local = |control: Arc<Group>, _| async move {
-            let result = match control.roll_back(start_ts).await {
-                // The control group may have forgotten a transaction that still holds locks in data groups.
-                result @ (Ok(()) | Err(TransactionStepError::Rejected(_))) => result,
-                Err(error) => return Err(error.into()),
-            };
-            // The transaction can no longer commit. If a group misses the call, its locks expire.
-            let (catalog, timeout) = (self.groups().catalog(), self.request_timeout() / 2);
-            join_all(catalog.groups_in_use().map(|id| self.call_group(&RollBack, id, &start_ts, timeout)))
-                .await;
-            Ok(result?)
-        };
-        let remote = |leader| self.parts.transport.roll_back(requester.via(leader), start_ts);
-        self.route_to_control(requester, RequestKind::Write).run(local, remote).await
+        requester.identity.require(Role::Write)?;
+        self.route_to_control(requester, CallKind::Write).run(&RollBack, &start_ts).await
     }
 }
 

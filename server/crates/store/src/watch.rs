@@ -48,7 +48,7 @@ impl Store {
         end: &[u8],
         after: ReadAt,
     ) -> Result<BoxStream<'static, Result<ChangeBatch, StoreError>>, StoreError> {
-        requester.identity.require(Role::Read, requester.origin)?;
+        requester.identity.require(Role::Read)?;
         let end = &requester.range_end(start, end)?;
         let (span, request_id) = (KeySpan { start, end }.to_span(), requester.request_id.to_owned());
         let (after, closed) = match self.spans_by_group(&span).keys().eq([&GroupId::CONTROL]) {

@@ -78,7 +78,7 @@ impl Store {
             }
         })?;
         if is_supervised {
-            task::spawn(self.clone().watch_writer(writer.clone()));
+            self.supervisor().start(name, self.clone().watch_writer(writer.clone()));
         }
         Ok(writer)
     }
@@ -90,7 +90,7 @@ impl Store {
     async fn watch_writer(self, writer: Arc<SupervisedWriter>) {
         let (mut last_progress, mut unchanged_for) = (Progress::default(), Duration::ZERO);
         let mut last_failure = None;
-        while !self.is_stopping() {
+        loop {
             periodic::sleep(CHECK_INTERVAL).await;
             let progress = *writer.progress.lock();
             // This counts checks instead of time, so a pause of the whole process does not look like a stuck writer.

@@ -8,12 +8,11 @@ use bytes::Bytes;
 use elastickv_fsm::{CommittedWrite, KeySet, KeySpan, Mutation, Mutations, ReadSet};
 use elastickv_mvcc::{ValueExpiry, expiry};
 use elastickv_sys::pause_point;
-use elastickv_txn::{Coordinator, DeleteRangeResult, KeyCondition, LimitError, WriteError, WriteRequest};
+use elastickv_txn::{DeleteRangeResult, KeyCondition, LimitError, WriteError, WriteRequest};
 use elastickv_types::RequestId;
 
 use crate::across_groups::{Plan, Share, first_key, split_write};
-use crate::routing::RequestKind;
-use crate::{CallOrigin, ErrorKind, Group, Requester, Role, Store, StoreError};
+use crate::{Call, CallKind, ErrorKind, Group, Procedure, Requester, Role, Store, StoreError};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Expiry {
@@ -48,30 +47,71 @@ impl Change {
         key
     }
 
-    fn has_ttl(&self) -> bool {
-        matches!(self, Self::Put { expiry: Expiry::After(_), .. })
+    fn ttl(&self) -> Option<Duration> {
+        match self {
+            Self::Put { expiry: Expiry::After(ttl), .. } => Some(*ttl),
+            _ => None,
+        }
     }
 
-    fn mutation(&self, group: &Coordinator) -> Mutation<'_> {
-        let Self::Put { key, value, expiry } = self else { return Mutation::Delete { key: self.key() } };
-        let expire_at = match *expiry {
-            Expiry::Never => expiry::NEVER,
-            Expiry::At(at) => at,
-            Expiry::After(ttl) => group.expire_at(ttl),
-        };
-        Mutation::Put { key, value, expire_at }
+    /// The mutation has no expiry time if the change has a TTL.
+    fn mutation(&self) -> Mutation<'_> {
+        match self {
+            Self::Put { key, value, expiry: Expiry::At(at) } => Mutation::Put { key, value, expire_at: *at },
+            Self::Put { key, value, .. } => Mutation::Put { key, value, expire_at: expiry::NEVER },
+            Self::Delete { key } => Mutation::Delete { key },
+        }
     }
 }
 
-impl Write<'_> {
-    fn request(&self, group: &Coordinator) -> Result<WriteRequest, LimitError> {
-        Ok(WriteRequest {
-            request_id: self.request_id,
-            reads: self.reads.clone(),
-            conditions: self.conditions.to_vec(),
-            mutations: Mutations::of(self.changes.iter().map(|change| change.mutation(group)))?,
-        })
+/// The request contains the TTL of each mutation.
+struct Commit;
+
+impl Procedure for Commit {
+    const NAME: &'static str = "kv.write";
+    type Request = (WriteRequest, Vec<Option<Duration>>);
+    type Response = CommittedWrite;
+
+    async fn execute(
+        &self,
+        Call { store, group, .. }: Call<'_>,
+        (request, ttls): &Self::Request,
+    ) -> Result<Self::Response, StoreError> {
+        let mut timed = request.clone();
+        if ttls.iter().any(Option::is_some) {
+            // The clock of a new leader can be wrong until it is ready. Values would expire too early.
+            group.wait_for_leadership().await?;
+            let mutations = request.mutations.iter().zip(ttls).map(|pair| match pair {
+                (Mutation::Put { key, value, .. }, Some(ttl)) => {
+                    Mutation::Put { key, value, expire_at: group.expire_at(*ttl) }
+                }
+                (mutation, _) => mutation,
+            });
+            timed.mutations = Mutations::of(mutations).map_err(LimitError::from)?;
+        }
+        store.write_on_leader(group, timed).await
     }
+}
+
+struct DeleteRange;
+
+impl Procedure for DeleteRange {
+    const NAME: &'static str = "kv.delete-range";
+    type Request = (Option<RequestId>, Bytes, Bytes);
+    type Response = DeleteRangeResult;
+
+    async fn execute(
+        &self,
+        Call { group, .. }: Call<'_>,
+        (request_id, start, end): &Self::Request,
+    ) -> Result<Self::Response, StoreError> {
+        Ok(group.delete_range(*request_id, start, end).await?)
+    }
+}
+
+pub(crate) fn register(store: &Store) {
+    store.register(Arc::new(Commit));
+    store.register(Arc::new(DeleteRange));
 }
 
 impl Group {
@@ -95,26 +135,21 @@ impl Store {
         requester: Requester<'_>,
         write: &Write<'_>,
     ) -> Result<CommittedWrite, StoreError> {
-        requester.identity.require(Role::Write, requester.origin)?;
+        requester.identity.require(Role::Write)?;
         requester.check_keys(write.changes.iter().map(Change::key))?;
         requester.check_keys(write.conditions.iter().map(|condition| &condition.key))?;
         let reads = write.reads.as_ref().map(|reads| requester.read_set(reads)).transpose()?;
-        let write = &Write { reads, ..*write };
-        let request = &write.request(self.groups().control())?;
-        self.groups().control().check_limits(request)?;
-        let local = |group: Arc<Group>, _| async move {
-            let request = match write.changes.iter().any(Change::has_ttl) {
-                true => {
-                    // The clock of a new leader can be wrong until it is ready. Values would expire too early.
-                    group.wait_for_leadership().await?;
-                    write.request(&group)?
-                }
-                false => request.clone(),
-            };
-            self.write_on_leader(&group, request).await
+        let mutations =
+            Mutations::of(write.changes.iter().map(Change::mutation)).map_err(LimitError::from)?;
+        let request = WriteRequest {
+            request_id: write.request_id,
+            reads,
+            conditions: write.conditions.to_vec(),
+            mutations,
         };
-        let remote = |leader| self.parts.transport.write(requester.via(leader), write);
-        self.run_at_key(requester, first_key(request), RequestKind::Write, local, remote).await
+        self.groups().control().check_limits(&request)?;
+        let request = &(request, write.changes.iter().map(Change::ttl).collect());
+        self.run_at_key(requester, first_key(&request.0), CallKind::Write, &Commit, request).await
     }
 
     /// Commits a write whose first key belongs to `group`.
@@ -166,15 +201,12 @@ impl Store {
         let end = &requester.range_end(start, end)?;
         self.with_catalog(requester, Role::Write, |catalog| async move {
             let id = catalog.range_of(start).group;
-            let is_divisible = catalog.is_distributed() && requester.origin == CallOrigin::Local;
-            let mut ranges = catalog.ranges_in(KeySpan { start, end }).take_while(|_| is_divisible);
+            let mut ranges =
+                catalog.ranges_in(KeySpan { start, end }).take_while(|_| catalog.is_distributed());
             let boundary = ranges.find(|range| range.group != id).map(|range| &range.span.start);
-            let end = boundary.unwrap_or(end);
-            let local =
-                |group: Arc<Group>, _| async move { Ok(group.delete_range(request_id, start, end).await?) };
-            let remote =
-                |leader| self.parts.transport.delete_range(requester.via(leader), request_id, start, end);
-            let deleted = self.route(requester, &catalog, id, RequestKind::Write).run(local, remote).await?;
+            let request = (request_id, start.clone(), boundary.unwrap_or(end).clone());
+            let deleted =
+                self.route(requester, &catalog, id, CallKind::Write).run(&DeleteRange, &request).await?;
             Ok(DeleteRangeResult { next: deleted.next.or(boundary.cloned()), ..deleted })
         })
         .await

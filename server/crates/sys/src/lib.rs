@@ -22,4 +22,7 @@ pub mod private_files;
 pub mod process;
 pub mod random;
 pub mod safety_rules;
+#[cfg(feature = "testing")]
+pub mod simulation;
+pub mod supervisor;
 pub mod task;

@@ -7,6 +7,8 @@
 pub enum SafetyRule {
     /// A new leader proposes only after it has applied the entries of its predecessors.
     LeaderReadiness,
+    /// Only a confirmed leader serves linearizable reads.
+    FreshReads,
     /// A leader rejects membership changes that would leave the group without a majority.
     ReconfigurationCheck,
     /// A new member accepts no entries before its first snapshot.
@@ -52,6 +54,8 @@ pub enum SafetyRule {
     /// Commits are not parallel while requests wait for locks. This rule protects only speed. Tests disable it to run
     /// parallel commits under contention.
     ContentionFallback,
+    /// A commit across groups first tries to need only one round of replication. This rule protects only speed.
+    ParallelCommits,
     /// A DynamoDB request must have a valid signature.
     Signatures,
     /// The ceiling of timestamps is at most 400 ms ahead of wall time.

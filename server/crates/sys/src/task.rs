@@ -9,6 +9,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::Semaphore;
 use tokio::task::JoinError;
 pub use tokio::task::JoinHandle;
+pub use tokio::time::sleep;
 
 /// Half of the threads of Tokio's blocking pool.
 const MAX_THREADS_FOR_CLIENTS: usize = 256;
@@ -20,7 +21,28 @@ pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static
 
 /// Runs blocking work on a separate thread pool.
 pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+    #[cfg(feature = "testing")]
+    if is_simulated() {
+        return spawn(crate::simulation::run(work));
+    }
     tokio::task::spawn_blocking(work)
+}
+
+/// Blocks the thread. Only the work of [`blocking`] may call this.
+pub fn sleep_blocking(duration: Duration) {
+    #[cfg(feature = "testing")]
+    if is_simulated() {
+        return crate::simulation::sleep(duration);
+    }
+    std::thread::sleep(duration);
+}
+
+/// Whether this process runs a simulated cluster. Its nodes must not start threads of their own.
+pub fn is_simulated() -> bool {
+    #[cfg(feature = "testing")]
+    return crate::simulation::is_active();
+    #[cfg(not(feature = "testing"))]
+    false
 }
 
 /// Like [`blocking`], for work that clients can request in any amount. Such work must not fill the pool, because Raft

@@ -17,8 +17,8 @@ use elastickv_mvcc::{
     KeyHistory, PageLimit, ReadPins, ReadValue, RowError, ScanRequest, ScanToken, ScannedPair, expiry,
 };
 use elastickv_types::{LogIndex, Timestamp};
+use serde::{Deserialize, Serialize};
 
-use crate::background::BackgroundTask;
 use crate::clock::{HybridClock, TimestampRange};
 use crate::digest::{self, DigestPosition, ReplicaDigest};
 use crate::gc_scheduler::{GarbageCollector, GcStats};
@@ -30,7 +30,6 @@ use crate::memory::{MEMORY_UNIT_BYTES, MemoryBudget, MemoryCharge};
 use crate::proposer::{AdmissionCheck, Proposer};
 use crate::read_pool::ReadPool;
 use crate::reads::{Consistency, ReadAt, ReadCoordinator, ReadFailure, ReadPoint, TimestampedView};
-use crate::safety_rules::ReadSafetyRules;
 use crate::timestamp_oracle::TimestampOracle;
 use crate::write::{AdmissionError, DiskUse, WriteRequest};
 
@@ -42,7 +41,7 @@ pub use writes::DeleteRangeResult;
 const MAX_VISITED_ROWS: usize = 10 * PageLimit::VISITED;
 
 /// The result of a read, and the applied log index at the time of the read.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ReadOutput<T> {
     pub index: LogIndex,
     /// No later write can change the result at this timestamp. A write can use this timestamp for its read set.
@@ -50,7 +49,7 @@ pub struct ReadOutput<T> {
     pub found: T,
 }
 
-#[derive(Clone, derive_more::Debug)]
+#[derive(Clone, derive_more::Debug, Serialize, Deserialize)]
 #[debug("RangeScan({direction:?} {at:?} limit {limit:?} after {token:?})")]
 pub struct RangeScan {
     pub start: Bytes,
@@ -69,7 +68,7 @@ pub struct RangeScan {
     pub hold: Option<HoldId>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ScanPage {
     pub pairs: Vec<ScannedPair>,
     /// Whether the page ended before the end of the range and before the requested limit.
@@ -96,7 +95,6 @@ pub struct CoordinatorParts {
     pub read_pool: ReadPool,
     pub memory: MemoryBudget,
     pub lock_waits: LockWaits,
-    pub rules: ReadSafetyRules,
 }
 
 #[derive(Clone, derive_more::Debug)]
@@ -114,7 +112,6 @@ pub struct Coordinator {
     holds: Holds,
     collector: GarbageCollector,
     running: across_groups::RunningTransactions,
-    _lock_cleaner: BackgroundTask,
 }
 
 impl Coordinator {
@@ -129,7 +126,6 @@ impl Coordinator {
             read_pool,
             memory,
             lock_waits,
-            rules,
         } = parts;
         let oracle = TimestampOracle::new(clock);
         let pins = ReadPins::new(group.timestamps().oldest);
@@ -142,16 +138,10 @@ impl Coordinator {
             pins.clone(),
             holds.clone(),
         );
-        let reads = ReadCoordinator::new(
-            group.clone(),
-            oracle.clone(),
-            proposer.clone(),
-            rules,
-            lock_waits,
-            retention,
-        );
+        let reads =
+            ReadCoordinator::new(group.clone(), oracle.clone(), proposer.clone(), lock_waits, retention);
         let collector = GarbageCollector::start(group.clone(), pins.clone(), gc_rate, admission.clone());
-        let _lock_cleaner = lock_cleanup::start(group.clone(), oracle.clock().clone(), proposer.clone());
+        lock_cleanup::start(&group, oracle.clock().clone(), proposer.clone());
         Self {
             group,
             oracle,
@@ -165,7 +155,6 @@ impl Coordinator {
             holds,
             collector,
             running: Default::default(),
-            _lock_cleaner,
         }
     }
 

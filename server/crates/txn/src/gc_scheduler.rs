@@ -17,7 +17,6 @@ use elastickv_sys::periodic;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::background::BackgroundTask;
 use crate::proposer::AdmissionCheck;
 use crate::write::{AdmissionError, DiskUse};
 use threshold::{RoundThreshold, WriteSample};
@@ -43,11 +42,9 @@ pub struct GcStats {
     pub pending: u64,
 }
 
-/// The collector runs until the last clone of this handle is dropped.
 #[derive(Clone, Debug)]
 pub struct GarbageCollector {
     stats: Arc<Mutex<GcStats>>,
-    _task: Option<BackgroundTask>,
 }
 
 impl GarbageCollector {
@@ -59,9 +56,12 @@ impl GarbageCollector {
         admission: AdmissionCheck,
     ) -> Self {
         let stats = Arc::new(Mutex::default());
-        let _task =
-            rate.map(|rate| BackgroundTask::start(collect(group, pins, rate, stats.clone(), admission)));
-        Self { stats, _task }
+        if let Some(rate) = rate {
+            group
+                .supervisor()
+                .start("garbage collection", collect(group.clone(), pins, rate, stats.clone(), admission));
+        }
+        Self { stats }
     }
 
     pub fn stats(&self) -> GcStats {

@@ -2,7 +2,6 @@
 //!
 //! This crate does not depend on the gRPC messages or on the Raft library.
 
-mod background;
 mod ceiling;
 mod clock;
 mod conditions;
@@ -18,7 +17,6 @@ mod memory;
 mod proposer;
 mod read_pool;
 mod reads;
-mod safety_rules;
 mod steps;
 mod timestamp_oracle;
 mod watermark;
@@ -44,6 +42,5 @@ pub use memory::{
 pub use proposer::AdmissionCheck;
 pub use read_pool::ReadPool;
 pub use reads::{Consistency, ReadAt, ReadFailure, ReadPoint, TimestampedView};
-pub use safety_rules::ReadSafetyRules;
 pub use steps::TransactionStepError;
 pub use write::{AdmissionError, DiskUse, ExpectedKeyState, KeyCondition, WriteError, WriteRequest};

@@ -8,31 +8,29 @@ use std::time::Duration;
 
 use elastickv_consensus::GroupHandle;
 use elastickv_fsm::{KeyLock, UnixMillis};
-use elastickv_sys::periodic;
 
-use crate::background::BackgroundTask;
 use crate::clock::HybridClock;
 use crate::proposer::Proposer;
 use crate::steps::TransactionStep;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Starts the cleanup. It runs until the last clone of the returned handle is dropped.
-pub fn start(group: GroupHandle, clock: HybridClock, proposer: Proposer) -> BackgroundTask {
-    BackgroundTask::start(roll_back_expired(group, clock, proposer))
+pub fn start(group: &GroupHandle, clock: HybridClock, proposer: Proposer) {
+    group.repeat_while_leading(
+        "expired locks",
+        CHECK_INTERVAL,
+        (group.clone(), clock, proposer),
+        roll_back_expired,
+    );
 }
 
-async fn roll_back_expired(group: GroupHandle, clock: HybridClock, proposer: Proposer) {
-    loop {
-        periodic::sleep(CHECK_INTERVAL).await;
-        while group.leading_term().is_some()
-            && let Some(KeyLock { start_ts, expires_at }) = group.locked().first
-            && expires_at <= UnixMillis::new(clock.now().unix_ms())
-        {
-            // Errors are usually temporary, such as a full disk. Retry at the next interval.
-            if proposer.step(TransactionStep::RollBack { start_ts }).await.is_err() {
-                break;
-            }
+async fn roll_back_expired((group, clock, proposer): (GroupHandle, HybridClock, Proposer)) {
+    while let Some(KeyLock { start_ts, expires_at }) = group.locked().first
+        && expires_at <= UnixMillis::new(clock.now().unix_ms())
+    {
+        // Errors are usually temporary, such as a full disk. Retry at the next interval.
+        if proposer.step(TransactionStep::RollBack { start_ts }).await.is_err() {
+            break;
         }
     }
 }

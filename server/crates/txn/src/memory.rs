@@ -29,7 +29,7 @@ const SMALL_ACCOUNT_BYTES: usize = 256 << 10;
 /// stalled connections could block every request that is larger than each of them.
 const MAX_STALLED_SECONDS: u64 = 31;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error, serde::Serialize, serde::Deserialize)]
 #[error(
     "the request does not fit into the memory budget of the node; try again, or send or request less data at once"
 )]

@@ -73,7 +73,8 @@ impl ReadPool {
         let shared = Arc::<SharedQueue>::default();
         let guard = PoolGuard::new(shared);
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        for number in 0..MAX_THREADS.min(cores * THREADS_PER_CORE) {
+        let threads = if task::is_simulated() { 0 } else { MAX_THREADS.min(cores * THREADS_PER_CORE) };
+        for number in 0..threads {
             let shared = guard.shared.clone();
             shared.queue.lock().busy += 1;
             task::thread(&format!("lookup-{number}"), move || shared.work())?;

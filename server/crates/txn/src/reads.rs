@@ -24,13 +24,13 @@ use elastickv_fsm::{AppliedState, CommitPosition, KeySet};
 use elastickv_mvcc::{RowError, RowReader};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{LogIndex, RequestId, Term, Timestamp, TransactionId, millis};
+use serde::{Deserialize, Serialize};
 
 use crate::ceiling::latest_readable;
 use crate::limits::LimitError;
 use crate::lock_waits::LockWaits;
 use crate::memory::MemoryExhausted;
 use crate::proposer::Proposer;
-use crate::safety_rules::ReadSafetyRules;
 use crate::timestamp_oracle::TimestampOracle;
 use crate::write::WriteError;
 
@@ -39,26 +39,35 @@ const MAX_LAG: Duration = Duration::from_secs(5);
 const MAX_CEILING_WAIT: Duration = Duration::from_secs(1);
 const MAX_CLOCK_WAIT: Duration = Duration::from_secs(2);
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Consistency {
     Linearizable,
     Stale,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ReadAt {
     Newest,
     Timestamp(Timestamp),
 }
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum ReadFailure {
     #[error(transparent)]
     Limit(#[from] LimitError),
     #[error(transparent)]
     Group(#[from] GroupError),
-    #[error(transparent)]
-    Rows(#[from] RowError),
+    #[error("{}", RowError::ReadTimestampCompacted { asked: *.asked, oldest: *.oldest })]
+    Compacted { asked: Timestamp, oldest: Timestamp },
+    #[error("{0}")]
+    BadToken(String),
+    /// The row is intact, but its key is not unwrapped yet.
+    #[error("{0}")]
+    NoKey(String),
+    #[error("{}", RowError::UnsealedRow)]
+    PlaintextRow,
+    #[error("{0}")]
+    Damaged(String),
     /// A read in the future would not be repeatable, because new writes could still change its result.
     #[error("timestamp {asked} is in the future; the current one is {now}")]
     InFuture { asked: Timestamp, now: Timestamp },
@@ -71,22 +80,36 @@ pub enum ReadFailure {
     NotOwner,
 }
 
+impl From<RowError> for ReadFailure {
+    fn from(error: RowError) -> Self {
+        match error {
+            RowError::ReadTimestampCompacted { asked, oldest } => Self::Compacted { asked, oldest },
+            RowError::MalformedToken { .. } | RowError::ForeignToken { .. } => {
+                Self::BadToken(error.to_string())
+            }
+            RowError::UnsealedRow => Self::PlaintextRow,
+            _ if error.waits_for().is_some() => Self::NoKey(error.to_string()),
+            _ => Self::Damaged(error.to_string()),
+        }
+    }
+}
+
 impl From<ReadFailure> for WriteError {
     fn from(failure: ReadFailure) -> Self {
         match failure {
             ReadFailure::Group(error) => error.into(),
             ReadFailure::NotOwner => WriteError::NotOwner,
             ReadFailure::Memory(_) => WriteError::Busy,
-            ReadFailure::Rows(RowError::ReadTimestampCompacted { asked, oldest }) => {
-                WriteError::ReadTimestampCompacted { asked, oldest }
-            }
+            ReadFailure::Compacted { asked, oldest } => WriteError::ReadTimestampCompacted { asked, oldest },
             ReadFailure::InFuture { asked, now } => WriteError::ReadInFuture { asked, now },
-            ReadFailure::Rows(error) => WriteError::Damaged(error.to_string()),
-            error @ (ReadFailure::Limit(_) | ReadFailure::ScanTooLarge { .. }) => {
-                WriteError::Damaged(error.to_string())
-            }
+            ReadFailure::NoKey(text) => WriteError::NoKey(text),
+            error => WriteError::Damaged(error.to_string()),
         }
     }
+}
+
+fn effective_consistency(consistency: Consistency) -> Consistency {
+    if SafetyRule::FreshReads.is_disabled() { Consistency::Stale } else { consistency }
 }
 
 /// A chosen read timestamp. The view of the store is not open yet.
@@ -188,7 +211,6 @@ pub struct ReadCoordinator {
     group: GroupHandle,
     oracle: TimestampOracle,
     proposer: Proposer,
-    rules: ReadSafetyRules,
     max_lag_ms: u64,
     pub lock_waits: LockWaits,
 }
@@ -198,13 +220,12 @@ impl ReadCoordinator {
         group: GroupHandle,
         oracle: TimestampOracle,
         proposer: Proposer,
-        rules: ReadSafetyRules,
         lock_waits: LockWaits,
         retention: Duration,
     ) -> Self {
         // The reported timestamp must stay readable long enough for a write that depends on the read.
         let max_lag_ms = millis(MAX_LAG.min(retention / 10));
-        Self { group, oracle, proposer, rules, max_lag_ms, lock_waits }
+        Self { group, oracle, proposer, max_lag_ms, lock_waits }
     }
 
     /// Prepares a single read. A read of the newest versions is not repeatable.
@@ -223,7 +244,7 @@ impl ReadCoordinator {
         at: ReadAt,
         consistency: Consistency,
     ) -> Result<ReadPoint, ReadFailure> {
-        match (self.effective_consistency(consistency), at) {
+        match (effective_consistency(consistency), at) {
             (Consistency::Linearizable, ReadAt::Newest) => Ok(self.read_point(self.newest(keys).await?)),
             _ => self.repeatable_read_point(keys, at, consistency).await,
         }
@@ -245,7 +266,7 @@ impl ReadCoordinator {
         at: ReadAt,
         consistency: Consistency,
     ) -> Result<ReadPoint, ReadFailure> {
-        Ok(self.read_point(match self.effective_consistency(consistency) {
+        Ok(self.read_point(match effective_consistency(consistency) {
             Consistency::Stale => self.stale(at)?,
             Consistency::Linearizable => {
                 let at = self.repeatable(keys, at).await?;
@@ -269,14 +290,10 @@ impl ReadCoordinator {
     }
 
     pub async fn begin(&self, at: ReadAt) -> Result<Timestamp, ReadFailure> {
-        if !self.rules.fresh_reads {
+        if SafetyRule::FreshReads.is_disabled() {
             return Ok(self.read_point(self.stale(at)?).open_in_place(KeySet::NONE)?.at);
         }
         self.check_retained(self.repeatable(KeySet::NONE, at).await?)
-    }
-
-    fn effective_consistency(&self, consistency: Consistency) -> Consistency {
-        if self.rules.fresh_reads { consistency } else { Consistency::Stale }
     }
 
     fn check_retained(&self, at: Timestamp) -> Result<Timestamp, ReadFailure> {

@@ -66,7 +66,7 @@ pub enum AdmissionError {
     Draining,
 }
 
-#[derive(Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum WriteError {
     #[error(transparent)]
     Group(#[from] GroupError),

@@ -12,17 +12,16 @@ use tokio::sync::{Notify, mpsc};
 use tonic::body::Body;
 use tonic::server::Grpc;
 use tonic::transport::server::TcpIncoming;
-use tonic::{Request, Response, Streaming};
+use tonic::{Request, Streaming};
 use tonic_prost::ProstCodec;
 use tower::service_fn;
 
 use super::*;
-use crate::error_response::ErrorResponse;
+use crate::environment::RealMachine;
 use crate::peers::request_stream::answer_stream;
 
 #[derive(Default)]
 struct Server {
-    is_old_release: bool,
     /// The name of each RPC, and of each executed procedure.
     events: Mutex<Vec<String>>,
     /// Makes a stream expire at the moment when its next request arrives.
@@ -33,7 +32,6 @@ struct Server {
 }
 
 impl Server {
-    /// Also makes the first call, which never uses a stream.
     async fn start(self) -> (Arc<Self>, CallConnections) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string().parse().unwrap();
@@ -43,10 +41,7 @@ impl Server {
             move |request| server.clone().serve(request)
         });
         tokio::spawn(net::server().serve_with_incoming(service, TcpIncoming::from(listener)));
-        let connections = CallConnections::new(address, None);
-        call(&connections, "first").await.unwrap();
-        assert_eq!(std::mem::take(&mut *server.events.lock()), ["Call", "first"]);
-        (server, connections)
+        (server, CallConnections::new(Connector { machine: Arc::new(RealMachine), address, dialer: None }))
     }
 
     async fn serve(
@@ -56,10 +51,6 @@ impl Server {
         let name = request.uri().path().rsplit('/').next().unwrap().to_owned();
         self.events.lock().push(name.clone());
         let mut grpc = Grpc::new(ProstCodec::<v1::CallResponse, v1::CallRequest>::default());
-        let single = |request: Request<v1::CallRequest>| {
-            let response = self.clone().execute(request.into_inner());
-            async { response.await.map(Response::new) }
-        };
         let stream = |request: Request<Streaming<v1::CallRequest>>| {
             let (server, flags) = (self.clone(), self.clone());
             let expired = poll_fn(move |_| match flags.expires.swap(false, Ordering::SeqCst) {
@@ -68,24 +59,22 @@ impl Server {
             });
             answer_stream(request.into_inner(), expired, move |request| server.clone().execute(request))
         };
-        Ok(match name.as_str() {
-            "Call" => grpc.unary(service_fn(single), request).await,
-            _ if self.is_old_release => Status::unimplemented("").into_http(),
-            _ => grpc.streaming(service_fn(stream), request).await,
-        })
+        Ok(grpc.streaming(service_fn(stream), request).await)
     }
 
     async fn execute(self: Arc<Self>, request: v1::CallRequest) -> Result<v1::CallResponse, Status> {
         self.events.lock().push(request.procedure.clone());
         match request.procedure.as_str() {
             "crash" => panic!("the test has asked for this panic"),
-            "fail" => Err(ErrorResponse::new(Code::Aborted, "Conflict", "").into()),
+            "fail" => {
+                Ok(v1::CallResponse { response: serialized::encode(&StoreError::Lagging), is_error: true })
+            }
             "wait" => {
                 let _held = self.held.lock().take();
                 self.is_waiting.notify_one();
                 pending().await
             }
-            _ => Ok(v1::CallResponse { response: request.request }),
+            _ => Ok(v1::CallResponse { response: request.request, is_error: false }),
         }
     }
 
@@ -114,7 +103,7 @@ async fn calls_reuse_a_stream_unless_it_has_carried_a_large_message() {
     for _ in 0..100 {
         call(&connections, "echo").await.unwrap();
     }
-    assert!(server.count("StreamCalls") < 50 && server.count("Call") == 0);
+    assert!(server.count("Call") < 50);
     let request = vec![0; MAX_REUSED_MESSAGE_BYTES + 1].into();
     connections
         .call(v1::CallRequest { request, ..Default::default() }, &MemoryBudget::new(1 << 30))
@@ -129,16 +118,13 @@ async fn a_call_is_repeated_only_if_its_stream_has_expired() {
     call(&connections, "first").await.unwrap();
     server.expires.store(true, Ordering::SeqCst);
     call(&connections, "late").await.unwrap();
-    assert!(server.count("StreamCalls") >= 2);
+    assert!(server.count("Call") >= 2);
     let failed = call(&connections, "fail").await;
-    assert!(
-        matches!(failed, Err(TransportError::Failed(StoreError::Remote(error))) if error.reason == "Conflict")
-    );
+    assert!(matches!(failed, Err(TransportError::Failed(StoreError::Lagging))));
     call(&connections, "next").await.unwrap();
     let crashed = call(&connections, "crash").await;
     assert!(matches!(crashed, Err(TransportError::ConnectionLost)), "{crashed:?}");
     assert_eq!(server.executed(), ["first", "late", "fail", "next", "crash"]);
-    assert_eq!(*connections.support.lock(), StreamSupport::Unknown);
 }
 
 #[tokio::test]
@@ -156,12 +142,4 @@ async fn a_waiting_call_blocks_no_other_call_and_can_be_cancelled() {
     }
     let timeout = std::time::Duration::from_secs(60);
     tokio::time::timeout(timeout, dropped.recv()).await.expect("the procedure is still running");
-}
-
-#[tokio::test]
-async fn an_older_release_gets_one_rpc_for_each_call() {
-    let (server, connections) = Server { is_old_release: true, ..Server::default() }.start().await;
-    call(&connections, "first").await.unwrap();
-    call(&connections, "second").await.unwrap();
-    assert_eq!(*server.events.lock(), ["StreamCalls", "Call", "first", "Call", "second"]);
 }

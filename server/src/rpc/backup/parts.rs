@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use elastickv_consensus::{BackupCoverage, SnapshotBytes, SnapshotForBackup, SnapshotId};
 use elastickv_fsm::{GroupState, Ownership};
-use elastickv_store::{Group, GroupProcedure, Requester, Store, StoreError};
+use elastickv_store::{Call, Group, Procedure, Requester, StoreError};
 use elastickv_txn::{ReadAt, ReadFailure};
 use elastickv_types::{GroupId, LogId, LogIndex, NodeName, Timestamp};
 use futures_util::future::try_join_all;
@@ -64,7 +64,7 @@ pub struct BackupParts {
 impl BackupParts {
     pub fn register(node: &Node) -> Arc<Self> {
         let parts = Arc::new(Self { node: node.config.node_name.clone(), reserved: Arc::default() });
-        node.store.register_for_groups(parts.clone());
+        node.store.register(parts.clone());
         parts
     }
 
@@ -154,15 +154,14 @@ fn control_index(state: &GroupState) -> Option<LogIndex> {
     state.control.as_deref()?.control_index
 }
 
-impl GroupProcedure for BackupParts {
+impl Procedure for BackupParts {
     const NAME: &'static str = "backup.part";
     type Request = Timestamp;
     type Response = Result<Part, PartFailure>;
 
     async fn execute(
         &self,
-        _: &Store,
-        group: &Arc<Group>,
+        Call { group, .. }: Call<'_>,
         at: &Timestamp,
     ) -> Result<Self::Response, StoreError> {
         close_timestamp(group, *at).await?;

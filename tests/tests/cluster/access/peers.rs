@@ -3,13 +3,13 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
-use elastickv_proto::raw_kv_client::RawKvClient;
+use elastickv_fsm::serialized;
+use elastickv_proto::v1;
 use elastickv_proto::v1::peer_client::PeerClient;
-use elastickv_proto::v1::txn_client::TxnClient;
-use elastickv_proto::{RawGetRequest, v1};
+use elastickv_store::{Consistency, ReadAt};
 use elastickv_sys::files::SystemFiles;
 use elastickv_tests::certificates::CertificateSpec;
-use elastickv_tests::client::{CONTROL_GROUP, CallError, Consistency};
+use elastickv_tests::client::{CONTROL_GROUP, CallError};
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node, control_group};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::wait::{self, TIMEOUT};
@@ -17,9 +17,10 @@ use elastickv_tests::workspace;
 use elastickv_types::FullNodeId;
 use futures_util::stream;
 use prost::Message;
+use serde::Serialize;
 use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Request, Status};
 
 use super::permissions::all_rpcs;
 use crate::common::{get, put, rejected, tls_client};
@@ -125,8 +126,7 @@ impl Sender {
                 };
                 peer.invite(request).await.map(drop)
             }
-            "Append" => peer.append(self.heartbeat(term)).await.map(drop),
-            "StreamAppends" => peer.stream_appends(stream::iter([self.heartbeat(term)])).await.map(drop),
+            "Append" => peer.append(stream::iter([self.heartbeat(term)])).await.map(drop),
             "Vote" => peer.vote(ballot).await.map(drop),
             "PreVote" => peer.pre_vote(ballot).await.map(drop),
             "TakeLeadership" => {
@@ -148,22 +148,15 @@ impl Sender {
                 let request = v1::RegisterWritersRequest { envelope, ask_only: true, ..Default::default() };
                 peer.register_writers(request).await.map(drop)
             }
-            "Call" => peer.call(call).await.map(drop),
-            "StreamCalls" => peer.stream_calls(stream::iter([call])).await.map(drop),
+            "Call" => peer.call(stream::iter([call])).await.map(drop),
             _ => bail!("the test has no request for {rpc}"),
         };
         Ok(match result.map_err(CallError::from) {
-            // These two errors come from the handlers, after all checks of the sender.
-            Err(error) if !error.is("SnapshotFailed") && !error.is("UnknownProcedure") => error.reason,
+            // This error comes from a handler, after all checks of the sender.
+            Err(error) if !error.is("SnapshotFailed") => error.reason,
             _ => SERVED.to_owned(),
         })
     }
-}
-
-fn forwarded<T>(message: T) -> Result<Request<T>> {
-    let mut request = Request::new(message);
-    request.metadata_mut().insert("x-elastickv-forwarded", "1".parse()?);
-    Ok(request)
 }
 
 async fn control_state(node: &Node) -> Result<v1::Group> {
@@ -231,14 +224,28 @@ async fn forge_membership(sender: &Sender, target: &Node) -> Result<Result<(), S
     };
     let previous = Some(v1::LogId { term, index: group.last_log_index });
     let request = v1::AppendRequest { previous, entries: vec![entry], ..sender.heartbeat(term + 1) };
-    Ok(sender.peer().append(request).await.map(drop))
+    Ok(sender.peer().append(stream::iter([request])).await.map(drop))
 }
 
+/// The first variant of the store's `Addressee`.
+#[derive(Serialize)]
+enum Addressee {
+    Member,
+}
+
+/// Returns the encoded result of the read.
 async fn read_as_node(sender: &Sender) -> Result<Result<Bytes, Status>> {
-    let request =
-        RawGetRequest { key: "key".into(), consistency: Consistency::Stale.into(), ..Default::default() };
-    let response = RawKvClient::new(sender.channel.clone()).raw_get(forwarded(request)?).await;
-    Ok(response.map(|response| response.into_inner().value))
+    let read = (Bytes::from("key"), ReadAt::Newest, Consistency::Stale);
+    let call = v1::CallRequest {
+        envelope: Some(sender.envelope.clone()),
+        procedure: "kv.get".to_owned(),
+        request: serialized::encode(&(Addressee::Member, read)),
+        request_id: String::new(),
+    };
+    Ok(match sender.peer().call(stream::iter([call])).await {
+        Ok(responses) => Ok(responses.into_inner().message().await?.context("no response")?.response),
+        Err(status) => Err(status),
+    })
 }
 
 /// Remove a node, and wait until `witness` has applied the removal.
@@ -257,8 +264,6 @@ async fn remove(cluster: &Cluster, node: NodeIndex, witness: &Node) -> Result<()
 async fn check_that_a_removal_ends_open_streams(cluster: &Cluster, node: NodeIndex) -> Result<()> {
     let target = cluster.node(FIRST);
     let sender = Sender::of(cluster, node, target, CONTROL_GROUP).await?;
-    let request = v1::WatchRequest { range: Some(Default::default()), after_ts: 0 };
-    let mut watch = TxnClient::new(sender.channel.clone()).watch(forwarded(request)?).await?.into_inner();
     let mut peer = sender.peer();
     peer.offer_snapshot(sender.offer(control_state(target).await?.term)).await?;
     let (chunks, queue) = tokio::sync::mpsc::unbounded_channel();
@@ -269,12 +274,7 @@ async fn check_that_a_removal_ends_open_streams(cluster: &Cluster, node: NodeInd
     };
     let (transfer, removal) = tokio::join!(peer.send_snapshot(UnboundedReceiverStream::new(queue)), removal);
     rejected(transfer, "Removed")?;
-    removal?;
-    let read_all = async {
-        while watch.message().await?.is_some() {}
-        Ok::<_, Status>(())
-    };
-    rejected(tokio::time::timeout(TIMEOUT, read_all).await?, "NotPermitted").map(drop)
+    removal
 }
 
 fn config(label: &str) -> ClusterConfig {
@@ -293,15 +293,7 @@ async fn only_members_may_call_peers() -> Result<()> {
     for group in [CONTROL_GROUP, data_group] {
         check_table(&cluster, SECOND, removed, group).await?;
         let member = Sender::of(&cluster, SECOND, target, group).await?;
-        for rpc in [
-            "Append",
-            "StreamAppends",
-            "Vote",
-            "PreVote",
-            "TakeLeadership",
-            "OfferSnapshot",
-            "InstallSnapshot",
-        ] {
+        for rpc in ["Append", "Vote", "PreVote", "TakeLeadership", "OfferSnapshot", "InstallSnapshot"] {
             let result = member.call(rpc, u64::MAX).await?;
             ensure!(result == "TermTooHigh", "{rpc} with the highest term: {result}");
         }
@@ -312,8 +304,8 @@ async fn only_members_may_call_peers() -> Result<()> {
     let removed = Sender::of(&cluster, removed, target, CONTROL_GROUP).await?;
     for (attacker, reason) in [(removed, "Removed"), (stranger, "NotAMember")] {
         rejected(forge_membership(&attacker, target).await?, reason)?;
-        rejected(read_as_node(&attacker).await?, "NotPermitted")?;
-        rejected(attacker.peer().append(attacker.heartbeat(u64::MAX)).await, reason)?;
+        rejected(read_as_node(&attacker).await?, reason)?;
+        rejected(attacker.peer().append(stream::iter([attacker.heartbeat(u64::MAX)])).await, reason)?;
     }
     ensure!(get(&target.client(), "key").await?.is_some_and(|value| value == "plaintext"));
     cluster.finish().await
@@ -351,8 +343,8 @@ async fn control_without_checks_other_nodes_join_or_end_the_cluster() -> Result<
     let value =
         wait::until("the removed node to read", TIMEOUT, async || Ok(read_as_node(&attacker).await??))
             .await?;
-    ensure!(value == "plaintext", "{value:?}");
-    attacker.peer().append(attacker.heartbeat(u64::MAX)).await?;
+    ensure!(String::from_utf8_lossy(&value).contains("plaintext"), "{value:?}");
+    attacker.peer().append(stream::iter([attacker.heartbeat(u64::MAX)])).await?;
     let has_last_term = async || control_state(target).await.is_ok_and(|group| group.term == u64::MAX);
     wait::until_true("the node to adopt the last term", TIMEOUT, has_last_term).await?;
     cluster.abandon();

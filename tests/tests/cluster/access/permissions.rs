@@ -79,7 +79,7 @@ impl AccessResult {
 struct TestCaller {
     description: &'static str,
     grants: Vec<&'static str>,
-    /// If the caller is a node, this is the name in its certificate. Nodes mark their calls as forwarded.
+    /// If the caller is a node, this is the name in its certificate.
     node: Option<&'static str>,
     client: Client,
 }
@@ -103,10 +103,7 @@ impl TestCaller {
         grpc.ready().await?;
         // The server rejects an invitation if `from_node` is not the caller's name.
         let from_node = self.node.filter(|_| call == INVITE).unwrap_or_default().to_owned();
-        let mut request = Request::new(v1::InviteRequest { from_node, ..Default::default() });
-        if self.node.is_some() {
-            request.metadata_mut().insert("x-elastickv-forwarded", "1".parse()?);
-        }
+        let request = Request::new(v1::InviteRequest { from_node, ..Default::default() });
         let codec = ProstCodec::<v1::InviteRequest, ()>::default();
         let path = call.parse()?;
         let pending =
@@ -132,7 +129,7 @@ fn callers(cluster: &Cluster) -> Result<Vec<TestCaller>> {
         caller("no certificate", &[], None, None)?,
         caller("an unlisted client", &[], Some(CertificateSpec::client("stranger")), None)?,
         node("a node outside the cluster", &["node"], "n2")?,
-        node("a member", &["node", "read", "write", SNAPSHOT], "n1")?,
+        node("a member", &["node", SNAPSHOT], "n1")?,
     ];
     for role in ROLES {
         callers.push(caller(role, &[role], Some(CertificateSpec::client(role)), None)?);

@@ -136,7 +136,7 @@ impl FaultRun<'_> {
                 let (start_key, end_key) = (self.row_key(start), self.row_key(start + 0x55));
                 let scan = RawScanAtRequest { start_key, end_key, limit: 1, ..RawScanAtRequest::default() };
                 let leader = self.cluster.node(self.cluster.group_leader(*group).await?).client();
-                ensure!(!leader.as_member().raw_scan(scan).await?.pairs.is_empty(), "there is none");
+                ensure!(!leader.as_internal().raw_scan(scan).await?.pairs.is_empty(), "there is none");
                 Ok(())
             })
             .await?;

@@ -77,7 +77,7 @@ async fn change_item_during_update(config: ClusterConfig) -> Result<Findings> {
     client.execute(Method::BlindTransaction, &[(Key(0), Some(Element(1)))]).await?;
 
     let (grpc, (key, value)) =
-        (node.client().as_member(), table::rows(node).await?.pop().context("there is no row")?);
+        (node.client().as_internal(), table::rows(node).await?.pop().context("there is no row")?);
     grpc.delete(key.clone(), request_id()).await?;
     // The commit of a two-phase transaction does not stop at the pause point.
     let (start_ts, row) = (grpc.begin().await?, Kv { key: key.clone(), value, ..Default::default() });

@@ -109,7 +109,7 @@ pub async fn check_indexes(node: &Node) -> Result<()> {
 
 /// The rows of all items and index entries. The node must lead the only group.
 pub async fn rows(node: &Node) -> Result<Vec<(Bytes, Bytes)>> {
-    let mut rows = node.client().as_member().scan_all(Linearizable).await?;
+    let mut rows = node.client().as_internal().scan_all(Linearizable).await?;
     rows.retain(|(key, _)| key.starts_with(ITEM_ROWS));
     Ok(rows)
 }

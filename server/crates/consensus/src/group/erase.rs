@@ -118,7 +118,7 @@ impl GroupHandle {
     }
 
     fn cancellation_state(&self, wanted: bool) -> Cancellation {
-        let is_running = self.inner.faults.borrow().is_none() && self.metrics().running_state.is_ok();
+        let is_running = self.supervisor().fault().is_none() && self.metrics().running_state.is_ok();
         match (is_running, wanted) {
             (false, _) => Cancellation::StoreClosing,
             (true, false) => Cancellation::Requested,

@@ -14,7 +14,7 @@ use openraft::errors::{ChangeMembershipError, ClientWriteError, PreconditionFail
 use openraft::{ChangeMembers, Precondition};
 use tokio::time::Instant;
 
-use super::{GroupError, GroupHandle, next_tick, not_leader, progress};
+use super::{GroupError, GroupHandle, not_leader, progress};
 use crate::convert::{self, TypeConfig};
 use crate::member::{Member, MemberId, Membership};
 use reconfiguration::MembershipChange;
@@ -244,15 +244,10 @@ impl GroupHandle {
     /// Finishes a membership change that an earlier leader left incomplete. A change of voters consists of two log
     /// entries (joint consensus). While the second entry is missing, no other change is possible.
     pub(super) fn finish_changes(&self) {
-        let (group, mut faults) = (self.clone(), self.faults());
-        task::spawn(async move {
-            while next_tick(CHECK_INTERVAL, &mut faults).await {
-                group.finish_change().await;
-            }
-        });
+        self.repeat_while_leading("membership", CHECK_INTERVAL, self.clone(), Self::finish_change);
     }
 
-    async fn finish_change(&self) {
+    async fn finish_change(self) {
         let unfinished = || self.is_leader() && self.status().membership.changing();
         if !unfinished() {
             return;

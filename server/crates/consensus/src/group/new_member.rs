@@ -55,20 +55,16 @@ impl GroupHandle {
 
     /// Takes a snapshot whenever a new member needs one.
     pub(super) fn snapshot_for_new_members(&self, wanted: Arc<Notify>) {
-        let (handle, mut faults) = (self.clone(), self.faults());
-        elastickv_sys::task::spawn(async move {
+        let handle = self.clone();
+        self.supervisor().start("snapshots for new members", async move {
             loop {
-                tokio::select! {
-                    () = wanted.notified() => {
-                        let _urgency = handle.inner.snapshots.mark_urgent();
-                        if !handle.snapshot_and_purge(0).await {
-                            tokio::time::sleep(RETRY_DELAY).await;
-                        }
-                        // This snapshot also serves the requests that arrived meanwhile.
-                        let _ = wanted.notified().now_or_never();
-                    }
-                    _ = faults.changed() => return,
+                wanted.notified().await;
+                let _urgency = handle.inner.snapshots.mark_urgent();
+                if !handle.snapshot_and_purge(0).await {
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
+                // This snapshot also serves the requests that arrived meanwhile.
+                let _ = wanted.notified().now_or_never();
             }
         });
     }

@@ -13,6 +13,7 @@ use elastickv_sys::clock::SharedClock;
 use elastickv_sys::files::SharedFiles;
 use elastickv_sys::periodic;
 use elastickv_sys::random::SharedRandom;
+use elastickv_sys::supervisor::Supervisor;
 use elastickv_types::{FullNodeId, GroupId, LogId, LogIndex};
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::{Notify, watch};
@@ -239,10 +240,10 @@ impl PreparedGroup {
             .await
             .map_err(|error| OpenGroupError::Raft(error.to_string()))?;
         quorum.watch(raft.metrics());
-        let (faults, _) = watch::channel(None);
+        let supervisor = Supervisor::default();
         let [confirmations, reads] = [Duration::ZERO, config.safe_read_lease()]
             .map(|lease| ReadIndex::start(raft.clone(), lease, config.longest_election_timeout()));
-        watchdog::start(&replica, config.apply_deadline, faults.clone());
+        watchdog::start(&replica, config.apply_deadline, supervisor.clone());
         let handle = GroupHandle {
             inner: Arc::new(GroupInner {
                 group,
@@ -266,7 +267,7 @@ impl PreparedGroup {
                 is_electable: AtomicBool::new(true),
                 required_snapshot: AtomicU64::new(0),
                 quorum,
-                faults,
+                supervisor,
                 declined_successor,
                 snapshot_failed,
                 lost_entries: Notify::new(),
@@ -289,8 +290,8 @@ impl GroupHandle {
         // The full metrics change several times per entry, so waiting for their changes would be expensive.
         let (metrics, mut server_metrics) = (self.inner.raft.metrics(), self.inner.raft.server_metrics());
         let (interval, mut is_closed) = (self.inner.config.heartbeat, false);
-        let (faults, log) = (self.inner.faults.clone(), self.inner.log.clone());
-        elastickv_sys::task::spawn(async move {
+        let (supervisor, log) = (self.supervisor().clone(), self.inner.log.clone());
+        self.supervisor().start("faults", async move {
             let fault = loop {
                 let stopped = metrics.borrow_watched().running_state.clone().err();
                 match (stopped, log.fault()) {
@@ -306,7 +307,7 @@ impl GroupHandle {
                     () = periodic::sleep(interval) => false,
                 };
             };
-            watchdog::report_fault(&faults, fault);
+            supervisor.fail(fault);
         });
     }
 }

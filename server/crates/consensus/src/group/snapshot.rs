@@ -6,7 +6,7 @@ use elastickv_sys::task;
 use elastickv_types::{LogId, LogIndex};
 use openraft::async_runtime::WatchReceiver;
 
-use super::{GroupHandle, next_tick};
+use super::GroupHandle;
 use crate::snapshots::{LogHold, SnapshotsError};
 
 /// How often to check whether a snapshot is due.
@@ -143,13 +143,9 @@ impl GroupHandle {
     }
 
     pub(super) fn start_periodic_snapshots(&self) {
-        let Some(max_entries) = self.inner.config.snapshot_entries else { return };
-        let (handle, mut faults) = (self.clone(), self.faults());
-        task::spawn(async move {
-            while next_tick(CHECK_INTERVAL, &mut faults).await {
-                if handle.is_snapshot_due(max_entries) {
-                    handle.snapshot_and_purge(handle.inner.config.keep_log_entries).await;
-                }
+        self.supervisor().repeat("snapshots", CHECK_INTERVAL, self.clone(), |group| async move {
+            if group.config().snapshot_entries.is_some_and(|entries| group.is_snapshot_due(entries)) {
+                group.snapshot_and_purge(group.config().keep_log_entries).await;
             }
         });
     }

@@ -9,10 +9,11 @@
 
 use std::time::Duration;
 
+use elastickv_sys::periodic;
 use elastickv_types::FullNodeId;
 use tokio::time::Instant;
 
-use super::{GroupHandle, next_tick};
+use super::GroupHandle;
 use crate::replica::GroupWaitReason;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -20,14 +21,15 @@ const DAMAGE_RETRY_INTERVAL: Duration = Duration::from_secs(600);
 
 impl GroupHandle {
     pub(super) fn step_down_while_waiting_for_a_key(&self) {
-        let (handle, mut faults) = (self.clone(), self.faults());
-        elastickv_sys::task::spawn(async move {
+        let handle = self.clone();
+        self.supervisor().start("missing keys", async move {
             // Step down only if the wait for the key lasts longer than an election would.
             let threshold = handle.config().longest_election_timeout();
             let mut waits_since = None;
             // The nodes that took over from this node, in chronological order.
             let mut successors = Vec::new();
-            while next_tick(CHECK_INTERVAL, &mut faults).await {
+            loop {
+                periodic::sleep(CHECK_INTERVAL).await;
                 let waits = handle.waits_for_a_key();
                 if !waits {
                     successors.clear();
@@ -49,20 +51,15 @@ impl GroupHandle {
     /// Transfers the leadership if a member needs a snapshot and the store of this node is damaged. The stores of the
     /// other members may be damaged too. So each node does this at most once per `DAMAGE_RETRY_INTERVAL`.
     pub(super) fn step_down_if_snapshots_fail(&self) {
-        let (handle, mut faults) = (self.clone(), self.faults());
-        elastickv_sys::task::spawn(async move {
+        let handle = self.clone();
+        self.supervisor().start("failed snapshots", async move {
             let mut successors = Vec::new();
             loop {
-                tokio::select! {
-                    () = handle.inner.snapshot_failed.notified() => {}
-                    _ = faults.changed() => return,
-                }
+                handle.inner.snapshot_failed.notified().await;
                 if handle.is_leader() {
                     let reason = "the store of this node is damaged and another member needs a snapshot";
                     handle.step_down(&mut successors, reason).await;
-                    if tokio::time::timeout(DAMAGE_RETRY_INTERVAL, faults.changed()).await.is_ok() {
-                        return;
-                    }
+                    tokio::time::sleep(DAMAGE_RETRY_INTERVAL).await;
                 }
             }
         });

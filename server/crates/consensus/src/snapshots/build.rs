@@ -10,7 +10,7 @@ use elastickv_fsm::{SnapshotHead, SnapshotWriter, StoredRequests, StoredTransact
 use elastickv_keyring::KeyState;
 use elastickv_mvcc::Sealer;
 use elastickv_mvcc::rewrite::sealing_key;
-use elastickv_sys::pause_point;
+use elastickv_sys::{pause_point, task};
 use elastickv_types::KeyId;
 
 use super::{BUILDING, SnapshotFile, SnapshotId, Snapshots, SnapshotsError};
@@ -54,7 +54,7 @@ impl Snapshots {
             }
             // Wait until the applied state contains the newer key. This is usually quick, but can take long while a
             // received snapshot is being installed.
-            std::thread::sleep(STATE_RETRY_INTERVAL);
+            task::sleep_blocking(STATE_RETRY_INTERVAL);
         }
     }
 

@@ -6,7 +6,7 @@ use elastickv_fsm::{
     StoredTransactions, read_tables,
 };
 use elastickv_mvcc::RowError;
-use elastickv_sys::failpoint;
+use elastickv_sys::{failpoint, task};
 
 use super::{SnapshotFile, Snapshots, SnapshotsError};
 use crate::replica::{GroupWaitReason, Replica};
@@ -107,7 +107,7 @@ fn wait_for_key<T>(replica: &Replica, attempt: impl Fn() -> Result<T, RowError>)
             None => return done,
         }
         waited = true;
-        std::thread::sleep(RETRY_INTERVAL);
+        task::sleep_blocking(RETRY_INTERVAL);
     }
 }
 
@@ -131,6 +131,6 @@ fn wait_for_space<E: Into<SnapshotsError>>(
                 return other;
             }
         }
-        std::thread::sleep(RETRY_INTERVAL);
+        task::sleep_blocking(RETRY_INTERVAL);
     }
 }

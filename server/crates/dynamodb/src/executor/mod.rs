@@ -15,6 +15,7 @@ use elastickv_store::{
 };
 use elastickv_sys::random::SharedRandom;
 use elastickv_sys::task;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::error::{Error, Exception, Result};
@@ -27,35 +28,26 @@ use writer::Writer;
 const MAX_STORED_BYTES: usize = 4 << 20;
 
 /// What a node sends to the leader. The node has already checked the roles of the client.
-#[derive(Clone, PartialEq, prost::Message)]
-#[prost(skip_debug)]
+#[derive(Clone, PartialEq, derive_more::Debug, Default, Serialize, Deserialize)]
+#[debug("Call({operation})")]
 pub struct Call {
-    #[prost(string, tag = "1")]
     pub operation: String,
-    #[prost(bytes = "bytes", tag = "2")]
     pub body: Bytes,
-    #[prost(string, tag = "3")]
     pub region: String,
     /// A random id of the connection, with 16 bytes.
-    #[prost(bytes = "bytes", tag = "4")]
     pub session: Bytes,
     /// Increases with each request of the connection. A connection has at most one request in flight.
-    #[prost(uint64, tag = "5")]
     pub sequence: u64,
     /// Set by [`Executor::call`]. If false, the leader commits nothing.
-    #[prost(bool, tag = "6")]
     pub may_write: bool,
 }
 
-#[derive(Clone, PartialEq, prost::Message)]
-#[prost(skip_debug)]
+#[derive(Clone, PartialEq, derive_more::Debug, Default, Serialize, Deserialize)]
+#[debug("Response({status})")]
 pub struct Response {
-    #[prost(uint32, tag = "1")]
     pub status: u32,
-    #[prost(bytes = "bytes", tag = "2")]
     pub body: Bytes,
     /// The name of the exception, or empty after a success.
-    #[prost(string, tag = "3")]
     pub exception: String,
 }
 
@@ -100,8 +92,8 @@ impl Executor {
     /// Executes a call on the leader. `access` is what the client is authorized for.
     pub async fn call(&self, call: Call, access: Access) -> Response {
         let may_write = matches!(access, Access::Write | Access::Schema);
-        let kind = if may_write { CallKind::Write } else { CallKind::Read };
-        let response = self.store.call_on_leader(self, Arc::new(Call { may_write, ..call }), kind).await;
+        let kind = if may_write { CallKind::RepeatableWrite } else { CallKind::LongRead };
+        let response = self.store.call_leader(self, &Arc::new(Call { may_write, ..call }), kind).await;
         response.unwrap_or_else(|error| Error::from(error).into())
     }
 
@@ -135,11 +127,16 @@ impl Executor {
 
 impl Procedure for Executor {
     const NAME: &'static str = "dynamodb.execute";
-    type Request = Call;
+    type Request = Arc<Call>;
     type Response = Response;
 
-    async fn execute(&self, call: Arc<Call>, origin: CallOrigin) -> Result<Response, StoreError> {
-        let parsed = match ParsedCall::new(call, self.store.memory()) {
+    async fn execute(
+        &self,
+        place: elastickv_store::Call<'_>,
+        call: &Arc<Call>,
+    ) -> Result<Response, StoreError> {
+        let origin = place.origin;
+        let parsed = match ParsedCall::new(call.clone(), self.store.memory()) {
             Ok(parsed) => Arc::new(parsed),
             Err(error) => return Ok(error.into()),
         };

@@ -122,14 +122,11 @@ impl Job {
         Ok(())
     }
 
-    /// Renews the hold until the node stops. This does not wait for other tasks, because the lease could expire.
+    /// Renews the hold until it is cancelled. This does not wait for other tasks, because the lease could expire.
     async fn hold(&self, store: &Store, interval: Duration) {
         let id = HoldId::from_slice(&[self.source.0, self.target.0].concat());
         loop {
             drop(self.scan(store, self.source.rows().start, 1, id).await);
-            if store.is_stopping() {
-                return;
-            }
             sleep(interval).await;
         }
     }

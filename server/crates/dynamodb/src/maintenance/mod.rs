@@ -12,8 +12,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_store::{Freshness, Requester, StoreError};
-use elastickv_types::Term;
+use elastickv_store::{Freshness, Requester};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use serde::de::DeserializeOwned;
@@ -46,14 +45,12 @@ struct Worker<'a> {
     turn: Mutex<()>,
 }
 
-/// Runs until the node stops.
-pub async fn run(executor: Arc<Executor>) {
-    while !executor.store.is_stopping() {
-        match executor.store.leading_term() {
-            Some(term) => Worker { executor: &executor, turn: Mutex::new(()) }.lead(term).await,
-            None => sleep(CHECK_INTERVAL).await,
-        }
-    }
+pub fn start(executor: Arc<Executor>) {
+    let control = executor.store.groups().control().clone();
+    control.group().while_leading("DynamoDB tables", move || {
+        let executor = executor.clone();
+        async move { Worker { executor: &executor, turn: Mutex::new(()) }.lead().await }
+    });
 }
 
 fn find_tasks(db: &Database<'_>) -> Result<Vec<Task>> {
@@ -86,13 +83,12 @@ fn readable_records<T: DeserializeOwned>(
 }
 
 impl Worker<'_> {
-    async fn lead(&self, term: Term) {
-        let store = &self.executor.store;
+    async fn lead(&self) {
         let (mut started, mut running) = (HashSet::new(), FuturesUnordered::new());
         let (mut next_search, mut pause) = (Instant::now(), CHECK_INTERVAL);
         // A stale read never writes to the Raft log, so a cluster without tables stays idle.
         let mut freshness = Freshness::Stale;
-        while !store.is_stopping() && store.leading_term() == Some(term) {
+        loop {
             if next_search <= Instant::now() {
                 let found =
                     self.executor.read(std::mem::replace(&mut freshness, Freshness::Stale), find_tasks).await;
@@ -102,7 +98,7 @@ impl Worker<'_> {
                 continue;
             }
             let delay = tokio::select! {
-                () = sleep_until(next_search.min(Instant::now() + CHECK_INTERVAL)) => continue,
+                () = sleep_until(next_search) => continue,
                 () = self.executor.schema_changed() => {
                     freshness = Freshness::Settled;
                     SEARCH_DELAY
@@ -166,10 +162,6 @@ impl Worker<'_> {
         let _turn = self.turn.lock().await;
         let began = Instant::now();
         let output = work.await?;
-        // The work may have blocked until the runtime was shut down. A timer would then panic.
-        if self.executor.store.is_stopping() {
-            return Err(StoreError::Stopping.into());
-        }
         sleep(began.elapsed().min(CHECK_INTERVAL)).await;
         Ok(output)
     }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use elastickv_consensus::{GroupHandle, Member, MemberAdmission, MembershipChangeError};
 use elastickv_fsm::{CatalogCommand, DataGroup, ReplicaState};
-use elastickv_store::{Group, GroupProcedure, Store, StoreError, replica_store_id};
+use elastickv_store::{Call, Procedure, Store, StoreError, replica_store_id};
 use elastickv_types::{FullNodeId, GroupId, LogIndex, ReplicaId};
 use serde::{Deserialize, Serialize};
 
@@ -164,7 +164,7 @@ pub(super) struct StepRequest {
     step: MembershipStep,
 }
 
-impl GroupProcedure for MembershipSteps {
+impl Procedure for MembershipSteps {
     const NAME: &'static str = "ranges.membership";
     type Request = StepRequest;
     /// False if the step is outdated, or if a replica has not caught up yet.
@@ -172,8 +172,7 @@ impl GroupProcedure for MembershipSteps {
 
     async fn execute(
         &self,
-        store: &Store,
-        group: &Arc<Group>,
+        Call { store, group, .. }: Call<'_>,
         request: &StepRequest,
     ) -> Result<Self::Response, StoreError> {
         Ok(match execute_step(store, group.group(), request).await {

@@ -5,12 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
-use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_fsm::{EmptyKey, Mutation, Mutations, OwnershipCommand, RangeMove, UnixMillis, Write, Writes};
 use elastickv_mvcc::{ChangeFeed, ChangedVersion, FeedLimits, RowError, RowReader, VersionExport};
-use elastickv_store::{Group, GroupProcedure, ReadAt, Store, StoreError};
+use elastickv_store::{Call, CallKind, Group, Procedure, ReadAt, Store, StoreError};
 use elastickv_sys::pause_point;
 use elastickv_txn::below_prepared;
 use elastickv_types::{GroupId, MoveId, Span, Term, Timestamp, millis};
@@ -42,16 +41,15 @@ impl ExportRanges {
     }
 }
 
-impl GroupProcedure for ExportRanges {
+impl Procedure for ExportRanges {
     const NAME: &'static str = "ranges.export";
-    const IS_IDEMPOTENT: bool = false;
+    const KIND: CallKind = CallKind::Write;
     type Request = (MoveId, RangeMove);
     type Response = Result<(), MoveError>;
 
     async fn execute(
         &self,
-        store: &Store,
-        group: &Arc<Group>,
+        Call { store, group, .. }: Call<'_>,
         (id, RangeMove { span, to, .. }): &Self::Request,
     ) -> Result<Self::Response, StoreError> {
         let term = group.group().leading_term().ok_or(StoreError::NoLeader)?;

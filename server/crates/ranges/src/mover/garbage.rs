@@ -1,14 +1,13 @@
 //! Deletes the rows of keys that a group no longer owns, or has imported in vain.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_fsm::{GroupState, OwnershipCommand};
-use elastickv_store::{Group, Store, StoreError};
-use elastickv_sys::periodic;
+use elastickv_store::{Group, StoreError};
 use elastickv_txn::WriteError;
 use elastickv_types::Span;
-use futures_util::future::join_all;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::proposal::propose_here;
 use crate::stored_rows::StoredRows;
@@ -17,20 +16,13 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// One log entry deletes this much. Each replica reads the rows while it applies the entry, which delays other writes.
 const CHUNK_ROWS: usize = 4096;
 const CHUNK_BYTES: usize = 16 << 20;
-/// A group with much garbage must not delay the other groups for longer than this time.
-const TURN: Duration = Duration::from_secs(10);
-
-pub(super) async fn clear_regularly(store: Store) {
-    while !store.is_stopping() {
-        periodic::sleep(CHECK_INTERVAL).await;
-        let led = store.groups().all().into_iter().filter(|group| group.group().leading_term().is_some());
-        join_all(led.map(|group| async move {
-            if let Ok(Err(error)) = timeout(TURN, clear(&group, &Span::ALL)).await {
-                tracing::debug!(group = group.id().get(), %error, "cannot delete moved rows yet");
-            }
-        }))
-        .await;
-    }
+/// Deletes the garbage of a replica while this node is its leader.
+pub fn start_clearing(group: &Arc<Group>) {
+    group.group().repeat_while_leading("moved rows", CHECK_INTERVAL, group.clone(), |group| async move {
+        if let Err(error) = clear(&group, &Span::ALL).await {
+            tracing::debug!(group = group.id().get(), %error, "cannot delete moved rows yet");
+        }
+    });
 }
 
 /// Deletes all garbage within a span. Pauses for half of the time, which leaves capacity for clients.

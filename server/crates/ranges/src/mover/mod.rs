@@ -16,13 +16,13 @@ use std::time::Duration;
 
 use elastickv_fsm::{EmptyKey, OwnershipCommand, RangeMove, RangeRejection};
 use elastickv_store::{Store, StoreError};
-use elastickv_sys::task;
 use elastickv_txn::{ReadFailure, WriteError};
 use elastickv_types::MoveId;
 use serde::{Deserialize, Serialize};
 
 use crate::stored_rows::StoredRowsError;
 use export::ExportRanges;
+pub use garbage::start_clearing;
 use proposal::ProposeOwnership;
 
 /// Each step of a move has a short time limit of its own. The number of steps depends on the size of the ranges.
@@ -58,13 +58,12 @@ pub struct Mover {
 }
 
 impl Mover {
-    /// Lets this node take part in moves, and starts the removal of rows that have moved away.
+    /// Lets this node take part in moves, and frees the disk space of rows that have moved away.
     pub fn register(store: &Store) -> Self {
         let export = Arc::<ExportRanges>::default();
-        store.register_for_groups(export.clone());
-        store.register_for_groups(Arc::new(ProposeOwnership));
-        task::spawn(garbage::clear_regularly(store.clone()));
-        task::spawn(reclaim::reclaim_regularly(store.clone()));
+        store.register(export.clone());
+        store.register(Arc::new(ProposeOwnership));
+        store.supervisor().start("disk space of moved rows", reclaim::reclaim_regularly(store.clone()));
         Self { export }
     }
 

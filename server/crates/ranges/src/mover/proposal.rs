@@ -1,9 +1,7 @@
 //! Proposes the commands of a move on the leader of a group.
 
-use std::sync::Arc;
-
 use elastickv_fsm::{Command, CommandAnswer, OwnershipCommand, RangeRejection};
-use elastickv_store::{Group, GroupProcedure, Store, StoreError};
+use elastickv_store::{Call, Group, Procedure, Store, StoreError};
 use elastickv_txn::{DiskUse, WriteError};
 use elastickv_types::GroupId;
 
@@ -13,15 +11,14 @@ use super::{MoveError, garbage};
 #[derive(Debug)]
 pub(super) struct ProposeOwnership;
 
-impl GroupProcedure for ProposeOwnership {
+impl Procedure for ProposeOwnership {
     const NAME: &'static str = "ranges.propose-ownership";
     type Request = OwnershipCommand;
     type Response = Result<(), RangeRejection>;
 
     async fn execute(
         &self,
-        store: &Store,
-        group: &Arc<Group>,
+        Call { store, group, .. }: Call<'_>,
         command: &OwnershipCommand,
     ) -> Result<Self::Response, StoreError> {
         match command {

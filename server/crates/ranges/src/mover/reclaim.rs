@@ -54,7 +54,7 @@ fn needed_keys(ownership: &Ownership) -> SpanSet {
 
 pub(super) async fn reclaim_regularly(store: Store) {
     let mut replicas = BTreeMap::<GroupId, DiskContents>::new();
-    while !store.is_stopping() {
+    loop {
         replicas.retain(|id, _| store.groups().by_id(*id).is_some());
         let ids: Vec<_> = store.groups().all().into_iter().map(|group| group.id()).collect();
         for id in ids {

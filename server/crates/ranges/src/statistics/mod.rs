@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use elastickv_fsm::Catalog;
 use elastickv_store::{Group, Store};
-use elastickv_sys::{periodic, task};
+use elastickv_sys::periodic;
 use elastickv_types::{GroupId, LogIndex, RangeId, Timestamp};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -67,7 +67,7 @@ impl Statistics {
             scan: None,
             next_routine_scan: Instant::now(),
         };
-        task::spawn(collector.run());
+        store.supervisor().start("range statistics", collector.run());
         statistics
     }
 
@@ -93,7 +93,7 @@ struct Collector {
 impl Collector {
     async fn run(mut self) {
         let mut last_tick = Instant::now();
-        while !self.store.is_stopping() {
+        loop {
             periodic::sleep(TICK).await;
             let now = Instant::now();
             self.observe(now - std::mem::replace(&mut last_tick, now));

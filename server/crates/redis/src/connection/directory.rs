@@ -1,10 +1,9 @@
 //! The Redis addresses of all members, for clients that use the protocols of Redis Cluster or Sentinel.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_store::{CallOrigin, Procedure, Store, StoreError};
+use elastickv_store::{Call, Procedure, Store, StoreError};
 use elastickv_types::{NodeName, PeerAddress};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -91,7 +90,7 @@ impl Procedure for Directory {
     type Request = ();
     type Response = String;
 
-    async fn execute(&self, _: Arc<()>, _: CallOrigin) -> Result<String, StoreError> {
+    async fn execute(&self, _: Call<'_>, (): &()) -> Result<String, StoreError> {
         Ok(self.own_address().to_owned())
     }
 }

@@ -66,7 +66,7 @@ impl Pipeline {
 }
 
 pub fn call_kind<'a>(mut commands: impl Iterator<Item = &'a Command>) -> CallKind {
-    if commands.any(Command::may_write) { CallKind::Write } else { CallKind::Read }
+    if commands.any(Command::may_write) { CallKind::RepeatableWrite } else { CallKind::LongRead }
 }
 
 fn runs_alone(command: &Command) -> bool {
@@ -258,7 +258,7 @@ impl<S: Transport> Connection<S> {
         let request = Request { commands, resume_at, ..self.session.new_request(RequestKind::Pipeline) };
         let began = Instant::now();
         let replies = match self.call_leader(request, kind).await? {
-            Ok(response) if response.replies.is_empty() && response.outcome() != Outcome::Unfinished => {
+            Ok(response) if response.replies.is_empty() && response.outcome != Outcome::Unfinished => {
                 return Err(UnknownOutcome.into());
             }
             Ok(response) => {
@@ -294,11 +294,11 @@ impl<S: Transport> Connection<S> {
         let service = self.session.service.clone();
         let mut call = std::pin::pin!(service.call_leader(Arc::new(request), kind));
         match kind {
-            CallKind::Read => {
+            CallKind::Read | CallKind::StaleRead | CallKind::LongRead => {
                 let client = &self.session.client;
                 return unless_disconnected(&mut self.socket, client, &mut self.next_probe, call).await;
             }
-            CallKind::Write => return Ok(call.await),
+            CallKind::Write | CallKind::RepeatableWrite => return Ok(call.await),
             CallKind::BlockingWrite => {}
         }
         self.is_blocked = true;

@@ -103,7 +103,7 @@ impl Session {
     pub(super) fn new_request(&mut self, kind: RequestKind) -> Request {
         self.sequence += 1;
         Request {
-            kind: kind.into(),
+            kind,
             resp3: self.protocol == Protocol::Resp3,
             session: self.client.session_id.clone(),
             sequence: self.sequence,
@@ -172,8 +172,8 @@ impl RedisService {
         request: Arc<Request>,
         kind: CallKind,
     ) -> Result<Response, StoreError> {
-        let response = self.store.call_on_leader(&*self.executor, request, kind).await?;
-        if response.outcome() == Outcome::RepliesLost {
+        let response = self.store.call_leader(&*self.executor, &request, kind).await?;
+        if response.outcome == Outcome::RepliesLost {
             Err(StoreError::outcome_unknown())
         } else {
             Ok(response)

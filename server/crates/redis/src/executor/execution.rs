@@ -58,7 +58,7 @@ impl<'t> Execution<'t> {
 
     /// Executes a request that neither writes nor waits.
     pub fn read(mut self) -> Result<Response, StoreError> {
-        if self.request.kind() == RequestKind::Watch {
+        if self.request.kind == RequestKind::Watch {
             let watched = self.request.watched.iter().map(|key| self.watch(key));
             return Ok(Response { watched: watched.collect::<Result<_, _>>()?, ..Response::default() });
         }
@@ -68,8 +68,8 @@ impl<'t> Execution<'t> {
 
     pub fn has_next_step(&self) -> bool {
         let replies = &self.response.replies;
-        self.request.kind() == RequestKind::Pipeline
-            && self.response.outcome() == Outcome::Executed
+        self.request.kind == RequestKind::Pipeline
+            && self.response.outcome == Outcome::Executed
             && replies.len() < self.request.commands.len()
             && replies.iter().map(Bytes::len).sum::<usize>() < PIPELINE_REPLY_BYTES
             && !self.rows.meter().should_yield()
@@ -115,17 +115,17 @@ impl<'t> Execution<'t> {
 
     /// Answers the current step without executing it.
     pub fn fail_step(&mut self, reply: &Reply) {
-        if self.request.kind() == RequestKind::Transaction {
-            self.response.set_outcome(Outcome::Aborted);
+        if self.request.kind == RequestKind::Transaction {
+            self.response.outcome = Outcome::Aborted;
         }
         self.response.replies.push(reply.to_bytes(self.request.protocol()));
     }
 
     fn run(&mut self, context: &Context<'_>) -> Result<()> {
         let (is_transaction, commands) =
-            (self.request.kind() == RequestKind::Transaction, &self.request.commands);
+            (self.request.kind == RequestKind::Transaction, &self.request.commands);
         if is_transaction && self.has_changed_watched_key()? {
-            self.response.set_outcome(Outcome::WatchedKeyChanged);
+            self.response.outcome = Outcome::WatchedKeyChanged;
             return Ok(());
         }
         let count = if is_transaction { commands.len() } else { 1 };
@@ -145,7 +145,7 @@ impl<'t> Execution<'t> {
         if let Some(position) = context.unfinished.take() {
             self.response.replies.truncate(answered);
             self.response.resume_at = Some(position);
-            self.response.set_outcome(Outcome::Unfinished);
+            self.response.outcome = Outcome::Unfinished;
         }
         Ok(())
     }

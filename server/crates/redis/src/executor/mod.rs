@@ -16,8 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use elastickv_store::{CallOrigin, Freshness, Procedure, Store, StoreError, SupervisedWriter};
-use elastickv_sys::task;
+use elastickv_store::{Call, CallOrigin, Freshness, Procedure, Store, StoreError, SupervisedWriter};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -102,7 +101,12 @@ impl Executor {
             runtime.block_on(Writer::new(its_shared.store.clone(), its_shared.clone()).run(&mut incoming));
         })?;
         let script_threads = ScriptThreads::start(&shared)?;
-        task::spawn(collect_orphans(store.clone()));
+        let its_store = store.clone();
+        store
+            .groups()
+            .control()
+            .group()
+            .while_leading("Redis orphans", move || collect_orphans(its_store.clone()));
         Ok(Self { store, shared, writer, jobs, script_threads })
     }
 
@@ -113,7 +117,7 @@ impl Executor {
             let send = |answer| drop(self.jobs.send(Job::new(request.clone(), origin, passed_trial, answer)));
             let lost = || Ok(Response::new(Outcome::RepliesLost, Vec::new()));
             let response = self.writer.submit(send).await?.unwrap_or_else(lost)?;
-            match response.outcome() {
+            match response.outcome {
                 Outcome::ReadOnlyScript => {
                     return Box::pin(self.script_threads.read(request.as_read_only_script().into())).await;
                 }
@@ -141,11 +145,16 @@ impl Executor {
 
 impl Procedure for Executor {
     const NAME: &'static str = "redis.execute";
-    type Request = Request;
+    type Request = Arc<Request>;
     type Response = Response;
 
-    async fn execute(&self, request: Arc<Request>, origin: CallOrigin) -> Result<Response, StoreError> {
-        if matches!(request.kind(), RequestKind::UnblockWithTimeout | RequestKind::UnblockWithError) {
+    async fn execute(
+        &self,
+        Call { origin, .. }: Call<'_>,
+        request: &Arc<Request>,
+    ) -> Result<Response, StoreError> {
+        let request = request.clone();
+        if matches!(request.kind, RequestKind::UnblockWithTimeout | RequestKind::UnblockWithError) {
             if self.shared.waiting_reads.unblock(&request) {
                 return Ok(request.single_reply(&1_usize.into()));
             }

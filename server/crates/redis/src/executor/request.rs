@@ -1,106 +1,85 @@
-//! What a connection sends to the leader. Between nodes, these types are encoded with protobuf.
+//! What a connection sends to the leader.
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::commands::Command;
 use crate::reply::{Protocol, Reply};
 
-#[derive(Clone, PartialEq, prost::Message)]
-#[prost(skip_debug)]
+#[derive(Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Request {
-    #[prost(enumeration = "RequestKind", tag = "1")]
-    pub kind: i32,
-    #[prost(bool, tag = "2")]
+    pub kind: RequestKind,
     pub resp3: bool,
-    #[prost(message, repeated, tag = "3")]
     pub commands: Vec<Invocation>,
-    #[prost(message, repeated, tag = "4")]
     pub watched: Vec<WatchedKey>,
     /// A random id of the connection, with 16 bytes.
-    #[prost(bytes = "bytes", tag = "5")]
     pub session: Bytes,
     /// Increases with each request of the connection. A connection has at most one request in flight.
-    #[prost(uint64, tag = "6")]
     pub sequence: u64,
     /// Where the first command continues, after [`Outcome::Unfinished`].
-    #[prost(bytes = "bytes", optional, tag = "7")]
     pub resume_at: Option<Bytes>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
-#[repr(i32)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum RequestKind {
     /// Independent commands. The leader may execute only the first ones, and the connection then sends the others
     /// again. A command that is `Blocking` or `Slow` must be the only command.
-    Pipeline = 0,
+    #[default]
+    Pipeline,
     /// The commands between `MULTI` and `EXEC`. They are executed only if no key in `watched` has changed.
-    Transaction = 1,
+    Transaction,
     /// Returns the current state of the keys in `watched`.
-    Watch = 2,
+    Watch,
     /// Ends the wait of the blocked command of `session`, as if its timeout had passed.
-    UnblockWithTimeout = 3,
+    UnblockWithTimeout,
     /// Ends the wait of the blocked command of `session` with an error.
-    UnblockWithError = 4,
+    UnblockWithError,
 }
 
-#[derive(Clone, PartialEq, prost::Message)]
-#[prost(skip_debug)]
+#[derive(Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Invocation {
-    #[prost(uint32, tag = "1")]
     pub database: u32,
     /// The name of the command and its arguments.
-    #[prost(bytes = "bytes", repeated, tag = "2")]
     pub words: Vec<Bytes>,
 }
 
-#[derive(Clone, PartialEq, prost::Message)]
-#[prost(skip_debug)]
+#[derive(Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct WatchedKey {
-    #[prost(uint32, tag = "1")]
     pub database: u32,
-    #[prost(bytes = "bytes", tag = "2")]
     pub key: Bytes,
-    #[prost(fixed64, tag = "3")]
     pub timestamp: u64,
-    #[prost(bool, tag = "4")]
     pub existed: bool,
 }
 
-#[derive(Clone, PartialEq, prost::Message)]
-#[prost(skip_debug)]
+#[derive(Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Response {
-    #[prost(enumeration = "Outcome", tag = "1")]
-    pub outcome: i32,
+    pub outcome: Outcome,
     /// One encoded reply for each executed command.
-    #[prost(bytes = "bytes", repeated, tag = "2")]
     pub replies: Vec<Bytes>,
     /// The answer to [`RequestKind::Watch`].
-    #[prost(message, repeated, tag = "3")]
     pub watched: Vec<WatchedKey>,
     /// With [`Outcome::Unfinished`]: the value for [`Request::resume_at`].
-    #[prost(bytes = "bytes", optional, tag = "4")]
     pub resume_at: Option<Bytes>,
     /// The names of the audited commands that scripts have called. Only the node of the client knows its identity.
-    #[prost(string, repeated, tag = "5")]
     pub audited: Vec<String>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
-#[repr(i32)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum Outcome {
-    Executed = 0,
+    #[default]
+    Executed,
     /// The transaction was not executed, because a watched key has changed.
-    WatchedKeyChanged = 1,
+    WatchedKeyChanged,
     /// The transaction was undone. The only reply is the error.
-    Aborted = 2,
+    Aborted,
     /// The command after the last reply has done a part of its work. The connection must send it again.
-    Unfinished = 3,
+    Unfinished,
     /// An earlier attempt of this request was executed, but its replies are no longer available.
-    RepliesLost = 4,
+    RepliesLost,
     /// Only from the writer to the executor: the first step has a slow script, and must pass a trial run.
-    NeedsTrial = 5,
+    NeedsTrial,
     /// Only from the writer to the executor: the first command is a script or function that only reads.
-    ReadOnlyScript = 6,
+    ReadOnlyScript,
 }
 
 impl Request {
@@ -115,14 +94,14 @@ impl Request {
 
     /// The command and its words, if this request is a pipeline with one command.
     pub fn only_command(&self) -> Option<(&'static Command, &[Bytes])> {
-        let (RequestKind::Pipeline, [call]) = (self.kind(), self.commands.as_slice()) else { return None };
+        let (RequestKind::Pipeline, [call]) = (self.kind, self.commands.as_slice()) else { return None };
         Some((Command::find(&call.words).ok()?.0, &call.words))
     }
 
     /// A request with the first command of a pipeline, or with a whole transaction.
     pub fn first_step(&self) -> Self {
         let mut step = self.clone();
-        if self.kind() == RequestKind::Pipeline {
+        if self.kind == RequestKind::Pipeline {
             step.commands.truncate(1);
         }
         step
@@ -142,14 +121,14 @@ impl Request {
     /// The response that answers only the first step. For a transaction, the reply must be an error.
     pub fn single_reply(&self, reply: &Reply) -> Response {
         let outcome =
-            if self.kind() == RequestKind::Transaction { Outcome::Aborted } else { Outcome::Executed };
+            if self.kind == RequestKind::Transaction { Outcome::Aborted } else { Outcome::Executed };
         Response::new(outcome, vec![reply.to_bytes(self.protocol())])
     }
 }
 
 impl Response {
     pub fn new(outcome: Outcome, replies: Vec<Bytes>) -> Self {
-        Self { outcome: outcome.into(), replies, ..Self::default() }
+        Self { outcome, replies, ..Self::default() }
     }
 }
 

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use elastickv_store::{EarlierResponse, StoreError, Transaction};
-use prost::Message;
 
 use super::request::{Outcome, Request, Response};
 use crate::storage::InternalTable;
@@ -19,7 +18,8 @@ pub fn earlier_response(rows: &Transaction, request: &Request) -> Result<Option<
 }
 
 pub fn store_response(rows: &Transaction, request: &Request, response: &Response) -> Result<(), StoreError> {
-    let stored = if response.encoded_len() <= MAX_STORED_BYTES { response } else { &lost() };
+    let bytes: usize = response.replies.iter().map(Bytes::len).sum();
+    let stored = if bytes <= MAX_STORED_BYTES { response } else { &lost() };
     rows.store_response(key(request), request.sequence, stored)
 }
 

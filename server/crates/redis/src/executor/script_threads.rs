@@ -130,7 +130,7 @@ impl ScriptThread {
             {
             }
             let response = execution.response;
-            if response.replies.is_empty() && response.outcome() == Outcome::Executed {
+            if response.replies.is_empty() && response.outcome == Outcome::Executed {
                 return Ok(Run::TimedOut);
             }
             Ok(Run::Finished { response, needs_settled_snapshot: rows.needs_settled_snapshot() })
@@ -138,7 +138,7 @@ impl ScriptThread {
         drop(self.work.send(Box::new(move |engine| drop(sender.send(execute(engine))))));
         tokio::select! {
             result = timeout(full_limit.saturating_add(GRACE_PERIOD), result) => match result {
-                Ok(result) => result.unwrap_or(Err(StoreError::ReadInterrupted("a script thread has panicked"))),
+                Ok(result) => result.unwrap_or(Err(StoreError::ReadInterrupted("a script thread has panicked".into()))),
                 Err(_) => Ok(Run::TimedOut),
             },
             error = self.shared.scripts.killed(), if short_limit.is_none() => Ok(Run::Killed(error)),

@@ -85,7 +85,7 @@ impl WaitingReads {
         let registry = self.0.lock();
         let mut is_found = false;
         for (_, signal) in registry.reads.values().filter(|(session, _)| *session == request.session) {
-            signal.send_replace(Some(request.kind()));
+            signal.send_replace(Some(request.kind));
             is_found = true;
         }
         is_found

@@ -245,7 +245,7 @@ impl Writer {
         if job.answer.is_closed() {
             return;
         }
-        if matches!(job.request.kind(), RequestKind::UnblockWithTimeout | RequestKind::UnblockWithError) {
+        if matches!(job.request.kind, RequestKind::UnblockWithTimeout | RequestKind::UnblockWithError) {
             return self.unblock(job);
         }
         match supervise(self.shared.script_time(), || self.run_steps(rows, &job, batch)) {
@@ -332,7 +332,7 @@ impl Writer {
         let found = self.blocked.remove_if(|blocked| blocked.request.session == job.request.session);
         let count = found.len();
         for blocked in found {
-            match job.request.kind() {
+            match job.request.kind {
                 RequestKind::UnblockWithError => {
                     blocked.finish_with(&Reply::error(UNBLOCKED));
                 }

@@ -23,14 +23,7 @@ const PAGES_PER_COMMIT: NonZeroUsize = NonZeroUsize::new(512).unwrap();
 pub async fn collect_orphans(store: Store) {
     let mut position = None;
     loop {
-        let found = match store.leading_term() {
-            Some(_) => check_next_owners(&store, &mut position).await,
-            None => Ok(0),
-        };
-        // A read from another node may have blocked until the runtime was shut down. A timer would then panic.
-        if store.is_stopping() {
-            return;
-        }
+        let found = check_next_owners(&store, &mut position).await;
         if let Err(error) = &found {
             tracing::debug!(%error, "cannot delete unused pages of Redis collections yet");
         }

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::{Group, GroupProcedure, Store, StoreError};
+use crate::{Call, Procedure, Store, StoreError};
 
 /// The pause after a batch. If no commit arrives during the pause, the next commit is sent at once.
 const BATCH_INTERVAL: Duration = Duration::from_millis(10);
@@ -29,12 +29,12 @@ type Batch = (Vec<Commit>, Vec<oneshot::Sender<()>>);
 
 struct SettleBatch;
 
-impl GroupProcedure for SettleBatch {
+impl Procedure for SettleBatch {
     const NAME: &'static str = "transaction.settle-commits";
     type Request = Vec<Commit>;
     type Response = ();
 
-    async fn execute(&self, _: &Store, group: &Arc<Group>, commits: &Vec<Commit>) -> Result<(), StoreError> {
+    async fn execute(&self, Call { group, .. }: Call<'_>, commits: &Vec<Commit>) -> Result<(), StoreError> {
         let results =
             join_all(commits.iter().map(|&(id, commit_ts)| group.settle(id, Some(commit_ts)))).await;
         Ok(results.into_iter().collect::<Result<(), _>>()?)
@@ -43,27 +43,27 @@ impl GroupProcedure for SettleBatch {
 
 struct ReportContention;
 
-impl GroupProcedure for ReportContention {
+impl Procedure for ReportContention {
     const NAME: &'static str = "transaction.contention";
     type Request = ();
     type Response = ();
 
-    async fn execute(&self, store: &Store, _: &Arc<Group>, (): &()) -> Result<(), StoreError> {
+    async fn execute(&self, Call { store, .. }: Call<'_>, (): &()) -> Result<(), StoreError> {
         store.outcome_batches.suspend();
         Ok(())
     }
 }
 
 pub(super) fn start(store: &Store) {
-    store.register_for_groups(Arc::new(SettleBatch));
-    store.register_for_groups(Arc::new(ReportContention));
-    task::spawn(report_contention(store.clone()));
+    store.register(Arc::new(SettleBatch));
+    store.register(Arc::new(ReportContention));
+    store.supervisor().start("contention", report_contention(store.clone()));
 }
 
 /// Combines the reports of all waiting requests. A lost report only delays the waiting request until the next batch.
 async fn report_contention(store: Store) {
     let mut reported = HashMap::<GroupId, Instant>::new();
-    while !store.is_stopping() {
+    loop {
         let coordinators = store.groups().control().lock_waits().next_coordinators().await;
         reported.retain(|_, at| at.elapsed() < LockWaits::REPORT_INTERVAL);
         for coordinator in coordinators {

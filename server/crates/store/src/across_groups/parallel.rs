@@ -13,35 +13,33 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use elastickv_fsm::{CommittedWrite, StagedTransaction};
+use elastickv_sys::pause_point;
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_sys::{pause_point, periodic, task};
-use elastickv_txn::{ReadAt, TransactionStatus, WriteError};
+use elastickv_txn::{TransactionStatus, WriteError};
 use elastickv_types::{GroupId, Timestamp, TransactionId, millis};
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::join_all;
 
 use super::{Plan, Share, validate};
-use crate::{ErrorKind, Group, GroupProcedure, MemberProcedure, Store, StoreError};
+use crate::{Call, CallKind, ErrorKind, Group, Procedure, Store, StoreError};
 
 /// All groups must prepare within this time. It also limits how long a slow participant keeps the keys of the
 /// coordinator's group locked.
 const PREPARE_WINDOW: Duration = Duration::from_secs(1);
 /// Larger transactions use two rounds. They could miss the deadline, and their own part would be stored twice.
 const MAX_BYTES: usize = 256 << 10;
-const SUPPORT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns the earliest commit timestamp for the group.
 struct PrepareBefore;
 
-impl GroupProcedure for PrepareBefore {
+impl Procedure for PrepareBefore {
     const NAME: &'static str = "transaction.prepare-before";
-    const IS_IDEMPOTENT: bool = false;
+    const KIND: CallKind = CallKind::Write;
     type Request = (Timestamp, TransactionId, GroupId, Share);
     type Response = Timestamp;
 
     async fn execute(
         &self,
-        _: &Store,
-        group: &Arc<Group>,
+        Call { group, .. }: Call<'_>,
         (deadline, id, coordinator, share): &Self::Request,
     ) -> Result<Timestamp, StoreError> {
         pause_point!(PartReceived);
@@ -72,55 +70,23 @@ fn tally(votes: Vec<Result<Timestamp, StoreError>>) -> Tally {
 
 struct FinalVote;
 
-impl GroupProcedure for FinalVote {
+impl Procedure for FinalVote {
     const NAME: &'static str = "transaction.final-vote";
     type Request = (TransactionId, Timestamp);
     type Response = Option<Timestamp>;
 
     async fn execute(
         &self,
-        _: &Store,
-        group: &Arc<Group>,
+        Call { group, .. }: Call<'_>,
         (id, deadline): &Self::Request,
     ) -> Result<Option<Timestamp>, StoreError> {
         Ok(group.final_vote(*id, *deadline).await?)
     }
 }
 
-/// An older release does not know this procedure.
-struct SupportsStaging;
-
-impl MemberProcedure for SupportsStaging {
-    const NAME: &'static str = "transaction.supports-staging";
-    type Request = ();
-    type Response = ();
-
-    async fn execute(&self, _: &Store, (): &()) -> Result<(), StoreError> {
-        Ok(())
-    }
-}
-
 pub(super) fn start(store: &Store) {
-    store.register_for_groups(Arc::new(PrepareBefore));
-    store.register_for_groups(Arc::new(FinalVote));
-    store.register_for_members(Arc::new(SupportsStaging));
-    task::spawn(wait_for_support(store.clone()));
-}
-
-/// An older release cannot apply a staged transaction. One successful check is enough, because such a release cannot
-/// join a cluster that uses ranges.
-async fn wait_for_support(store: Store) {
-    while !store.is_stopping() {
-        // A node that has just restarted may not know all members yet.
-        if store.groups().catalog().is_changed() && store.catch_up("", ReadAt::Newest).await.is_ok() {
-            let members = store.members().into_iter().map(|member| member.name.full_id());
-            let ask = |member| store.call_member(&SupportsStaging, member, &(), store.request_timeout());
-            if try_join_all(members.map(ask)).await.is_ok() {
-                return store.may_stage.store(true, Ordering::Relaxed);
-            }
-        }
-        periodic::sleep(SUPPORT_CHECK_INTERVAL).await;
-    }
+    store.register(Arc::new(PrepareBefore));
+    store.register(Arc::new(FinalVote));
 }
 
 impl Store {
@@ -136,7 +102,7 @@ impl Store {
         });
         let is_suitable = bytes.sum::<Option<usize>>().is_some_and(|bytes| bytes <= MAX_BYTES)
             && (!is_contended || SafetyRule::ContentionFallback.is_disabled());
-        (is_suitable && self.may_stage.load(Ordering::Relaxed)).then_some(deadline)
+        (is_suitable && !SafetyRule::ParallelCommits.is_disabled()).then_some(deadline)
     }
 
     pub(super) async fn attempt_in_parallel(

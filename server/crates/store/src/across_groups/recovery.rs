@@ -13,23 +13,22 @@ use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task::{self, JoinHandle};
 use elastickv_txn::{ReadFailure, TransactionStatus};
 use elastickv_types::{GroupId, TransactionId, millis};
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::try_join_all;
 
-use crate::{Group, GroupProcedure, Store, StoreError};
+use crate::{Call, Group, Procedure, Store, StoreError};
 
 const INTERVAL: Duration = Duration::from_millis(250);
 
 struct AskStatus;
 
-impl GroupProcedure for AskStatus {
+impl Procedure for AskStatus {
     const NAME: &'static str = "transaction.status";
     type Request = TransactionId;
     type Response = TransactionStatus;
 
     async fn execute(
         &self,
-        _: &Store,
-        group: &Arc<Group>,
+        Call { group, .. }: Call<'_>,
         id: &TransactionId,
     ) -> Result<TransactionStatus, StoreError> {
         Ok(group.transaction_status(*id).await?)
@@ -39,17 +38,12 @@ impl GroupProcedure for AskStatus {
 /// Whether a group has prepared a transaction of this coordinator.
 struct AwaitsCoordinator;
 
-impl GroupProcedure for AwaitsCoordinator {
+impl Procedure for AwaitsCoordinator {
     const NAME: &'static str = "transaction.awaits-coordinator";
     type Request = GroupId;
     type Response = bool;
 
-    async fn execute(
-        &self,
-        _: &Store,
-        group: &Arc<Group>,
-        coordinator: &GroupId,
-    ) -> Result<bool, StoreError> {
+    async fn execute(&self, Call { group, .. }: Call<'_>, coordinator: &GroupId) -> Result<bool, StoreError> {
         let transactions = group.confirmed_transactions().await.map_err(ReadFailure::from)?;
         Ok(transactions.prepared.values().any(|prepared| prepared.coordinator == *coordinator))
     }
@@ -82,40 +76,29 @@ impl Store {
 }
 
 pub(super) fn start(store: &Store) {
-    store.register_for_groups(Arc::new(AwaitsCoordinator));
-    store.register_for_groups(Arc::new(AskStatus));
-    task::spawn(run(store.clone()));
+    store.register(Arc::new(AwaitsCoordinator));
+    store.register(Arc::new(AskStatus));
 }
 
-async fn run(store: Store) {
-    // One task for each group and transaction. So a group without a leader delays only its own transactions.
-    let mut tasks = HashMap::<(GroupId, TransactionId), JoinHandle<()>>::new();
-    while !store.is_stopping() {
+/// Runs while this node leads the group.
+pub(crate) async fn recover_transactions(store: Store, group: Arc<Group>) {
+    // One task for each transaction. So a group without a leader delays only its own transactions.
+    let mut tasks = HashMap::<TransactionId, JoinHandle<()>>::new();
+    loop {
         periodic::sleep(INTERVAL).await;
         tasks.retain(|_, task| !task.is_finished());
-        let groups = store.groups().all();
-        for group in &groups {
-            for id in unfinished(group) {
-                tasks
-                    .entry((group.id(), id))
-                    .or_insert_with(|| task::spawn(finish(store.clone(), group.clone(), id)));
-            }
+        for id in unfinished(&group) {
+            tasks.entry(id).or_insert_with(|| task::spawn(finish(store.clone(), group.clone(), id)));
         }
         // After a failure, the records are settled and deleted again.
-        let forget = join_all(groups.iter().map(|group| async {
-            let ids = std::mem::take(&mut *group.settled.lock());
-            if !ids.is_empty() {
-                drop(group.forget(ids).await);
-            }
-        }));
-        drop(tokio::time::timeout(INTERVAL, forget).await);
+        let ids = std::mem::take(&mut *group.settled.lock());
+        if !ids.is_empty() {
+            drop(tokio::time::timeout(INTERVAL, group.forget(ids)).await);
+        }
     }
 }
 
 fn unfinished(group: &Group) -> Vec<TransactionId> {
-    if !group.group().is_leader() {
-        return Vec::new();
-    }
     let transactions = group.group().with_state(|state| state.transactions.clone());
     let recent = group.clock().now().saturating_sub_ms(millis(INTERVAL));
     let prepared =

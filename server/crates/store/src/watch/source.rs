@@ -5,7 +5,6 @@
 //! the leader of that group.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_mvcc::{ChangeFeed, FeedLimits, FeedPosition};
@@ -16,7 +15,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::{ChangedVersion, Consistency, Group, GroupProcedure, ReadAt, Requester, Store, StoreError};
+use crate::{Call, ChangedVersion, Consistency, Group, Procedure, ReadAt, Requester, Store, StoreError};
 
 /// The minimum pause between reads. Without this pause, the watch would read again after every write to any key.
 const MIN_IDLE_TIME: Duration = Duration::from_millis(10);
@@ -161,15 +160,14 @@ impl ReadChanges {
     }
 }
 
-impl GroupProcedure for ReadChanges {
+impl Procedure for ReadChanges {
     const NAME: &'static str = "watch.changes";
     type Request = ChangesRequest;
     type Response = (Vec<ChangedVersion>, FeedPosition);
 
     async fn execute(
         &self,
-        store: &Store,
-        group: &Arc<Group>,
+        Call { store, group, .. }: Call<'_>,
         request: &ChangesRequest,
     ) -> Result<Self::Response, StoreError> {
         let new_feed = || LocalFeed::new(request.spans.clone(), request.position.clone(), Timestamp::ZERO);

@@ -23,7 +23,7 @@ const MAX_CONDITION_CHECKS: u8 = 5;
 const MAX_POOLED_KEYS: usize = 32;
 
 /// The result of deleting some keys of a range.
-#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug, serde::Serialize, serde::Deserialize)]
 #[debug("DeleteRangeResult({keys} keys, more: {}, {done:?})", next.is_some())]
 pub struct DeleteRangeResult {
     pub keys: usize,

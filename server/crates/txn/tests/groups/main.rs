@@ -442,10 +442,9 @@ async fn a_former_leader_redirects_writes_while_its_entries_are_in_flight() {
 #[cfg(feature = "testing")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn control_without_leader_confirmation_reads_are_stale() {
-    for (rules, refuses) in
-        [(ReadSafetyRules::default(), true), (ReadSafetyRules::without_fresh_reads(), false)]
-    {
-        let cluster = InProcessCluster::start(3, CoordinatorSettings { rules, ..Default::default() }).await;
+    for refuses in [true, false] {
+        elastickv_sys::safety_rules::SafetyRule::FreshReads.set_disabled_in_thread(!refuses);
+        let cluster = InProcessCluster::three().await;
         cluster.transfer_leadership_to(0).await;
         cluster.nodes[0].coordinator.write(put("k", "v")).await.unwrap();
         assert_eq!(get(&cluster.nodes[1].coordinator, "k", ReadAt::Newest).await.is_err(), refuses);

@@ -75,7 +75,7 @@ async fn a_hold_survives_leader_changes_until_the_last_page() {
     cluster.advance(Duration::from_secs(10));
     leader.write(put("k", "newest")).await.unwrap();
     let refused = get(leader, "k0", request.at).await.unwrap_err();
-    assert!(matches!(refused, ReadFailure::Rows(RowError::ReadTimestampCompacted { .. })), "{refused}");
+    assert!(matches!(refused, ReadFailure::Compacted { .. }), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -106,7 +106,7 @@ async fn all_pages_of_a_scan_use_the_first_timestamp() {
     let token = scan(coordinator, first_page).await.unwrap().next;
     let foreign = RangeScan { token, end: "z".into(), ..full_scan(ReadAt::Newest) };
     let refused = scan(coordinator, foreign).await.unwrap_err();
-    assert!(matches!(refused, ReadFailure::Rows(RowError::ForeignToken { .. })), "{refused}");
+    assert!(matches!(refused, ReadFailure::BadToken(_)), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -139,9 +139,7 @@ async fn versions_older_than_the_retention_are_unreadable_and_collected() {
     // The next check advances the oldest readable timestamp, and garbage collection removes older versions.
     until(|| coordinator.gc_stats().deleted >= 4).await;
     let refused = get(coordinator, "k", ReadAt::Timestamp(timestamps[0])).await.unwrap_err();
-    let ReadFailure::Rows(RowError::ReadTimestampCompacted { asked, oldest }) = refused else {
-        panic!("{refused}")
-    };
+    let ReadFailure::Compacted { asked, oldest } = refused else { panic!("{refused}") };
     assert_eq!((asked, oldest), (timestamps[0], coordinator.group().timestamps().oldest));
     assert_eq!(newest(coordinator, "k").await.as_deref(), Some("4"));
     let settled = cluster.last_index();

@@ -154,7 +154,6 @@ pub struct CoordinatorSettings {
     pub admission: fn(DiskUse<'_>) -> Result<(), AdmissionError>,
     pub limits: Limits,
     pub new_clock: fn(SharedClock) -> HybridClock,
-    pub rules: ReadSafetyRules,
     pub read_lease: Duration,
 }
 
@@ -166,7 +165,6 @@ impl Default for CoordinatorSettings {
             admission: |_| Ok(()),
             limits: Limits::default(),
             new_clock: HybridClock::new,
-            rules: ReadSafetyRules::default(),
             read_lease: GroupConfig::default().read_lease,
         }
     }
@@ -233,8 +231,7 @@ impl InProcessCluster {
         });
         let group = prepared.unwrap().start().await.unwrap();
         self.network.members.lock().insert(member.id(), group.clone());
-        let CoordinatorSettings { retention, gc_rate, admission, limits, new_clock, rules, .. } =
-            self.settings;
+        let CoordinatorSettings { retention, gc_rate, admission, limits, new_clock, .. } = self.settings;
         let clock = ManualClock::at_unix_ms(unix_ms);
         let coordinator = Coordinator::start(CoordinatorParts {
             group,
@@ -246,7 +243,6 @@ impl InProcessCluster {
             read_pool: ReadPool::start().unwrap(),
             memory: elastickv_txn::MemoryBudget::new(1 << 30),
             lock_waits: LockWaits::default(),
-            rules,
         });
         self.nodes.push(InProcessNode { member, clock, coordinator, engine, dir });
     }

@@ -218,7 +218,7 @@ async fn unblock(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
         return Ok(session.encode(false));
     };
     let request = Request { session: client.session_id.clone(), ..session.new_request(kind) };
-    let mut response = session.service.call_leader(Arc::new(request), CallKind::Write).await?;
+    let mut response = session.service.call_leader(Arc::new(request), CallKind::RepeatableWrite).await?;
     Ok(response.replies.pop().unwrap_or_else(|| session.encode(false)))
 }
 

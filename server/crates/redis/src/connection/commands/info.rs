@@ -178,7 +178,7 @@ async fn keyspace(session: &mut Session, report: &mut Report) -> Result<()> {
     for database in 0..u32::from(DATABASES) {
         let commands = vec![Invocation { database, words: vec!["dbsize".into()] }];
         let request = Request { commands, ..session.new_request(RequestKind::Pipeline) };
-        let response = session.service.call_leader(Arc::new(request), CallKind::Read).await?;
+        let response = session.service.call_leader(Arc::new(request), CallKind::LongRead).await?;
         let keys = response
             .replies
             .first()

@@ -140,7 +140,7 @@ async fn add_watches(session: &mut Session, keys: &[Bytes]) -> Result<()> {
     let database = session.database.into();
     let watched = keys.iter().map(|key| WatchedKey { database, key: key.clone(), ..WatchedKey::default() });
     let request = Request { watched: watched.collect(), ..session.new_request(RequestKind::Watch) };
-    let response = session.service.call_leader(Arc::new(request), CallKind::Read).await?;
+    let response = session.service.call_leader(Arc::new(request), CallKind::LongRead).await?;
     // The key is copied, so that it does not keep the buffer of the response alive.
     let copy = |watched: WatchedKey| WatchedKey { key: Bytes::copy_from_slice(&watched.key), ..watched };
     response.watched.into_iter().for_each(|watched| session.watches.add(copy(watched)));
@@ -162,7 +162,7 @@ async fn exec(session: &mut Session) -> Result<Bytes> {
     }
     let began = Instant::now();
     let response = execute_on_leader(session, &queued, watches).await?;
-    match (response.outcome(), response.replies.first()) {
+    match (response.outcome, response.replies.first()) {
         (Outcome::WatchedKeyChanged, _) => Ok(session.encode(Reply::NullArray)),
         (Outcome::Aborted, Some(error)) => Err(aborted(error)),
         _ => collect_replies(session, queued, response.replies, began.elapsed()).await,

@@ -8,10 +8,10 @@ use elastickv_tls::ReloadingCertificates;
 use elastickv_types::PeerAddress;
 use tokio::net::TcpListener;
 
-use crate::client_port::{self, CLOSE_TIMEOUT};
 use crate::config::Config;
 use crate::exit::StopReason;
 use crate::node::Node;
+use crate::ports::{self, CLOSE_TIMEOUT};
 
 /// The listener accepts this many connections above the limit, so that their clients get an error message.
 const SPARE_CONNECTIONS: usize = 32;
@@ -50,17 +50,11 @@ impl RedisServer {
         let acceptor = socket.zip(node.config.redis.as_ref()).map(|(socket, config)| {
             let (service, local_address) = (service.clone(), config.listen);
             let limit = max_clients + SPARE_CONNECTIONS;
-            client_port::accept(
-                node,
-                socket,
-                ReloadingCertificates::redis_config,
-                limit,
-                move |stream, info| {
-                    let origin =
-                        ClientOrigin { address: info.address, local_address, certificate: info.certificate };
-                    service.clone().serve(stream, origin)
-                },
-            )
+            ports::accept(node, socket, ReloadingCertificates::redis_config, limit, move |stream, info| {
+                let origin =
+                    ClientOrigin { address: info.address, local_address, certificate: info.certificate };
+                service.clone().serve(stream, origin)
+            })
         });
         Ok(Self { service, acceptor })
     }

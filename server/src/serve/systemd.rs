@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_sys::task;
 use sd_notify::NotifyState;
 
 use crate::node::Node;
@@ -16,7 +15,7 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 pub fn started(node: &Arc<Node>) {
     notify(NotifyState::Ready);
     if std::env::var_os("NOTIFY_SOCKET").is_some() {
-        task::spawn(report_status(node.clone()));
+        node.store.supervisor().start("systemd", report_status(node.clone()));
     }
 }
 

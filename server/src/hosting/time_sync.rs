@@ -9,10 +9,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_store::{MemberProcedure, Store, StoreError};
+use elastickv_store::{Call, Procedure, Store, StoreError};
 use elastickv_sys::clock::SharedClock;
+use elastickv_sys::periodic;
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_sys::{periodic, task};
 use elastickv_types::FullNodeId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -71,12 +71,12 @@ impl Offset {
 /// Returns the system clock in Unix milliseconds.
 struct ReadSystemClock(SharedClock);
 
-impl MemberProcedure for ReadSystemClock {
+impl Procedure for ReadSystemClock {
     const NAME: &'static str = "clock.system";
     type Request = ();
     type Response = u64;
 
-    async fn execute(&self, store: &Store, (): &()) -> Result<u64, StoreError> {
+    async fn execute(&self, Call { store, .. }: Call<'_>, (): &()) -> Result<u64, StoreError> {
         // If the only voter's clock jumps, no other clock can confirm the jump. So it is ignored until a restart.
         let is_alone = voters(store).len() == 1;
         Ok(if is_alone { store.groups().control().clock().wall_time().unix_ms() } else { self.0.unix_ms() })
@@ -92,18 +92,18 @@ fn voters(store: &Store) -> Vec<FullNodeId> {
     members.into_iter().filter(|member| member.is_voter).map(|member| member.name.full_id()).collect()
 }
 
-pub fn start(store: Store, hosting: Arc<Hosting>, system_clock: SharedClock) {
-    let procedure = Arc::new(ReadSystemClock(system_clock));
-    store.register_for_members(procedure.clone());
+pub fn start(hosting: &Arc<Hosting>) {
+    let (store, procedure) = (&hosting.store, Arc::new(ReadSystemClock(hosting.services.clock.clone())));
+    store.register(procedure.clone());
     if !SafetyRule::MajorityClock.is_disabled() {
-        task::spawn(run(store, hosting, procedure));
+        store.supervisor().start("time", run(store.clone(), hosting.clone(), procedure));
     }
 }
 
 async fn run(store: Store, hosting: Arc<Hosting>, procedure: Arc<ReadSystemClock>) {
     let clock = store.groups().control().clock();
     let (mut began, mut has_warned) = (Instant::now(), false);
-    while !store.is_stopping() {
+    loop {
         let voters = voters(&store);
         if voters.is_empty() {
             began = Instant::now();

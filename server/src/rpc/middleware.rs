@@ -2,7 +2,7 @@
 //! collects metrics.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use elastickv_store::Identity;
@@ -11,21 +11,58 @@ use http::{HeaderMap, HeaderValue, Request, Response};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use crate::access::{AccessClass, CLUSTER_HEADER, REQUEST_ID_HEADER, class_of};
-use crate::audit;
-use crate::error_response::ErrorResponse;
+use crate::boot::Startup;
+use crate::error_response::{ErrorResponse, grpc_code};
+use crate::listener::access::{AccessClass, CLUSTER_HEADER, REQUEST_ID_HEADER, class_of};
+use crate::listener::audit;
 use crate::listener::{CallMemory, Caller, ConnectionInfo, not_a_member};
 use crate::node::Node;
-use crate::revalidate::revalidation;
-use crate::router::{ResponseFuture, Router};
-use crate::slow_requests::RequestTimer;
+use crate::rpc::revalidate::revalidation;
+use crate::rpc::router::{ResponseFuture, Router};
+use crate::rpc::slow_requests::RequestTimer;
 
 const MAX_REQUEST_ID_BYTES: usize = 128;
 
+/// Receives all RPCs of a node, from the first moment of its startup.
 #[derive(Clone, Debug)]
-pub struct AccessMiddleware {
-    pub router: Arc<Router>,
-    pub node: Arc<Node>,
+pub struct Gateway {
+    startup: Arc<Startup>,
+    running: Arc<OnceLock<AccessMiddleware>>,
+}
+
+impl Gateway {
+    pub fn new(startup: Arc<Startup>) -> Self {
+        Self { startup, running: Arc::default() }
+    }
+
+    /// From now on, the services of the running node answer.
+    pub fn open(&self, node: &Arc<Node>, router: Router) {
+        self.running.get_or_init(|| AccessMiddleware { router, node: node.clone() });
+    }
+}
+
+impl tower::Service<Request<Body>> for Gateway {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = ResponseFuture;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> ResponseFuture {
+        if let Some(running) = self.running.get() {
+            return running.call(request);
+        }
+        let startup = self.startup.clone();
+        Box::pin(async move { Ok(startup.answer(request).await) })
+    }
+}
+
+#[derive(Debug)]
+struct AccessMiddleware {
+    router: Router,
+    node: Arc<Node>,
 }
 
 impl AccessMiddleware {
@@ -54,18 +91,8 @@ impl AccessMiddleware {
         let memory = CallMemory::new(request, charged_as, &caller).for_watcher(request)?;
         Ok((class, Arc::new(caller), memory))
     }
-}
 
-impl tower::Service<Request<Body>> for AccessMiddleware {
-    type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = ResponseFuture;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+    fn call(&self, mut request: Request<Body>) -> ResponseFuture {
         let info = request.extensions().get::<ConnectionInfo>();
         let calls = info.map(|info| info.calls.clone()).unwrap_or_default();
         let admitted = self.admit(&request);
@@ -91,7 +118,9 @@ impl tower::Service<Request<Body>> for AccessMiddleware {
         let response = self.router.call(memory.bound_request(request));
         Box::pin(async move {
             let result = response.await;
-            timer.finish(result.as_ref().ok().map(Response::headers));
+            timer.finish(
+                result.as_ref().ok().and_then(|response| grpc_code(response.headers())).unwrap_or(Code::Ok),
+            );
             result.map(|mut response| {
                 // The headers contain `grpc-status` only if the call has failed.
                 if !is_anonymous && !response.headers().contains_key("grpc-status") {
@@ -120,7 +149,7 @@ fn request_id(headers: &HeaderMap) -> String {
 }
 
 /// A node needs the membership for each call for which a client needs a role.
-pub fn check_node_is_member(node: &Node, class: AccessClass, actor: &Identity) -> Result<(), ErrorResponse> {
+fn check_node_is_member(node: &Node, class: AccessClass, actor: &Identity) -> Result<(), ErrorResponse> {
     match actor {
         Identity::Node(name)
             if class.role().is_some() && node.control_group().member(name.full_id()).is_none() =>

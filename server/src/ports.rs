@@ -1,4 +1,8 @@
-//! Code that the Redis port and the DynamoDB port share.
+//! The ports for Redis, DynamoDB and monitoring.
+
+mod dynamodb;
+pub mod http;
+mod redis;
 
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
@@ -15,6 +19,8 @@ use crate::exit::StopReason;
 use crate::listener::{ConnectionInfo, ConnectionLimit, Listener, Transport};
 use crate::net;
 use crate::node::Node;
+pub use dynamodb::DynamodbServer;
+pub use redis::RedisServer;
 
 /// How long a shutdown waits for the running requests of clients.
 pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);

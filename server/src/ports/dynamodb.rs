@@ -7,9 +7,9 @@ use elastickv_sys::task::JoinHandle;
 use elastickv_tls::ReloadingCertificates;
 use tokio::net::TcpListener;
 
-use crate::client_port::{self, CLOSE_TIMEOUT};
 use crate::exit::StopReason;
 use crate::node::Node;
+use crate::ports::{self, CLOSE_TIMEOUT};
 
 #[derive(Debug)]
 pub struct DynamodbServer {
@@ -34,7 +34,7 @@ impl DynamodbServer {
             .map_err(|error| StopReason::refused("NoRuntime", error, "raise the limit for threads"))?;
         let acceptor = socket.map(|socket| {
             let (service, tls_config) = (service.clone(), ReloadingCertificates::http_config);
-            client_port::accept(node, socket, tls_config, max_clients, move |stream, info| {
+            ports::accept(node, socket, tls_config, max_clients, move |stream, info| {
                 service.clone().serve(Box::new(stream), info.address)
             })
         });

@@ -4,19 +4,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use elastickv_consensus::{GroupConfig, GroupParts, NodeKeys, PreparedGroup, open_log};
-use elastickv_engine::{EngineError, LsmEngine, LsmOptions, SharedEngine, StoreCaches};
+use elastickv_engine::{EngineError, LsmOptions, SharedEngine, StoreCaches};
 use elastickv_log::{Log, LogOptions};
-use elastickv_sys::clock::SharedClock;
 use elastickv_sys::files::SharedFiles;
 use elastickv_sys::latency::Stopwatch;
-use elastickv_sys::random::SharedRandom;
 use elastickv_types::GroupId;
 
-use super::refusal;
 use crate::config::Config;
-use crate::disk_space;
+use crate::environment::Environment;
 use crate::exit::StopReason;
+use crate::hosting::disk_space;
 use crate::peers::Peers;
+use crate::refusal;
 
 /// A node has several data groups. So the segments and the cache of their logs are smaller by this factor.
 const DATA_LOG_DIVISOR: u64 = 4;
@@ -30,9 +29,7 @@ const CONTROL_MEMTABLE_BYTES: u64 = 32 << 20;
 #[derive(Debug)]
 pub struct GroupOpener {
     pub config: Config,
-    pub files: SharedFiles,
-    pub clock: SharedClock,
-    pub random: SharedRandom,
+    pub environment: Environment,
     pub peers: Arc<Peers>,
     pub stopwatch: Stopwatch,
     /// Shared by the stores of all groups.
@@ -47,11 +44,11 @@ impl GroupOpener {
     /// A store that cannot be opened is renamed, and a new store is built from the last snapshot and the log. The
     /// snapshot and the log together contain everything that was acknowledged.
     pub fn open_store(&self, group: GroupId) -> Result<SharedEngine, StopReason> {
-        let Self { config, files, .. } = self;
+        let Self { config, environment: Environment { files, machine, .. }, .. } = self;
         let group_dir = self.dir(group);
         files.create_dir_all(&group_dir).map_err(|error| refusal::data_dir(&config.data_dir, &error))?;
         let (dir, options) = (elastickv_datadir::state_dir(&group_dir), self.store_options(group));
-        let opened = match LsmEngine::open(&dir, options.clone()) {
+        let opened = match machine.open_store(&dir, options.clone()) {
             Err(EngineError::Unopenable { reason, .. }) => {
                 let aside = set_aside(files, &group_dir, &dir);
                 let aside = aside.map_err(|error| refusal::cannot_set_aside(&dir, &error))?;
@@ -59,15 +56,15 @@ impl GroupOpener {
                     store = %dir.display(), aside = %aside.display(), reason,
                     "cannot open the store; it was set aside and is rebuilt from the last snapshot and the log"
                 );
-                LsmEngine::open(&dir, options)
+                machine.open_store(&dir, options)
             }
             other => other,
         };
-        opened.map(|engine| Arc::new(engine) as SharedEngine).map_err(|error| refusal::store(&dir, &error))
+        opened.map_err(|error| refusal::store(&dir, &error))
     }
 
     pub fn open_log(&self, group: GroupId) -> Result<Log, StopReason> {
-        Ok(open_log(&self.files, &self.dir(group), group, &self.group_config(group))?)
+        Ok(open_log(&self.environment.files, &self.dir(group), group, &self.group_config(group))?)
     }
 
     pub fn prepare(
@@ -84,9 +81,9 @@ impl GroupOpener {
             engine,
             log,
             keys,
-            files: self.files.clone(),
-            clock: self.clock.clone(),
-            random: self.random.clone(),
+            files: self.environment.files.clone(),
+            clock: self.environment.clock.clone(),
+            random: self.environment.random.clone(),
             transport: self.peers.clone(),
             config: self.group_config(group),
         })?)
@@ -98,11 +95,11 @@ impl GroupOpener {
             if group == GroupId::CONTROL { CONTROL_MEMTABLE_BYTES } else { defaults.memtable_bytes };
         self.config.testing.store_options(LsmOptions {
             memtable_bytes,
-            first_flush_early: self.random.u64() % memtable_bytes,
+            first_flush_early: self.environment.random.u64() % memtable_bytes,
             reserve_bytes: disk_space::store_reserve(self.config.storage_reserve),
             caches: self.caches.clone(),
-            files: self.files.clone(),
-            clock: self.clock.clone(),
+            files: self.environment.files.clone(),
+            clock: self.environment.clock.clone(),
             ..defaults
         })
     }
@@ -110,7 +107,8 @@ impl GroupOpener {
     fn group_config(&self, group: GroupId) -> GroupConfig {
         let defaults = GroupConfig::default();
         let divisor = if group == GroupId::CONTROL { 1 } else { DATA_LOG_DIVISOR };
-        let disk_bytes = self.files.space(&self.config.data_dir).map_or(u64::MAX, |space| space.total);
+        let disk_bytes =
+            self.environment.files.space(&self.config.data_dir).map_or(u64::MAX, |space| space.total);
         let max_segment_bytes = defaults.log.max_segment_bytes / divisor;
         GroupConfig {
             log: LogOptions {

@@ -75,9 +75,9 @@ impl DiskSpaceMonitor {
     }
 
     /// Checks the space periodically until the node stops.
-    pub fn start(self: &Arc<Self>, hosting: Arc<Hosting>) {
-        let monitor = self.clone();
-        elastickv_sys::task::spawn(async move {
+    pub fn start(self: &Arc<Self>, hosting: &Arc<Hosting>) {
+        let (monitor, supervisor, hosting) = (self.clone(), hosting.store.supervisor(), hosting.clone());
+        supervisor.start("disk space", async move {
             loop {
                 let is_ample = monitor.space().free.saturating_sub(monitor.reserve) >= AMPLE_BYTES;
                 let sleep = if is_ample { periodic::sleep } else { tokio::time::sleep };

@@ -2,8 +2,6 @@
 
 use elastickv_store::Role;
 
-/// A node sets this header when it forwards a request. A forwarded request is not forwarded again.
-pub const FORWARDED_HEADER: &str = "x-elastickv-forwarded";
 /// The cluster id that the caller expects.
 pub const CLUSTER_HEADER: &str = "x-elastickv-cluster-id";
 /// Identifies a request in the logs of all nodes that handle it.
@@ -11,8 +9,8 @@ pub const REQUEST_ID_HEADER: &str = "x-request-id";
 /// This RPC is meant for operators, but members may also call it.
 pub const SNAPSHOT_RPC: &str = "/elastickv.v1.Cluster/Snapshot";
 pub const DELETE_RANGE_RPC: &str = "/elastickv.v1.Txn/DeleteRange";
-/// Members call these RPCs on behalf of their clients.
-pub const CALL_RPCS: [&str; 2] = ["/elastickv.v1.Peer/Call", "/elastickv.v1.Peer/StreamCalls"];
+/// Members call this RPC on behalf of their clients.
+pub const CALL_RPC: &str = "/elastickv.v1.Peer/Call";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AccessClass {
@@ -77,8 +75,8 @@ const CLASSES: &[(&str, AccessClass, &str)] = &[
     (
         "elastickv.v1.Peer",
         AccessClass::Peer,
-        "Identify Invite Append StreamAppends Vote PreVote TakeLeadership OfferSnapshot SendSnapshot \
-         InstallSnapshot Capability KeyWraps RegisterWriters Call StreamCalls",
+        "Identify Invite Append Vote PreVote TakeLeadership OfferSnapshot SendSnapshot \
+         InstallSnapshot Capability KeyWraps RegisterWriters Call",
     ),
     ("EncryptionAdmin", AccessClass::State, "GetCapability"),
     // Some of these RPCs return wrapped keys.
@@ -143,7 +141,7 @@ pub mod tests {
 
     #[test]
     fn the_security_page_lists_the_access_class_of_each_rpc() {
-        let page = include_str!("../../docs/security.md");
+        let page = include_str!("../../../docs/security.md");
         let (_, table) = page.split_once("| call | needs |").unwrap();
         let mut rows = 0;
         for row in table.lines().skip(2).take_while(|line| line.starts_with('|')) {
@@ -160,6 +158,6 @@ pub mod tests {
             assert_eq!(cells[2], documented, "{row}");
             rows += 1;
         }
-        assert!(rows >= 60, "{rows}");
+        assert!(rows >= 55, "{rows}");
     }
 }

@@ -13,8 +13,8 @@ use http::{Request, Response};
 use http_body_util::{BodyStream, StreamBody};
 use tonic::body::Body;
 
-use crate::access::{AccessClass, DELETE_RANGE_RPC};
 use crate::error_response::{ErrorResponse, grpc_code};
+use crate::listener::access::{AccessClass, DELETE_RANGE_RPC};
 use crate::listener::{AuthorizationRequest, Authorizer, Caller, ConnectionInfo};
 
 /// Authorizes a call, and logs it if it is rejected.
@@ -51,10 +51,9 @@ pub struct PendingAudit {
 }
 
 impl PendingAudit {
-    /// Returns `None` if the call is not audited. A forwarded range delete is logged by the node of its client.
+    /// Returns `None` if the call is not audited.
     pub fn begin(authorizer: &Arc<Authorizer>, class: AccessClass, caller: &Arc<Caller>) -> Option<Self> {
-        let is_audited = class.role()?.is_audited(&caller.reason)
-            || (caller.path == DELETE_RANGE_RPC && !caller.actor.is_forwarding(caller.requester().origin));
+        let is_audited = class.role()?.is_audited(&caller.reason) || caller.path == DELETE_RANGE_RPC;
         is_audited.then(|| Self {
             caller: Some(caller.clone()),
             rate_limit: (!class.is_privileged()).then(|| authorizer.clone()),

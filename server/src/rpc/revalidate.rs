@@ -1,6 +1,6 @@
 //! Repeats the authorization of long response streams.
 //!
-//! A stream can last for hours. In the meantime, its caller may lose a role or its membership, or the caller's
+//! A stream can last for hours. In the meantime, its caller may lose a role, or the caller's
 //! certificate may expire. So the node checks the authorization again before it sends a message, at most once per
 //! second. If the check fails, the stream ends with an error.
 
@@ -16,10 +16,9 @@ use http_body_util::{BodyStream, StreamBody};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::access::AccessClass;
 use crate::error_response::ErrorResponse;
+use crate::listener::access::AccessClass;
 use crate::listener::{AuthorizationRequest, ConnectionInfo};
-use crate::middleware::check_node_is_member;
 use crate::node::Node;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -53,7 +52,7 @@ pub fn revalidation(
     let authorize = move || {
         let request =
             AuthorizationRequest { class, path: &path, connection: info.as_ref(), headers: &headers };
-        check_node_is_member(&node, class, &node.authorizer.authorize(&request)?)
+        node.authorizer.authorize(&request).map(drop)
     };
     Some(move |body| revalidated(body, clock, authorize))
 }
@@ -103,8 +102,8 @@ mod tests {
     use tonic::Code;
 
     use super::*;
-    use crate::access::class_of;
-    use crate::access::tests::all_rpcs;
+    use crate::listener::access::class_of;
+    use crate::listener::access::tests::all_rpcs;
 
     #[tokio::test]
     async fn a_stream_ends_when_its_caller_loses_the_permission() {

@@ -9,15 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_sys::clock::MonotonicTime;
-use http::HeaderMap;
 use tonic::Code;
 
-use crate::access::AccessClass;
 use crate::convert;
-use crate::error_response::grpc_code;
 use crate::listener::Caller;
+use crate::listener::access::AccessClass;
 use crate::node::Node;
-use crate::revalidate::is_client_stream;
+use crate::rpc::revalidate::is_client_stream;
 
 /// Measures a call until its response starts, or until its client disconnects.
 #[derive(Debug)]
@@ -35,9 +33,8 @@ impl RequestTimer {
         Self { node, class, caller, start, is_running: true }
     }
 
-    pub fn finish(mut self, headers: Option<&HeaderMap>) {
+    pub fn finish(mut self, code: Code) {
         self.is_running = false;
-        let code = headers.and_then(grpc_code).unwrap_or(Code::Ok);
         let took = self.node.clock.now().since(self.start);
         self.node.metrics.record_call(&self.caller.path, took);
         self.log_if_slow(took, format_args!("{code:?}"));
@@ -51,7 +48,7 @@ impl RequestTimer {
         }
         self.node.metrics.record_slow_call(&self.caller.path);
         let Some(suppressed) = self.node.slow_request_log.admit(self.node.clock.now()) else { return };
-        let Caller { path: call, request_id, forwarded, .. } = &*self.caller;
+        let Caller { path: call, request_id, .. } = &*self.caller;
         let (duration_ms, result) = (convert::millis(took), result.to_string());
         let stages_ms = self.node.metrics.stages.latest();
         let pending_writes = self.node.store.groups().control().pending_writes();
@@ -65,7 +62,6 @@ impl RequestTimer {
             duration_ms,
             result,
             request_id,
-            forwarded,
             stages_ms,
             pending_writes,
             suppressed,

@@ -14,10 +14,10 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
 
-use crate::access::AccessClass;
+use crate::boot::Startup;
+use crate::listener::access::AccessClass;
 use crate::listener::{AuthorizationRequest, ConnectionInfo, Listener};
 use crate::metrics;
-use crate::startup::Startup;
 
 /// How long a connection may be idle. Many monitoring systems keep one connection and send a request every
 /// minute.

@@ -1,12 +1,13 @@
 //! The command line. Only this module and [`crate::config`] know the names of flags.
 
+use std::ffi::OsString;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
+use crate::config::dev::DevDirectory;
 use crate::config::{Config, PortConfig, ServerSettings, SettingName};
-use crate::dev::DevDirectory;
 use crate::exit::{ServerExitCode, StopReason};
 use crate::testing::TestingSettings;
 
@@ -265,8 +266,8 @@ pub enum ServerCommand {
     Check(ServerSettings),
 }
 
-pub fn parse() -> Result<ServerCommand, StopReason> {
-    let matches = Cli::command().try_get_matches().unwrap_or_else(|error| error.exit());
+pub fn parse(args: impl Iterator<Item: Into<OsString> + Clone>) -> Result<ServerCommand, StopReason> {
+    let matches = Cli::command().try_get_matches_from(args).unwrap_or_else(|error| error.exit());
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let (flags, given, check) = match (cli.command, matches.subcommand()) {
         (Some(Command::Dev(flags)), _) => return Ok(ServerCommand::Run(Box::new(flags.config()?))),

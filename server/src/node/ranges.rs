@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use elastickv_ranges::{LocalNode, NodeFacts};
 
-use crate::disk_space::DiskSpaceMonitor;
 use crate::hosting::Hosting;
+use crate::hosting::disk_space::DiskSpaceMonitor;
 use crate::node::ServingState;
 
 /// What the balancer needs to know about its node.

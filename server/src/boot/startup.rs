@@ -1,0 +1,120 @@
+//! The progress of a starting node. Startup can take a long time: the store applies missing entries from the log, and
+//! waits if the disk is full.
+
+use std::sync::{Arc, OnceLock};
+
+use elastickv_consensus::{GroupWaitReason, Membership};
+use elastickv_fsm::{ControlState, SupportedVersions};
+use elastickv_store::MemoryBudget;
+use elastickv_sys::supervisor::Supervisor;
+use elastickv_types::LoadToken;
+use parking_lot::Mutex;
+
+use crate::config::Config;
+use crate::identity::LocalIdentity;
+use crate::keys::KeyManager;
+use crate::listener::Authorizer;
+use crate::node::{Node, NotReadyReason};
+
+/// The token that identifies this process, and the stored information about other members.
+#[derive(Debug)]
+pub struct StartInfo {
+    pub token: LoadToken,
+    pub control: Option<Arc<ControlState>>,
+    pub members: Membership,
+}
+
+#[derive(Clone, Debug)]
+pub struct StartingNode {
+    pub identity: Arc<LocalIdentity>,
+    pub encryption: bool,
+    pub versions: SupportedVersions,
+    pub start_info: Option<Arc<StartInfo>>,
+}
+
+#[derive(Debug)]
+pub struct Startup {
+    pub authorizer: Arc<Authorizer>,
+    pub memory: MemoryBudget,
+    /// Runs the background tasks of the node.
+    pub supervisor: Supervisor,
+    pub config: Config,
+    versions: SupportedVersions,
+    keys: OnceLock<KeyManager>,
+    node: OnceLock<Arc<Node>>,
+    /// The information that this node gives to other members during its startup.
+    pub starting: Mutex<Option<StartingNode>>,
+    pub waiting: Mutex<Option<GroupWaitReason>>,
+}
+
+impl Startup {
+    pub fn new(authorizer: Arc<Authorizer>, config: &Config) -> Self {
+        Self {
+            authorizer,
+            memory: MemoryBudget::new(config.memory_budget),
+            supervisor: Supervisor::default(),
+            config: config.clone(),
+            versions: config.testing.versions(),
+            keys: OnceLock::new(),
+            node: OnceLock::new(),
+            starting: Mutex::default(),
+            waiting: Mutex::default(),
+        }
+    }
+
+    /// From now on, a wait for a key is reported with its cause.
+    pub fn set_keys(&self, keys: &KeyManager) {
+        self.keys.get_or_init(|| keys.clone());
+    }
+
+    pub fn set_node(&self, node: &Arc<Node>) {
+        self.node.get_or_init(|| node.clone());
+    }
+
+    /// From now on, members can identify this node.
+    pub fn set_identity(&self, identity: &Arc<LocalIdentity>, encryption: bool) {
+        let (identity, versions) = (identity.clone(), self.versions);
+        *self.starting.lock() = Some(StartingNode { identity, encryption, versions, start_info: None });
+    }
+
+    /// From now on, this node reports the token that identifies its process. It also checks the writer registrations of
+    /// other members against its store.
+    pub fn set_start_info(&self, start_info: StartInfo) {
+        if let Some(node) = &mut *self.starting.lock() {
+            node.start_info = Some(Arc::new(start_info));
+        }
+    }
+
+    pub fn node(&self) -> Option<&Arc<Node>> {
+        self.node.get()
+    }
+
+    /// Records what the startup is waiting for, and logs each change.
+    pub fn set_waiting(&self, waiting: Option<GroupWaitReason>) {
+        let before = std::mem::replace(&mut *self.waiting.lock(), waiting);
+        match waiting {
+            Some(what) if before != waiting => {
+                tracing::warn!("startup is {what}; it continues automatically");
+            }
+            None if before.is_some() => tracing::info!("startup continues"),
+            _ => {}
+        }
+    }
+
+    /// Why the process is not ready. Empty if it is ready.
+    pub fn reasons(&self) -> Vec<NotReadyReason> {
+        self.reasons_for(true)
+    }
+
+    /// The error of a KMS can name accounts and files, so anonymous callers do not get it.
+    pub fn reasons_for(&self, is_authenticated: bool) -> Vec<NotReadyReason> {
+        let keys = self.keys.get().filter(|_| is_authenticated);
+        match self.node() {
+            Some(node) => node.reasons(),
+            None => {
+                let waiting = self.waiting.lock().map(|what| NotReadyReason::waiting(what, keys));
+                std::iter::once(NotReadyReason::starting()).chain(waiting).collect()
+            }
+        }
+    }
+}
