@@ -103,7 +103,7 @@ pub fn vote_call_to_wire(envelope: v1::Envelope, call: VoteCall) -> v1::VoteRequ
         envelope: Some(envelope),
         vote: Some(vote_to_wire(call.vote)),
         last_log: call.last_log.map(id_to_wire),
-        leadership_transfer: call.leadership_transfer,
+        transfer_from: call.transfer_from.map(vote_to_wire),
     }
 }
 
@@ -111,7 +111,7 @@ pub fn vote_call_from_wire(request: &v1::VoteRequest) -> Option<VoteCall> {
     Some(VoteCall {
         vote: vote_from_wire(request.vote?),
         last_log: request.last_log.map(id_from_wire),
-        leadership_transfer: request.leadership_transfer,
+        transfer_from: request.transfer_from.map(vote_from_wire),
     })
 }
 

@@ -38,8 +38,10 @@ pub fn run(config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     if config.encryption.enabled || config.tls.is_some() {
         protect_memory(config.encryption.enabled);
     }
-    periodic::set_tick_period(tick_period(&config));
+    let ticks = periodic::Ticks::new(tick_period(&config));
+    ticks.use_in_thread();
     let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.on_thread_start(move || ticks.use_in_thread());
     if let Some(workers) = config.worker_threads {
         builder.worker_threads(workers.get());
     }

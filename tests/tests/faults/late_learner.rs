@@ -168,7 +168,7 @@ async fn check_no_vote(cluster: &Cluster, member: NodeIndex, candidate: &v1::Des
         }),
         vote: Some(v1::LeaderVote { term, node_id: candidate.full_node_id, committed: false }),
         last_log: Some(v1::LogId { term, index: 1 << 40 }),
-        leadership_transfer: true,
+        transfer_from: None,
     };
     let mut peer = PeerClient::new(node.client().channel());
     for response in [peer.pre_vote(request.clone()).await, peer.vote(request).await] {

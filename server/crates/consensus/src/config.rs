@@ -68,21 +68,15 @@ const ENTRIES_PER_MESSAGE: u64 = 1024;
 const STATE_MACHINE_CHANNEL: u64 = 65_536;
 
 impl GroupConfig {
-    /// How long followers refuse to vote after the last message of their leader. After a leader has lost its quorum, it
-    /// continues to accept proposals for the same duration.
+    /// How long followers refuse to vote after the last message of their leader, and after a restart. After a leader
+    /// has lost its quorum, it continues to accept proposals for the same duration.
     pub(crate) fn lease(&self) -> Duration {
         self.election_timeout * 4 / 5
     }
 
-    /// How long a node neither votes nor starts an election after its start. Before a restart, the node may have
-    /// answered a leader, and that leader may still serve reads because of this answer.
-    pub(crate) fn vote_delay(&self) -> Duration {
-        self.lease() / 2
-    }
-
-    /// The read lease ends before any member can vote, even if the clock of that member runs twice as fast.
+    /// The read lease ends before any member can vote, even if the clock of that member runs four times as fast.
     pub(crate) fn safe_read_lease(&self) -> Duration {
-        self.read_lease.min(self.vote_delay() / 2)
+        self.read_lease.min(self.lease() / 4)
     }
 
     /// How long a candidate waits for the votes of other members, after it has learned of a second candidate.
@@ -99,7 +93,7 @@ impl GroupConfig {
         // for a random time. Each wait takes at most 80% of our election timeout, so the total is at most 160%. A new
         // leader must be elected within 200%, which leaves 40% for voting.
         let max_timeout = millis(self.lease());
-        let min_timeout = millis(self.vote_delay());
+        let min_timeout = millis(self.lease() / 2);
         let config = openraft::Config {
             heartbeat_interval: millis(self.heartbeat),
             election_timeout_min: min_timeout,
@@ -112,11 +106,14 @@ impl GroupConfig {
             max_in_snapshot_log_to_keep: u64::MAX,
             replication_lag_threshold: u64::MAX,
             state_machine_channel_size: Some(STATE_MACHINE_CHANNEL),
+            // A leader that can send but not receive would keep the others from voting. So a leader without a quorum
+            // pauses for this long between its attempts.
             quorum_loss_probe_interval: Some(millis(self.longest_election_timeout())),
             enable_pre_vote: Some(true),
-            // A restarted leader must be elected again, because its state machine may be behind.
+            enable_local_lease_read: Some(true),
+            // Otherwise, a restarted leader would start an election without a pre-vote, even if it is not electable.
             enable_leader_restore: Some(false),
-            backoff: "50ms 100ms 200ms ..1000ms".to_owned(),
+            backoff: Some("50ms 100ms 200ms ..1000ms".to_owned()),
             ..openraft::Config::default()
         };
         config.validate().map(Arc::new).map_err(|error| error.to_string())

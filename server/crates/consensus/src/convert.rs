@@ -37,9 +37,11 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = LeaderId<u64, MemberId>;
     type Vote = openraft::Vote<Self::LeaderId>;
-    type Payload = EntryPayload<Proposal, MemberId, Member>;
+    type Membership = RaftMembership;
+    type MembershipEdit = openraft::ChangeMembers<MemberId, Member>;
+    type Payload = EntryPayload<Proposal, RaftMembership>;
     type Entry = openraft::alias::DefaultEntryOf<Self>;
-    type AsyncRuntime = crate::runtime::RaftRuntime<openraft::impls::TokioRuntime>;
+    type AsyncRuntime = crate::runtime::RaftRuntime;
     type Responder<T>
         = Callback<T>
     where

@@ -7,7 +7,6 @@ mod membership;
 mod new_member;
 mod open;
 mod propose;
-mod read_index;
 mod replay;
 mod snapshot;
 mod step_down;
@@ -30,9 +29,10 @@ use elastickv_sys::files::SharedFiles;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::supervisor::Supervisor;
 use elastickv_types::{FullNodeId, GroupId, LogId, LogIndex, RequestId, Term, Timestamp};
+use futures_util::FutureExt;
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{ForwardReason, ForwardToLeader, InitializeError, RaftError};
-use openraft::{Instant, RaftMetrics, ServerState};
+use openraft::errors::{ForwardReason, ForwardToLeader, InitializeError, LinearizableReadError, RaftError};
+use openraft::{Instant, LinearizerOption, RaftMetrics, ServerState};
 use tokio::sync::{Notify, watch};
 
 use crate::config::GroupConfig;
@@ -52,7 +52,6 @@ pub use inbound::{InboundError, SnapshotOfferAnswer};
 pub use membership::{LeaderTransferError, MemberAdmission, MembershipChangeError};
 pub use open::{GroupParts, OpenGroupError, PreparedGroup, StartProgress, open_log};
 pub use propose::{ProposalAnswer, ProposalCallback, ProposeError};
-use read_index::ReadIndex;
 pub use replay::{GroupReplay, ReplayError, ReplayParts};
 pub use snapshot::{SnapshotTaken, TakeSnapshotError};
 
@@ -109,12 +108,6 @@ struct GroupInner {
     /// Held while a node joins, and while the keys or the encryption stage change. So the keys and the stage cannot
     /// change after a new node was checked and before it has joined.
     admission_lock: Arc<tokio::sync::Mutex<()>>,
-    /// Always asks a majority.
-    confirmations: ReadIndex,
-    /// Asks a majority only if the read lease has expired.
-    reads: ReadIndex,
-    /// See [`GroupConfig::vote_delay`].
-    votes_from: tokio::time::Instant,
     /// Held while an entry is encoded and handed to the Raft library. A cutover entry (the entry that turns encryption
     /// on) takes the write lock. All other entries take the read lock.
     encoding_lock: tokio::sync::RwLock<()>,
@@ -274,8 +267,7 @@ impl GroupHandle {
     /// Waits until this node has applied all writes that were acknowledged before this call. A majority confirms that
     /// this node is the leader. Returns the term of that confirmation.
     pub async fn wait_for_acknowledged_writes(&self) -> Result<Term, GroupError> {
-        let reads = if self.may_use_lease() { &self.inner.reads } else { &self.inner.confirmations };
-        let confirmed = reads.confirm().await?;
+        let confirmed = self.read_index(self.inner.config.safe_read_lease()).await?;
         tokio::select! {
             biased;
             applied = self.wait_applied(confirmed.index) => applied?,
@@ -284,21 +276,26 @@ impl GroupHandle {
         Ok(confirmed.term)
     }
 
-    /// If the leader removes itself and only one voter remains, that voter elects itself without waiting for the lease.
-    /// So the leader does not use the lease during a change of the voters, or after its own removal.
-    fn may_use_lease(&self) -> bool {
-        if SafetyRule::LeaseNeedsStableVoters.is_disabled() {
-            return true;
-        }
-        let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        matches!(&metrics.membership_config.membership().get_joint_config()[..], [voters] if voters.contains(&self.me().get()))
-    }
-
     /// Asks a majority to confirm that this node is still the leader. Earlier confirmations are not reused. Returns the
     /// leader's term and a log index. All previously acknowledged writes are at or below that index.
     pub async fn confirm_leadership(&self) -> Result<LogId, GroupError> {
-        self.inner.confirmations.confirm().await
+        self.read_index(Duration::ZERO).await
+    }
+
+    /// The read index of the Raft paper: a read is linearizable once this entry is applied. The leader asks a majority,
+    /// unless a majority has answered within `lease` (ADR 40). Concurrent calls share their messages.
+    async fn read_index(&self, lease: Duration) -> Result<LogId, GroupError> {
+        let timeout = self.inner.config.longest_election_timeout();
+        let option = LinearizerOption::new(Some(lease), true).with_wait_timeout(timeout);
+        // The box keeps the futures of all reads small.
+        let request =
+            tokio::time::timeout(timeout, self.inner.raft.get_local_read_linearizer(option).boxed());
+        let linearizer = request.await.map_err(|_| GroupError::NoQuorum)?.map_err(|error| match error {
+            RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => not_leader(&forward),
+            RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => GroupError::NoQuorum,
+            RaftError::Fatal(fatal) => GroupError::Stopped(fatal.to_string()),
+        })?;
+        Ok(convert::log_id(linearizer.read_log_id().log_id()))
     }
 
     /// Returns when the apply loop is waiting for disk space, for a key or for other members.
@@ -410,10 +407,19 @@ impl GroupHandle {
         self.inner.quorum.is_reachable(&self.inner.raft.metrics().borrow_watched())
     }
 
-    /// Waits until `leader` is no longer the known leader.
+    /// Returns at once if `leader` is not the known leader. Otherwise, waits until its term has ended.
     pub async fn wait_for_leader_change(&self, leader: FullNodeId) {
-        let mut metrics = self.inner.raft.server_metrics();
-        drop(metrics.wait_until(|now| now.current_leader != Some(leader.get())).await);
+        let term = {
+            let metrics = self.inner.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            if metrics.current_leader != Some(leader.get()) {
+                return;
+            }
+            metrics.current_term
+        };
+        // The metrics change with every append, so waiting for their changes would be expensive.
+        let mut votes = self.inner.raft.watch_vote_progress();
+        let _ = votes.wait_until(|vote| vote.is_some_and(|vote| vote.leader_id.term > term)).await;
     }
 
     pub fn leader(&self) -> Option<FullNodeId> {
@@ -490,7 +496,7 @@ impl GroupHandle {
             membership,
             has_quorum: self.inner.quorum.is_reachable(&metrics),
             leading_for: (metrics.state == ServerState::Leader)
-                .then(|| self.inner.quorum.leading_for(metrics.current_term)),
+                .then(|| self.inner.quorum.leading_since(metrics.current_term).elapsed()),
             progress: progress(&metrics),
             last_commit_ts: applied.state.last_commit_ts,
             waiting: self.inner.replica.waiting(),

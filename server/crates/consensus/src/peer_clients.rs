@@ -13,7 +13,7 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
@@ -100,7 +100,7 @@ fn vote_call(request: &VoteRequest<TypeConfig>) -> VoteCall {
     VoteCall {
         vote: convert::vote(&request.vote),
         last_log: request.last_log_id.as_ref().map(convert::log_id),
-        leadership_transfer: request.leadership_transfer,
+        transfer_from: request.leadership_transfer_from.as_ref().map(convert::vote),
     }
 }
 
@@ -111,7 +111,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         &'s mut self,
         requests: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
@@ -127,12 +127,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
-        if !request.entries.is_empty() && !self.peers.quorum.may_send_entries() {
-            let paused = io::Error::other("no entries are sent while no majority answers");
-            return Err(RPCError::Unreachable(Unreachable::new(&paused)));
-        }
+    ) -> Result<AppendResult<TypeConfig>, RpcError> {
         let (to, term) = (self.member.id().get(), request.vote.leader_id.term);
+        self.peers.quorum.leading_since(term);
         let is_acknowledged = |id: &RaftLogId| self.peers.quorum.has_acknowledged(to, term, id.index);
         let call = AppendCall {
             vote: convert::vote(&request.vote),
@@ -151,10 +148,16 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             snapshot_wanted.notify_one();
         }
         Ok(match answer.map_err(rpc_error)? {
-            AppendAnswer::Matched => AppendEntriesResponse::Success,
-            AppendAnswer::Conflict => AppendEntriesResponse::Conflict,
+            AppendAnswer::Matched => {
+                Ok(request.entries.last().map(|last| last.log_id).or(request.prev_log_id))
+            }
+            AppendAnswer::Conflict => {
+                let invalid =
+                    || NetworkError::from_string("the member reported a conflict before the first entry");
+                Err(AppendError::Conflict { log_id: request.prev_log_id.ok_or_else(invalid)?, hint: None })
+            }
             AppendAnswer::HigherVote(vote) => {
-                AppendEntriesResponse::HigherVote(self.checked_vote(vote).map_err(rpc_error)?)
+                Err(AppendError::HigherVote(self.checked_vote(vote).map_err(rpc_error)?))
             }
         })
     }
@@ -265,7 +268,6 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             declined_successor.send_replace(successor);
         }
         let response = response.map_err(rpc_error)?;
-        // After a refusal, this node remains the leader.
         response.map(Ok).map_err(|reason| RPCError::Network(NetworkError::from_string(reason)))
     }
 }

@@ -52,7 +52,8 @@ pub enum AppendAnswer {
 pub struct VoteCall {
     pub vote: Vote,
     pub last_log: Option<LogId>,
-    pub leadership_transfer: bool,
+    /// The vote of the leader that has asked the candidate to take over. Its followers then ignore its lease.
+    pub transfer_from: Option<Vote>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -84,6 +85,8 @@ pub struct SnapshotOffer {
 /// Reads the chunk at an offset. Returns an empty chunk at the end of the snapshot.
 pub type ChunkSource = Arc<dyn Fn(u64) -> std::io::Result<Bytes> + Send + Sync>;
 
+/// Every call must end, at the latest after `within`. The Raft library waits for a call even after its own deadline, and
+/// sends no further heartbeat to that member meanwhile.
 pub trait PeerTransport: Send + Sync + std::fmt::Debug + 'static {
     fn append<'a>(
         &'a self,

@@ -1,24 +1,37 @@
 //! Timers for periodic checks.
 //!
-//! An idle node spends most of its CPU time on waking up threads. So the periodic checks of a process share their
+//! An idle node spends most of its CPU time on waking up threads. So the periodic checks of a node share their
 //! wake-ups: each deadline is rounded up to the next *tick*.
 
-use std::sync::OnceLock;
+use std::cell::Cell;
 use std::time::Duration;
 
 use tokio::time::{Instant, Sleep};
 
 use crate::random;
 
-static TICKS: OnceLock<Ticks> = OnceLock::new();
+thread_local! {
+    static TICKS: Cell<Option<Ticks>> = const { Cell::new(None) };
+}
 
-#[derive(Clone, Copy)]
-struct Ticks {
+#[derive(Clone, Copy, Debug)]
+pub struct Ticks {
     first: Instant,
     period: Duration,
 }
 
 impl Ticks {
+    /// The period is extended by a random amount of up to 5 %. Otherwise, nodes that start together would always tick
+    /// together, and they would often start an election at the same moment.
+    pub fn new(period: Duration) -> Self {
+        Self { first: Instant::now(), period: period + period * (random::fast_u64() % 1000) as u32 / 20_000 }
+    }
+
+    /// Rounds the deadlines that this thread sets from now on. A thread without ticks does not round its deadlines.
+    pub fn use_in_thread(self) {
+        TICKS.set(Some(self));
+    }
+
     fn at_or_after(self, deadline: Instant) -> Instant {
         let since_tick = (deadline - self.first).as_nanos().checked_rem(self.period.as_nanos());
         match since_tick.and_then(|nanos| u64::try_from(nanos).ok()) {
@@ -28,19 +41,15 @@ impl Ticks {
     }
 }
 
-/// Sets the time between two ticks. Only the first call has an effect. Without a call, deadlines are not rounded.
-///
-/// The period is extended by a random amount of up to 5 %. Otherwise, nodes that start together would always tick
-/// together, and they would often start an election at the same moment.
-pub fn set_tick_period(period: Duration) {
-    let period = period + period * (random::fast_u64() % 1000) as u32 / 20_000;
-    TICKS.get_or_init(|| Ticks { first: Instant::now(), period });
+/// The first tick after `duration` has passed.
+pub fn deadline(duration: Duration) -> Instant {
+    let deadline = Instant::now() + duration;
+    TICKS.get().map_or(deadline, |ticks| ticks.at_or_after(deadline))
 }
 
 /// Waits for `duration`, and then for the next tick.
 pub fn sleep(duration: Duration) -> Sleep {
-    let deadline = Instant::now() + duration;
-    tokio::time::sleep_until(TICKS.get().map_or(deadline, |ticks| ticks.at_or_after(deadline)))
+    tokio::time::sleep_until(deadline(duration))
 }
 
 /// Calls `work` with a clone of `context` after each pause of `interval`. Never returns.

@@ -29,12 +29,6 @@ pub enum SafetyRule {
     Roles,
     /// The memory of incomplete requests is limited.
     RequestLimits,
-    /// After its start, a node does not vote while a leader may still hold a read lease.
-    VoteDelay,
-    /// After a failed leadership transfer, the election begins with a pre-vote.
-    PreVoteAfterTransfer,
-    /// A leader does not use its read lease during a change of the voters, or after its own removal.
-    LeaseNeedsStableVoters,
     /// The commit of a local transaction checks that the rows which the transaction has read are unchanged.
     LocalReadSets,
     /// The leader returns the stored response if it gets a forwarded Redis or DynamoDB request again.

@@ -4,12 +4,9 @@ use std::time::Duration;
 
 use elastickv_keyring::KeyLookupError;
 use elastickv_log::Vote;
-use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task;
 use elastickv_types::{LogId, LogIndex};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest, VoteResponse};
 
 use super::GroupHandle;
 use crate::convert::{self, TypeConfig};
@@ -83,36 +80,25 @@ impl GroupHandle {
             entries: entries.map_err(invalid)?,
             leader_commit: call.committed.map(convert::raft_log_id),
         };
-        let answer = self.inner.raft.append_entries(request).await.map_err(stopped)?;
-        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
-            self.inner.quorum.heard_from_leader();
-        }
-        match answer {
-            AppendEntriesResponse::Success => Ok(AppendAnswer::Matched),
-            // A partial success is unexpected, because this node never accepts only some entries of a call.
-            AppendEntriesResponse::PartialSuccess(last) => {
-                Err(InboundError::Invalid(format!("only some of the entries were accepted, up to {last:?}")))
-            }
+        match self.inner.raft.append_entries(request).await.map_err(stopped)? {
+            Ok(_) => Ok(AppendAnswer::Matched),
             // The leader's Raft library does not expect this conflict, so it must get an error instead.
-            AppendEntriesResponse::Conflict if call.previous_acknowledged => {
+            Err(AppendError::Conflict { .. }) if call.previous_acknowledged => {
                 self.inner.lost_entries.notify_one();
                 Err(InboundError::LostEntries)
             }
-            AppendEntriesResponse::Conflict => Ok(AppendAnswer::Conflict),
-            AppendEntriesResponse::HigherVote(vote) => Ok(AppendAnswer::HigherVote(convert::vote(&vote))),
+            Err(AppendError::Conflict { .. }) => Ok(AppendAnswer::Conflict),
+            Err(AppendError::HigherVote(vote)) => Ok(AppendAnswer::HigherVote(convert::vote(&vote))),
         }
     }
 
     pub async fn handle_vote(&self, call: VoteCall) -> Result<VoteAnswer, InboundError> {
         self.check_terms(call.vote, call.last_log)?;
-        if !SafetyRule::VoteDelay.is_disabled() {
-            tokio::time::sleep_until(self.inner.votes_from).await;
-        }
         let answer = self.inner.raft.vote(vote_request(call)).await.map(vote_answer).map_err(stopped)?;
         let vote = Vote { term: call.vote.term, voted_for: Some(self.me()), committed: false };
         let is_better = (answer.last_log, vote.voted_for) > (call.last_log, call.vote.voted_for);
         if answer.vote == vote && is_better {
-            let candidacy = VoteCall { vote, last_log: answer.last_log, leadership_transfer: false };
+            let candidacy = VoteCall { vote, last_log: answer.last_log, transfer_from: None };
             task::spawn(self.clone().retry_after_split_vote(candidacy, call.vote));
         }
         Ok(answer)
@@ -254,7 +240,7 @@ impl GroupHandle {
 fn vote_request(call: VoteCall) -> VoteRequest<TypeConfig> {
     let mut request =
         VoteRequest::new(convert::raft_vote(call.vote), call.last_log.map(convert::raft_log_id));
-    request.leadership_transfer = call.leadership_transfer;
+    request.leadership_transfer_from = call.transfer_from.map(convert::raft_vote);
     request
 }
 

@@ -345,13 +345,8 @@ impl GroupHandle {
             result = tokio::time::timeout(timeout, transferred) => result.ok(),
             _ = declined_successor.wait_for(|by| *by == Some(to)) => None,
         };
-        if let Some(transferred) = transferred {
-            return transferred.map(drop).map_err(|_| stopped("it was closed"));
-        }
-        // Another node may have become the leader. An election with a pre-vote respects the read lease of that leader.
-        let pre_vote = !SafetyRule::PreVoteAfterTransfer.is_disabled();
-        self.inner.raft.trigger().elect(pre_vote).await.map_err(stopped)?;
-        Err(LeaderTransferError::TookTooLong { to })
+        let transferred = transferred.ok_or(LeaderTransferError::TookTooLong { to })?;
+        transferred.map(drop).map_err(|_| stopped("it was closed"))
     }
 
     pub async fn transfer_leadership(&self) -> Result<FullNodeId, LeaderTransferError> {

@@ -4,7 +4,6 @@ use std::iter::successors;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, mpsc};
-use std::time::Duration;
 
 use elastickv_engine::SharedEngine;
 use elastickv_fsm::PerformError;
@@ -18,7 +17,6 @@ use elastickv_types::{FullNodeId, GroupId, LogId, LogIndex};
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::{Notify, watch};
 
-use super::read_index::ReadIndex;
 use super::{GroupHandle, GroupInner};
 use crate::config::GroupConfig;
 use crate::log_store::LogStore;
@@ -220,7 +218,7 @@ impl PreparedGroup {
     pub async fn start(self) -> Result<GroupHandle, OpenGroupError> {
         let Self { parts, replica, snapshots, raft_config } = self;
         let GroupParts { group, me, dir, log, files, transport, config, .. } = parts;
-        let quorum = Arc::new(Quorum::new(replica.clock.clone(), &config));
+        let quorum = Arc::new(Quorum::new(&config));
         let log_store = LogStore::new(log.clone());
         let state_machine = StateMachine::new(replica.clone(), snapshots.clone(), &log_store, &config);
         let (snapshot_wanted, snapshot_failed) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
@@ -241,8 +239,6 @@ impl PreparedGroup {
             .map_err(|error| OpenGroupError::Raft(error.to_string()))?;
         quorum.watch(raft.metrics());
         let supervisor = Supervisor::default();
-        let [confirmations, reads] = [Duration::ZERO, config.safe_read_lease()]
-            .map(|lease| ReadIndex::start(raft.clone(), lease, config.longest_election_timeout()));
         watchdog::start(&replica, config.apply_deadline, supervisor.clone());
         let handle = GroupHandle {
             inner: Arc::new(GroupInner {
@@ -258,9 +254,6 @@ impl PreparedGroup {
                 snapshot_lock: tokio::sync::Mutex::default(),
                 membership_lock: tokio::sync::Mutex::default(),
                 admission_lock: Arc::default(),
-                confirmations,
-                reads,
-                votes_from: tokio::time::Instant::now() + config.vote_delay(),
                 encoding_lock: tokio::sync::RwLock::default(),
                 pending_cutovers: Arc::default(),
                 config,
@@ -287,8 +280,8 @@ impl GroupHandle {
     /// Reports a fault when the Raft library stops. If the log has failed, this method reports the error of the log as
     /// the root cause.
     fn watch_for_faults(&self) {
-        // The full metrics change several times per entry, so waiting for their changes would be expensive.
-        let (metrics, mut server_metrics) = (self.inner.raft.metrics(), self.inner.raft.server_metrics());
+        // The metrics change with every append. The channel of votes rarely changes, and closes when the library stops.
+        let (metrics, mut votes) = (self.inner.raft.metrics(), self.inner.raft.watch_vote_progress());
         let (interval, mut is_closed) = (self.inner.config.heartbeat, false);
         let (supervisor, log) = (self.supervisor().clone(), self.inner.log.clone());
         self.supervisor().start("faults", async move {
@@ -303,7 +296,7 @@ impl GroupHandle {
                     (None, None) => {}
                 }
                 is_closed = tokio::select! {
-                    changed = server_metrics.changed() => changed.is_err(),
+                    changed = votes.changed() => changed.is_err(),
                     () = periodic::sleep(interval) => false,
                 };
             };

@@ -8,6 +8,7 @@ use elastickv_consensus::{
     GroupHandle, GroupRole, GroupStatus, LeaderTransferError, TakeLeadershipCall, VoteCall,
 };
 use elastickv_log::Vote;
+use elastickv_sys::periodic::Ticks;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::{ReadAt, TransactionStatus};
 use elastickv_types::Term;
@@ -26,6 +27,10 @@ async fn start<const N: usize>(read_lease: Duration) -> (InProcessCluster, [Grou
     // Start a new lease, so that the test has its full length.
     groups[0].confirm_leadership().await.unwrap();
     (cluster, groups)
+}
+
+fn vote_of_leader(status: &GroupStatus) -> Vote {
+    Vote { term: status.term, voted_for: status.leader, committed: true }
 }
 
 async fn serves_reads(group: &GroupHandle) -> bool {
@@ -67,43 +72,63 @@ async fn a_lease_ends_if_the_followers_are_unreachable() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restarted_node_does_not_vote_before_a_lease_has_ended() {
-    for disabled in [true, false] {
-        let (mut cluster, [leader, candidate, _]) = start::<3>(Duration::MAX).await;
-        SafetyRule::VoteDelay.set_disabled_in_thread(disabled);
-        cluster.restart_last_node(START_MS).await;
-        cluster.cut_all();
-        // The Raft library refuses all votes at the very instant of its start.
+    let (mut cluster, [leader, candidate, _]) = start::<3>(Duration::MAX).await;
+    cluster.restart_last_node(START_MS).await;
+    cluster.cut_all();
+    let vote = Vote { term: Term::new(100), voted_for: Some(candidate.me()), committed: false };
+    let call = VoteCall { vote, last_log: leader.status().last_log, transfer_from: None };
+    let restarted = cluster.nodes[2].coordinator.group();
+    // With this vote and its own, the candidate would have a majority.
+    let mut refusals = 0;
+    while serves_reads(&leader).await {
+        assert!(!restarted.handle_vote(call).await.unwrap().granted);
+        refusals += 1;
         sleep(Duration::from_millis(1)).await;
-        let vote = Vote { term: Term::new(100), voted_for: Some(candidate.me()), committed: false };
-        let call = VoteCall { vote, last_log: leader.status().last_log, leadership_transfer: false };
-        let restarted = cluster.nodes[2].coordinator.group();
-        assert!(restarted.handle_vote(call).await.unwrap().granted);
-        // With this vote and its own, the candidate would have a majority.
-        assert_eq!(serves_reads(&leader).await, disabled);
     }
+    assert!(refusals > 1, "the lease had ended before the restart");
+    assert!(restarted.handle_vote(call).await.unwrap().granted);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_failed_transfer_starts_no_election_during_the_lease_of_another_leader() {
-    for disabled in [true, false] {
-        let (cluster, [old, chosen, other]) = start::<3>(Duration::MAX).await;
-        SafetyRule::PreVoteAfterTransfer.set_disabled_in_thread(disabled);
-        let (status, heartbeat) = (old.status(), old.config().heartbeat);
-        cluster.drop_transfers();
-        let elect_other = async {
-            sleep(heartbeat / 4).await;
-            assert!(!serves_reads(&old).await, "the lease must end when the transfer begins");
-            let from = Vote { term: status.term, voted_for: Some(old.me()), committed: true };
-            let call = TakeLeadershipCall { from, to: other.me(), last_log: status.last_log };
-            other.handle_take_leadership(call).await.unwrap().unwrap();
-            until(|| other.is_leader() && old.leader() == Some(other.me())).await;
-            other.status().term
-        };
-        let (transfer, term) = tokio::join!(old.transfer_leadership_to(chosen.me()), elect_other);
-        assert_eq!(transfer, Err(LeaderTransferError::TookTooLong { to: chosen.me() }));
-        sleep(heartbeat).await;
-        // The lease of the new leader depends on the answers of the old leader. A higher term shows an election.
-        assert_eq!(old.status().term > term, disabled);
+    let (cluster, [old, chosen, other]) = start::<3>(Duration::MAX).await;
+    let (status, heartbeat) = (old.status(), old.config().heartbeat);
+    cluster.drop_transfers();
+    let elect_other = async {
+        sleep(heartbeat / 4).await;
+        assert!(!serves_reads(&old).await, "the lease must end when the transfer begins");
+        let call =
+            TakeLeadershipCall { from: vote_of_leader(&status), to: other.me(), last_log: status.last_log };
+        other.handle_take_leadership(call).await.unwrap().unwrap();
+        until(|| other.is_leader() && old.leader() == Some(other.me())).await;
+        other.status().term
+    };
+    let (transfer, term) = tokio::join!(old.transfer_leadership_to(chosen.me()), elect_other);
+    assert_eq!(transfer, Err(LeaderTransferError::TookTooLong { to: chosen.me() }));
+    sleep(heartbeat).await;
+    // The lease of the new leader depends on the answers of the old leader. A higher term would show an election.
+    assert_eq!(old.status().term, term);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_is_elected_after_a_lost_transfer() {
+    let (cluster, groups @ [old, chosen, _]) = &start::<3>(Duration::MAX).await;
+    let term = old.status().term;
+    cluster.drop_transfers();
+    drop(old.transfer_leadership_to(chosen.me()).await);
+    until(|| groups.iter().any(|group| group.leading_term() > Some(term))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_vote_request_of_an_earlier_transfer_does_not_end_the_lease_of_a_new_leader() {
+    let (cluster, [old, new, voter]) = start::<3>(Duration::MAX).await;
+    let earlier = vote_of_leader(&old.status());
+    cluster.transfer_leadership_to(1).await;
+    until(|| voter.leader() == Some(new.me()) && voter.status().last_log == new.status().last_log).await;
+    let vote = Vote { term: Term::new(100), voted_for: Some(old.me()), committed: false };
+    for (from, granted) in [(earlier, false), (vote_of_leader(&new.status()), true)] {
+        let call = VoteCall { vote, last_log: new.status().last_log, transfer_from: Some(from) };
+        assert_eq!(voter.handle_vote(call).await.unwrap().granted, granted);
     }
 }
 
@@ -112,14 +137,11 @@ async fn a_failed_transfer_starts_no_election_during_the_lease_of_another_leader
 async fn a_deposed_leader_with_a_lease_does_not_report_a_transaction_as_aborted() {
     for disabled in [true, false] {
         let (cluster, [old, new, voter]) = start::<3>(Duration::MAX).await;
-        // A node does not vote directly after its start.
-        sleep(old.config().election_timeout).await;
-        old.confirm_leadership().await.unwrap();
         SafetyRule::StatusWithoutLease.set_disabled_in_thread(disabled);
         let status = old.status();
         cluster.drop_calls_to(&old);
-        let from = Vote { term: status.term, voted_for: status.leader, committed: true };
-        let call = TakeLeadershipCall { from, to: new.me(), last_log: status.last_log };
+        let call =
+            TakeLeadershipCall { from: vote_of_leader(&status), to: new.me(), last_log: status.last_log };
         for group in [&voter, &new] {
             group.handle_take_leadership(call).await.unwrap().unwrap();
         }
@@ -142,8 +164,7 @@ async fn start_with_sorted_followers() -> (InProcessCluster, [GroupHandle; 3]) {
 /// Makes both followers candidates in the same term. Returns before an election timeout can expire.
 async fn start_two_elections(old: &GroupStatus, followers: [&GroupHandle; 2]) {
     let start_election = async |group: &GroupHandle| {
-        let from = Vote { term: old.term, voted_for: old.leader, committed: true };
-        let call = TakeLeadershipCall { from, to: group.me(), last_log: old.last_log };
+        let call = TakeLeadershipCall { from: vote_of_leader(old), to: group.me(), last_log: old.last_log };
         group.handle_take_leadership(call).await.unwrap().unwrap();
     };
     tokio::join!(start_election(followers[0]), start_election(followers[1]));
@@ -165,7 +186,7 @@ async fn a_candidate_does_not_depose_a_winner_whose_first_message_is_late() {
     let status = old.status();
     cluster.drop_appends();
     let vote = Vote { term: Term::new(status.term.get() + 1), voted_for: Some(lower.me()), committed: false };
-    let call = VoteCall { vote, last_log: status.last_log, leadership_transfer: true };
+    let call = VoteCall { vote, last_log: status.last_log, transfer_from: Some(vote_of_leader(&status)) };
     assert!(old.handle_vote(call).await.unwrap().granted);
     start_two_elections(&status, [&lower, &higher]).await;
     let roles_and_terms = [lower, higher].map(|group| (group.status().role, group.status().term));
@@ -173,16 +194,46 @@ async fn a_candidate_does_not_depose_a_winner_whose_first_message_is_late() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_removed_itself_does_not_use_its_lease() {
-    for disabled in [true, false] {
-        let (cluster, [removed, remaining]) = start::<2>(Duration::MAX).await;
-        SafetyRule::LeaseNeedsStableVoters.set_disabled_in_thread(disabled);
-        // Delay the election until the network is cut, so that the removed leader cannot learn the new term.
-        remaining.set_electable(false);
-        removed.remove(removed.me(), None).await.unwrap();
-        cluster.cut_all();
-        remaining.set_electable(true);
-        until(|| remaining.is_leader()).await;
-        assert_eq!(serves_reads(&removed).await, disabled);
+async fn the_last_voter_waits_for_the_lease_of_a_leader_that_removed_itself() {
+    let (cluster, [removed, remaining]) = start::<2>(Duration::MAX).await;
+    // Delay the election until the network is cut, so that the removed leader cannot learn the new term.
+    remaining.set_electable(false);
+    removed.remove(removed.me(), None).await.unwrap();
+    cluster.cut_all();
+    remaining.set_electable(true);
+    assert!(serves_reads(&removed).await, "the lease had ended before the network was cut");
+    until(|| remaining.is_leader()).await;
+    assert!(!serves_reads(&removed).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_without_a_quorum_pauses_its_messages_to_allow_an_election() {
+    let (cluster, [leader, followers @ ..]) = start::<3>(Duration::MAX).await;
+    followers.iter().for_each(|follower| follower.set_electable(false));
+    cluster.cut_all();
+    let coordinator = cluster.coordinator().clone();
+    tokio::spawn(async move { coordinator.write(put("k", "v")).await });
+    let mut has_sent = Vec::new();
+    // The lease lasts for 8 tenths of the election timeout, and a pause for 20 tenths.
+    for tenths in [9, 18, 20] {
+        let before = cluster.network_calls();
+        sleep(leader.config().election_timeout * tenths / 10).await;
+        has_sent.push(cluster.network_calls() > before);
     }
+    assert_eq!(has_sent, [true, false, true]);
+}
+
+/// The ticks are further apart than the heartbeats, so the number of heartbeats shows whether they wait for a tick.
+#[tokio::test(start_paused = true)]
+async fn heartbeats_are_sent_at_the_ticks_of_the_node() {
+    let (cluster, _) = start::<2>(Duration::MAX).await;
+    let calls_in_a_second = async || {
+        let before = cluster.network_calls();
+        sleep(Duration::from_secs(1)).await;
+        cluster.network_calls() - before
+    };
+    let without_ticks = calls_in_a_second().await;
+    Ticks::new(Duration::from_millis(100)).use_in_thread();
+    let with_ticks = calls_in_a_second().await;
+    assert!(without_ticks >= 20 && (9..=11).contains(&with_ticks), "{without_ticks} and {with_ticks} calls");
 }
