@@ -133,8 +133,6 @@ pub struct Snapshots {
     current: Mutex<Option<SnapshotFile>>,
     /// Held while a snapshot is built.
     building: Mutex<()>,
-    /// Each guard from [`Self::mark_urgent`] is a clone.
-    urgency: Arc<()>,
     /// File name of the snapshot that is being built, and the index of the control group before the build started.
     in_progress: Mutex<Option<(String, LogIndex)>>,
     /// A complete snapshot that the Raft library does not know of yet.
@@ -170,7 +168,6 @@ impl Snapshots {
             reserve,
             current: Mutex::new(None),
             building: Mutex::new(()),
-            urgency: Arc::default(),
             in_progress: Mutex::new(None),
             ready: Mutex::new(None),
             transfers: Mutex::default(),
@@ -280,7 +277,6 @@ impl Snapshots {
     /// Waits until no snapshot is being built, and removes the leftovers. An incoming transfer restarts from the
     /// beginning.
     pub fn remove_leftovers(&self) -> Result<Vec<String>, SnapshotsError> {
-        let _urgency = self.mark_urgent();
         let _guard = self.building.lock();
         let mut incoming = self.incoming.lock();
         *incoming = None;
@@ -325,7 +321,6 @@ impl Snapshots {
                     group = self.group.get(), %error,
                     "replacing a damaged snapshot with a new one"
                 );
-                let _urgency = self.mark_urgent();
                 self.build(replica, self.reserve).map(|_| None)
             }
             Err(error) => Err(error),

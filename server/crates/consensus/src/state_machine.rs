@@ -409,7 +409,6 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
             return raft_snapshot(ready);
         }
         let (replica, snapshots) = (self.replica.clone(), self.snapshots.clone());
-        let _urgency = snapshots.mark_urgent();
         let build = move || snapshots.build(&replica, snapshots.reserve);
         let file = task::blocking(build).await.map_err(io::Error::other)?;
         raft_snapshot(file.map_err(io::Error::other)?)

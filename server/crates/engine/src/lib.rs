@@ -68,9 +68,6 @@ pub enum Cancellation {
 /// A cancellation check, called frequently.
 pub type CancellationCheck<'a> = &'a (dyn Fn() -> Cancellation + Sync);
 
-/// Whether a task waits for a scan. Called frequently.
-pub type UrgencyCheck<'a> = &'a (dyn Fn() -> bool + Sync);
-
 /// Rewrites stored values without changing their meaning, for example by encrypting them with another key.
 pub trait ValueRewriter: Send + Sync + std::fmt::Debug {
     /// Returns the new value, or `None` to keep the old one. This method must be fast, because writers may be waiting.
@@ -134,12 +131,8 @@ pub trait View: Send + Sync + std::fmt::Debug {
         direction: Direction,
     ) -> Result<KeyValueIter<'v>>;
     /// All pairs of a keyspace, for work that may take long. The scan replaces the view, because an open view keeps all
-    /// later writes in memory. Unless the scan is urgent, it runs more slowly while the store receives writes.
-    fn scan<'s>(
-        self: Arc<Self>,
-        keyspace: &KeyspaceName,
-        is_urgent: UrgencyCheck<'s>,
-    ) -> Result<KeyValueIter<'s>>;
+    /// later writes in memory.
+    fn scan(self: Arc<Self>, keyspace: &KeyspaceName) -> Result<KeyValueIter<'static>>;
     /// The first pair whose key starts with `prefix`. All such keys must be [`SUFFIX_BYTES`] longer than the prefix. The
     /// result may come from a cache. While [`Engine::rewrite_values`] runs, it may have the value from before that call.
     fn first_with_prefix(&self, keyspace: &KeyspaceName, prefix: &[u8]) -> Result<Option<KeyValue>> {

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use crate::{
     Batch, BatchOp, Cancellation, CancellationCheck, Direction, Engine, EngineError, KeyRange, KeyValueIter,
-    KeyspaceName, Result, SharedValueRewriter, UrgencyCheck, View,
+    KeyspaceName, Result, SharedValueRewriter, View,
 };
 
 const DIR: &str = "memory";
@@ -206,7 +206,7 @@ struct ModelView {
 }
 
 impl View for ModelView {
-    fn scan<'s>(self: Arc<Self>, keyspace: &KeyspaceName, _: UrgencyCheck<'s>) -> Result<KeyValueIter<'s>> {
+    fn scan(self: Arc<Self>, keyspace: &KeyspaceName) -> Result<KeyValueIter<'static>> {
         let pairs: Vec<_> = self.range(keyspace, KeyRange::ALL, Direction::Forward)?.collect();
         Ok(Box::new(pairs.into_iter()))
     }

@@ -21,10 +21,6 @@ pub trait Clock: Send + Sync + std::fmt::Debug + 'static {
     fn now(&self) -> MonotonicTime;
     /// Unix time in milliseconds. It may jump in both directions.
     fn unix_ms(&self) -> u64;
-    /// Blocks the thread.
-    fn sleep(&self, duration: Duration) {
-        std::thread::sleep(duration);
-    }
 }
 
 pub type SharedClock = Arc<dyn Clock>;

@@ -59,7 +59,6 @@ impl GroupHandle {
         self.supervisor().start("snapshots for new members", async move {
             loop {
                 wanted.notified().await;
-                let _urgency = handle.inner.snapshots.mark_urgent();
                 if !handle.snapshot_and_purge(0).await {
                     tokio::time::sleep(RETRY_DELAY).await;
                 }

@@ -38,7 +38,6 @@ impl GroupHandle {
     /// Takes a snapshot of the current state. The file is written before the Raft library is involved. So a full disk
     /// only makes this call fail, and the group keeps running.
     pub async fn take_snapshot(&self) -> Result<SnapshotTaken, TakeSnapshotError> {
-        let _urgency = self.inner.snapshots.mark_urgent();
         self.take_snapshot_with_reserve(self.inner.snapshots.reserve).await
     }
 
@@ -46,7 +45,6 @@ impl GroupHandle {
     /// leave `reserve` bytes free. If a new snapshot still does not fit, this method returns the existing snapshot. The
     /// caller can then purge the log up to the existing snapshot.
     pub async fn take_snapshot_to_purge(&self, reserve: u64) -> Result<SnapshotTaken, TakeSnapshotError> {
-        let _urgency = self.inner.snapshots.mark_urgent();
         match self.take_snapshot_with_reserve(reserve).await {
             Err(TakeSnapshotError::Snapshots(error)) if error.is_full() => {
                 let current = self.inner.snapshots.current();

@@ -31,12 +31,6 @@ impl Drop for BuildGuard<'_> {
 }
 
 impl Snapshots {
-    /// Builds run at full speed while the returned guard exists. Otherwise, they slow down while clients write.
-    #[must_use]
-    pub fn mark_urgent(&self) -> impl Send + use<> {
-        self.urgency.clone()
-    }
-
     /// Writes the current state to a new snapshot file, which becomes the current snapshot. At least
     /// `reserve` bytes of the disk stay free. On failure, the unfinished file is removed and nothing else
     /// changes.
@@ -128,9 +122,8 @@ impl Snapshots {
             let (key, value) = pair?;
             writer.lock(&key, &row_for_snapshot(&*read.sealer, &key, value, is_known)?)?;
         }
-        let is_urgent = || Arc::strong_count(&self.urgency) > 1;
         let mut checked = 0;
-        for pair in read.view.scan(&read.rows, &is_urgent)? {
+        for pair in read.view.scan(&read.rows)? {
             let (key, value) = pair?;
             writer.row(&key, &row_for_snapshot(&*read.sealer, &key, value, is_known)?)?;
             if writer.bytes() >= checked + STEP_BYTES {

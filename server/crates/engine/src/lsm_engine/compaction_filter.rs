@@ -1,4 +1,4 @@
-//! A compaction filter for lsm-tree that can cancel, pause and throttle a compaction, and can rewrite values.
+//! A compaction filter for lsm-tree that can cancel and throttle a compaction, and can rewrite values.
 //!
 //! A compaction can take minutes in a large keyspace, and delays closing the store. lsm-tree has no call to cancel it.
 //! However, lsm-tree passes every key-value pair to a filter, and aborts the compaction if the filter fails. The input
@@ -20,7 +20,6 @@ use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAcces
 use parking_lot::Mutex;
 
 use super::incremental_sync::{IncrementalSync, TableDir};
-use super::pacing::{PacedWork, Pacer, StoreLoad};
 use crate::{KeyspaceName, SharedValueRewriter};
 
 /// How often a throttled compaction checks whether it was cancelled.
@@ -94,7 +93,6 @@ pub(super) struct ControlFilterFactory {
     pub(super) dropped: Arc<AtomicBool>,
     /// Set as soon as the tree is open.
     pub(super) tables: Arc<OnceLock<TableDir>>,
-    pub(super) load: Arc<StoreLoad>,
 }
 
 /// A panic cannot leave any field in an inconsistent state.
@@ -106,11 +104,11 @@ impl Factory for ControlFilterFactory {
     }
 
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        let Self { control, keyspace, dropped, tables, load } = self.clone();
+        let Self { control, keyspace, dropped, tables } = self.clone();
         let rewriter = control.rewriter.lock().clone();
         let sync = tables.get().cloned().map(IncrementalSync::new);
-        let (erases, pacer) = (THREAD_ERASES.get(), Pacer::new(PacedWork::Compaction, load));
-        Box::new(ControlFilter { control, keyspace, dropped, rewriter, erases, sync, pacer })
+        let erases = THREAD_ERASES.get();
+        Box::new(ControlFilter { control, keyspace, dropped, rewriter, erases, sync })
     }
 }
 
@@ -121,7 +119,6 @@ struct ControlFilter {
     rewriter: Option<SharedValueRewriter>,
     erases: bool,
     sync: Option<IncrementalSync>,
-    pacer: Pacer<'static>,
 }
 
 impl ControlFilter {
@@ -153,10 +150,6 @@ impl CompactionFilter for ControlFilter {
         let value = item.value()?;
         if let Some(sync) = &mut self.sync {
             sync.count(item.key(), &value)?;
-        }
-        // An erasure has its own throttle.
-        if !self.erases {
-            self.pacer.count(item.key(), &value);
         }
         let Some(rewriter) = &self.rewriter else { return Ok(Verdict::Keep) };
         if self.erases {

@@ -95,7 +95,7 @@ impl LsmStore {
         self.control.set_rewriter(None);
         if is_rewriting && cancellation() != Cancellation::StoreClosing {
             // Wait for background compactions that still rewrite values.
-            self.load.urgently(|| self.trees().values().for_each(|tree| drop(tree.compaction_lock.lock())));
+            self.trees().values().for_each(|tree| drop(tree.compaction_lock.lock()));
         }
         old_tables
     }
@@ -120,16 +120,14 @@ impl LsmStore {
         waits_for: impl Fn() -> Result<Option<String>>,
     ) -> Result<()> {
         let deadline = self.options.clock.now().after(self.options.erase_deadline);
-        self.load.urgently(|| {
-            loop {
-                self.check_cancelled(cancellation)?;
-                let Some(reason) = waits_for()? else { return Ok(()) };
-                if self.options.clock.now() >= deadline {
-                    return Err(self.context.timed_out(reason));
-                }
-                std::thread::sleep(CHECK_INTERVAL);
+        loop {
+            self.check_cancelled(cancellation)?;
+            let Some(reason) = waits_for()? else { return Ok(()) };
+            if self.options.clock.now() >= deadline {
+                return Err(self.context.timed_out(reason));
             }
-        })
+            std::thread::sleep(CHECK_INTERVAL);
+        }
     }
 
     pub(super) fn check_cancelled(&self, cancellation: CancellationCheck<'_>) -> Result<()> {

@@ -56,7 +56,7 @@ impl FullCompaction<'_> {
 
     /// Runs a step on all `tables`. The lock keeps background compactions from moving them meanwhile.
     fn replace_tables(&self, tables: impl Fn() -> TableIds, step: impl Fn() -> CompactionStep) -> Result<()> {
-        let _locked = self.store.load.urgently(|| self.lock_keyspace())?;
+        let _locked = self.lock_keyspace()?;
         if tables().is_empty() {
             return Ok(());
         }

@@ -12,7 +12,7 @@ use lsm_tree::{AbstractTree, AnyTree};
 pub(super) const TABLE_BYTES: u64 = if cfg!(test) { 128 * 1024 } else { 16 * 1024 * 1024 };
 /// Level 0 is compacted into the next level when it has this many sorted runs.
 pub(super) const LEVEL0_TRIGGER_RUNS: u8 = 4;
-/// With this many sorted runs, level 0 has a backlog, and compactions run at full speed. At twelve runs, flushes wait.
+/// With this many sorted runs, level 0 has a backlog, and an erasure runs at full speed. At twelve runs, flushes wait.
 pub(super) const LEVEL0_BACKLOG_RUNS: usize = 8;
 /// The size ratio of consecutive levels.
 const GROWTH: u64 = 10;

@@ -11,7 +11,6 @@
 //! - `row_cache` keeps the results of recent lookups.
 //! - `compaction_filter` cancels and throttles compactions, so that closing the store does not wait for them.
 //! - `incremental_sync` syncs new tables in small steps, so that they do not delay the Raft log.
-//! - `pacing` slows down compactions and long scans while the store receives writes.
 
 mod background;
 mod compaction_filter;
@@ -24,7 +23,6 @@ mod incremental_sync;
 mod levels;
 mod manifest;
 mod options;
-mod pacing;
 mod row_cache;
 mod store;
 mod table_checksums;
@@ -42,9 +40,6 @@ use elastickv_sys::files::Files;
 use elastickv_sys::task;
 
 pub use options::{LsmOptions, StoreCaches};
-
-#[cfg(test)]
-pub(crate) use pacing::StoreLoad;
 
 use erase::SpacePolicy;
 use store::LsmStore;

@@ -18,7 +18,6 @@ use super::compaction_filter::CompactionControl;
 use super::disk_reserve::DiskReserve;
 use super::error_context::ErrorContext;
 use super::options::LsmOptions;
-use super::pacing::StoreLoad;
 use super::row_cache::RowCache;
 use super::tree::{KEYSPACES, KeyspaceTree, PinnedTree, TreesByName};
 use super::view::OpenViews;
@@ -40,7 +39,6 @@ pub(super) struct LsmStore {
     pub(super) disk_reserve: DiskReserve,
     pub(super) control: Arc<CompactionControl>,
     pub(super) background: BackgroundWork,
-    pub(super) load: Arc<StoreLoad>,
     pub(super) row_cache: RowCache,
     /// Numbers the changes, and the versions of the trees.
     pub(super) sequence: SequenceNumberCounter,
@@ -70,7 +68,6 @@ impl LsmStore {
             dir: dir.to_owned(),
             disk_reserve: DiskReserve::new(dir.to_owned(), context.clone(), &options),
             background: BackgroundWork::new(&options),
-            load: StoreLoad::new(options.clock.clone()),
             row_cache: RowCache::new(options.caches.rows.clone()),
             // lsm-tree gives the sequence number zero a special meaning.
             sequence: SequenceNumberCounter::new(1),
@@ -86,7 +83,6 @@ impl LsmStore {
             options,
         };
         store.context.guard_opening(|| store.load())?;
-        store.update_load(&store.trees());
         store
             .highest_id
             .store(store.trees().values().map(|tree| tree.id).max().unwrap_or(0), Ordering::Relaxed);
@@ -167,7 +163,6 @@ impl LsmStore {
         self.change(|| {
             batch.ops().iter().try_for_each(|op| tree_of(op).map(drop))?;
             self.memtable_bytes.fetch_add(memory_of(&batch), Ordering::Relaxed);
-            self.load.record_write(batch.bytes() as u64);
             for op in batch.into_ops() {
                 let (KeyspaceTree { id, lsm, .. }, number) = (&**tree_of(&op)?, self.sequence.next());
                 let (BatchOp::Put { key, .. } | BatchOp::Delete { key, .. }) = &op;
@@ -263,16 +258,7 @@ impl LsmStore {
         })
     }
 
-    fn update_load(&self, trees: &TreesByName) {
-        self.load.record_checkpoint(
-            trees.values().map(|tree| tree.lsm.l0_run_count()).max().unwrap_or(0),
-            trees.values().map(|tree| tree.lsm.disk_space()).sum(),
-            self.disk_reserve.spare_bytes().ok().flatten().unwrap_or(0),
-        );
-    }
-
     fn write_manifest(&self, trees: &TreesByName, checkpoint: &mut Vec<PinnedTree>) -> Result<()> {
-        self.update_load(trees);
         if is_unchanged(trees, checkpoint) {
             return Ok(());
         }

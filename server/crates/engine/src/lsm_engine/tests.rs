@@ -1,6 +1,5 @@
 //! Test hooks that observe the store and pause its compactions.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use lsm_tree::AbstractTree;
@@ -8,7 +7,6 @@ use lsm_tree::AbstractTree;
 use super::LsmEngine;
 use super::compaction_filter::CompactionControl;
 use super::manifest::{self, ManifestEntry, TableList};
-use super::pacing::StoreLoad;
 use crate::KeyspaceName;
 
 impl LsmEngine {
@@ -31,17 +29,6 @@ impl LsmEngine {
     /// The size of all memtables that lsm-tree keeps, including flushed ones.
     pub(crate) fn retained_memtable_bytes(&self) -> u64 {
         self.store.trees().values().map(|tree| tree.lsm.get_version_history_lock().memtable_size_sum()).sum()
-    }
-
-    pub(crate) fn load(&self) -> &Arc<StoreLoad> {
-        &self.store.load
-    }
-
-    /// No compaction starts until `work` has ended.
-    pub(crate) fn without_compactions(&self, work: impl FnOnce()) {
-        let trees = self.store.trees();
-        let _locked: Vec<_> = trees.values().map(|tree| tree.compaction_lock.lock()).collect();
-        work();
     }
 
     pub(crate) fn has_paused_compaction(&self) -> bool {

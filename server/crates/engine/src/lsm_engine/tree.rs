@@ -81,7 +81,6 @@ impl LsmStore {
             keyspace: name.clone(),
             dropped: dropped.clone(),
             tables: filter_tables.clone(),
-            load: self.load.clone(),
         };
         // A read may have to ask each table of level 0, so these tables get more precise filters.
         let blooms =

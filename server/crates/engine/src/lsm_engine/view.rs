@@ -8,12 +8,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lsm_tree::{AbstractTree, Guard, IterGuardImpl, SeqNo};
 
-use super::pacing::{PacedWork, Pacer};
 use super::store::LsmStore;
 use super::tree::{KeyspaceTree, TreesByName};
-use crate::{
-    Direction, KeyRange, KeyValue, KeyValueIter, KeyspaceName, MAX_KEY_BYTES, Result, UrgencyCheck, View,
-};
+use crate::{Direction, KeyRange, KeyValue, KeyValueIter, KeyspaceName, MAX_KEY_BYTES, Result, View};
 
 /// The number of open views at each sequence number.
 #[derive(Default)]
@@ -114,41 +111,34 @@ impl View for LsmView {
         })))
     }
 
-    fn scan<'s>(
-        self: Arc<Self>,
-        keyspace: &KeyspaceName,
-        is_urgent: UrgencyCheck<'s>,
-    ) -> Result<KeyValueIter<'s>> {
+    fn scan(self: Arc<Self>, keyspace: &KeyspaceName) -> Result<KeyValueIter<'static>> {
         let (store, tree, sequence) = (self.store.clone(), self.tree(keyspace)?.clone(), self.sequence);
         let pairs = store.context.guard(|| Ok(tree.lsm.iter(sequence, None)))?;
-        let pacer = Pacer::new(PacedWork::Scan { is_urgent }, store.load.clone());
         tree.scans.lock().add(sequence);
-        Ok(Box::new(LsmScan { pairs, ended: false, pacer, sequence, tree, store }))
+        Ok(Box::new(LsmScan { pairs, ended: false, sequence, tree, store }))
     }
 }
 
 /// A view makes lsm-tree keep every later version of each tree, with its memtables. A scan keeps only the version that
 /// it reads, because the iterator owns that version.
-struct LsmScan<'s> {
+struct LsmScan {
     pairs: Box<dyn DoubleEndedIterator<Item = IterGuardImpl> + Send>,
     ended: bool,
-    pacer: Pacer<'s>,
     sequence: SeqNo,
     tree: Arc<KeyspaceTree>,
     /// This field comes last, so that the store stays locked until the old tables are removed.
     store: Arc<LsmStore>,
 }
 
-impl Iterator for LsmScan<'_> {
+impl Iterator for LsmScan {
     type Item = Result<KeyValue>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let pair = self.store.read_pair(&self.tree, &mut self.ended, || self.pairs.next())?;
-        Some(pair.inspect(|(key, value)| self.pacer.count(key, value)))
+        self.store.read_pair(&self.tree, &mut self.ended, || self.pairs.next())
     }
 }
 
-impl Drop for LsmScan<'_> {
+impl Drop for LsmScan {
     fn drop(&mut self) {
         self.pairs = Box::new(std::iter::empty());
         self.tree.scans.lock().remove(self.sequence);

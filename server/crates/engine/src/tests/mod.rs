@@ -8,7 +8,6 @@ mod erase;
 mod flushing;
 mod incremental_sync;
 mod killed_process;
-mod pacing;
 mod random;
 mod row_cache;
 mod scans;

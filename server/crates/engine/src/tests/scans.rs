@@ -33,7 +33,7 @@ fn overwrite(engine: &LsmEngine) {
 }
 
 fn scan(view: Arc<dyn View>) -> KeyValueIter<'static> {
-    view.scan(&name("rows"), &|| false).unwrap()
+    view.scan(&name("rows")).unwrap()
 }
 
 fn assert_first_rows(scan: KeyValueIter<'_>) {

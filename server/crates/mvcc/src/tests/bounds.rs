@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use elastickv_engine::{Direction, Engine, KeyRange, KeyValueIter, KeyspaceName, UrgencyCheck, View};
+use elastickv_engine::{Direction, Engine, KeyRange, KeyValueIter, KeyspaceName, View};
 
 use super::support::*;
 use crate::{DeleteRangeLimit, PageLimit, ScanRequest};
@@ -33,11 +33,7 @@ impl View for CountingView {
         Ok(Box::new(self.view.range(keyspace, range, direction)?.inspect(counted)))
     }
 
-    fn scan<'s>(
-        self: Arc<Self>,
-        _: &KeyspaceName,
-        _: UrgencyCheck<'s>,
-    ) -> elastickv_engine::Result<KeyValueIter<'s>> {
+    fn scan(self: Arc<Self>, _: &KeyspaceName) -> elastickv_engine::Result<KeyValueIter<'static>> {
         panic!("a scan has no bound")
     }
 }
