@@ -95,7 +95,6 @@ impl GroupOpener {
             if group == GroupId::CONTROL { CONTROL_MEMTABLE_BYTES } else { defaults.memtable_bytes };
         self.config.testing.store_options(LsmOptions {
             memtable_bytes,
-            first_flush_early: self.environment.random.u64() % memtable_bytes,
             reserve_bytes: disk_space::store_reserve(self.config.storage_reserve),
             caches: self.caches.clone(),
             files: self.environment.files.clone(),

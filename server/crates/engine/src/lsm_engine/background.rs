@@ -4,7 +4,7 @@
 //! has no work.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -18,7 +18,6 @@ use super::levels::{
     CompactionStep, LAST_LEVEL, LEVEL0_TRIGGER_RUNS, bytes_on, first_used_level, leveled_strategy,
     max_level_bytes,
 };
-use super::options::LsmOptions;
 use super::store::{LsmStore, memory_of};
 use super::tree::KeyspaceTree;
 use crate::{Batch, EngineError, Result};
@@ -35,21 +34,12 @@ const MAX_LEVEL0_RUNS: usize = 12;
 /// How often to check whether an erasure has released a keyspace that needs compaction.
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
+#[derive(Default)]
 pub(super) struct BackgroundWork {
     pub(super) flusher: OnDemandThread,
     pub(super) compactor: OnDemandThread,
-    /// The size of the memtables that triggers the next flush.
-    flush_at: AtomicU64,
     /// Whether a flush or a compaction has failed because the disk was full.
     found_disk_full: AtomicBool,
-}
-
-impl BackgroundWork {
-    pub(super) fn new(options: &LsmOptions) -> Self {
-        let flush_at = options.memtable_bytes.saturating_sub(options.first_flush_early).into();
-        let (flusher, compactor, found_disk_full) = Default::default();
-        Self { flusher, compactor, flush_at, found_disk_full }
-    }
 }
 
 #[derive(Default)]
@@ -138,7 +128,7 @@ impl LsmStore {
         // If the disk is full, the reserve is kept for `persist`.
         let Ok(Some(spare)) = self.disk_reserve.spare_bytes() else { return };
         let max_flush = spare.saturating_sub(self.options.max_memtable_bytes) / SPARE_FLUSHES;
-        let is_due = bytes >= self.background.flush_at.load(Ordering::Relaxed).min(max_flush);
+        let is_due = bytes >= normal.min(max_flush);
         let found_disk_full = self.background.found_disk_full.load(Ordering::Relaxed);
         if !is_due || (found_disk_full && spare < 2 * bytes) {
             return;
@@ -147,7 +137,6 @@ impl LsmStore {
         if !found_disk_full && self.trees().values().any(|tree| tree.lsm.l0_run_count() >= MAX_LEVEL0_RUNS) {
             return self.start_compaction();
         }
-        self.background.flush_at.store(normal, Ordering::Relaxed);
         self.run_on("flush", |work| &work.flusher, Self::flush_and_compact);
     }
 
@@ -240,7 +229,7 @@ impl LsmStore {
         if let Some(level) = level_above_gap(&bytes) {
             return run(CompactionStep::down(&tree.lsm, level).strategy());
         }
-        Ok(run(leveled_strategy(&bytes))?
+        Ok(run(leveled_strategy())?
             || (is_level0_full(tree) && run(Arc::new(PullDown(0, target_level(&bytes))))?))
     }
 }

@@ -34,30 +34,8 @@ pub(super) fn bytes_on(bytes: &[u64], level: u8) -> u64 {
 }
 
 /// The strategy of background compactions.
-pub(super) fn leveled_strategy(bytes: &[u64]) -> Arc<dyn CompactionStrategy> {
-    let targets: Vec<_> =
-        (first_used_level(bytes)..=LAST_LEVEL).map(|level| target_bytes(bytes, level)).collect();
-    let ratios =
-        targets.iter().zip(targets.iter().skip(1)).map(|(above, below)| *below as f32 / *above as f32);
-    let leveled =
-        Leveled::default().with_l0_threshold(LEVEL0_TRIGGER_RUNS).with_table_target_size(TABLE_BYTES);
-    Arc::new(leveled.with_level_ratio_policy(ratios.collect()))
-}
-
-/// Above this size, a level is compacted into the next level. If the last level is above it, lsm-tree adds a level.
-///
-/// The target follows the real size of the last level, like `level_compaction_dynamic_level_bytes` in RocksDB. With
-/// fixed targets, the upper levels could hold half of the data. Their old values would use disk space for longer, and a
-/// full compaction would copy that half twice.
-fn target_bytes(bytes: &[u64], level: u8) -> u64 {
-    let max = max_level_bytes(level - first_used_level(bytes) + 1);
-    if level == LAST_LEVEL {
-        return max;
-    }
-    let share = bytes_on(bytes, LAST_LEVEL) / GROWTH.pow(u32::from(LAST_LEVEL - level));
-    // lsm-tree compacts the level that exceeds its target by the largest factor. So an oversized level gets a target
-    // just below its size. Otherwise it would delay the compaction of level 0, and writers would wait.
-    share.max(bytes_on(bytes, level) / 10 * 9).clamp(max_level_bytes(1), max)
+pub(super) fn leveled_strategy() -> Arc<dyn CompactionStrategy> {
+    Arc::new(Leveled::default().with_l0_threshold(LEVEL0_TRIGGER_RUNS).with_table_target_size(TABLE_BYTES))
 }
 
 pub(super) type TableIds = BTreeSet<u64>;
@@ -87,30 +65,5 @@ impl CompactionStep {
             CompactionStep::Merge(level) => Arc::new(PullDown(level, level + 1)),
             CompactionStep::Move(level) => Arc::new(MoveDown(level, level + 1)),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// All sizes are multiples of the size of the first level.
-    fn targets(sizes: [u64; 3]) -> [u64; 3] {
-        let unit = max_level_bytes(1);
-        let bytes = [[0; 4].as_slice(), &sizes.map(|size| size * unit)].concat();
-        [4, 5, 6].map(|level| (target_bytes(&bytes, level) + unit / 2) / unit)
-    }
-
-    #[test]
-    fn the_target_of_a_level_is_a_tenth_of_the_last_level() {
-        assert_eq!(targets([1, 1, 11]), [1, 1, 100]);
-        assert_eq!(targets([1, 3, 50]), [1, 5, 100]);
-        assert_eq!(targets([1, 3, 500]), [1, 10, 100]);
-    }
-
-    #[test]
-    fn an_oversized_level_shrinks_in_small_steps() {
-        assert_eq!(targets([1, 10, 20]), [1, 9, 100]);
-        assert_eq!(targets([5, 40, 20]), [1, 10, 100]);
     }
 }

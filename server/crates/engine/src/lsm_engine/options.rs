@@ -32,10 +32,6 @@ pub struct LsmOptions {
     /// Writers wait if this many bytes are not flushed yet. Below this limit, writes succeed even on a full disk. So
     /// after a crash, a node can always apply the lost writes again.
     pub max_memtable_bytes: u64,
-    /// The first flush starts this many bytes before `memtable_bytes` is reached. Each member should use a different
-    /// value. All members receive the same writes, so with equal values they would all flush and slow down at the same
-    /// time.
-    pub first_flush_early: u64,
     pub caches: StoreCaches,
     /// The number of table files that each keyspace keeps open.
     pub open_files: usize,
@@ -53,7 +49,6 @@ impl Default for LsmOptions {
         Self {
             memtable_bytes: 16 * MIB,
             max_memtable_bytes: 80 * MIB,
-            first_flush_early: 0,
             caches: StoreCaches::new(32 * MIB, 32 * MIB),
             open_files: 256,
             reserve_bytes: 128 * MIB,

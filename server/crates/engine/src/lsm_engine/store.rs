@@ -67,7 +67,7 @@ impl LsmStore {
             _lock: lock_dir(dir, &context, &options)?,
             dir: dir.to_owned(),
             disk_reserve: DiskReserve::new(dir.to_owned(), context.clone(), &options),
-            background: BackgroundWork::new(&options),
+            background: BackgroundWork::default(),
             row_cache: RowCache::new(options.caches.rows.clone()),
             // lsm-tree gives the sequence number zero a special meaning.
             sequence: SequenceNumberCounter::new(1),

@@ -292,11 +292,24 @@ fn reads_are_not_affected_by_a_full_disk() {
     assert_holds(&engine, next, 50_000);
 }
 
+/// The number of values of 64 KiB that are written until a flush starts.
+fn values_until_a_flush(engine: &LsmEngine) -> u64 {
+    wait_for_flush(engine);
+    let tables = engine.known_tables();
+    for written in 1..=32_u64 {
+        put(engine, "rows", written.to_be_bytes(), vec![0; 64 * 1024]);
+        if engine.is_flushing() || engine.known_tables() > tables {
+            return written;
+        }
+    }
+    panic!("nothing is flushed");
+}
+
 #[test]
 fn a_flush_starts_earlier_if_less_space_is_free() {
     for (mib, values) in [(32, 16), (13, 8), (4, 1)] {
         let Some(disk) = SmallFileSystem::new(mib * MIB) else { return };
         let engine = disk.open_store(options_with_memtable(MIB));
-        assert_eq!(flushing::values_until_a_flush(&engine), values, "{mib} MiB");
+        assert_eq!(values_until_a_flush(&engine), values, "{mib} MiB");
     }
 }

@@ -250,39 +250,6 @@ fn rewritten_values_replace_the_old_ones_everywhere() {
     }
 }
 
-#[derive(Debug, Default)]
-struct CopyCounter(AtomicUsize);
-
-impl ValueRewriter for CopyCounter {
-    fn rewrite(&self, _: &str, _: &[u8], _: &Bytes) -> Option<Bytes> {
-        self.0.fetch_add(1, Ordering::Relaxed);
-        None
-    }
-
-    fn throttle_delay(&self) -> Duration {
-        Duration::ZERO
-    }
-}
-
-/// With fixed target sizes of the levels, a rewrite of this store copies each row 1.6 times on average.
-#[test]
-fn a_rewrite_copies_most_values_only_once() {
-    let dir = temp_dir();
-    let engine = open_with(dir.path(), options_with_memtable(8 << 20), &["rows"]);
-    let rows = 12_000;
-    for number in 0..rows {
-        put(&engine, "rows", format!("{:05}", number * 7919 % rows), [1; 1000]);
-        if number % 120 == 119 {
-            engine.persist().unwrap();
-            engine.wait_for_background_work();
-        }
-    }
-    let counter = Arc::new(CopyCounter::default());
-    engine.rewrite_values(&|| Cancellation::NotRequested, counter.clone()).unwrap();
-    let copies = counter.0.load(Ordering::Relaxed);
-    assert!((rows..rows * 7 / 5).contains(&copies), "{copies} copies of {rows} rows");
-}
-
 /// A store that flushes every 512 KiB, with canaries to erase.
 fn store_to_erase() -> (tempfile::TempDir, Arc<LsmEngine>, Vec<Canary>) {
     let dir = temp_dir();

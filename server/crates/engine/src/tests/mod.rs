@@ -5,7 +5,6 @@ mod conformance;
 mod damage;
 mod disk_full;
 mod erase;
-mod flushing;
 mod incremental_sync;
 mod killed_process;
 mod random;
