@@ -25,7 +25,6 @@ mod peer_clients;
 mod peer_transport;
 mod quorum;
 mod replica;
-mod reusable_buffer;
 mod runtime;
 mod seed;
 mod snapshots;

@@ -18,8 +18,6 @@ use elastickv_keyring::{
 use elastickv_mvcc::{CleartextSealer, EncryptingSealer, SealedOnly, SharedSealer};
 use elastickv_types::{ClusterId, FullNodeId, GroupId, KeyId, LogIndex, Purpose};
 
-use crate::reusable_buffer::ReusableBuffer;
-
 /// The keys of a node. Empty if the node was started without encryption.
 #[derive(Clone, derive_more::Debug)]
 #[debug("NodeKeys({})", if _0.is_some() { "held" } else { "none" })]
@@ -134,14 +132,9 @@ impl NodeKeys {
         encode_sealed(command, ENVELOPE_OVERHEAD_BYTES, seal)
     }
 
-    /// Decrypts a log entry into `buffer`, and returns its command.
-    pub fn open(
-        &self,
-        group: GroupId,
-        envelope: &Bytes,
-        buffer: &mut ReusableBuffer,
-    ) -> Result<Bytes, NodeKeysError> {
-        let opened = self.open_entry(group, envelope, buffer);
+    /// Decrypts a log entry, and returns its command.
+    pub fn open(&self, group: GroupId, envelope: &Bytes) -> Result<Bytes, NodeKeysError> {
+        let opened = self.open_entry(group, envelope);
         if let (Some(enabled), Err(error)) = (&self.0, &opened) {
             match error {
                 NodeKeysError::Key(lookup) => enabled.store.failures().record_lookup_error(lookup),
@@ -152,12 +145,7 @@ impl NodeKeys {
         opened
     }
 
-    fn open_entry(
-        &self,
-        group: GroupId,
-        envelope: &Bytes,
-        buffer: &mut ReusableBuffer,
-    ) -> Result<Bytes, NodeKeysError> {
+    fn open_entry(&self, group: GroupId, envelope: &Bytes) -> Result<Bytes, NodeKeysError> {
         let key = Self::key_id_of(envelope)?;
         let keyring = self.enabled()?.store.keyring();
         let dek = keyring.key::<Raft>(key).map_err(|error| match error {
@@ -167,7 +155,9 @@ impl NodeKeys {
             }
             other => other,
         })?;
-        buffer.fill(envelope.len(), |out| Ok(dek.open(EntryContext { group }, envelope, out)?))
+        let mut command = BytesMut::with_capacity(envelope.len());
+        dek.open(EntryContext { group }, envelope, &mut command)?;
+        Ok(command.freeze())
     }
 
     /// Fails if rows must be encrypted and no key is available to encrypt them.

@@ -31,7 +31,6 @@ use crate::log_store::{DurableEnd, LogStore};
 use crate::member::Membership;
 use crate::node_keys::{NodeKeys, NodeKeysError};
 use crate::replica::{GroupWaitReason, Replica};
-use crate::reusable_buffer::ReusableBuffer;
 use crate::snapshots::{SnapshotFile, Snapshots};
 
 type Responder = openraft::storage::ApplyResponder<TypeConfig>;
@@ -51,7 +50,6 @@ pub struct StateMachine {
     pub rules: PlanningRules,
     pub versions: SupportedVersions,
     pub stopwatch: Stopwatch,
-    pub buffer: ReusableBuffer,
 }
 
 /// Entries that are applied to the batch but not written yet.
@@ -135,7 +133,6 @@ impl StateMachine {
             rules: config.rules,
             versions: config.versions,
             stopwatch: config.stopwatch.clone(),
-            buffer: ReusableBuffer::default(),
         }
     }
 
@@ -208,7 +205,7 @@ impl StateMachine {
 
     /// Decrypts and decodes an entry. The header is checked first, and an invalid entry is rejected without decryption.
     /// This order matters, because this node may no longer have the key of an invalid entry.
-    async fn decode(&mut self, raft: &LogEncryption, id: LogId, payload: Bytes) -> io::Result<DecodedEntry> {
+    async fn decode(&self, raft: &LogEncryption, id: LogId, payload: Bytes) -> io::Result<DecodedEntry> {
         let (form, command) = match Payload::split(payload).map_err(|error| fault(id, error))? {
             Payload::Clear(command) => (EntryForm::Clear, command),
             Payload::Sealed(envelope) => {
@@ -219,12 +216,7 @@ impl StateMachine {
                 {
                     return Ok(DecodedEntry::Decided(Decision::wrong_form(wrong_form)));
                 }
-                let group = self.replica.group;
-                let mut buffer = std::mem::take(&mut self.buffer);
-                let open = |keys: &NodeKeys| keys.open(group, &envelope, &mut buffer);
-                let opened = self.wait_for_key(id, open).await;
-                self.buffer = buffer;
-                (form, opened?)
+                (form, self.wait_for_key(id, |keys| keys.open(self.replica.group, &envelope)).await?)
             }
         };
         Ok(DecodedEntry::Command(form, decode_command(command).map_err(|error| fault(id, error))?))

@@ -82,7 +82,6 @@ mod tests {
     use elastickv_test_support::test_keys;
 
     use super::*;
-    use crate::reusable_buffer::ReusableBuffer;
     use crate::tests::{node_keys, open_replica};
 
     fn adopt(keys: &Keystore, version: u64) {
@@ -114,7 +113,7 @@ mod tests {
         let (leader, follower) = (data_replica(&ahead, "n1"), data_replica(&behind, "n2"));
         let payload = leader.keys.payload(leader.group, &Command::Ceiling(TimestampBounds::default()), true);
         let Ok(Payload::Sealed(entry)) = Payload::split(payload.unwrap()) else { panic!("not encrypted") };
-        let open = |group| follower.keys.open(group, &entry, &mut ReusableBuffer::default());
+        let open = |group| follower.keys.open(group, &entry);
         let install = || follower.can_write_rows(leader.keys.version());
 
         assert!(open(follower.group).unwrap_err().waits_for().is_some());

@@ -27,7 +27,6 @@ fn state_machine(engine: &Arc<ModelEngine>) -> StateMachine {
         rules: PlanningRules::default(),
         versions: SupportedVersions::THIS_BUILD,
         stopwatch: Stopwatch::disabled(),
-        buffer: ReusableBuffer::default(),
     }
 }
 
