@@ -22,7 +22,7 @@ const DATA_LOG_DIVISOR: u64 = 4;
 /// Each log has up to two unfilled segments. To limit this waste on a small disk, a segment is at most this fraction
 /// of the disk.
 const SEGMENTS_PER_DISK: u64 = 256;
-/// With larger flushes, compactions copy each row less often (ADR 60). Data groups use the default size, because a node
+/// With larger flushes, compactions copy each row less often (ADR 77). Data groups use the default size, because a node
 /// has several of them.
 const CONTROL_MEMTABLE_BYTES: u64 = 32 << 20;
 

@@ -1,7 +1,7 @@
 //! The connections for the procedure calls to one member.
 //!
 //! A call can wait for hours, so it must never queue behind other calls. Each call has a stream to itself. Afterwards,
-//! the next call can reuse that stream (ADR 58).
+//! the next call can reuse that stream (ADR 77).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Sends the commits of transactions to a group in batches (ADR 58, ADR 59).
+//! Sends the commits of transactions to a group in batches (ADR 77, ADR 59).
 //!
 //! The client already has its answer at this point. If each commit had its own call and its own round of replication,
 //! this work would delay the next transaction. But the keys stay locked until the group knows the commit. So if a

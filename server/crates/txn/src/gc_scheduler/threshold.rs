@@ -16,7 +16,7 @@ use elastickv_consensus::GcStepResult;
 use elastickv_types::Timestamp;
 use tokio::time::Instant;
 
-/// Each pending row justifies reading this many rows.
+/// A round starts at once if the store has at most this many rows per pending row.
 const ROWS_PER_PENDING_ROW: u64 = 10;
 /// Without pending rows, the pause before a round is at most this many times as long as the round.
 const PAUSE_FACTOR: u32 = 20;
@@ -92,8 +92,8 @@ impl RoundThreshold {
         self.written.below_watermark - self.last.written_at_start.below_watermark
     }
 
-    /// Whether to start a round, or to continue the running round. Pending rows justify a part of the round's cost, and
-    /// the pause must justify the rest.
+    /// Whether to start a round, or to continue the running round. A round starts when enough rows are pending, or when
+    /// the last round is old enough. The two conditions add up: half of each is enough.
     pub fn is_reached(&self, now: Instant) -> bool {
         let stored_rows = self.last.kept_rows + self.written.total - self.last.written_at_start.total;
         let remaining_rows = stored_rows.saturating_sub(self.pending_rows() * ROWS_PER_PENDING_ROW);
