@@ -4,9 +4,10 @@
 //! [`drive`] changes the valid inputs at random. The decoder must return a value or an error for any input.
 //! It must not panic, and it must follow two memory rules.
 //!
-//! 1. A single allocation is at most twice the input size plus [`ALLOCATION_SLACK`]. The only exception is
-//!    decompression. Compressed data declares its original size, and the decoder may allocate that size. It must first
-//!    check that the declared size is possible and not too large. [`FuzzTarget::output`] computes the allowed size.
+//! 1. A single allocation is at most twice the input size plus [`ALLOCATION_SLACK`]. The exceptions are
+//!    compressed data and MessagePack arrays. They declare their size, and the decoder may allocate that size. It must
+//!    first check that the declared size is possible and not too large.
+//!    [`FuzzTarget::output`] computes the allowed size.
 //! 2. The total memory in use is at most a multiple of the input size. Each decoder has its own multiple. It can be
 //!    more than two, because decoded structs and tree nodes are larger than their encoding. The total also includes
 //!    memory of the test itself, for example to encode the value again or to keep a file in memory.
@@ -40,8 +41,8 @@ pub struct FuzzTarget {
     pub seeds: fn() -> Vec<Vec<u8>>,
     /// Inputs that cause the highest memory use. An attacker who knows the format would choose them.
     pub costly: fn() -> Vec<Vec<u8>>,
-    /// Returns the decompressed size that the input declares, or 0 if that size is impossible. Decoders that do not
-    /// decompress use [`no_output`].
+    /// Returns the decoded size that the input may declare, or 0 if that size is impossible. Decoders that trust no
+    /// declared size use [`no_output`].
     pub output: fn(&[u8]) -> usize,
     pub memory: MemoryLimit,
 }
@@ -60,8 +61,7 @@ impl FuzzTarget {
     }
 }
 
-/// How far a single allocation may exceed twice the input size. The largest known excess is 1.9 KiB, for a list of 1024
-/// writers. A writer takes 24 bytes in memory but only 11 in the input. The tests print the actual values.
+/// How far a single allocation may exceed twice the input size. The tests print the actual values.
 pub const ALLOCATION_SLACK: usize = 4 << 10;
 
 /// The output size of a decoder that does not decompress.

@@ -7,9 +7,10 @@
 
 use elastickv_engine::KeyspaceName;
 use elastickv_types::GroupId;
+use serde::{Deserialize, Serialize};
 
 /// The number in the names of the row and lock keyspaces. Installing a snapshot increments it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Generation(u64);
 
 impl Generation {

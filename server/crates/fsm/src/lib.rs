@@ -23,14 +23,13 @@
 //! - A *fault* means that this node cannot continue, for example because its store is damaged. The node stops before it
 //!   advances the applied index. If the node skipped the entry, it would diverge from the other replicas.
 //!
-//! Modules: `command` defines the commands, and `codec` encodes them. `plan` decides what a command does.
+//! Modules: `command` defines the commands, and `codec` puts them into log entries. `plan` decides what a command does.
 //! `state` holds the deterministic state. `perform` writes the state to the storage engine, and `snapshot`
-//! transfers the state to another replica.
+//! transfers the state to another replica. All of them use `encoding`.
 
 mod codec;
 mod command;
-mod decode_fields;
-mod encode_fields;
+mod encoding;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod keyspaces;
@@ -46,6 +45,7 @@ pub use codec::{
     CodecError, Payload, decode_command, decode_payload, encode_command, encode_payload, encode_sealed,
 };
 pub use command::*;
+pub use encoding::DecodeError;
 pub use keyspaces::{Generation, GroupKeyspaces};
 pub use perform::{
     AppliedState, ApplyBatch, FinishedBatch, GroupStore, KeyringUpdates, MembershipRecord, PerformError,

@@ -20,15 +20,14 @@
 mod read;
 mod write;
 
-use bytes::Bytes;
-use elastickv_types::{GroupId, LogId, LogIndex, Term, Timestamp};
-use prost::Message;
+use bytes::{Bytes, BytesMut};
+use elastickv_types::{GroupId, LogIndex};
+use serde::{Deserialize, Serialize};
 
-use crate::command::UnixMillis;
-use crate::decode_fields::{self, DecodeError, FieldReader};
+use crate::encoding;
+use crate::encoding::list::{self, ListReader, encoded_list};
 use crate::keyspaces::Generation;
 use crate::perform::{AppliedState, MembershipRecord};
-use crate::state::GroupState;
 
 pub use read::{SnapshotReader, SnapshotRows, SnapshotSection, read_snapshot_head};
 pub use write::SnapshotWriter;
@@ -65,7 +64,7 @@ pub enum SnapshotError {
 }
 
 /// The content of a snapshot except its rows.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SnapshotHead {
     pub group: GroupId,
     pub applied: AppliedState,
@@ -82,133 +81,38 @@ pub struct SnapshotSummary {
     pub crc32c: u32,
 }
 
-mod wire {
-    use bytes::Bytes;
+/// The keys and values of the records. There can be very many, so they are decoded one at a time.
+struct RecordList(Bytes);
 
-    /// The tag of the last field in [`Head`].
-    pub const RECORDS: u8 = 15;
+encoded_list!(RecordList, read_record);
 
-    #[derive(Clone, PartialEq, Eq, prost::Message)]
-    #[prost(skip_debug)]
-    pub struct Head {
-        #[prost(uint64, tag = "1")]
-        pub group_id: u64,
-        /// The log index of the last change to the key table, or zero if the table has never changed.
-        #[prost(uint64, tag = "2")]
-        pub keyring_version: u64,
-        #[prost(uint64, optional, tag = "3")]
-        pub last_term: Option<u64>,
-        #[prost(uint64, optional, tag = "4")]
-        pub last_index: Option<u64>,
-        #[prost(fixed64, tag = "5")]
-        pub last_commit_ts: u64,
-        #[prost(uint64, optional, tag = "6")]
-        pub membership_term: Option<u64>,
-        #[prost(uint64, optional, tag = "7")]
-        pub membership_index: Option<u64>,
-        #[prost(bytes = "bytes", tag = "8")]
-        pub membership: Bytes,
-        #[prost(fixed64, repeated, tag = "9")]
-        pub admitted: Vec<u64>,
-        #[prost(fixed64, tag = "10")]
-        pub ceiling: u64,
-        #[prost(fixed64, tag = "11")]
-        pub oldest: u64,
-        #[prost(uint64, optional, tag = "12")]
-        pub horizon_ms: Option<u64>,
-        #[prost(fixed64, optional, tag = "13")]
-        pub over_horizon: Option<u64>,
-        /// The encryption state, as records of the store.
-        #[prost(message, repeated, tag = "15")]
-        pub records: Vec<StateRecord>,
-    }
-
-    #[derive(Clone, PartialEq, Eq, prost::Message)]
-    #[prost(skip_debug)]
-    pub struct StateRecord {
-        #[prost(bytes = "bytes", tag = "1")]
-        pub key: Bytes,
-        #[prost(bytes = "bytes", tag = "2")]
-        pub value: Bytes,
-    }
-}
-
-fn split(id: Option<LogId>) -> (Option<u64>, Option<u64>) {
-    (id.map(|id| id.term.get()), id.map(|id| id.index.get()))
-}
-
-fn join(term: Option<u64>, index: Option<u64>) -> Option<LogId> {
-    Some(LogId::new(Term::new(term?), LogIndex::new(index?)))
+fn read_record<'a>(list: &mut ListReader<'a>) -> Option<(&'a [u8], &'a [u8])> {
+    Some((list.bytes()?, list.bytes()?))
 }
 
 impl SnapshotHead {
-    fn encode(&self) -> Vec<u8> {
-        let (last_term, last_index) = split(self.applied.last);
-        let (membership_term, membership_index) = split(self.membership.id);
-        let records = self.applied.state.records();
-        wire::Head {
-            group_id: self.group.get(),
-            keyring_version: self.keyring_version.map_or(0, LogIndex::get),
-            last_term,
-            last_index,
-            last_commit_ts: self.applied.state.last_commit_ts.get(),
-            ceiling: self.applied.state.ceiling.get(),
-            oldest: self.applied.state.oldest.get(),
-            horizon_ms: self.applied.state.horizon.map(UnixMillis::get),
-            over_horizon: self.applied.state.transaction_horizon.map(Timestamp::get),
-            membership_term,
-            membership_index,
-            membership: self.membership.body.clone(),
-            admitted: self.membership.admitted.iter().map(|id| id.get()).collect(),
-            records: records.map(|(key, value)| wire::StateRecord { key, value }).collect(),
+    fn encode(&self) -> Bytes {
+        let mut records = BytesMut::new();
+        for (key, value) in self.applied.state.records() {
+            list::put_bytes(&key, &mut records);
+            list::put_bytes(&value, &mut records);
         }
-        .encode_to_vec()
+        encoding::encode(&(self, RecordList(records.freeze())))
     }
 
-    /// Decodes the state section. A snapshot has no generation number. The receiving replica chooses that number.
     fn decode(raw: &Bytes) -> Result<Self, String> {
-        // There can be very many records, so they are decoded one at a time.
-        let (fields, records) = decode_fields::split_list(raw, wire::RECORDS).map_err(decode_error)?;
-        let head: wire::Head = decode_fields::read(fields).map_err(decode_error)?;
-        let group = GroupId::from_u64(head.group_id).ok_or("it has group id 0")?;
-        let membership = join(head.membership_term, head.membership_index);
-        let records = FieldReader::new(&records);
-        records.check_list(wire::RECORDS, split_record).map_err(decode_error)?;
-        let records = records.parts(wire::RECORDS).flat_map(split_record);
-        let records =
-            records.map(|(key, value)| (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
-        let mut state = GroupState::from_records(group, records).map_err(|error| error.to_string())?;
-        state.last_commit_ts = Timestamp::from_u64(head.last_commit_ts);
-        state.ceiling = Timestamp::from_u64(head.ceiling);
-        state.oldest = Timestamp::from_u64(head.oldest);
-        state.horizon = head.horizon_ms.map(UnixMillis::new);
-        state.transaction_horizon = head.over_horizon.map(Timestamp::from_u64);
-        state.membership = membership;
-        let last = join(head.last_term, head.last_index);
-        let admitted = crate::perform::admitted_from_wire(&head.admitted).ok_or("it contains node id 0")?;
-        // Copy the bytes, because a slice would keep the whole section in memory.
-        let body = Bytes::copy_from_slice(&head.membership);
-        Ok(Self {
-            group,
-            applied: AppliedState { last, generation: Generation::FIRST, state },
-            membership: MembershipRecord { id: membership, body, admitted },
-            keyring_version: (head.keyring_version != 0).then_some(LogIndex::new(head.keyring_version)),
-        })
-    }
-}
-
-fn split_record(record: &[u8]) -> Result<(&[u8], &[u8]), DecodeError> {
-    let mut reader = FieldReader::new(record);
-    let pair = reader.part(1)?.zip(reader.part(2)?).ok_or("a record has no key or no value")?;
-    reader.end()?;
-    Ok(pair)
-}
-
-fn decode_error(error: DecodeError) -> String {
-    match error {
-        DecodeError::Malformed(reason) => format!("the state cannot be decoded: {reason}"),
-        DecodeError::Unknown => "the state has a field that this build does not support".to_owned(),
-        DecodeError::Invalid(reason) => reason.to_owned(),
+        let (mut head, records): (Self, RecordList) =
+            encoding::decode_shared(raw).map_err(|error| format!("the state cannot be decoded: {error}"))?;
+        let records = list::items(&records.0, read_record);
+        let records = records.map(|(key, value)| (raw.slice_ref(key), raw.slice_ref(value)));
+        let state = head.applied.state.with_records(head.group, records);
+        head.applied.state = state.map_err(|error| error.to_string())?;
+        head.applied.state.membership = head.membership.id;
+        // The receiving replica chooses its own generation.
+        head.applied.generation = Generation::FIRST;
+        // A data group reports version zero until its node has keys.
+        head.keyring_version.take_if(|version| version.get() == 0);
+        Ok(head)
     }
 }
 

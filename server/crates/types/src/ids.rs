@@ -2,11 +2,13 @@
 
 use std::num::NonZeroU64;
 
+use serde::{Deserialize, Serialize};
+
 macro_rules! uuid_id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, derive_more::Display)]
-        #[derive(serde::Serialize, serde::Deserialize)]
+        #[derive(Serialize, Deserialize)]
         #[serde(transparent)]
         pub struct $name(uuid::Uuid);
 
@@ -70,8 +72,8 @@ uuid_id!(
     Hash,
     derive_more::Display,
     derive_more::Debug,
-    serde::Serialize,
-    serde::Deserialize,
+    Serialize,
+    Deserialize,
 )]
 #[display("{_0:#018x}")]
 #[debug("FullNodeId({self})")]
@@ -100,7 +102,9 @@ impl FullNodeId {
 }
 
 /// The low 16 bits of the full node id.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, derive_more::Display)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, derive_more::Display, Serialize, Deserialize,
+)]
 #[display("{_0:#06x}")]
 pub struct ShortNodeId(u16);
 
@@ -116,17 +120,7 @@ impl ShortNodeId {
 
 /// A Raft group. Group 1 is the control group; every node is a member of it.
 #[derive(
-    Clone,
-    Copy,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Debug,
-    derive_more::Display,
-    serde::Serialize,
-    serde::Deserialize,
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, derive_more::Display, Serialize, Deserialize,
 )]
 pub struct GroupId(NonZeroU64);
 
@@ -150,7 +144,7 @@ macro_rules! number_id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, derive_more::Display)]
-        #[derive(serde::Serialize, serde::Deserialize)]
+        #[derive(Serialize, Deserialize)]
         pub struct $name(u64);
 
         impl $name {

@@ -56,7 +56,9 @@ impl fmt::Display for Purpose {
 }
 
 /// The number of times that a node has started with one data key. Every nonce of the node contains this number.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Display)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Display, Serialize, Deserialize,
+)]
 pub struct LocalEpoch(u16);
 
 /// An epoch from a message is too large: a nonce has only two bytes for the epoch.
@@ -97,7 +99,7 @@ impl LocalEpoch {
 
 /// A number that identifies one run of a server process. A process registers before it encrypts with a data key. If two
 /// registrations have the same token, they come from the same process.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, derive_more::Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, derive_more::Debug, Serialize, Deserialize)]
 // Tokens must not appear in logs.
 #[debug("LoadToken(..)")]
 pub struct LoadToken(u64);
@@ -113,7 +115,7 @@ impl LoadToken {
 }
 
 /// A hash that identifies a data key without revealing it.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Commitment([u8; 32]);
 
 impl Commitment {
@@ -139,8 +141,9 @@ impl fmt::Debug for Commitment {
 }
 
 /// A data key encrypted by a wrapping key (KEK). It may be stored but not logged.
-#[derive(Clone, PartialEq, Eq, Hash, derive_more::Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, derive_more::Debug, Serialize, Deserialize)]
 #[debug("WrappedKey({} bytes)", _0.len())]
+#[serde(try_from = "Bytes")]
 pub struct WrappedKey(Bytes);
 
 impl WrappedKey {
@@ -154,6 +157,14 @@ impl WrappedKey {
 
     pub fn as_bytes(&self) -> &Bytes {
         &self.0
+    }
+}
+
+impl TryFrom<Bytes> for WrappedKey {
+    type Error = &'static str;
+
+    fn try_from(raw: Bytes) -> Result<Self, Self::Error> {
+        Self::new(raw).ok_or("the wrapped key is empty or too long")
     }
 }
 

@@ -1,7 +1,11 @@
 use std::num::NonZeroU64;
 
+use serde::{Deserialize, Serialize};
+
 /// A rate in bytes per second; never zero.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, derive_more::Display)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, derive_more::Display, Serialize, Deserialize,
+)]
 #[display("{_0} bytes/s")]
 pub struct ByteRate(NonZeroU64);
 

@@ -50,17 +50,18 @@ const fn target(
     FuzzTarget { name, decode, seeds, costly, output: no_output, memory }
 }
 
-/// Encodes a Protobuf field of type bytes.
-fn part(field: u8, bytes: &[u8]) -> Vec<u8> {
-    let mut out = vec![field << 3 | 2];
-    let mut len = bytes.len();
-    while len >= 0x80 {
-        out.push(len as u8 | 0x80);
-        len >>= 7;
-    }
-    out.push(len as u8);
-    out.extend_from_slice(bytes);
+/// Encodes a MessagePack byte string.
+fn bin(bytes: &[u8]) -> Vec<u8> {
+    let mut out = Vec::new();
+    rmp::encode::write_bin(&mut out, bytes).expect("the buffer grows as needed");
     out
+}
+
+/// Encodes a MessagePack array that contains the same encoded item `len` times.
+fn repeated(item: &[u8], len: usize) -> Vec<u8> {
+    let mut out = Vec::new();
+    rmp::encode::write_array_len(&mut out, len as u32).expect("the buffer grows as needed");
+    [out, item.repeat(len)].concat()
 }
 
 /// All example bytes in the tables of a format page.

@@ -11,14 +11,14 @@ use elastickv_mvcc::LockKey;
 use elastickv_test_support::memory_files::MemoryFiles;
 use elastickv_types::{FullNodeId, GroupId, LogId, LogIndex, RequestId, Term, Timestamp};
 
-use super::{COSTLY_BYTES, part, target};
+use super::{COSTLY_BYTES, bin, repeated, target};
 use crate::{FuzzTarget, MemoryLimit};
 
 const FILE: &str = "/snapshot";
 
 /// The limit covers two copies of the file, one copy of a section, and a map of the records. The map is larger than the
 /// records in the file, because its nodes may be half empty.
-const MEMORY: MemoryLimit = MemoryLimit { factor: 8, fixed: 8 << 10 };
+const MEMORY: MemoryLimit = MemoryLimit { factor: 12, fixed: 10 << 10 };
 
 pub const SNAPSHOT: FuzzTarget = target("snapshot", snapshot, snapshots, costly_snapshots, MEMORY);
 
@@ -31,11 +31,14 @@ fn section(tag: u8, body: &[u8]) -> Vec<u8> {
 /// Snapshots with valid checksums and as many elements as possible. Each element is empty or very short.
 fn costly_snapshots() -> Vec<Vec<u8>> {
     let header = [&b"EKVTHLC1"[..], &[0; 8]].concat();
-    let state = |records: &[u8]| [&header[..], &section(1, &[&[8, 1], records].concat())].concat();
-    let floor = |key: u32| {
-        let key = part(1, &[&b"e/floor/"[..], &key.to_be_bytes()].concat());
-        part(15, &[key, part(2, &[0; 8])].concat())
+    // The head of an empty control group, up to its list of admitted nodes.
+    let head = b"\x92\x94\x01\x93\xc0\0\x95\0\0\0\xc0\xc0\x93\xc0\xc4\0";
+    let state_with = |admitted: &[u8], records: &[u8]| {
+        [&header[..], &section(1, &[head, admitted, &[0xc0], &bin(records)].concat())].concat()
     };
+    let state = |records: &[u8]| state_with(&[0x90], records);
+    let floor =
+        |key: u16| [bin(&[&b"e/\x81\xa5Floor\xcd"[..], &key.to_be_bytes()].concat()), bin(&[1])].concat();
     let rows = (0..COSTLY_BYTES as u32 / 11).flat_map(|row| {
         let key = row.to_be_bytes();
         [&[0, 0, 0, 3], &key[1..], &[0; 4]].concat()
@@ -52,10 +55,10 @@ fn costly_snapshots() -> Vec<Vec<u8>> {
     };
     let with_section = |tag: u8, body: Vec<u8>| [state(&[]), section(tag, &body)].concat();
     vec![
-        state(&part(15, &[]).repeat(COSTLY_BYTES / 2)),
-        state(&(1..COSTLY_BYTES as u32 / 26).flat_map(floor).collect::<Vec<_>>()),
-        state(&part(9, &[1; 8 * 4097])),
-        state(&part(15, &[part(1, &[0; COSTLY_BYTES]), part(2, &[0])].concat())),
+        state(&bin(&[]).repeat(COSTLY_BYTES / 2)),
+        state(&(256..COSTLY_BYTES as u16 / 17).flat_map(floor).collect::<Vec<_>>()),
+        state_with(&repeated(&[1], COSTLY_BYTES), &[]),
+        state(&[bin(&[0; COSTLY_BYTES]), bin(&[0])].concat()),
         with_section(2, rows.collect()),
         with_section(4, (1..COSTLY_BYTES as u64 / 25).flat_map(finished).collect()),
         with_section(5, (1..COSTLY_BYTES as u32 / 30).flat_map(lock).collect()),

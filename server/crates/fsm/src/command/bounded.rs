@@ -4,11 +4,21 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 
 use elastickv_types::KeyId;
+use serde::{Deserialize, Serialize};
 
 /// A string of at most `MAX_LEN` bytes without line breaks or other control characters.
-#[derive(Clone, PartialEq, Eq, Hash, derive_more::Display, derive_more::Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, derive_more::Display, derive_more::Debug, Serialize, Deserialize)]
 #[debug("{_0:?}")]
+#[serde(try_from = "String")]
 pub struct BoundedText<const MAX_LEN: usize>(String);
+
+impl<const MAX_LEN: usize> TryFrom<String> for BoundedText<MAX_LEN> {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        Self::new(text).ok_or("a text is too long or has control characters")
+    }
+}
 
 impl<const MAX_LEN: usize> BoundedText<MAX_LEN> {
     pub fn new(text: impl Into<String>) -> Option<Self> {
@@ -28,7 +38,8 @@ impl<const MAX_LEN: usize> BoundedText<MAX_LEN> {
     }
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(try_from = "Vec<T>")]
 pub struct BoundedList<T, const MAX_LEN: usize>(Vec<T>);
 
 impl<T, const MAX_LEN: usize> BoundedList<T, MAX_LEN> {
@@ -48,6 +59,14 @@ impl<T, const MAX_LEN: usize> BoundedList<T, MAX_LEN> {
     }
 }
 
+impl<T, const MAX_LEN: usize> TryFrom<Vec<T>> for BoundedList<T, MAX_LEN> {
+    type Error = &'static str;
+
+    fn try_from(items: Vec<T>) -> Result<Self, Self::Error> {
+        Self::new(items).ok_or("a list is too long")
+    }
+}
+
 impl<T, const MAX_LEN: usize> Deref for BoundedList<T, MAX_LEN> {
     type Target = [T];
 
@@ -62,8 +81,17 @@ impl<T, const MAX_LEN: usize> Default for BoundedList<T, MAX_LEN> {
     }
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(try_from = "BTreeSet<KeyId>")]
 pub struct KeyIdSet(BTreeSet<KeyId>);
+
+impl TryFrom<BTreeSet<KeyId>> for KeyIdSet {
+    type Error = &'static str;
+
+    fn try_from(keys: BTreeSet<KeyId>) -> Result<Self, Self::Error> {
+        Self::new(keys).ok_or("a set has no keys or too many")
+    }
+}
 
 impl KeyIdSet {
     pub const MAX_LEN: usize = 1024;

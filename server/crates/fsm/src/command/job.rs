@@ -5,17 +5,18 @@
 //! start, change and end the job.
 
 use elastickv_types::{ByteRate, KeyId, LogId};
+use serde::{Deserialize, Serialize};
 
 use super::CommandOrigin;
 
 /// A command for a job. `origin.operation` is the id of the job.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct JobCommand {
     pub origin: CommandOrigin,
     pub change: JobChange,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum JobChange {
     /// Re-encrypts every row that is in cleartext or encrypted with a replaced key.
     StartRewrite {

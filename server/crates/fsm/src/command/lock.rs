@@ -1,22 +1,15 @@
 //! Two-phase transactions. The first phase locks keys and stores their new values. The second phase commits
 //! or rolls back all these values.
-//!
-//! ```text
-//! PreWrite    fixed64 at = 1 · fixed64 start_ts = 2 · fixed64 expires_at = 3 · repeated Mutation mutations = 6
-//! Resolve     fixed64 at = 1 · fixed64 start_ts = 2 · bool commit = 3 · repeated bytes keys = 4 (not empty)
-//! ```
-//!
-//! These commands use a hand-written codec, like write batches ([`write`](super::write)).
 
 use bytes::{Bytes, BytesMut};
 use elastickv_types::Timestamp;
+use serde::{Deserialize, Serialize};
 
 use super::{EmptyKey, Mutations, UnixMillis, read_set};
-use crate::decode_fields::{DecodeError, FieldReader};
-use crate::encode_fields::put_fixed64;
+use crate::encoding::list::{self, ListReader, encoded_list};
 
-/// Opcode 10: locks keys for the transaction that started at `start_ts`.
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// Locks keys for the transaction that started at `start_ts`.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PreWriteCommand {
     /// Time of the request according to the leader's clock.
     pub at: Timestamp,
@@ -26,29 +19,8 @@ pub struct PreWriteCommand {
     pub mutations: Mutations,
 }
 
-impl PreWriteCommand {
-    pub(crate) fn put(&self, out: &mut BytesMut) {
-        put_fixed64(1, self.at.get(), out);
-        put_fixed64(2, self.start_ts.get(), out);
-        put_fixed64(3, self.expires_at.get(), out);
-        out.extend_from_slice(&self.mutations.0);
-    }
-
-    pub(crate) fn read(raw: &Bytes) -> Result<Self, DecodeError> {
-        let mut fields = FieldReader::new(raw);
-        let (at, start_ts, expires_at) = (fields.fixed64(1)?, fields.fixed64(2)?, fields.fixed64(3)?);
-        Mutations::check(fields.rest())?;
-        Ok(Self {
-            at: Timestamp::from_u64(at),
-            start_ts: Timestamp::from_u64(start_ts),
-            expires_at: UnixMillis::new(expires_at),
-            mutations: Mutations(raw.slice_ref(fields.rest())),
-        })
-    }
-}
-
-/// Opcode 11: commits or rolls back a transaction.
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// Commits or rolls back a transaction.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ResolveCommand {
     pub start_ts: Timestamp,
     /// Time of the request according to the leader's clock. For a commit, this is the commit timestamp.
@@ -58,36 +30,13 @@ pub struct ResolveCommand {
     pub keys: KeyList,
 }
 
-impl ResolveCommand {
-    pub(crate) fn put(&self, out: &mut BytesMut) {
-        put_fixed64(1, self.at.get(), out);
-        put_fixed64(2, self.start_ts.get(), out);
-        if self.commit {
-            prost::encoding::bool::encode(3, &true, out);
-        }
-        out.extend_from_slice(&self.keys.0);
-    }
-
-    pub(crate) fn read(raw: &Bytes) -> Result<Self, DecodeError> {
-        let mut fields = FieldReader::new(raw);
-        let (at, start_ts, commit) = (fields.fixed64(1)?, fields.fixed64(2)?, fields.flag(3)?);
-        read_set::check_keys(fields.rest())?;
-        Ok(Self {
-            start_ts: Timestamp::from_u64(start_ts),
-            at: Timestamp::from_u64(at),
-            commit,
-            keys: KeyList(raw.slice_ref(fields.rest())),
-        })
-    }
-}
-
 /// A list of non-empty keys in encoded form.
 #[derive(Clone, PartialEq, Eq, Default, derive_more::Debug)]
 // The debug output omits keys, because they are user data.
 #[debug("KeyList({})", self.iter().count())]
 pub struct KeyList(Bytes);
 
-crate::serialized::encoded_list!(KeyList, read_set::check_keys);
+encoded_list!(KeyList, ListReader::key);
 
 impl KeyList {
     pub fn of<'a>(keys: impl IntoIterator<Item = &'a [u8]>) -> Result<Self, EmptyKey> {
@@ -102,6 +51,6 @@ impl KeyList {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
-        read_set::keys(&self.0)
+        list::items(&self.0, ListReader::key)
     }
 }

@@ -35,6 +35,7 @@ mod transaction;
 mod write;
 
 use elastickv_types::LogId;
+use serde::{Deserialize, Serialize};
 
 use crate::state::ClusterVersion;
 
@@ -60,9 +61,11 @@ pub use step::{
 pub use transaction::{TransactionCommand, TransactionPart};
 pub use write::{TimestampBounds, Write, WriteBatch, Writes, request_created_at};
 
-/// A command in a log entry. A node never skips an entry with an unknown opcode. It stops instead.
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// A command in a log entry. A node never skips an entry with an unknown command. It stops instead.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Command {
+    /// The stored name is short, because most entries contain it.
+    #[serde(rename = "W")]
     WriteBatch(WriteBatch),
     Ceiling(TimestampBounds),
     PreWrite(PreWriteCommand),

@@ -1,20 +1,15 @@
 //! The mutations of a write.
 //!
 //! ```text
-//! Mutation    bytes key = 1 (not empty) · bytes value = 2 · bool delete = 3 · fixed64 expire_at = 4
+//! Mutation    [key] deletes · [key, value] puts · [key, value, expire_at] puts a value that expires
 //! ```
-//!
-//! A deletion has neither a value nor an expiry time.
 
 use bytes::{Bytes, BytesMut};
 
-use crate::decode_fields::{DecodeError, FieldReader};
-use crate::encode_fields::{
-    fixed64_len, optional_part_len, part_len, put_fixed64, put_head, put_optional_part, put_part,
-};
+use crate::encoding::list::{self, ListReader, encoded_list};
 
-/// The field number of the mutations in a `Write` message.
-const FIELD: u8 = 6;
+/// The array header, the headers of the key and the value, and the expiry time take at most this much.
+const MAX_OVERHEAD_BYTES: usize = 1 + 5 + 5 + list::MAX_NUMBER_BYTES;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("a key is empty")]
@@ -55,41 +50,29 @@ impl<'a> Mutation<'a> {
     }
 
     fn put(&self, out: &mut BytesMut) {
-        let len = self.encoded_len();
-        out.reserve(part_len(len));
-        put_head(FIELD.into(), len, out);
-        put_part(1, self.key(), out);
-        match self {
-            Mutation::Put { value, expire_at, .. } => {
-                put_optional_part(2, value, out);
-                put_fixed64(4, *expire_at, out);
+        out.reserve(self.bytes() + MAX_OVERHEAD_BYTES);
+        match *self {
+            Mutation::Delete { key } => {
+                list::put_array_header(1, out);
+                list::put_bytes(key, out);
             }
-            Mutation::Delete { .. } => prost::encoding::bool::encode(3, &true, out),
-        }
-    }
-
-    fn encoded_len(&self) -> usize {
-        match self {
             Mutation::Put { key, value, expire_at } => {
-                part_len(key.len()) + optional_part_len(value.len()) + fixed64_len(*expire_at)
+                list::put_array_header(if expire_at == 0 { 2 } else { 3 }, out);
+                list::put_bytes(key, out);
+                list::put_bytes(value, out);
+                if expire_at != 0 {
+                    list::put_number(expire_at, out);
+                }
             }
-            Mutation::Delete { key } => part_len(key.len()) + 2,
         }
     }
 
-    fn read(raw: &'a [u8]) -> Result<Self, DecodeError> {
-        let mut fields = FieldReader::new(raw);
-        let (key, value) = (fields.part(1)?, fields.part(2)?);
-        let deletes = fields.flag(3)?;
-        let expire_at = fields.fixed64(4)?;
-        fields.end()?;
-        let key = key.filter(|key| !key.is_empty()).ok_or("a key is empty")?;
-        match (deletes, value, expire_at) {
-            (true, None, 0) => Ok(Mutation::Delete { key }),
-            (true, _, _) => Err(DecodeError::Invalid("a deletion has a value or an expiry time")),
-            (false, None, _) => Ok(Mutation::Put { key, value: &[], expire_at }),
-            (false, Some([]), _) => Err(DecodeError::Unknown),
-            (false, Some(value), _) => Ok(Mutation::Put { key, value, expire_at }),
+    pub(super) fn read(list: &mut ListReader<'a>) -> Option<Self> {
+        match list.array_header()? {
+            1 => Some(Mutation::Delete { key: list.key()? }),
+            2 => Some(Mutation::Put { key: list.key()?, value: list.bytes()?, expire_at: 0 }),
+            3 => Some(Mutation::Put { key: list.key()?, value: list.bytes()?, expire_at: list.number()? }),
+            _ => None,
         }
     }
 }
@@ -99,20 +82,15 @@ impl<'a> Mutation<'a> {
 #[debug("{:?}", self.iter().collect::<Vec<_>>())]
 pub struct Mutations(pub(super) Bytes);
 
-crate::serialized::encoded_list!(Mutations, Mutations::check);
+encoded_list!(Mutations, Mutation::read);
 
 impl Mutations {
     pub fn of<'a>(mutations: impl IntoIterator<Item = Mutation<'a>>) -> Result<Self, EmptyKey> {
         let mutations = Vec::from_iter(mutations);
-        let len = mutations.iter().map(|mutation| part_len(mutation.encoded_len())).sum();
+        let len = mutations.iter().map(|mutation| mutation.bytes() + MAX_OVERHEAD_BYTES).sum();
         let mut list = MutationsBuilder(BytesMut::with_capacity(len));
         mutations.into_iter().try_for_each(|mutation| list.push(mutation))?;
         Ok(list.build())
-    }
-
-    /// Checks that the input is a valid list of mutations and nothing else.
-    pub(super) fn check(list: &[u8]) -> Result<(), DecodeError> {
-        FieldReader::new(list).check_list(FIELD, Mutation::read)
     }
 
     /// Returns a slice that shares the list's memory.
@@ -129,8 +107,7 @@ impl Mutations {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = Mutation<'_>> {
-        let parts = FieldReader::new(&self.0).parts(FIELD);
-        parts.map(|part| Mutation::read(part).expect("the list was checked"))
+        list::items(&self.0, Mutation::read)
     }
 }
 

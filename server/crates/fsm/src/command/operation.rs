@@ -4,6 +4,7 @@
 //! since replicas could then decide differently.
 
 use elastickv_types::{LogId, LogIndex, OperationId, Purpose};
+use serde::{Deserialize, Serialize};
 
 use super::BoundedText;
 
@@ -19,8 +20,8 @@ use super::BoundedText;
     Debug,
     Default,
     derive_more::Display,
-    serde::Serialize,
-    serde::Deserialize,
+    Serialize,
+    Deserialize,
 )]
 pub struct UnixMillis(u64);
 
@@ -67,7 +68,7 @@ pub(super) fn uuid_created_at(id: &[u8; 16]) -> Option<UnixMillis> {
 }
 
 /// Identifies the operation of an entry, the user who requested the operation, and the reason.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct CommandOrigin {
     pub operation: OperationId,
     pub actor: ActorName,
@@ -76,16 +77,18 @@ pub struct CommandOrigin {
 }
 
 /// The kind of an operation, which determines the allowed steps.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, derive_more::Display)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, derive_more::Display, Serialize, Deserialize,
+)]
 #[display("{}", self.as_str())]
 pub enum OperationKind {
-    Bootstrap = 1,
-    EnableStorage = 2,
-    EnableRaft = 3,
-    Rotate = 4,
-    Rewrap = 5,
-    Close = 6,
-    Retire = 7,
+    Bootstrap,
+    EnableStorage,
+    EnableRaft,
+    Rotate,
+    Rewrap,
+    Close,
+    Retire,
 }
 
 impl OperationKind {
@@ -115,14 +118,6 @@ impl OperationKind {
         }
     }
 
-    pub fn from_u32(raw: u32) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.as_u32() == raw)
-    }
-
-    pub fn as_u32(self) -> u32 {
-        self as u32
-    }
-
     pub fn as_str(self) -> &'static str {
         match self {
             OperationKind::Bootstrap => "bootstrap",
@@ -136,16 +131,15 @@ impl OperationKind {
     }
 }
 
-/// The kind of a step. The values identify the kinds in log entries. `Bootstrap` has its own opcode and uses 0.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub enum StepKind {
-    Bootstrap = 0,
-    Install = 1,
-    Rewrap = 2,
-    Retire = 3,
-    EnableStorage = 4,
-    Activate = 6,
-    Close = 7,
+    Bootstrap,
+    Install,
+    Rewrap,
+    Retire,
+    EnableStorage,
+    Activate,
+    Close,
 }
 
 impl StepKind {
@@ -158,23 +152,15 @@ impl StepKind {
         Self::Activate,
         Self::Close,
     ];
-
-    pub fn from_u32(raw: u32) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.as_u32() == raw)
-    }
-
-    pub fn as_u32(self) -> u32 {
-        self as u32
-    }
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct OperationCommand {
     pub origin: CommandOrigin,
     pub phase: OperationPhase,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum OperationPhase {
     Begin {
         kind: OperationKind,
@@ -190,7 +176,7 @@ pub enum OperationPhase {
 }
 
 /// The explicit end of an operation. Usually the last step ends the operation, and this entry is not needed.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum OperationEnd {
     /// The operation succeeded. `changed` says whether it changed anything. `first` is the log index of the original
     /// change.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{UnixMillis, Writes};
 use crate::state::{PlacementSettings, ReplicaState};
 
-/// Opcode 20, only for the control group.
+/// Only for the control group.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug, Serialize, Deserialize)]
 pub enum CatalogCommand {
     Configure(PlacementSettings),
@@ -54,7 +54,7 @@ pub enum CatalogCommand {
     },
 }
 
-/// Opcode 21. The source group of a move *exports* keys, and the target group *imports* them.
+/// The source group of a move *exports* keys, and the target group *imports* them.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum OwnershipCommand {
     BeginImport {

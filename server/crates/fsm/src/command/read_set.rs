@@ -1,27 +1,19 @@
 //! The read set of a write: the keys and ranges that the client has read, and the timestamp of that read.
-//!
-//! ```text
-//! Write       … · fixed64 read_ts = 3 · repeated bytes read_keys = 4 (not empty) · repeated Span read_spans = 5 · …
-//! Span        bytes start = 1 · bytes end = 2 (omitted: unbounded)
-//! ```
 
 use bytes::{Bytes, BytesMut};
 use elastickv_types::{KeySpan, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::EmptyKey;
-use crate::decode_fields::{DecodeError, FieldReader};
-use crate::encode_fields::{optional_part_len, put_head, put_optional_part, put_part};
+use crate::encoding::list::{self, ListReader};
 
-/// The field numbers in a `Write` message.
-pub(super) const KEYS: u8 = 4;
-pub(super) const SPANS: u8 = 5;
+fn read_span<'a>(list: &mut ListReader<'a>) -> Option<KeySpan<'a>> {
+    list.array_header().filter(|fields| *fields == 2)?;
+    Some(KeySpan { start: list.bytes()?, end: list.bytes()? })
+}
 
-pub(super) fn read_span(raw: &[u8]) -> Result<KeySpan<'_>, DecodeError> {
-    let mut fields = FieldReader::new(raw);
-    let (start, end) = (fields.optional_part(1)?, fields.optional_part(2)?);
-    fields.end()?;
-    Ok(KeySpan { start, end })
+pub(super) fn is_valid(at: Timestamp, keys: &[u8], spans: &[u8]) -> bool {
+    at > Timestamp::ZERO && list::is_valid(keys, ListReader::key) && list::is_valid(spans, read_span)
 }
 
 /// Keys and ranges that were read at a timestamp, in encoded form.
@@ -39,11 +31,7 @@ impl TryFrom<(Timestamp, Bytes, Bytes)> for ReadSet {
     type Error = &'static str;
 
     fn try_from((at, keys, spans): (Timestamp, Bytes, Bytes)) -> Result<Self, Self::Error> {
-        let is_valid =
-            check_keys(&keys).is_ok() && FieldReader::new(&spans).check_list(SPANS, read_span).is_ok();
-        (is_valid && at > Timestamp::ZERO)
-            .then_some(Self { at, keys, spans })
-            .ok_or("the read set is invalid")
+        is_valid(at, &keys, &spans).then_some(Self { at, keys, spans }).ok_or("the read set is invalid")
     }
 }
 
@@ -58,12 +46,11 @@ impl ReadSet {
     }
 
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        keys(&self.keys)
+        list::items(&self.keys, ListReader::key)
     }
 
     pub fn spans(&self) -> impl Iterator<Item = KeySpan<'_>> {
-        let parts = FieldReader::new(&self.spans).parts(SPANS);
-        parts.map(|part| read_span(part).expect("the list was checked"))
+        list::items(&self.spans, read_span)
     }
 
     pub fn encoded_len(&self) -> usize {
@@ -90,10 +77,9 @@ impl ReadSetBuilder {
     }
 
     pub fn span(&mut self, span: KeySpan<'_>) {
-        let len = optional_part_len(span.start.len()) + optional_part_len(span.end.len());
-        put_head(SPANS.into(), len, &mut self.spans);
-        put_optional_part(1, span.start, &mut self.spans);
-        put_optional_part(2, span.end, &mut self.spans);
+        list::put_array_header(2, &mut self.spans);
+        list::put_bytes(span.start, &mut self.spans);
+        list::put_bytes(span.end, &mut self.spans);
     }
 
     /// Adds ranges and merges overlapping ones, so that no key is checked twice.
@@ -119,19 +105,8 @@ pub(super) fn put_key(key: &[u8], out: &mut BytesMut) -> Result<(), EmptyKey> {
     if key.is_empty() {
         return Err(EmptyKey);
     }
-    put_part(KEYS.into(), key, out);
+    list::put_bytes(key, out);
     Ok(())
-}
-
-/// Iterates over a list that [`check_keys`] has accepted.
-pub(super) fn keys(list: &[u8]) -> impl Iterator<Item = &[u8]> {
-    FieldReader::new(list).parts(KEYS)
-}
-
-/// Checks that the input is a valid list of keys and nothing else.
-pub(super) fn check_keys(list: &[u8]) -> Result<(), DecodeError> {
-    let check = |key: &[u8]| if key.is_empty() { Err("a key is empty".into()) } else { Ok(()) };
-    FieldReader::new(list).check_list(KEYS, check)
 }
 
 #[cfg(test)]

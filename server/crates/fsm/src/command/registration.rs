@@ -1,11 +1,12 @@
 //! Registrations of nodes that encrypt with a key.
 
 use elastickv_types::{FullNodeId, KeyId, LoadToken, LocalEpoch};
+use serde::{Deserialize, Serialize};
 
 use super::BoundedList;
 
 /// A *writer* is one run of a server process that encrypts with a key.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct EncryptionWriter {
     pub node: FullNodeId,
     pub epoch: LocalEpoch,
@@ -13,7 +14,7 @@ pub struct EncryptionWriter {
 }
 
 /// A row of the writer registry: this writer may encrypt with this key.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct WriterRegistryRow {
     pub key: KeyId,
     pub writer: EncryptionWriter,

@@ -1,15 +1,25 @@
 //! Steps: the changes that an operation makes to the control group's state.
 
 use elastickv_types::{Commitment, KekLabel, KeyId, LogId, LogIndex, Purpose, WrappedKey};
+use serde::{Deserialize, Serialize};
 
 use super::{BoundedList, Cohort, CommandOrigin, StepKind, UnixMillis};
 
 /// A data key encrypted with a KEK, and the label of that KEK.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(try_from = "(WrappedKey, KekLabel)")]
 pub struct KeyWrapping {
     wrapped: WrappedKey,
     /// The label is boxed to keep the struct small.
     kek: Box<KekLabel>,
+}
+
+impl TryFrom<(WrappedKey, KekLabel)> for KeyWrapping {
+    type Error = &'static str;
+
+    fn try_from((wrapped, kek): (WrappedKey, KekLabel)) -> Result<Self, Self::Error> {
+        Self::new(wrapped, kek).ok_or("the KEK label is too long or has control characters")
+    }
 }
 
 impl KeyWrapping {
@@ -41,7 +51,7 @@ pub const MAX_KEYS: usize = 256;
 /// after that year.
 pub const MAX_KEY_CREATION_TIME: UnixMillis = UnixMillis::new(253_370_764_800_000);
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NewKey {
     pub id: KeyId,
     pub wrapping: KeyWrapping,
@@ -50,7 +60,7 @@ pub struct NewKey {
     pub cohort: Cohort,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct BootstrapStep {
     pub storage: NewKey,
     pub raft: NewKey,
@@ -58,7 +68,7 @@ pub struct BootstrapStep {
     pub membership: LogId,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct InstallStep {
     pub purpose: Purpose,
     pub key: NewKey,
@@ -68,14 +78,14 @@ pub struct InstallStep {
 
 /// An existing key, encrypted with another KEK. The commitment (a hash of the key) proves that the key itself
 /// is unchanged.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RewrappedKey {
     pub key: KeyId,
     pub commitment: Commitment,
     pub wrapping: KeyWrapping,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RetireStep {
     pub key: KeyId,
     /// The expected log index at which the key was closed. If the actual index differs, the step is rejected.
@@ -83,7 +93,7 @@ pub struct RetireStep {
     pub membership: LogId,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum OperationStep {
     Bootstrap(Box<BootstrapStep>),
     Install(Box<InstallStep>),
@@ -95,7 +105,7 @@ pub enum OperationStep {
 }
 
 /// A step of an operation. If `last` is set, the step ends the operation.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StepCommand {
     pub origin: CommandOrigin,
     pub last: bool,
@@ -103,7 +113,7 @@ pub struct StepCommand {
 }
 
 /// Identifies a step within its operation, to detect a repeated step.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct StepId {
     pub kind: StepKind,
     /// The purpose of the new key, if the step installs one. The purpose is used instead of the key id, because each

@@ -14,7 +14,7 @@ pub enum TransactionPart {
     Locks { start_ts: Timestamp, keys: KeyList },
 }
 
-/// Opcode 22. `at` is a new timestamp from the leader's clock.
+/// `at` is a new timestamp from the leader's clock.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum TransactionCommand {
     /// A participant validates its part. It then protects the keys of the part until the transaction is settled.

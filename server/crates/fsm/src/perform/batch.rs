@@ -16,6 +16,7 @@ use super::locks::StoredTransactions;
 use super::requests::StoredRequests;
 use super::{AppliedState, MembershipRecord, PerformError, stored};
 use crate::command::{KeySpan, Mutation, Mutations, request_created_at};
+use crate::encoding::encode;
 use crate::keyspaces::GroupKeyspaces;
 use crate::plan::{ChangedKey, CommittedData, UnwrittenVersions, smaller_key};
 use crate::state::{
@@ -289,7 +290,7 @@ impl<'a> ApplyBatch<'a> {
     }
 
     pub fn set_membership(&mut self, record: &MembershipRecord) {
-        self.batch.put(self.store.keyspaces.meta(), stored::MEMBERSHIP, stored::membership(record));
+        self.batch.put(self.store.keyspaces.meta(), stored::MEMBERSHIP, encode(record));
         self.applied.state.membership = record.id;
     }
 
@@ -340,7 +341,7 @@ impl<'a> ApplyBatch<'a> {
                 None => self.batch.delete(meta, key.encode()),
             }
         }
-        self.batch.put(meta, stored::APPLIED, stored::applied(&self.applied));
+        self.batch.put(meta, stored::APPLIED, encode(&self.applied));
         FinishedBatch { batch: self.batch, applied: self.applied, tables: self.tables }
     }
 }

@@ -1,8 +1,8 @@
 //! Performs planned actions. All changes and the applied index are written in one atomic batch.
 //!
 //! ```text
-//! keyspace gN.meta   key "applied"      → protobuf Applied
-//!                    key "membership"   → protobuf StoredMembership
+//! keyspace gN.meta   key "applied"      → AppliedState
+//!                    key "membership"   → MembershipRecord
 //!                    keys "e/…"         → the encryption state, one record per key, writer and operation
 //!                    keys "s/…"         → results of requests
 //!                    keys "t/…"         → ended transactions
@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use elastickv_engine::{Engine, View};
 use elastickv_types::{FullNodeId, GroupId, LogId};
+use serde::{Deserialize, Serialize};
 
 use crate::keyspaces::{Generation, GroupKeyspaces};
 use crate::state::{GroupState, GroupTables, StateRecordError};
@@ -28,7 +29,6 @@ pub use batch::{ApplyBatch, FinishedBatch, GroupStore, KeyringUpdates};
 pub use locks::StoredTransactions;
 pub(crate) use locks::read_lock;
 pub use requests::StoredRequests;
-pub(crate) use stored::admitted_from_wire;
 pub use stored::{read_applied, read_cluster_version, read_membership};
 
 /// A local error: this node cannot apply a committed entry.
@@ -45,7 +45,7 @@ pub enum PerformError {
 }
 
 /// The applied index of a replica and the state at that index.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct AppliedState {
     pub last: Option<LogId>,
     pub generation: Generation,
@@ -60,7 +60,7 @@ impl AppliedState {
 }
 
 /// The membership at the applied index. The consensus crate defines the encoding of `body`.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct MembershipRecord {
     pub id: Option<LogId>,
     pub body: Bytes,

@@ -6,7 +6,8 @@ use elastickv_test_support::memory_files::MemoryFiles;
 use elastickv_types::{GroupId, RequestId, Timestamp};
 
 use super::*;
-use crate::state::{CommitPosition, LogEncryption, RequestTable, TransactionOutcome};
+use crate::command::UnixMillis;
+use crate::state::{CommitPosition, GroupState, LogEncryption, RequestTable, TransactionOutcome};
 use crate::tests::fixtures::*;
 
 const END_BYTES: usize = 29;
@@ -234,31 +235,19 @@ fn sections_match_their_documentation() {
     assert_eq!(hex::encode(&whole[start..whole.len() - END_BYTES]), hex::encode(sections));
 }
 
-/// Encodes a state section, modifies its bytes with `change`, and decodes the result.
-fn decoded(change: impl FnOnce(&mut Vec<u8>)) -> Result<SnapshotHead, String> {
-    let mut raw = cut_over().encode();
-    change(&mut raw);
-    SnapshotHead::decode(&raw.into())
-}
-
 /// If unknown fields were ignored, the replica would continue without a part of the state.
 #[test]
 fn unknown_fields_in_the_state_are_rejected() {
-    assert_eq!(decoded(|_| {}), Ok(cut_over()));
-    let unknown = "the state has a field that this build does not support";
-    let first_record = |raw: &[u8]| raw.windows(4).position(|at| at[0] == 0x7a && at[2..] == *b"\x0a\x09");
-    assert_eq!(decoded(|raw| raw.extend(UNKNOWN_FIELD)).unwrap_err(), unknown, "after the records");
-    let before = decoded(|raw| {
-        let at = first_record(raw).unwrap();
-        raw.splice(at..at, UNKNOWN_FIELD);
-    });
-    assert_eq!(before.unwrap_err(), unknown, "before its records");
-    let within = decoded(|raw| {
-        let at = first_record(raw).unwrap();
-        raw[at + 1] += 3;
-        raw.extend(UNKNOWN_FIELD);
-    });
-    assert_eq!(within.unwrap_err(), unknown, "within a record");
-    let empty = decoded(|raw| raw.extend([0x7a, 0x00]));
-    assert_eq!(empty.unwrap_err(), "a record has no key or no value");
+    let head = cut_over();
+    assert_eq!(SnapshotHead::decode(&head.encode()), Ok(head.clone()));
+    assert!(SnapshotHead::decode(&with_extra_field(&head.encode(), 0)).is_err(), "after the records");
+    let end = 1 + encoding::encode(&head).len();
+    let (fields, records) = (head.encode().slice(..end), head.encode().slice(end..));
+    let longer = [with_extra_field(&fields, 1), records].concat();
+    assert!(SnapshotHead::decode(&longer.into()).is_err(), "before the records");
+}
+
+#[test]
+fn the_state_section_has_the_documented_encoding() {
+    assert_eq!(hex::encode(cut_over().encode()), hex::encode(documented("state")));
 }

@@ -238,7 +238,7 @@ impl GroupState {
         }
     }
 
-    fn raft_mut(&mut self) -> &mut LogEncryption {
+    pub(super) fn raft_mut(&mut self) -> &mut LogEncryption {
         Arc::make_mut(&mut self.raft)
     }
 

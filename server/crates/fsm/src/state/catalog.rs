@@ -248,11 +248,6 @@ impl Catalog {
         }
     }
 
-    /// The ids of the ranges that have a record, in ascending order. The initial range has no record.
-    pub(super) fn stored_ranges(&self) -> impl Iterator<Item = RangeId> {
-        self.ranges.starts.keys().copied().filter(|_| self.is_changed())
-    }
-
     /// Adds the ranges to a decoded catalog. Returns `None` unless they cover each key exactly once.
     pub(super) fn with_ranges(mut self, ranges: Vec<RangeDescriptor>) -> Option<Self> {
         let count = ranges.len();

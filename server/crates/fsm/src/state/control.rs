@@ -1,6 +1,7 @@
 //! State that only the control group has.
 
 use elastickv_types::{FullNodeId, KeyId, LocalEpoch, LogIndex, OperationId, Purpose};
+use serde::{Deserialize, Serialize};
 
 use super::{
     ClusterVersion, EncryptionStage, JobPhase, KeyRows, OperationHistory, Rejection, RewriteJob,
@@ -8,13 +9,18 @@ use super::{
 };
 use crate::command::WriterRegistryRow;
 
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+/// The skipped fields are stored in records of their own.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ControlState {
+    #[serde(skip)]
     pub cluster_version: ClusterVersion,
     pub stage: EncryptionStage,
+    #[serde(skip)]
     pub keys: KeyRows,
+    #[serde(skip)]
     pub writers: WriterRegistry,
     pub running: Option<RunningOperation>,
+    #[serde(skip)]
     pub job: Option<RewriteJob>,
     pub history: OperationHistory,
     /// The index of the last entry that changed the keys or the encryption stage. A node uses this index to

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use elastickv_types::{LogIndex, OperationId};
+use serde::{Deserialize, Serialize};
 
 use super::{ChangeResult, Rejection};
 use crate::command::{ActorName, OperationKind, ReasonText, UnixMillis, operation_created_at};
@@ -25,7 +26,7 @@ const MAX_RECORDS: usize = 20_000;
 /// The result of an operation. It is returned again if the operation is repeated.
 pub type OperationResult = Result<ChangeResult, Rejection>;
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct OperationRecord {
     pub operation: OperationId,
     pub kind: OperationKind,
@@ -35,9 +36,11 @@ pub struct OperationRecord {
     pub outcome: OperationResult,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct OperationHistory {
+    #[serde(skip)]
     records: BTreeMap<LogIndex, Arc<OperationRecord>>,
+    #[serde(skip)]
     by_operation: BTreeMap<OperationId, LogIndex>,
     newest: UnixMillis,
     /// The creation time of the newest operation whose record was deleted.
@@ -99,7 +102,7 @@ impl OperationHistory {
         self.forgotten = self.forgotten.max(operation_created_at(&record.operation));
     }
 
-    /// Restores the values that cannot be computed from the records.
+    #[cfg(test)]
     pub(super) fn restore(&mut self, newest: UnixMillis, forgotten: Option<UnixMillis>) {
         self.newest = newest;
         self.forgotten = forgotten;

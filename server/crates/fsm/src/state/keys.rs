@@ -10,10 +10,11 @@
 use std::collections::BTreeMap;
 
 use elastickv_types::{Commitment, KeyId, LogIndex, Purpose};
+use serde::{Deserialize, Serialize};
 
 use crate::command::{KeyWrapping, UnixMillis};
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::Display)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::Display, Serialize, Deserialize)]
 #[display("{}", self.as_str())]
 pub enum KeyState {
     /// All nodes know the key, but they do not encrypt with it yet.
@@ -43,28 +44,6 @@ impl KeyState {
         }
     }
 
-    /// The log indexes at which the key was closed and retired.
-    pub(super) fn indexes(self) -> [Option<LogIndex>; 2] {
-        match self {
-            KeyState::Installed | KeyState::Active | KeyState::Retiring => [None, None],
-            KeyState::Closed { at } => [Some(at), None],
-            KeyState::Retired { closed, at } => [Some(closed), Some(at)],
-        }
-    }
-
-    /// Builds a state from its number and the log indexes at which the key was closed and retired. Returns
-    /// `None` for an invalid combination.
-    pub(super) fn of(state: u32, closed: Option<LogIndex>, retired: Option<LogIndex>) -> Option<Self> {
-        match (state, closed, retired) {
-            (1, None, None) => Some(KeyState::Installed),
-            (2, None, None) => Some(KeyState::Active),
-            (3, None, None) => Some(KeyState::Retiring),
-            (4, Some(at), None) => Some(KeyState::Closed { at }),
-            (5, Some(closed), Some(at)) => Some(KeyState::Retired { closed, at }),
-            _ => None,
-        }
-    }
-
     pub fn as_str(self) -> &'static str {
         match self {
             KeyState::Installed => "installed",
@@ -85,7 +64,7 @@ impl KeyState {
     }
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct KeyRow {
     pub purpose: Purpose,
     pub state: KeyState,

@@ -29,6 +29,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use elastickv_types::{GroupId, LogId, LogIndex, Timestamp};
+use serde::{Deserialize, Serialize};
 
 use crate::command::UnixMillis;
 
@@ -64,7 +65,9 @@ pub struct GroupTables {
 }
 
 /// The state that planning depends on. All replicas have the same state at the same log index.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+///
+/// The skipped fields are stored in records of their own.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct GroupState {
     /// Timestamp of the last write. Later writes need a higher timestamp.
     pub last_commit_ts: Timestamp,
@@ -79,13 +82,19 @@ pub struct GroupState {
     /// The results of transactions that started up to this time may have been deleted. `None` if no result was deleted.
     pub transaction_horizon: Option<Timestamp>,
     /// Log id of the membership in effect.
+    #[serde(skip)]
     pub membership: Option<LogId>,
+    #[serde(skip)]
     pub raft: Arc<LogEncryption>,
     /// The state that only the control group has. It is `None` in all other groups.
+    #[serde(skip)]
     pub control: Option<Arc<ControlState>>,
     /// Only the catalog of the control group is used. In other groups, it keeps its initial value.
+    #[serde(skip)]
     pub catalog: Arc<Catalog>,
+    #[serde(skip)]
     pub ownership: Arc<Ownership>,
+    #[serde(skip)]
     pub transactions: Arc<CrossGroupTransactions>,
 }
 

@@ -1,11 +1,12 @@
 //! The running operation.
 
 use elastickv_types::{KeyId, LogIndex, Purpose};
+use serde::{Deserialize, Serialize};
 
 use crate::command::{BoundedList, CommandOrigin, MAX_KEYS, OperationKind, StepId, StepKind, UnixMillis};
 
 /// The result of a step or an operation. For a retry, `first` is the log index of the first attempt.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ChangeResult {
     pub changed: bool,
     pub first: LogIndex,
@@ -16,7 +17,7 @@ pub struct ChangeResult {
 /// The completed steps of an operation. The limit allows one step for each key of the cluster.
 pub type CompletedSteps = BoundedList<(StepId, ChangeResult), MAX_KEYS>;
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RunningOperation {
     /// The origin of the entry that began the operation.
     pub origin: CommandOrigin,

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use elastickv_types::{
     FullNodeId, KeyId, LocalEpoch, LogId, LogIndex, OperationId, Purpose, Timestamp, TransactionId,
 };
+use serde::{Deserialize, Serialize};
 
 use crate::command::{MAX_KEYS, OperationKind, ReasonText, RefusalName, UnixMillis};
 use crate::state::KeyState;
@@ -49,28 +50,24 @@ impl std::fmt::Debug for WriteRejection {
 }
 
 /// The key state that a step requires.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::Display)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::Display, Serialize, Deserialize)]
 pub enum RequiredKeyState {
     #[display("installed")]
-    Installed = 1,
+    Installed,
     #[display("active")]
-    Active = 2,
+    Active,
     #[display("retiring")]
-    Retiring = 3,
+    Retiring,
     #[display("closed")]
-    Closed = 4,
+    Closed,
     /// Any state except retired.
     #[display("not retired")]
-    Held = 6,
+    Held,
 }
 
-impl RequiredKeyState {
-    pub(crate) const ALL: [Self; 5] =
-        [Self::Installed, Self::Active, Self::Retiring, Self::Closed, Self::Held];
-}
-
-/// Why a registration, an operation or a job was rejected.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+/// Why a registration, an operation or a job was rejected. The history stores the variant and not the error text,
+/// because texts can differ between the builds of replicas.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum Rejection {
     #[error("only the control group can decide this")]
     NotControlGroup,
@@ -156,4 +153,62 @@ pub enum Rejection {
     UnknownJob { job: OperationId },
     #[error("job {job} ended at log index {since}")]
     JobOver { job: OperationId, since: LogIndex },
+}
+
+macro_rules! rejection_codes {
+    ($($code:literal $name:ident,)*) => {
+        impl Rejection {
+            /// The number that identifies the rejection in answers. It never changes.
+            pub fn code(&self) -> u32 {
+                match self {
+                    Rejection::Refused { .. } => 13,
+                    $(Rejection::$name { .. } => $code,)*
+                }
+            }
+
+            /// The machine-readable name.
+            pub fn name(&self) -> &str {
+                match self {
+                    Rejection::Refused { name, .. } if name.as_str().is_empty() => "Refused",
+                    Rejection::Refused { name, .. } => name.as_str(),
+                    $(Rejection::$name { .. } => stringify!($name),)*
+                }
+            }
+        }
+    };
+}
+
+rejection_codes! {
+    1 NotControlGroup,
+    2 LocalEpochRollback,
+    3 NodeIdCollision,
+    4 OperationRunning,
+    5 OperationNotRunning,
+    6 OperationIdExpired,
+    7 OperationIdUntimed,
+    8 OperationIdAhead,
+    9 OperationIdReused,
+    10 StepNotOfOperation,
+    11 DeadlineNotReached,
+    12 DeadlinePassed,
+    14 MembershipChanged,
+    15 NotBootstrapped,
+    16 BootstrappedOtherwise,
+    17 UnknownKey,
+    18 KeyIdUsed,
+    19 KeyStateWrong,
+    20 KeyPurposeWrong,
+    21 CloseIndexWrong,
+    22 NotInKeyFloor,
+    23 FloorHoldsOwnKey,
+    24 RewrapIncomplete,
+    25 RewrapTwice,
+    26 CommitmentWrong,
+    27 TooManyKeys,
+    28 CreatedTooLate,
+    29 FloorBeforeCutover,
+    30 RowsNotSealed,
+    31 JobRunning,
+    32 UnknownJob,
+    33 JobOver,
 }

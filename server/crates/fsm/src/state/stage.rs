@@ -12,11 +12,12 @@
 //! log index of the original transition.
 
 use elastickv_types::LogIndex;
+use serde::{Deserialize, Serialize};
 
 use super::Rejection;
 
 /// The stage of a cluster. The fields are the indexes of the milestones in the control group's log.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum EncryptionStage {
     #[default]
     Cleartext,

@@ -83,7 +83,7 @@ impl PreparedTransaction {
     /// An upper limit for the encoded size.
     pub(crate) fn bytes(&self) -> usize {
         let bounds = self.read_spans.iter().flat_map(|span| [&span.start, &span.end]);
-        64 + self.writes.iter().chain(&self.read_keys).chain(bounds).map(|key| key.len() + 3).sum::<usize>()
+        96 + self.writes.iter().chain(&self.read_keys).chain(bounds).map(|key| key.len() + 4).sum::<usize>()
     }
 }
 

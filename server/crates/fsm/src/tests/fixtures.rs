@@ -6,7 +6,7 @@ use elastickv_types::*;
 
 use crate::*;
 
-const PAGES: [&str; 7] = [
+pub const PAGES: [&str; 7] = [
     include_str!("../../../../../docs/formats/log-entry.md"),
     include_str!("../../../../../docs/formats/encryption-commands.md"),
     include_str!("../../../../../docs/formats/encryption-state.md"),
@@ -16,8 +16,13 @@ const PAGES: [&str; 7] = [
     include_str!("../../../../../docs/formats/state.md"),
 ];
 
-/// An encoded protobuf field that is unknown to all messages.
-pub const UNKNOWN_FIELD: [u8; 3] = [0x98, 0x06, 0x01];
+/// An encoded array with one more field, as a later build could write it. The array starts at the index `array`.
+pub fn with_extra_field(raw: &[u8], array: usize) -> Bytes {
+    let mut longer = [raw, &[1]].concat();
+    assert_eq!(longer[array] & 0xf0, 0x90, "there is no array");
+    longer[array] += 1;
+    longer.into()
+}
 
 /// Returns the bytes of the hexadecimal example with this name in the format documentation.
 pub fn documented(name: &str) -> Bytes {

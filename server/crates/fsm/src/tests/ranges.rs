@@ -143,6 +143,10 @@ impl Group {
     }
 }
 
+fn is_range_record(key: &[u8]) -> bool {
+    matches!(StateRecordKey::decode(key), Some(StateRecordKey::Ranges(_)))
+}
+
 #[test]
 fn commands_and_records_match_the_documented_bytes() {
     for (name, command) in samples() {
@@ -151,16 +155,15 @@ fn commands_and_records_match_the_documented_bytes() {
     }
     let mut control = Group::new(GroupId::CONTROL);
     assert!(
-        control.state().records().all(|(key, _)| !key.starts_with(b"e/x/")),
+        control.state().records().all(|(key, _)| !is_range_record(&key)),
         "an unchanged catalog has no records"
     );
     control.catalog(split("m", None)).unwrap();
     control.step(stage(300, part(None, "k"))).unwrap();
-    let record =
-        |key: &[u8]| control.state().records().find(|(found, _)| found == key).map(|(_, value)| value);
-    assert_eq!(record(b"e/x/c"), Some(documented("catalog")));
-    assert_eq!(record(b"e/x/r\0\0\0\0\0\0\0\x02"), Some(documented("range")));
-    assert_eq!(record(b"e/x/s\0\0\0\0\0\0\0\x05"), Some(documented("staged")));
+    let record = |key| control.state().record(StateRecordKey::Ranges(key));
+    assert_eq!(record(RangeRecordKey::Catalog), Some(documented("catalog")));
+    assert_eq!(record(RangeRecordKey::Range(RangeId::new(2))), Some(documented("range")));
+    assert_eq!(record(RangeRecordKey::Staged(TransactionId::new(5))), Some(documented("staged")));
 }
 
 #[test]
@@ -169,7 +172,7 @@ fn a_catalog_that_has_lost_a_range_is_rejected() {
     control.catalog(split("m", None)).unwrap();
     let records: Vec<(Bytes, Bytes)> = control.state().records().collect();
     assert!(GroupState::from_records(GroupId::CONTROL, records.clone()).is_ok());
-    for (lost, _) in records.iter().filter(|(key, _)| key.starts_with(b"e/x/")) {
+    for (lost, _) in records.iter().filter(|(key, _)| is_range_record(key)) {
         let rest = records.iter().filter(|(key, _)| key != lost).cloned();
         assert!(GroupState::from_records(GroupId::CONTROL, rest).is_err(), "{lost:?}");
     }

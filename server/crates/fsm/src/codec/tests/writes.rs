@@ -46,110 +46,56 @@ pub fn resolve() -> Command {
     Command::Resolve(ResolveCommand { at: COMMIT_TS, start_ts: START_TS, commit: true, keys })
 }
 
-fn batch(message: &[u8]) -> Result<Command, CodecError> {
-    decode_payload([&[1, 0, 0, 1], message].concat().into())
+fn bin(bytes: &[u8]) -> Vec<u8> {
+    [&[0xc4, u8::try_from(bytes.len()).unwrap()], bytes].concat()
 }
 
-fn part(field: u8, bytes: &[u8]) -> Vec<u8> {
-    [&[field << 3 | 2, u8::try_from(bytes.len()).unwrap()], bytes].concat()
-}
-
-fn fixed64(field: u8, value: u64) -> Vec<u8> {
-    [&[field << 3 | 1][..], &value.to_le_bytes()].concat()
-}
-
-/// Decodes a batch that contains one write with these fields.
-fn write(fields: &[u8]) -> Result<Command, CodecError> {
-    batch(&part(3, fields))
-}
-
-fn mutation(fields: &[u8]) -> Result<Command, CodecError> {
-    write(&part(6, fields))
-}
-
-const UNKNOWN: Result<Command, CodecError> = Err(CodecError::Unknown { opcode: 0 });
-
-fn invalid(reason: &'static str) -> Result<Command, CodecError> {
-    Err(CodecError::Invalid { opcode: 0, reason })
-}
-
-/// If a batch had two valid encodings, decoding an entry and encoding it again could change its bytes.
-#[test]
-fn non_canonical_write_batches_are_rejected() {
-    assert!(mutation(&[0x0a, 1, b'k']).is_ok());
-    assert!(mutation(&[0x0a, 1, b'k', 0x12, 1, b'v']).is_ok());
-    assert!(mutation(&[0x0a, 1, b'k', 0x18, 1]).is_ok());
-    assert!(mutation(&[&[0x0a, 1, b'k'][..], &fixed64(4, 9)].concat()).is_ok());
-    let zero = fixed64(4, 0);
-    for other in [
-        &[0x0a, 1, b'k', 0x12, 0][..],           // an empty value must be omitted
-        &[0x0a, 1, b'k', 0x18, 0],               // a false flag must be omitted
-        &[0x0a, 1, b'k', 0x18, 2],               // a flag must be 0 or 1
-        &[0x0a, 0x81, 0, b'k'],                  // this length must take one byte
-        &[0x0a, 1, b'k', 0x0a, 1, b'k'],         // the key must not occur twice
-        &[0x0a, 1, b'k', 0x28, 1],               // field 5 is unknown
-        &[&[0x0a, 1, b'k'], &zero[..]].concat(), // an expiry of zero must be omitted
-    ] {
-        assert_eq!(mutation(other), UNKNOWN, "{other:x?}");
-    }
-    for number in [1, 3] {
-        assert_eq!(write(&fixed64(number, 0)), UNKNOWN, "a timestamp of zero must be omitted");
-    }
-    for number in [1, 2] {
-        assert_eq!(batch(&fixed64(number, 0)), UNKNOWN, "a bound of zero must be omitted");
-    }
-    assert_eq!(batch(&[fixed64(2, 1), fixed64(1, 1)].concat()), UNKNOWN, "bounds in another order");
-    let reads = |fields: &[u8]| write(&[&fixed64(3, 5), fields].concat());
-    let key = part(6, &[0x0a, 1, b'k']);
-    for other in [
-        part(5, &part(1, b"")),                            // an empty start must be omitted
-        part(5, &part(2, b"")),                            // an empty end must be omitted
-        part(5, &[part(2, b"b"), part(1, b"a")].concat()), // the start must come before the end
-        [part(5, b""), part(4, b"k")].concat(),            // keys must come before spans
-        [key.clone(), part(4, b"k")].concat(),             // keys must come before mutations
-        [part(4, b"k"), part(2, &[0x11; 16])].concat(),
-        [key, fixed64(1, 5)].concat(),
-    ] {
-        assert_eq!(reads(&other), UNKNOWN, "{other:x?}");
-    }
+fn is_valid<T: serde::Serialize + serde::de::DeserializeOwned>(list: &[u8]) -> bool {
+    encoding::decode::<T>(&bin(list)).is_ok()
 }
 
 #[test]
-fn invalid_writes_are_rejected_with_a_reason() {
-    assert_eq!(mutation(&[0x12, 1, b'v']), invalid("a key is empty"));
-    assert_eq!(mutation(&[0x0a, 0]), invalid("a key is empty"));
-    let both = "a deletion has a value or an expiry time";
-    assert_eq!(mutation(&[0x0a, 1, b'k', 0x12, 1, b'v', 0x18, 1]), invalid(both));
-    assert_eq!(mutation(&[&[0x0a, 1, b'k', 0x18, 1][..], &fixed64(4, 9)].concat()), invalid(both));
-    for len in [0, 15, 17] {
-        assert_eq!(write(&part(2, &[0x11; 17][..len])), invalid("the request id does not have 16 bytes"));
+fn invalid_lists_are_rejected() {
+    let delete = [0x91, 0xc4, 1, b'k'];
+    assert!(is_valid::<Mutations>(&delete) && is_valid::<KeyList>(&bin(b"k")));
+    assert!(!is_valid::<KeyList>(&bin(b"")));
+    let unknown_field = [0x94, 0xc4, 1, b'k', 0xc4, 0, 1, 1];
+    for invalid in [&[0x91, 0xc4, 0][..], &delete[..3], &[0x90], &unknown_field] {
+        assert!(!is_valid::<Mutations>(invalid), "{invalid:x?}");
     }
-    let untimed = "a read set has no timestamp";
-    assert_eq!(write(&part(4, b"k")), invalid(untimed));
-    assert_eq!(write(&part(5, b"")), invalid(untimed));
-    assert_eq!(write(&[fixed64(3, 5), part(4, b"")].concat()), invalid("a key is empty"));
+
+    let write = |header: u8, request: &[u8], mutations: &[u8], rest: &[u8]| {
+        is_valid::<Writes>(&[&[header, 5], &bin(request)[..], &bin(mutations), rest].concat())
+    };
+    assert!(write(0x93, &[0x11; 16], &delete, &[]));
+    assert!(!write(0x93, &[0x11; 15], &delete, &[]) && !write(0x93, &[], &unknown_field, &[]));
+    assert!(!write(0x94, &[], &delete, &[1]), "an unknown field");
+    let reads = |at: u8, keys: &[u8], spans: &[u8]| {
+        write(0x96, &[], &[], &[vec![at], bin(keys), bin(spans)].concat())
+    };
+    assert!(reads(1, &bin(b"k"), &[0x92, 0xc4, 0, 0xc4, 0]));
+    assert!(!reads(0, &bin(b"k"), &[]) && !reads(1, &bin(b""), &[]) && !reads(1, &[], &delete));
+}
+
+#[test]
+fn invalid_lists_cannot_be_built() {
     assert_eq!(Mutations::of([Mutation::Delete { key: b"" }]), Err(EmptyKey));
+    assert_eq!(KeyList::of([&b""[..]]), Err(EmptyKey));
     assert!(ReadSet::builder(Timestamp::ZERO).is_none());
     assert_eq!(ReadSet::builder(timestamp(1)).unwrap().key(b""), Err(EmptyKey));
 }
 
 #[test]
-fn non_canonical_transactions_are_rejected() {
-    let read = |opcode: u8, message: &[u8]| decode_payload([&[1, 0, opcode, 1], message].concat().into());
-    let unknown = |opcode| Err(CodecError::Unknown { opcode });
-    let key = part(4, b"k");
-    for number in [1, 2, 3] {
-        assert_eq!(read(0x10, &fixed64(number, 0)), unknown(0x10));
+fn decoded_values_share_the_memory_of_the_entry() {
+    for command in [plain(), prewrite()] {
+        let payload = encode_payload(&command);
+        let mutations = match decode_payload(payload.clone()).unwrap() {
+            Command::WriteBatch(batch) => batch.writes.iter().next().unwrap().mutations,
+            Command::PreWrite(command) => command.mutations,
+            other => panic!("{other:?}"),
+        };
+        assert!(mutations.iter().all(|mutation| payload.as_ptr_range().contains(&mutation.key().as_ptr())));
     }
-    assert_eq!(read(0x10, &[fixed64(2, 1), fixed64(1, 1)].concat()), unknown(0x10));
-    assert_eq!(read(0x10, &key), unknown(0x10));
-    assert_eq!(read(0x11, &[0x18, 0]), unknown(0x11));
-    assert_eq!(read(0x11, &[&key[..], &[0x18, 1]].concat()), unknown(0x11));
-    assert_eq!(read(0x11, &part(6, &part(1, b"k"))), unknown(0x11));
-    let empty = |opcode| Err(CodecError::Invalid { opcode, reason: "a key is empty" });
-    assert_eq!(read(0x11, &part(4, b"")), empty(0x11));
-    assert_eq!(read(0x10, &part(6, &part(1, b""))), empty(0x10));
-    assert_eq!(KeyList::of([&b""[..]]), Err(EmptyKey));
 }
 
 fn all_kinds_of_mutations() -> Mutations {
@@ -183,7 +129,7 @@ fn write_batches_survive_a_round_trip() {
     {
         let batch = WriteBatch { bounds, writes: Writes::of(&writes) };
         let payload = encode_payload(&Command::WriteBatch(batch.clone()));
-        assert_eq!(payload.len(), 4 + batch.encoded_len());
+        assert!(payload.len() <= HEAD_BYTES + batch.writes.encoded_len());
         let Ok(Command::WriteBatch(read)) = decode_payload(payload) else { panic!("it does not decode") };
         assert_eq!(read.bounds, bounds);
         assert_eq!(read.writes.iter().collect::<Vec<_>>(), writes);

@@ -1,113 +1,146 @@
 //! Reads the records of the state and checks their consistency.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::{Buf, Bytes};
-use elastickv_types::{FullNodeId, GroupId, LoadToken, LocalEpoch, LogIndex, Purpose};
+use bytes::Bytes;
+use elastickv_types::{GroupId, Purpose};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
-use super::ranges::RangeLoader;
-use super::{RangeRecordKey, StateRecordError, StateRecordKey, message};
-use crate::codec::fields::FieldResult;
+use super::{RangeRecordKey, StateRecordError, StateRecordKey};
 use crate::command::{EncryptionWriter, MAX_KEY_CREATION_TIME, MAX_KEYS};
-use crate::state::{ControlState, GroupState, KeyState, LogEncryption};
+use crate::encoding;
+use crate::state::{
+    Catalog, ControlState, GroupState, KeyState, OperationRecord, Ownership, RangeDescriptor,
+};
+
+/// An error shows at most this much of a damaged key.
+const MAX_SHOWN_KEY_BYTES: usize = 40;
+
+fn error_at(key: StateRecordKey, reason: impl Into<String>) -> StateRecordError {
+    StateRecordError { key: format!("{key:?}"), reason: reason.into() }
+}
 
 impl GroupState {
-    /// Builds a group's state from its records, which have to be ordered by key. If a record is missing, its
-    /// part of the state keeps the initial value.
     pub fn from_records(
         group: GroupId,
         records: impl IntoIterator<Item = (Bytes, Bytes)>,
     ) -> Result<Self, StateRecordError> {
-        let mut loader = StateLoader::default();
-        let mut last = Bytes::new();
-        for (key, value) in records {
-            let at = |reason| StateRecordError::at(&key, reason);
-            if key <= last {
-                return Err(at("is out of order"));
+        Self::default().with_records(group, records)
+    }
+
+    /// Completes a decoded state with the parts that have their own records.
+    pub(crate) fn with_records(
+        self,
+        group: GroupId,
+        records: impl IntoIterator<Item = (Bytes, Bytes)>,
+    ) -> Result<Self, StateRecordError> {
+        let mut sorted = BTreeMap::new();
+        for (raw, value) in records {
+            let key = StateRecordKey::decode(&raw).ok_or_else(|| StateRecordError {
+                key: raw.get(..MAX_SHOWN_KEY_BYTES).unwrap_or(&raw).escape_ascii().to_string(),
+                reason: "is not supported by this build".to_owned(),
+            })?;
+            if sorted.insert(key, value).is_some() {
+                return Err(error_at(key, "exists twice"));
             }
-            let record_key =
-                StateRecordKey::decode(&key).ok_or_else(|| at("is not supported by this build"))?;
-            loader.read_record(record_key, value).map_err(at)?;
-            last = key;
         }
-        loader.finish(group)
+        let mut loader = StateLoader { state: self, control: None, catalog: None, ranges: Vec::new() };
+        loader.state.ownership = Arc::new(Ownership::initial(group));
+        for (key, value) in sorted {
+            loader.read_record(key, &value).map_err(|reason| error_at(key, reason))?;
+        }
+        loader.finish(group).map_err(|(key, reason)| error_at(key, reason))
     }
 }
 
-#[derive(Default)]
 struct StateLoader {
-    raft: LogEncryption,
-    control: ControlState,
-    /// The content of the control record.
-    head: Option<ControlState>,
-    ranges: RangeLoader,
+    state: GroupState,
+    control: Option<ControlState>,
+    catalog: Option<Catalog>,
+    ranges: Vec<RangeDescriptor>,
+}
+
+fn decode<T: Serialize + DeserializeOwned>(raw: &[u8]) -> Result<T, String> {
+    encoding::decode(raw).map_err(|error| format!("cannot be decoded: {error}"))
+}
+
+/// Decodes a value that must meet a condition.
+fn decode_if<T: Serialize + DeserializeOwned>(
+    raw: &[u8],
+    is_valid: impl FnOnce(&T) -> bool,
+    reason: &str,
+) -> Result<T, String> {
+    Some(decode(raw)?).filter(is_valid).ok_or_else(|| reason.to_owned())
 }
 
 impl StateLoader {
-    fn read_record(&mut self, key: StateRecordKey, value: Bytes) -> FieldResult<()> {
+    fn read_record(&mut self, key: StateRecordKey, raw: &[u8]) -> Result<(), String> {
+        let control = self.control.as_mut().ok_or("exists without the record Control");
         match key {
-            StateRecordKey::Cutover => self.raft.cutover = Some(index(&value)?),
-            StateRecordKey::Floor(key) => {
-                self.raft.floor.insert(key, index(&value)?);
-            }
-            StateRecordKey::Sealed(key) => {
-                self.raft.last_sealed.insert(key, index(&value)?);
-            }
-            StateRecordKey::Control => self.head = Some(message::read_control(value)?),
-            StateRecordKey::Ranges(key) => self.ranges.read_record(key, &value)?,
-            StateRecordKey::ClusterVersion => {
-                self.control.cluster_version =
-                    crate::serialized::decode(&value).ok_or("cannot be decoded")?;
-            }
-            StateRecordKey::Job => self.control.job = Some(message::read_job(value)?),
-            StateRecordKey::Key(key) => self.control.keys.put(key, message::read_key_row(value)?),
+            StateRecordKey::Cutover => self.state.raft_mut().cutover = Some(decode(raw)?),
+            StateRecordKey::Floor(key) => _ = self.state.raft_mut().floor.insert(key, decode(raw)?),
+            StateRecordKey::Sealed(key) => _ = self.state.raft_mut().last_sealed.insert(key, decode(raw)?),
+            StateRecordKey::Control => self.control = Some(decode(raw)?),
+            StateRecordKey::Key(key) => control?.keys.put(key, decode(raw)?),
             StateRecordKey::Writer(key, short) => {
-                let row = writer(&value)?;
-                if row.node.short() != short {
-                    return Err("belongs to a node with another short id");
-                }
-                self.control.writers.put(key, row);
+                let is_own = |row: &EncryptionWriter| row.node.short() == short;
+                control?.writers.put(key, decode_if(raw, is_own, "belongs to a node with another short id")?);
             }
             StateRecordKey::History(at) => {
-                let record = message::read_record(value)?;
-                if self.control.history.record(record.operation).is_some() {
-                    return Err("is a second record of its operation");
-                }
-                self.control.history.put(at, record);
+                let history = &mut control?.history;
+                let is_first = |record: &OperationRecord| history.record(record.operation).is_none();
+                let record = decode_if(raw, is_first, "is a second record of its operation")?;
+                history.put(at, record);
+            }
+            StateRecordKey::Job => control?.job = Some(decode(raw)?),
+            StateRecordKey::ClusterVersion => control?.cluster_version = decode(raw)?,
+            StateRecordKey::Ranges(key) => self.read_range_record(key, raw)?,
+        }
+        Ok(())
+    }
+
+    fn read_range_record(&mut self, key: RangeRecordKey, raw: &[u8]) -> Result<(), String> {
+        let transactions = Arc::make_mut(&mut self.state.transactions);
+        match key {
+            RangeRecordKey::Catalog => {
+                self.catalog = Some(decode_if(raw, Catalog::is_changed, "has no version")?)
+            }
+            RangeRecordKey::Ownership => {
+                self.state.ownership = Arc::new(decode_if(raw, Ownership::is_shared, "names no move")?);
+            }
+            RangeRecordKey::Prepared(id) => _ = transactions.prepared.insert(id, Arc::new(decode(raw)?)),
+            RangeRecordKey::Staged(id) => _ = transactions.staged.insert(id, Arc::new(decode(raw)?)),
+            RangeRecordKey::Transaction(id) => _ = transactions.records.insert(id, Arc::new(decode(raw)?)),
+            RangeRecordKey::Range(id) => {
+                let is_own = |range: &RangeDescriptor| range.id == id;
+                self.ranges.push(decode_if(raw, is_own, "belongs to another range")?);
             }
         }
         Ok(())
     }
 
-    fn finish(self, group: GroupId) -> Result<GroupState, StateRecordError> {
-        let StateLoader { raft, mut control, head, ranges } = self;
-        let at = |key: StateRecordKey, reason| StateRecordError::at(&key.encode(), reason);
-        let mut state = GroupState::new(group);
-        state.raft = Arc::new(raft);
-        ranges
-            .finish(&mut state)
-            .map_err(|reason| at(StateRecordKey::Ranges(RangeRecordKey::Catalog), reason))?;
-        match head {
-            None if control != ControlState::default() => {
-                return Err(at(StateRecordKey::Control, "is missing, although there are keys"));
-            }
-            None if group != GroupId::CONTROL => return Ok(state),
-            // No entry has changed the state of the control group yet.
-            None => {}
-            Some(_) if group != GroupId::CONTROL => {
-                return Err(at(StateRecordKey::Control, "is only allowed in the control group"));
-            }
-            Some(head) => {
-                let ControlState { cluster_version, keys, writers, job, mut history, .. } = control;
-                history.restore(head.history.newest(), head.history.forgotten());
-                control = ControlState { cluster_version, keys, writers, job, history, ..head };
-            }
+    fn finish(self, group: GroupId) -> Result<GroupState, (StateRecordKey, &'static str)> {
+        let StateLoader { mut state, control, catalog, ranges } = self;
+        let catalog_key = StateRecordKey::Ranges(RangeRecordKey::Catalog);
+        if let Some(catalog) = catalog {
+            let catalog = catalog.with_ranges(ranges);
+            state.catalog =
+                Arc::new(catalog.ok_or((catalog_key, "has ranges that do not cover each key once"))?);
+        } else if !ranges.is_empty() {
+            return Err((catalog_key, "is missing, although there are ranges"));
         }
-        if control.stage.raft() != state.raft.cutover {
-            return Err(at(StateRecordKey::Cutover, "contradicts the encryption stage"));
+        if group == GroupId::CONTROL {
+            let control = control.unwrap_or_default();
+            if control.stage.raft() != state.raft.cutover {
+                return Err((StateRecordKey::Cutover, "contradicts the encryption stage"));
+            }
+            check(&control)?;
+            state.control = Some(Arc::new(control));
+        } else if control.is_some() {
+            return Err((StateRecordKey::Control, "is only allowed in the control group"));
         }
-        check(&control).map_err(|(key, reason)| at(key, reason))?;
-        state.control = Some(Arc::new(control));
         Ok(state)
     }
 }
@@ -133,6 +166,11 @@ fn check(control: &ControlState) -> Result<(), (StateRecordKey, &'static str)> {
     if let Some((key, _)) = control.keys.iter().find(|(_, row)| row.created_at > MAX_KEY_CREATION_TIME) {
         return Err((StateRecordKey::Key(key), "has a creation time that is too late"));
     }
+    if let Some((key, _)) =
+        control.keys.iter().find(|(_, row)| row.state.is_retired() != row.wrapping.is_none())
+    {
+        return Err((StateRecordKey::Key(key), "must have a wrapped key, unless the key is retired"));
+    }
     if control.job.is_some() && control.stage.storage().is_none() {
         return Err((StateRecordKey::Job, "exists, although no rows are encrypted"));
     }
@@ -142,20 +180,4 @@ fn check(control: &ControlState) -> Result<(), (StateRecordKey, &'static str)> {
         return Err((record, "belongs to a key that is retired or does not exist"));
     }
     Ok(())
-}
-
-fn index(raw: &[u8]) -> FieldResult<LogIndex> {
-    let raw = raw.try_into().map_err(|_| "does not have 8 bytes")?;
-    Ok(LogIndex::new(u64::from_be_bytes(raw)))
-}
-
-fn writer(mut raw: &[u8]) -> FieldResult<EncryptionWriter> {
-    if raw.len() != 18 {
-        return Err("does not have 18 bytes");
-    }
-    Ok(EncryptionWriter {
-        node: FullNodeId::from_u64(raw.get_u64()).ok_or("has node id 0")?,
-        epoch: LocalEpoch::new(raw.get_u16()),
-        token: LoadToken::new(raw.get_u64()),
-    })
 }

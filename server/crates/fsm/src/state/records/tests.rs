@@ -4,9 +4,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use elastickv_test_support::random::SeededRandom;
 use elastickv_types::{ByteRate, FullNodeId, GroupId, LocalEpoch, Purpose};
-use prost::Message;
 
-use super::{message, rejection, wire};
+use crate::encoding::{decode, encode};
 use crate::state::CompletedSteps;
 use crate::tests::fixtures::*;
 use crate::*;
@@ -15,12 +14,10 @@ const PAGE: &str = include_str!("../../../../../../docs/formats/encryption-state
 
 /// Reads the example records from the table in the format documentation.
 fn documented_records() -> BTreeMap<Bytes, Bytes> {
-    let rows = PAGE.lines().filter(|line| line.starts_with("| `e/"));
+    let rows = PAGE.lines().filter(|line| line.contains("| `652f"));
     let rows = rows.map(|row| {
         let [_, key, _, value, _] = row.split('`').collect::<Vec<_>>().try_into().unwrap();
-        let (name, id) = key.split_once(" ‖ ").unwrap_or((key, ""));
-        let key = [name.as_bytes(), &hex::decode(id).unwrap()].concat();
-        (key.into(), hex::decode(value).unwrap().into())
+        (hex::decode(key).unwrap().into(), hex::decode(value).unwrap().into())
     });
     rows.collect()
 }
@@ -33,6 +30,7 @@ fn refused(name: &str, text: &str) -> Rejection {
 fn sample() -> GroupState {
     let mut control = ControlState {
         stage: EncryptionStage::FullySealed { bootstrap: at(2), storage: at(5), raft: at(7) },
+        cluster_version: ClusterVersion(2),
         control_index: Some(at(12)),
         keyring_version: Some(at(12)),
         ..ControlState::default()
@@ -78,7 +76,7 @@ fn read(records: impl IntoIterator<Item = (Bytes, Bytes)>) -> Result<GroupState,
 
 #[test]
 fn records_have_the_documented_encoding() {
-    assert!(sample().records().eq(documented_records()), "the records, in the order of their keys");
+    assert_eq!(BTreeMap::from_iter(sample().records()), documented_records());
     assert_eq!(read(documented_records()), Ok(sample()));
 }
 
@@ -108,54 +106,24 @@ fn unknown_fields_of_records_are_rejected() {
         for cut in 0..value.len() {
             assert_ne!(with(value.slice(..cut)), Ok(sample()), "{} cut at {cut}", key.escape_ascii());
         }
-        for more in [&[0][..], &UNKNOWN_FIELD] {
-            let longer = [&value, more].concat();
-            assert!(with(longer.into()).is_err(), "{} with more", key.escape_ascii());
+        assert!(with([&value[..], &[0]].concat().into()).is_err(), "{} with more", key.escape_ascii());
+        if value[0] & 0xf0 == 0x90 {
+            assert!(with(with_extra_field(&value, 0)).is_err(), "{} with a field", key.escape_ascii());
         }
     }
 }
 
 #[test]
 fn invalid_record_keys_are_rejected() {
-    for bad in
-        ["e/", "e/other", "e/key/", "e/key/\0\0\0\0", "e/key/12345", "e/writer/\0\0\0\u{1}", "e/history/1"]
-    {
-        let error = read([(Bytes::copy_from_slice(bad.as_bytes()), Bytes::new())]).unwrap_err();
+    for bad in [&b"e/"[..], b"e/\xa5Other", b"e/\x81\xa3Key\0", b"e/\xa3Job\0", b"x/\xa3Job"] {
+        let error = read([(Bytes::from_static(bad), Bytes::new())]).unwrap_err();
         assert_eq!(error.reason, "is not supported by this build", "{bad:?}");
     }
     for key in sample().record_keys() {
         assert_eq!(StateRecordKey::decode(&key.encode()), Some(key));
-        assert!(key.encode().len() <= StateRecordKey::MAX_LEN);
     }
-    let error = read([(vec![0; 1 << 20].into(), Bytes::new())]).unwrap_err();
-    assert_eq!(error.key, "\\x00".repeat(StateRecordKey::MAX_LEN) + "...");
-}
-
-#[test]
-fn number_of_steps_is_limited() {
-    let with = |steps: u32| {
-        let mut state = sample();
-        let tag = |id| StepId { kind: StepKind::Close, purpose: None, key: Some(key(id)) };
-        let steps = CompletedSteps::new((1..=steps).map(|id| (tag(id), unchanged())).collect())?;
-        control(&mut state).running.as_mut()?.steps = steps;
-        Some(state)
-    };
-    let full = with(CompletedSteps::MAX_LEN as u32).unwrap();
-    assert_eq!(read(full.records()), Ok(full.clone()));
-    assert_eq!(with(CompletedSteps::MAX_LEN as u32 + 1), None);
-    let written = |steps: u32| {
-        let done = wire::StoredResult { changed: false, first: 1, key: None };
-        let mut running = Vec::new();
-        for id in 1..=steps {
-            let step =
-                wire::CompletedStep { sub_tag: 7, purpose: None, key: Some(id), done: Some(done.clone()) };
-            prost::encoding::message::encode(7, &step, &mut running);
-        }
-        let control = wire::Control { format: 1, running: Some(running.into()), ..wire::Control::default() };
-        message::read_control(control.encode_to_vec().into()).err()
-    };
-    assert_eq!(written(CompletedSteps::MAX_LEN as u32), Some("the origin is missing"));
-    assert_eq!(written(CompletedSteps::MAX_LEN as u32 + 1), Some("has too many steps"));
+    let error = read([(vec![b'x'; 1 << 20].into(), Bytes::new())]).unwrap_err();
+    assert_eq!(error.key, "x".repeat(40));
 }
 
 /// Changes the sample, writes and reads its records, and returns the error.
@@ -176,13 +144,13 @@ fn contradictory_records_are_rejected() {
     };
     let retiring = key_row(Purpose::Storage, KeyState::Retiring, 8);
     let second = with_keys(&[9], key_row(Purpose::Raft, KeyState::Active, 9));
-    assert_eq!(second, r"the record e/key/\x00\x00\x00\t is a second active key of its purpose");
+    assert_eq!(second, "the record Key(KeyId(9)) is a second active key of its purpose");
     let waiting = with_keys(&[8, 9], key_row(Purpose::Raft, KeyState::Installed, 9));
-    assert_eq!(waiting, r"the record e/key/\x00\x00\x00\t is a second installed key of its purpose");
-    assert_eq!(with_keys(&[3], retiring.clone()), "the record e/control contradicts the active keys");
+    assert_eq!(waiting, "the record Key(KeyId(9)) is a second installed key of its purpose");
+    assert_eq!(with_keys(&[3], retiring.clone()), "the record Control contradicts the active keys");
     let cutover = load_error(|state| Arc::make_mut(&mut state.raft).cutover = Some(at(8)));
-    assert_eq!(cutover, "the record e/cutover contradicts the encryption stage");
-    let alone = documented_records().into_iter().filter(|(key, _)| key.starts_with(b"e/cutover"));
+    assert_eq!(cutover, "the record Cutover contradicts the encryption stage");
+    let alone = documented_records().into_iter().filter(|(key, _)| key.ends_with(b"Cutover"));
     assert_eq!(read(alone).unwrap_err().reason, "contradicts the encryption stage");
     let orphan = load_error(|state| control(state).writers.put(key(1), writer("n1", 3)));
     assert!(orphan.ends_with("belongs to a key that is retired or does not exist"), "{orphan}");
@@ -198,11 +166,11 @@ fn contradictory_records_are_rejected() {
 }
 
 #[test]
-fn unordered_and_duplicate_records_are_rejected() {
+fn duplicate_records_are_rejected() {
     let records: Vec<_> = sample().records().collect();
     let twice = records.iter().flat_map(|record| [record.clone(), record.clone()]);
-    assert_eq!(read(twice).unwrap_err().reason, "is out of order");
-    assert_eq!(read(records.into_iter().rev()).unwrap_err().reason, "is out of order");
+    assert_eq!(read(twice).unwrap_err().reason, "exists twice");
+    assert_eq!(read(records.into_iter().rev()), Ok(sample()));
 }
 
 #[test]
@@ -210,8 +178,8 @@ fn control_records_of_other_groups_are_rejected() {
     let other = GroupId::from_u64(2).unwrap();
     let error = GroupState::from_records(other, sample().records()).unwrap_err();
     assert_eq!(error.reason, "is only allowed in the control group");
-    let keys = documented_records().into_iter().filter(|(key, _)| key.starts_with(b"e/key/"));
-    assert_eq!(read(keys).unwrap_err().reason, "is missing, although there are keys");
+    let keys = documented_records().into_iter().filter(|(key, _)| key.starts_with(b"e/\x81\xa3Key"));
+    assert_eq!(read(keys).unwrap_err().reason, "exists without the record Control");
 }
 
 fn framed(records: &[(Bytes, Bytes)]) -> Vec<u8> {
@@ -253,6 +221,7 @@ fn reading_mutated_records_does_not_panic() {
 
 /// Returns at least one rejection of each kind.
 fn rejections() -> Vec<Rejection> {
+    use RequiredKeyState::{Active, Closed, Held, Installed, Retiring};
     let operation = origin(7).operation;
     let [n1, n2] = ["n1", "n2"].map(FullNodeId::of_name);
     let [one, two] = [3, 4].map(LocalEpoch::new);
@@ -264,7 +233,7 @@ fn rejections() -> Vec<Rejection> {
         KeyState::Closed { at: at(7) },
         KeyState::Retired { closed: at(8), at: at(9) },
     ];
-    let wrong_state = states.into_iter().zip(RequiredKeyState::ALL);
+    let wrong_state = states.into_iter().zip([Installed, Active, Retiring, Closed, Held]);
     let wrong_state =
         wrong_state.map(|(found, wanted)| Rejection::KeyStateWrong { key: key(2), found, wanted });
     let mut rejections = vec![
@@ -311,15 +280,8 @@ fn rejections() -> Vec<Rejection> {
 fn rejections_survive_a_round_trip() {
     let mut codes = std::collections::BTreeSet::new();
     for kept in rejections() {
-        let raw = rejection::to_wire(&kept);
-        assert_eq!(rejection::from_wire(&raw), Ok(kept.clone()), "{kept}");
-        codes.insert(raw.code);
-        let shorter = raw.facts.split_last().map(|(_, facts)| facts.to_vec());
-        let longer = [&raw.facts[..], &[1]].concat();
-        for facts in shorter.into_iter().chain([longer]) {
-            let found = rejection::from_wire(&wire::Refusal { facts, ..raw.clone() });
-            assert_ne!(found, Ok(kept.clone()), "{kept} with other facts");
-        }
+        codes.insert(kept.code());
+        assert_eq!(decode(&encode(&kept)), Ok(kept));
     }
     assert_eq!(codes, (1..=33).collect());
 }
@@ -330,6 +292,6 @@ fn largest_history_record_fits_its_limit() {
     let wide = "x".repeat(600);
     let (actor, reason) = (ActorName::truncated(&wide), ReasonText::truncated(&wide));
     let largest = OperationRecord { actor, reason, ..record(7, Err(refused(&wide, &wide))) };
-    let raw = message::record(&largest).len() + StateRecordKey::History(at(u64::MAX)).encode().len();
+    let raw = encode(&largest).len() + StateRecordKey::History(at(u64::MAX)).encode().len();
     assert!((1200..1325).contains(&raw), "{raw} bytes");
 }
