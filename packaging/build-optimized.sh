@@ -46,7 +46,7 @@ build() {
 
 echo "== 1 of 4: building elastickv-admin and the benchmark program"
 cargo build --locked --release -p elastickv-admin --features pkcs11
-[ -n "${BENCH-}" ] || cargo build --locked --release -p elastickv-tests --bin bench
+[ -n "${BENCH-}" ] || cargo build --locked --release -p bench
 
 echo "== 2 of 4: building the instrumented server"
 build "-Cprofile-generate=$dir/counts" --cfg=instrumented

@@ -85,7 +85,7 @@ pub async fn run(mut options: CompareOptions, file: &Path) -> Result<()> {
         (options.seconds, options.warm_up, options.rounds) =
             (options.seconds.min(5), options.warm_up.min(2), 1);
     } else if workspace::profile() != "release" {
-        bail!("use a release build: cargo run --release -p elastickv-tests --bin bench -- compare");
+        bail!("use a release build: cargo run --release -p bench -- compare");
     }
     let _slot = if options.crowded { None } else { Some(test_slots::acquire_all().await?) };
     let versions = options.versions()?;

@@ -5,7 +5,7 @@
 //! ([`compare`]). Each measurement uses a new cluster and the same load generator ([`load`]).
 //!
 //! Before each measurement, [`probe`] records the idle CPU time and the sync speed of the disk. The number of syncs
-//! comes from the metrics of each store. The `fsyncs` command checks these metrics with strace.
+//! comes from the metrics of each store.
 
 #![allow(
     clippy::disallowed_methods,
@@ -14,7 +14,6 @@
     reason = "benchmarks use the clock, the file system and the terminal directly"
 )]
 
-mod collect;
 mod compare;
 mod comparison;
 mod dynamodb;
@@ -22,7 +21,6 @@ mod elastickv;
 mod encryption_cost;
 mod etcd;
 mod failover;
-mod fsyncs;
 mod grpc;
 mod key_count;
 mod load;
@@ -30,9 +28,6 @@ mod machine;
 mod measurement;
 mod medium;
 mod metrics;
-mod operator;
-mod overhead;
-mod pauses;
 mod probe;
 mod ranges;
 mod redis;
@@ -41,6 +36,8 @@ mod resource_usage;
 mod rewrite;
 mod store;
 mod targets;
+#[cfg(test)]
+mod tests;
 mod train;
 mod turns;
 mod verdict;
@@ -56,7 +53,7 @@ use clap::{Parser, Subcommand};
 struct Arguments {
     #[command(subcommand)]
     benchmark: Benchmark,
-    /// File for the result of a single benchmark (default: a new one in tests/bench/results)
+    /// File for the result of a single benchmark (default: a new one in target/bench-results)
     #[arg(long, global = true)]
     output: Option<PathBuf>,
 }
@@ -75,24 +72,8 @@ enum Benchmark {
     Ranges(ranges::RangesOptions),
     /// Compare encrypted operations with plaintext ones, in short turns
     EncryptionCost(encryption_cost::EncryptionCostOptions),
-    /// Measure the total cost of encryption: runs `pauses`, `overhead`, `encryption-cost` and a leader profile
-    EncryptionAll {
-        /// Run a shorter version that takes a few minutes
-        #[arg(long)]
-        quick: bool,
-    },
-    /// Measure the longest pause for clients during cutovers and key rotations
-    Pauses(pauses::PausesOptions),
-    /// Measure how many bytes encryption adds to each value and log entry
-    Overhead(overhead::OverheadOptions),
-    /// Measure disk usage and reads while keys are overwritten, with and without garbage collection
-    Collect(collect::CollectOptions),
     /// Measure the speed of rewrites and backups, and their effect on clients
     Rewrite(rewrite::RewriteOptions),
-    /// Measure response times of status, help and shell completion
-    Operator(operator::OperatorOptions),
-    /// Compare the number of disk syncs that each store reports with strace's count
-    Fsyncs,
     /// Run a mix of workloads for profile-guided optimization, which takes about 3 minutes
     Train,
 }
@@ -109,30 +90,10 @@ impl Arguments {
             Benchmark::EncryptionCost(options) => {
                 encryption_cost::run(options, &file("encryption-cost")).await
             }
-            Benchmark::EncryptionAll { quick } => encryption_all(quick).await,
-            Benchmark::Pauses(options) => pauses::run(options, &file("pauses")).await,
-            Benchmark::Overhead(options) => overhead::run(options, &file("overhead")).await,
-            Benchmark::Collect(options) => collect::run(options, &file("collect")).await,
             Benchmark::Rewrite(options) => rewrite::run(options, &file("rewrite")).await,
-            Benchmark::Operator(options) => operator::run(options, &file("operator")).await,
-            Benchmark::Fsyncs => fsyncs::run().await,
             Benchmark::Train => train::run().await,
         }
     }
-}
-
-async fn encryption_all(quick: bool) -> Result<()> {
-    for (line, full_options, quick_options) in [
-        ("encryption-cost", "", "--pairs 10 --media disk"),
-        ("compare --stores sealed,ours --clients 64 --media disk", "--rounds 1 --seconds 8", "--quick"),
-        ("pauses", "", "--clusters 2"),
-        ("overhead", "", "--values 200"),
-    ] {
-        let line = format!("bench {line} {}", if quick { quick_options } else { full_options });
-        println!("\n== {line}");
-        Box::pin(Arguments::parse_from(line.split_whitespace()).run()).await?;
-    }
-    Ok(())
 }
 
 /// The load generator shares the CPUs with the servers. With the allocator of glibc, it takes more of their time.

@@ -18,7 +18,7 @@ fn now_unix() -> u64 {
 }
 
 pub fn new_file(benchmark: &str) -> PathBuf {
-    workspace::root().join(format!("tests/bench/results/{benchmark}-{}.json", now_unix()))
+    workspace::target_dir().join(format!("bench-results/{benchmark}-{}.json", now_unix()))
 }
 
 /// Write a result, with the time, the machine and the build profile.

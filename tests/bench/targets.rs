@@ -78,7 +78,7 @@ struct TargetResults {
 pub async fn run(options: TargetsOptions, file: &Path) -> Result<()> {
     ensure!(
         workspace::profile() == "release",
-        "use a release build: cargo run --release -p elastickv-tests --bin bench -- targets"
+        "use a release build: cargo run --release -p bench -- targets"
     );
     let _slot = test_slots::acquire_all().await?;
     let (mut results, begun) = (TargetResults::default(), Instant::now());

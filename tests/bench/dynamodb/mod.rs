@@ -34,7 +34,7 @@ pub struct DynamoOptions {
 pub async fn run(options: DynamoOptions, file: &Path) -> Result<()> {
     ensure!(
         options.quick || workspace::profile() == "release",
-        "use a release build: cargo run --release -p elastickv-tests --bin bench -- dynamodb"
+        "use a release build: cargo run --release -p bench -- dynamodb"
     );
     let _slot = test_slots::acquire_all().await?;
     let ((rounds, partitions), medium) = (if options.quick { (2, 100) } else { (14, 1_000) }, options.medium);

@@ -8,7 +8,6 @@
     reason = "tests use the clock, the file system and the terminal directly"
 )]
 
-mod benchmark;
 mod demo;
 mod first_steps;
 mod install;

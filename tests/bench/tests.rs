@@ -1,21 +1,20 @@
-//! Checks that the benchmark program runs. The test ignores the results, because other tests run at the same time.
+//! Checks that the benchmark program runs. The test ignores the results, because they depend on the machine.
 
 use std::fs;
-use std::process::Command;
 
 use anyhow::{Result, ensure};
+use clap::Parser;
 use elastickv_tests::scratch::Scratch;
 
-#[tokio::test]
+use crate::Arguments;
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_benchmark_runs_against_elastickv() -> Result<()> {
     let scratch = Scratch::new("benchmark")?;
     let output = scratch.path().join("result.json");
-    let mut bench = Command::new(env!("CARGO_BIN_EXE_bench"));
-    bench.args(["compare", "--quick", "--crowded", "--stores=ours", "--media=tmpfs", "--operations=put,get"]);
-    bench.args(["--clients=4", "--seconds=1", "--warm-up=1", "--keys=500", "--output"]).arg(&output);
-    let run = tokio::task::spawn_blocking(move || bench.output()).await??;
-    let err = String::from_utf8_lossy(&run.stderr);
-    ensure!(run.status.success(), "the exit status is {}: {err}", run.status);
+    let line = "bench compare --quick --crowded --stores=ours --media=tmpfs --operations=put,get --clients=4 \
+                --seconds=1 --warm-up=1 --keys=500 --output";
+    Arguments::parse_from(line.split(' ').chain(output.to_str())).run().await?;
 
     let result: serde_json::Value = serde_json::from_str(&fs::read_to_string(&output)?)?;
     let cells = result["cells"].as_array().cloned().unwrap_or_default();
