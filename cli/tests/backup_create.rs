@@ -1,11 +1,7 @@
 //! Tests `backup create` against a fake node that creates a snapshot but does not send it.
-#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
-mod fake;
-mod program;
-
-use fake::{FakeBehaviour, FakeNode, FakeState};
-use program::RunWithJson;
+use crate::fake::{FakeBehaviour, FakeNode, FakeState};
+use crate::program::RunWithJson;
 
 #[test]
 fn keeps_fetched_data_after_a_read_error() {

@@ -1,7 +1,4 @@
 //! Tests of `elastickv-admin` that need no cluster.
-#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
-
-mod program;
 
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
@@ -10,8 +7,9 @@ use std::process::Stdio;
 use assert_cmd::assert::OutputAssertExt;
 use predicates::prelude::*;
 use predicates::str::{contains, starts_with};
-use program::{PROGRAM, RunWithJson, admin, assert_contains, parse, unused_address};
 use serde_json::Value;
+
+use crate::program::{PROGRAM, RunWithJson, admin, assert_contains, parse, unused_address};
 
 /// Builds a command with an endpoint on which no server listens.
 fn unconnected(line: &str) -> assert_cmd::Command {

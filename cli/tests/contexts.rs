@@ -1,17 +1,14 @@
 //! Tests how contexts (saved connection settings) are stored, selected and applied.
-#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
-
-mod fake;
-mod program;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use assert_cmd::Command;
 use elastickv_proto::v1;
-use fake::{FakeNode, FakeState, node_state};
-use program::{RunWithJson, admin, assert_contains, unused_address};
 use serde_json::Value;
+
+use crate::fake::{FakeNode, FakeState, node_state};
+use crate::program::{RunWithJson, admin, assert_contains, unused_address};
 
 /// The id of the fake node's cluster, and the id of another cluster.
 const OURS: &str = "07070707-0707-0707-0707-070707070707";

@@ -1,16 +1,13 @@
 //! Tests the encryption commands against a fake node. The tests check the requests and the exit statuses.
-#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
-
-mod fake;
-mod program;
 
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 
 use assert_cmd::assert::OutputAssertExt;
 use elastickv_proto::v1::{self, OperationKind as Kind, OperationState as State};
-use fake::{FakeBehaviour, FakeNode, FakeState, node_state, operation};
-use program::{PROGRAM, RunWithJson, assert_contains, parse};
+
+use crate::fake::{FakeBehaviour, FakeNode, FakeState, node_state, operation};
+use crate::program::{PROGRAM, RunWithJson, assert_contains, parse};
 
 const ID: &str = "01937a5e-0000-7000-8000-000000000001";
 const YES: &str = "--yes --expect-cluster demo";

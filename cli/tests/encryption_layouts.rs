@@ -1,9 +1,4 @@
 //! Compares the output of the encryption and diagnostic commands with the files in tests/golden.
-#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
-
-mod encryption_samples;
-mod golden_files;
-mod samples;
 
 use elastickv_admin::client::Survey;
 use elastickv_admin::error::Code;
@@ -20,8 +15,10 @@ use elastickv_admin::model::{
 };
 use elastickv_proto::v1;
 use elastickv_types::KekLabel;
-use encryption_samples::{self as responses, OLD_KEY, RAFT_KEY, STORAGE_KEY};
-use golden_files::{CLI, check, check_report, finished};
+
+use crate::encryption_samples::{self as responses, OLD_KEY, RAFT_KEY, STORAGE_KEY};
+use crate::golden_files::{self, CLI, check, check_report, finished};
+use crate::samples;
 
 const RETRY_COMMAND: &str =
     "{cli} encryption rotate-dek --purpose storage --op-id 01937a5e-0000-7000-8000-000000000001";

@@ -1,13 +1,13 @@
 //! The committed completions, manual pages and tables must be up to date.
-#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
 #[path = "../examples/generate/files.rs"]
 mod files;
-mod program;
 
 use std::path::Path;
 
 use files::{DOCUMENT, generated_files};
+
+use crate::program;
 
 const UPDATE_HINT: &str = "run: cargo run -p elastickv-admin --example generate";
 

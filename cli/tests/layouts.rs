@@ -1,8 +1,4 @@
 //! Compares the output of all commands with the files in tests/golden.
-#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
-
-mod golden_files;
-mod samples;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +21,8 @@ use elastickv_proto::v1;
 use elastickv_types::KekLabel;
 use serde_json::Value;
 
-use golden_files::{CLI, check, check_report, compare, finished};
+use crate::golden_files::{self, CLI, check, check_report, compare, finished};
+use crate::samples;
 
 fn status(survey: &elastickv_admin::client::Survey) -> FinishedCommand<StatusReport> {
     let report = StatusReport::of(survey, samples::NOW);

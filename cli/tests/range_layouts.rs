@@ -1,9 +1,4 @@
 //! Compares the reports about ranges and their placement with the files in tests/golden.
-#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
-
-mod golden_files;
-#[expect(dead_code, reason = "layouts.rs uses the other samples")]
-mod samples;
 
 use elastickv_admin::model::doctor::{Examination, of_placement};
 use elastickv_admin::model::placement::{RebalanceReport, placement_warnings};
@@ -13,7 +8,8 @@ use elastickv_admin::model::{
 use elastickv_admin::notation::Notation;
 use elastickv_proto::v1::{self, ActivityKind, GroupHealth, NodeState};
 
-use golden_files::{CLI, assert_ascii, check, check_report, finished};
+use crate::golden_files::{CLI, assert_ascii, check, check_report, finished};
+use crate::samples;
 
 const MIB: u64 = 1 << 20;
 

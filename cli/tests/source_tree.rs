@@ -1,6 +1,5 @@
 //! Checks two lists in `elastickv-admin` against the source tree. The program must know all error reasons of the
 //! server. It must also have a schema for every kind of document.
-#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -25,6 +25,10 @@ impl TestingSettings {
         Ok(())
     }
 
+    pub fn is_traceable(&self) -> bool {
+        false
+    }
+
     pub fn clock(&self) -> SharedClock {
         SystemClock::shared()
     }

@@ -35,7 +35,7 @@ const FREE_MEMORY_INTERVAL: Duration = Duration::from_millis(50);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub fn run(config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
-    if config.encryption.enabled || config.tls.is_some() {
+    if (config.encryption.enabled || config.tls.is_some()) && !config.testing.is_traceable() {
         protect_memory(config.encryption.enabled);
     }
     let ticks = periodic::Ticks::new(tick_period(&config));

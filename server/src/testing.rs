@@ -26,6 +26,9 @@ pub struct TestingSettings {
     /// File with the offset of the wall clock in milliseconds.
     #[arg(long = "testing-wall-offset-file", value_name = "FILE")]
     wall_offset_file: Option<PathBuf>,
+    /// Let other processes of the same user read the memory and the open files of this process.
+    #[arg(long = "testing-traceable")]
+    traceable: bool,
     /// Disable one safety rule, to prove that a test notices it.
     #[arg(long = "testing-without", value_name = "RULE")]
     without: Option<DisabledRule>,
@@ -173,6 +176,10 @@ impl TestingSettings {
             Some(file) => nonce_recorder::record_nonces(&SystemFiles::shared(), file),
             None => Ok(()),
         }
+    }
+
+    pub fn is_traceable(&self) -> bool {
+        self.traceable
     }
 
     pub fn clock(&self) -> SharedClock {

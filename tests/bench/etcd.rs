@@ -92,7 +92,7 @@ pub struct Etcd {
 }
 
 pub fn program() -> Result<PathBuf> {
-    debian::ensure("etcd", "etcd-server")?;
+    debian::require("etcd", "etcd-server")?;
     Ok("etcd".into())
 }
 

@@ -1,14 +1,17 @@
 """Validate JSON output of elastickv-admin against the schemas that it prints.
 
-Reads {"schemas": {KIND: SCHEMA}, "documents": [{"line", "kind", "document"}]} from stdin. Clients must accept unknown
-fields, but here they are errors, because every field must be described. To prove that the schemas are strict enough,
-each document is also changed in several ways (a missing field, a wrong type, an unknown field), and must then be
-rejected.
+usage: contract.py FILE...
+
+Each file contains {"schemas": {KIND: SCHEMA}, "documents": [{"line", "kind", "document"}]}, and is deleted after it was
+read. Clients must accept unknown fields, but here they are errors, because every field must be described. To prove that
+the schemas are strict enough, each document is also changed in several ways (a missing field, a wrong type, an unknown
+field), and must then be rejected.
 """
 
 import copy
 import json
 import sys
+from pathlib import Path
 
 from jsonschema import Draft202012Validator
 
@@ -40,8 +43,9 @@ def invalid_variants(document):
         yield "with an unknown field", extended
 
 
-def main():
-    given = json.load(sys.stdin)
+def validate(path):
+    given = json.loads(path.read_text())
+    path.unlink()
     validators = {}
     for kind, schema in given["schemas"].items():
         Draft202012Validator.check_schema(schema)
@@ -54,7 +58,12 @@ def main():
         for description, bad in invalid_variants(document):
             if validator.is_valid(bad):
                 failures.append(f"{one['line']}: accepted {description}")
-    print("\n".join(failures[:60]))
+    return failures
+
+
+def main():
+    failures = [failure for name in sys.argv[1:] for failure in validate(Path(name))]
+    print("\n".join(failures[:60]) or f"the documents in {len(sys.argv) - 1} files match their schemas")
     return 1 if failures else 0
 
 

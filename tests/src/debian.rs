@@ -1,33 +1,19 @@
-//! Install Debian packages that some tests and benchmarks need.
+//! Programs and sources from Debian's packages.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::process::{as_root, run};
-use crate::workspace;
+use crate::process::run;
 
-pub fn has(program: &str) -> bool {
+/// Fails unless `program` is in the `PATH`. Add the package to tests/second-tier, which installs it.
+pub fn require(program: &str, package: &str) -> Result<()> {
     let paths = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&paths).any(|dir| dir.join(program).is_file())
-}
-
-/// Install `package` unless `program` is already in the `PATH`.
-pub fn ensure(program: &str, package: &str) -> Result<()> {
-    // Take the lock first. During an installation by another test, the program may exist without its libraries.
-    let _lock = lock()?;
-    if !has(program) {
-        apt_install(package).with_context(|| format!("{program} is not installed"))?;
-        ensure!(has(program), "{package} does not contain {program}");
-    }
+    let is_installed = std::env::split_paths(&paths).any(|dir| dir.join(program).is_file());
+    ensure!(is_installed, "{program} is not installed. Run `apt-get install {package}`");
     Ok(())
-}
-
-pub fn install(package: &str) -> Result<()> {
-    let _lock = lock()?;
-    apt_install(package)
 }
 
 /// Download the files of a source package into `dir`. This function uses the repositories of the system, with a private
@@ -63,22 +49,4 @@ fn for_source_packages(line: &str) -> String {
         None if line.starts_with("Types:") => "Types: deb-src\n".to_owned(),
         None => format!("{line}\n"),
     }
-}
-
-/// Take a lock for apt-get. Parallel tests may need packages at the same time, but only one apt-get can run.
-fn lock() -> Result<File> {
-    let lock =
-        File::create(workspace::target_dir().join("apt.lock")).context("cannot create the lock file")?;
-    lock.lock()?;
-    Ok(lock)
-}
-
-fn apt_install(package: &str) -> Result<()> {
-    eprintln!("installing {package}");
-    apt_get(&["update", "-qq"])?;
-    apt_get(&["install", "-y", "-qq", "--no-install-recommends", package])
-}
-
-fn apt_get(arguments: &[&str]) -> Result<()> {
-    run(as_root("apt-get").args(arguments).env("DEBIAN_FRONTEND", "noninteractive")).map(drop)
 }

@@ -47,7 +47,6 @@ pub mod summary;
 pub mod test_slots;
 pub mod tmpfs;
 pub mod transcripts;
-pub mod vault;
 pub mod verify;
 pub mod wait;
 pub mod workload;

@@ -2,10 +2,9 @@
 //!
 //! A server binds its port some time after the test has chosen it. In the meantime, another test could choose the same
 //! port, or the kernel could use it for an outgoing connection. To prevent the first problem, this process holds a lock
-//! file for each port until it exits. To prevent the second problem, all ports are below the kernel's range for
-//! outgoing connections.
+//! file for each block of ports until it exits. To prevent the second problem, all ports are below the kernel's range
+//! for outgoing connections.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
@@ -17,19 +16,31 @@ use crate::process::locked;
 
 const FIRST_PORT: u16 = 15_000;
 const END_PORT: u16 = 32_000;
+/// With one lock file for each port, a run of all tests would exceed the usual limit of open files.
+const BLOCK_PORTS: u16 = 100;
 
-static RESERVED: Mutex<BTreeMap<u16, File>> = Mutex::new(BTreeMap::new());
+struct Reservations {
+    locks: Vec<File>,
+    next_port: u16,
+}
+
+static RESERVED: Mutex<Reservations> = Mutex::new(Reservations { locks: Vec::new(), next_port: FIRST_PORT });
 
 /// Returns a loopback address with a free port. No other test gets this port until this process exits.
 pub fn free() -> Result<SocketAddr> {
     let mut reserved = locked(&RESERVED);
-    for port in FIRST_PORT..END_PORT {
-        if reserved.contains_key(&port) {
-            continue;
+    while reserved.next_port < END_PORT {
+        let port = reserved.next_port;
+        if port.is_multiple_of(BLOCK_PORTS) {
+            let lock = lock_file(port)?;
+            if lock.try_lock().is_err() {
+                reserved.next_port += BLOCK_PORTS;
+                continue;
+            }
+            reserved.locks.push(lock);
         }
-        let lock = lock_file(port)?;
-        if lock.try_lock().is_ok() && TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
-            reserved.insert(port, lock);
+        reserved.next_port += 1;
+        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
             return Ok(SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
         }
     }
@@ -55,7 +66,7 @@ mod tests {
     fn each_port_is_reserved_once() {
         let (one, other) = (free().expect("a port"), free().expect("another"));
         assert_ne!(one, other);
-        let again = File::create(lock_dir().join(one.port().to_string()));
+        let again = lock_file(one.port() / BLOCK_PORTS * BLOCK_PORTS);
         assert!(again.expect("the lock file").try_lock().is_err(), "the lock is held");
     }
 }

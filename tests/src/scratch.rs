@@ -30,7 +30,7 @@ done
 pub(crate) struct Guardian(Child);
 
 impl Guardian {
-    pub fn start(script: &str, variables: [(&str, &OsStr); 2]) -> Result<Self> {
+    pub fn start<const N: usize>(script: &str, variables: [(&str, &OsStr); N]) -> Result<Self> {
         let mut shell = Command::new("sh");
         shell.arg("-c").arg(format!("cat >/dev/null\n{script}")).envs(variables).process_group(0);
         shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());

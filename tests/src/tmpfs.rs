@@ -1,19 +1,19 @@
 //! Small file systems in memory, and a file that fills them.
 //!
-//! Mounting needs root, or `sudo` without a password. A file system must be unmounted even if the test is killed. So a
-//! small shell process unmounts it when a pipe from the test closes. [Scratch directories](crate::scratch) use the same
-//! method.
+//! Mounting needs root. A file system must be unmounted even if the test is killed, so a small shell process unmounts
+//! it when a pipe from the test closes. [Scratch directories](crate::scratch) use the same method.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::Result;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
-use crate::process::{as_root, run};
+use crate::process::run;
 use crate::scratch::Guardian;
 
-const GUARDIAN: &str = r#"$SUDO umount -l "$DIR" && rmdir "$DIR""#;
+const GUARDIAN: &str = r#"umount -l "$DIR" && rmdir "$DIR""#;
 
 /// The name of the file that fills the file system.
 const FILLER: &str = "filler";
@@ -31,9 +31,8 @@ impl Tmpfs {
     /// Mount a file system of this size in a new directory.
     pub fn mount(label: &str, bytes: u64) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix(&format!("elastickv-{label}-")).tempdir()?.keep();
-        let sudo = if rustix::process::getuid().is_root() { "" } else { "sudo -n" };
-        let guardian = Guardian::start(GUARDIAN, [("DIR", dir.as_os_str()), ("SUDO", sudo.as_ref())])?;
-        run(as_root("mount")
+        let guardian = Guardian::start(GUARDIAN, [("DIR", dir.as_os_str())])?;
+        run(Command::new("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={bytes},mode=0777"), "tmpfs"])
             .arg(&dir))?;
         Ok(Self { dir, _guardian: guardian })

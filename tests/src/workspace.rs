@@ -1,13 +1,7 @@
-//! Find or build the binaries under test.
+//! The programs under test, and the directories of the workspace.
 //!
-//! By default, tests build the binaries from their own source tree, once per process. `ELASTICKV_BIN`,
-//! `ELASTICKV_TESTING_BIN`, `ELASTICKV_ADMIN_BIN` and `ELASTICKV_TESTING_ADMIN_BIN` can name existing binaries instead.
-//! Cargo writes every build of a package to the same path, regardless of the features. So each variant is copied to its
-//! own directory. A lock prevents concurrent builds.
-//!
-//! Cargo rebuilds a library for each combination of features, and the features depend on the selected packages. This
-//! module selects the packages so that Cargo can reuse existing libraries. The plain server reuses the libraries of a
-//! `cargo build` or `cargo run` without `-p`. The testing server reuses the libraries of `cargo test --workspace`.
+//! Cargo builds the *testing* programs (tests/programs) together with the tests. Only the second tier and the
+//! benchmarks need the *plain* programs, as users build them. This module calls cargo for these.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -15,21 +9,6 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use anyhow::{Context, Result, ensure};
-
-/// Names of the binaries. Each binary is in a package with the same name.
-const SERVER: &str = "elastickv";
-const ADMIN: &str = "elastickv-admin";
-/// A small test target that `cargo test --workspace` has already built: server/crates/tls/tests/certificates.rs.
-const SMALL_TEST: &str = "certificates";
-
-#[derive(Clone, Copy, Debug)]
-enum BuildVariant {
-    /// The released server.
-    Plain,
-    /// A build for tests. The server has the feature `testing`, which adds flags for fault injection. The features of
-    /// test dependencies are enabled too.
-    Testing,
-}
 
 pub fn root() -> PathBuf {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -66,79 +45,57 @@ pub fn profile() -> &'static str {
 
 /// The server with the feature `testing`.
 pub fn testing_server() -> Result<PathBuf> {
-    static PATH: FoundPath = OnceLock::new();
-    find_once(&PATH, &["ELASTICKV_TESTING_BIN", "ELASTICKV_BIN"], SERVER, BuildVariant::Testing)
+    from_environment(&["ELASTICKV_TESTING_BIN", "CARGO_BIN_EXE_elastickv_testing"])
+        .context("the server is unknown: run this test with cargo, or set ELASTICKV_TESTING_BIN")
 }
 
-/// The released server.
-pub fn plain_server() -> Result<PathBuf> {
-    static PATH: FoundPath = OnceLock::new();
-    find_once(&PATH, &["ELASTICKV_BIN"], SERVER, BuildVariant::Plain)
-}
-
+/// The testing program in tests, and the plain program in benchmarks.
 pub fn admin() -> Result<PathBuf> {
-    static PATH: FoundPath = OnceLock::new();
-    find_once(&PATH, &["ELASTICKV_ADMIN_BIN"], ADMIN, BuildVariant::Plain)
+    from_environment(&["ELASTICKV_ADMIN_BIN", "CARGO_BIN_EXE_elastickv_admin_testing"])
+        .map_or_else(plain_admin, Ok)
 }
 
-/// The admin program that `cargo test --workspace` builds. Unlike [`admin`], it supports PKCS#11.
-pub fn testing_admin() -> Result<PathBuf> {
-    static PATH: FoundPath = OnceLock::new();
-    find_once(&PATH, &["ELASTICKV_TESTING_ADMIN_BIN"], ADMIN, BuildVariant::Testing)
+pub fn plain_server() -> Result<PathBuf> {
+    static PATH: BuiltPath = OnceLock::new();
+    from_environment(&["ELASTICKV_BIN"]).map_or_else(|| build_once(&PATH, "elastickv"), Ok)
 }
 
-type FoundPath = OnceLock<Result<PathBuf, String>>;
-
-/// `variables` are environment variables. Use the path in the first one that is set. If none is set, build the binary.
-fn find_once(found: &FoundPath, variables: &[&str], binary: &str, variant: BuildVariant) -> Result<PathBuf> {
-    let find = || match variables.iter().find_map(std::env::var_os) {
-        Some(given) => Ok(given.into()),
-        None => build(binary, variant),
-    };
-    found.get_or_init(|| find().map_err(|error| format!("{error:#}"))).clone().map_err(anyhow::Error::msg)
+pub fn plain_admin() -> Result<PathBuf> {
+    static PATH: BuiltPath = OnceLock::new();
+    from_environment(&["ELASTICKV_ADMIN_BIN"]).map_or_else(|| build_once(&PATH, "elastickv-admin"), Ok)
 }
 
-fn build(binary: &str, variant: BuildVariant) -> Result<PathBuf> {
-    let directory = target_dir().join("servers").join(format!("{}-{variant:?}", profile()).to_lowercase());
-    fs::create_dir_all(&directory).with_context(|| format!("cannot make {}", directory.display()))?;
-    let lock = File::create(target_dir().join("servers/lock")).context("cannot create the build lock")?;
+fn from_environment(variables: &[&str]) -> Option<PathBuf> {
+    variables.iter().find_map(std::env::var_os).map(PathBuf::from)
+}
+
+type BuiltPath = OnceLock<Result<PathBuf, String>>;
+
+fn build_once(path: &BuiltPath, program: &str) -> Result<PathBuf> {
+    let built = path.get_or_init(|| build(program).map_err(|error| format!("{error:#}")));
+    built.clone().map_err(anyhow::Error::msg)
+}
+
+/// Returns a copy of the program, because `cargo test` writes a build with other features to the same path.
+fn build(program: &str) -> Result<PathBuf> {
+    let directory = target_dir().join("plain").join(profile());
+    fs::create_dir_all(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
+    let lock = File::create(directory.join("lock")).context("cannot create the build lock")?;
     lock.lock().context("cannot take the build lock")?;
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.current_dir(root()).args(["build", "--quiet"]).args(selection(binary, variant));
+    cargo.current_dir(root()).args(["build", "--quiet"]);
     if profile() == "release" {
-        cargo.arg("--release");
+        // Benchmarks use the programs exactly as they are installed.
+        cargo.args(["--release", "-p", program, "--features", "pkcs11"]);
+    } else {
+        // Without `-p`, the libraries have the same features as in the quickstart, and cargo reuses them.
+        cargo.args(["--bin", program]);
     }
-    ensure!(cargo.status().context("cannot run cargo")?.success(), "cannot build {binary} ({variant:?})");
-    let (built, path) = (target_dir().join(profile()).join(binary), directory.join(binary));
-    replace(&built, &path).with_context(|| format!("cannot copy {}", built.display()))?;
+    ensure!(cargo.status().context("cannot run cargo")?.success(), "cannot build {program}");
+    let (built, path) = (target_dir().join(profile()).join(program), directory.join(program));
+    // Replace the file by renaming, so that running servers keep the old program.
+    let temporary = path.with_extension("new");
+    fs::copy(&built, &temporary).with_context(|| format!("cannot copy {}", built.display()))?;
+    fs::rename(&temporary, &path)?;
     Ok(path)
-}
-
-/// Cargo's arguments for a binary. They select packages so that existing libraries can be reused.
-fn selection(binary: &str, variant: BuildVariant) -> Vec<&str> {
-    match variant {
-        // Benchmarks use the server exactly as it is installed.
-        BuildVariant::Plain if profile() == "release" => vec!["-p", binary, "--features", "pkcs11"],
-        // Most tests need both binaries, and building them together uses all cores.
-        BuildVariant::Plain if binary == SERVER => vec!["--bin", SERVER, "--bin", ADMIN],
-        BuildVariant::Plain => vec!["--bin", binary],
-        // Cargo enables the features of test dependencies only if it builds a test.
-        BuildVariant::Testing => {
-            vec!["--workspace", "--bin", binary, "--test", SMALL_TEST, "--features", "elastickv/testing"]
-        }
-    }
-}
-
-/// Replace the file by renaming, so that running servers keep the old binary.
-fn replace(built: &Path, path: &Path) -> Result<()> {
-    let (source, temporary) = (fs::metadata(built)?, path.with_extension("new"));
-    let modified = source.modified()?;
-    if fs::metadata(path)
-        .is_ok_and(|copy| copy.len() == source.len() && copy.modified().ok() == Some(modified))
-    {
-        return Ok(());
-    }
-    fs::copy(built, &temporary)?;
-    File::options().append(true).open(&temporary)?.set_modified(modified)?;
-    Ok(fs::rename(&temporary, path)?)
 }

@@ -1,5 +1,4 @@
 //! A fake node. It counts the requests, and returns the responses that a test has defined.
-#![allow(dead_code, reason = "each test file uses only a part")]
 
 use std::collections::HashMap;
 use std::sync::{Arc, Condvar, Mutex};

@@ -1,5 +1,4 @@
 //! Runs the program. If a check fails, its message shows the command line and the output.
-#![allow(dead_code, reason = "each test file uses only a part")]
 
 use assert_cmd::Command;
 use serde_json::Value;

@@ -69,7 +69,7 @@ impl DynamoServer {
 
     pub async fn dynoxide(medium: Medium) -> Result<Self> {
         let data = Scratch::under(&medium.dir()?, "dynoxide")?;
-        let server = Dynoxide::start_with_file(data).await?.context("cannot install dynoxide")?;
+        let server = Dynoxide::start_with_file(data).await?;
         Ok(Self {
             name: "dynoxide",
             durability: "plaintext, synced to the write-ahead log of SQLite",

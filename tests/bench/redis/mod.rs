@@ -92,10 +92,7 @@ impl Contender for RedisContender<'_> {
 }
 
 pub async fn run(options: RedisOptions, file: &Path) -> Result<()> {
-    ensure!(
-        workspace::profile() == "release",
-        "use a release build: cargo run --release -p bench -- redis"
-    );
+    ensure!(workspace::profile() == "release", "use a release build: cargo run --release -p bench -- redis");
     let _slot = test_slots::acquire_all().await?;
     let rounds = Duration::from_secs(options.seconds.get()).div_duration_f64(TURN) as u32;
     let (mut results, begun) = (RedisResults { rounds, ..RedisResults::default() }, Instant::now());

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use elastickv_tests::cluster::Cluster;
 use elastickv_tests::process::Process;
 use elastickv_tests::redis::{Connection, ReferenceServer};
@@ -34,7 +34,7 @@ impl RedisServer {
             let dir = data.path().join(name).display().to_string();
             std::fs::create_dir(&dir)?;
             let flags = ["--dir", &dir, "--appendonly", "yes", "--appendfsync", "always"];
-            ReferenceServer::start_with(&[&flags, role].concat()).await?.context("cannot install Redis")
+            ReferenceServer::start_with(&[&flags, role].concat()).await
         };
         let primary = Box::new(start("primary".to_owned(), &["--repl-diskless-sync-delay", "0"]).await?);
         let (port, mut replicas) = (primary.address.port().to_string(), Vec::new());

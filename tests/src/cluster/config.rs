@@ -39,6 +39,7 @@ pub struct ClusterConfig {
     pub(super) tls: bool,
     pub(super) redis: bool,
     pub(super) dynamodb: bool,
+    traceable: bool,
     settings: Vec<(String, String)>,
     storage_reserve: String,
 }
@@ -59,6 +60,7 @@ impl ClusterConfig {
             tls: false,
             redis: false,
             dynamodb: false,
+            traceable: false,
             settings: Vec::new(),
             storage_reserve: "16MiB".to_owned(),
         }
@@ -85,7 +87,13 @@ impl ClusterConfig {
 
     /// Put a relay in front of every node, so that tests can cut links.
     pub fn with_links(self) -> Self {
-        Self { links: true, ..self }
+        // The relay finds the sender of a connection in `/proc`.
+        Self { links: true, ..self }.traceable()
+    }
+
+    /// Let the test read the memory and the open files of servers that have keys. Root may always do that.
+    pub fn traceable(self) -> Self {
+        Self { traceable: !rustix::process::getuid().is_root(), ..self }
     }
 
     /// Let tests change the wall clock of each node.
@@ -166,6 +174,7 @@ impl ClusterConfig {
             arguments.push(argument("heartbeat-interval", format!("{}ms", heartbeat.as_millis())));
             arguments.push(argument("election-timeout", format!("{}ms", election.as_millis())));
             arguments.push(argument("storage-reserve", &self.storage_reserve));
+            arguments.extend(self.traceable.then(|| "--testing-traceable".into()));
         }
         arguments.extend(self.settings.iter().map(|(name, value)| argument(name, value)));
         arguments

@@ -12,7 +12,7 @@ use super::DynamoClient;
 use crate::process::{Process, ProcessConfig, run};
 use crate::scratch::Scratch;
 use crate::wait::{self, TIMEOUT};
-use crate::{ports, python, workspace};
+use crate::{ports, workspace};
 
 /// The version of the crate. The program reports its own version, 1.5.0.
 const PACKAGE: &str = "dynoxide-rs@3.2.0";
@@ -26,13 +26,13 @@ pub struct Dynoxide {
 }
 
 impl Dynoxide {
-    /// Start an empty server that keeps its data in memory. Returns `None` if the test should be skipped.
-    pub async fn start() -> Result<Option<Self>> {
+    /// Start an empty server that keeps its data in memory.
+    pub async fn start() -> Result<Self> {
         Self::start_in(Scratch::new("dynoxide")?, Vec::new()).await
     }
 
     /// Like [`Self::start`], with a database file in `scratch`. SQLite syncs its write-ahead log at every commit.
-    pub async fn start_with_file(scratch: Scratch) -> Result<Option<Self>> {
+    pub async fn start_with_file(scratch: Scratch) -> Result<Self> {
         let flags = vec!["--db-path".into(), scratch.path().join("dynoxide.db").into()];
         Self::start_in(scratch, flags).await
     }
@@ -41,8 +41,8 @@ impl Dynoxide {
         DynamoClient::new(self.address)
     }
 
-    async fn start_in(scratch: Scratch, mut arguments: Vec<OsString>) -> Result<Option<Self>> {
-        let Some(program) = python::or_skip("dynoxide", install())? else { return Ok(None) };
+    async fn start_in(scratch: Scratch, mut arguments: Vec<OsString>) -> Result<Self> {
+        let program = install()?;
         // The guardian of the scratch directory finds the process by this path in its command line.
         let binary = scratch.path().join("dynoxide");
         std::os::unix::fs::symlink(program, &binary)?;
@@ -58,7 +58,7 @@ impl Dynoxide {
         process.start()?;
         let probe = || async { DynamoClient::new(address).run("ListTables", json!({})).await };
         wait::until("dynoxide to answer", TIMEOUT, probe).await.with_context(|| process.log_tail())?;
-        Ok(Some(Self { address, process, _scratch: scratch }))
+        Ok(Self { address, process, _scratch: scratch })
     }
 }
 

@@ -1,7 +1,7 @@
 //! Find the process that opened a loopback connection.
 //!
 //! `/proc/net/tcp` lists the ports and the inode of every socket, and `/proc/PID/fd` lists the inodes that a
-//! process has open. The user that started the process can read both.
+//! process has open. The user that started the process can read both, if the process is traceable.
 
 use std::collections::BTreeMap;
 use std::fs;

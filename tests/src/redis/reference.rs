@@ -9,7 +9,7 @@ use super::Connection;
 use crate::process::{Process, ProcessConfig};
 use crate::scratch::Scratch;
 use crate::wait::{self, TIMEOUT};
-use crate::{conda, ports, python};
+use crate::{conda, ports};
 
 /// The version whose commands and replies we implement.
 const PACKAGE: &str = "redis-server=7.4.7";
@@ -23,14 +23,14 @@ pub struct ReferenceServer {
 }
 
 impl ReferenceServer {
-    /// Start an empty server that saves nothing. Returns `None` if the test should be skipped.
-    pub async fn start() -> Result<Option<Self>> {
+    /// Start an empty server that saves nothing.
+    pub async fn start() -> Result<Self> {
         Self::start_with(&[]).await
     }
 
     /// Like [`Self::start`], with further flags such as `["--appendonly", "yes"]`.
-    pub async fn start_with(flags: &[&str]) -> Result<Option<Self>> {
-        let Some(programs) = python::or_skip("Redis", conda::install(PACKAGE))? else { return Ok(None) };
+    pub async fn start_with(flags: &[&str]) -> Result<Self> {
+        let programs = conda::install(PACKAGE)?;
         let (scratch, address) = (Scratch::new("reference")?, ports::free()?);
         let (port, dir) = (address.port().to_string(), format!("{}/", scratch.path().display()));
         // The guardian of the scratch directory finds the process by its command line, so Redis must not change it.
@@ -48,7 +48,7 @@ impl ReferenceServer {
             Connection::open(address).await?.run("PING").await
         })
         .await?;
-        Ok(Some(Self { address, process, _scratch: scratch }))
+        Ok(Self { address, process, _scratch: scratch })
     }
 
     pub async fn connect(&self) -> Result<Connection> {

@@ -1,18 +1,16 @@
-//! Validate JSON documents against their schemas with Python's `jsonschema`, an independent implementation.
+//! Save JSON documents with their schemas. The second tier validates all saved documents with Python's `jsonschema`, an
+//! independent implementation (tests/python/contract.py).
 
 use std::collections::BTreeMap;
-use std::io::Write;
-use std::process::{Command, Stdio};
+use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use super::Operator;
-use crate::{python, workspace};
+use crate::workspace;
 
-/// Validate the recorded JSON documents. The check is skipped if Python is missing.
-pub fn validate(operator: &Operator) -> Result<()> {
-    let Some(interpreter) = python::environment()? else { return Ok(()) };
+pub fn save(operator: &Operator) -> Result<()> {
     let mut schemas: BTreeMap<String, Value> = BTreeMap::new();
     let mut documents = Vec::new();
     for run in operator.recorded() {
@@ -25,12 +23,8 @@ pub fn validate(operator: &Operator) -> Result<()> {
         }
         documents.push(json!({ "line": run.line, "kind": kind, "document": document }));
     }
-    let script = workspace::root().join("tests/python/contract.py");
-    let mut validator =
-        Command::new(interpreter).arg(script).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-    let input = json!({ "schemas": schemas, "documents": documents });
-    validator.stdin.take().context("a pipe")?.write_all(input.to_string().as_bytes())?;
-    let output = validator.wait_with_output()?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
-    Ok(())
+    let dir = workspace::target_dir().join("documents");
+    fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    let content = json!({ "schemas": schemas, "documents": documents });
+    Ok(fs::write(dir.join(format!("{}.json", uuid::Uuid::new_v4())), content.to_string())?)
 }

@@ -36,7 +36,7 @@ fn demo(temporary: &Path, arguments: &[&str]) -> Result<Command> {
 /// After Ctrl-C, the demo removes everything. After a kill, its directory remains, but no process may remain.
 #[tokio::test]
 async fn an_interrupted_or_killed_demo_leaves_no_processes() -> Result<()> {
-    let server = workspace::plain_server()?;
+    let server = workspace::testing_server()?;
     let server = server.to_string_lossy();
     for (signal, expected_exit, expected_directories) in
         [(Signal::INT, "exit code 130", 0), (Signal::KILL, "signal 9", 1)]
@@ -73,7 +73,7 @@ async fn the_quick_demo_matches_its_transcript() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let scratch = Scratch::new("demo-reported")?;
     let mut operator = Operator::at(&scratch.path().join("operator"))?;
-    let server = workspace::plain_server()?.display().to_string();
+    let server = workspace::testing_server()?.display().to_string();
     operator.add_placeholder(&server, "/usr/bin/elastickv");
     operator.set_environment_variable("TMPDIR", &scratch.path().display().to_string());
     operator.record(&format!("demo quick --redis-port 0 --server {server}"), 0)?;
@@ -87,7 +87,8 @@ async fn a_demo_with_pauses_waits_for_the_enter_key() -> Result<()> {
     let (scratch, home) = (Scratch::new("demo-paused")?, Scratch::new("demo-presenter")?);
     let mut operator = Operator::at(home.path())?;
     operator.set_environment_variable("TMPDIR", &scratch.path().display().to_string());
-    let line = format!("demo quick --pause --redis-port 0 --server {}", workspace::plain_server()?.display());
+    let line =
+        format!("demo quick --pause --redis-port 0 --server {}", workspace::testing_server()?.display());
     let terminal = operator.terminal(&line)?;
     terminal.wait_for_screen("the first stage", |screen| screen.matches("[Enter]").count() == 1).await?;
     ensure!(processes_in(scratch.path())? == 0, "the demo did not wait");

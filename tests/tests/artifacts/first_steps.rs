@@ -24,7 +24,7 @@ async fn a_new_user_gets_from_the_dev_server_to_encrypted_data() -> Result<()> {
     user.set_environment_variable("admin", &workspace::admin()?.display().to_string());
     fs::write(user.home().join("booking.txt"), BOOKING)?;
     fs::write(user.home().join("job.sh"), JOB)?;
-    let (program, home) = (workspace::plain_server()?, user.home().to_owned());
+    let (program, home) = (workspace::testing_server()?, user.home().to_owned());
     let start_server = async || {
         let options = format!(
             "dev --port {} --http-port {} --redis-port {} --dynamodb-port {}",

@@ -27,14 +27,15 @@ fn binaries(scratch: &Path) -> Result<std::path::PathBuf> {
     let dir = scratch.join("built");
     fs::create_dir(&dir)?;
     fs::copy(workspace::plain_server()?, dir.join("elastickv"))?;
-    fs::copy(workspace::admin()?, dir.join("elastickv-admin"))?;
+    fs::copy(workspace::plain_admin()?, dir.join("elastickv-admin"))?;
     Ok(dir)
 }
 
 #[tokio::test]
+#[ignore = "second tier: needs man and systemd"]
 async fn an_installation_works_with_man_and_systemd() -> Result<()> {
-    debian::ensure("man", "man-db")?;
-    debian::ensure("systemd-analyze", "systemd")?;
+    debian::require("man", "man-db")?;
+    debian::require("systemd-analyze", "systemd")?;
     let scratch = Scratch::new("install")?;
     let prefix = scratch.path().join("usr");
     let installer = workspace::root().join("install.sh");
@@ -184,9 +185,10 @@ async fn check_start(prefix: &Path, scratch: &Path) -> Result<()> {
 }
 
 #[test]
+#[ignore = "second tier: needs man and systemd"]
 fn man_pages_are_shown_without_warnings() -> Result<()> {
-    debian::ensure("man", "man-db")?;
-    debian::ensure("groff", "groff-base")?;
+    debian::require("man", "man-db")?;
+    debian::require("groff", "groff-base")?;
     let pages = fs::read_dir(workspace::root().join("man"))?.map(|entry| Ok(entry?.path()));
     let pages: Vec<_> = pages.collect::<Result<_>>()?;
     ensure!(pages.len() > 60, "{} pages", pages.len());

@@ -11,7 +11,7 @@ use elastickv_tests::transcripts::{Operator, compare_commands};
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{test_slots, workspace};
 
-use crate::demo::processes_in;
+use crate::artifacts::demo::processes_in;
 
 /// Lines that are visible without scrolling.
 const FIRST_SCREEN: usize = 40;
@@ -20,6 +20,7 @@ const SCREEN: usize = 24;
 
 /// The demo checks its own results, so the command fails if any stage fails.
 #[tokio::test]
+#[ignore = "second tier: calls cargo"]
 async fn the_demo_command_in_the_readme_works_and_cleans_up() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let scratch = Scratch::new("readme")?;
@@ -73,7 +74,7 @@ fn run_demo(temporary: &Path, extra_args: &str) -> Result<Output> {
 #[test]
 fn the_test_command_in_the_readme_runs_all_tests() -> Result<()> {
     let command = command_under("Test it")?;
-    ensure!(command.contains("cargo test --workspace"), "{command}");
+    ensure!(command.starts_with("cargo test --workspace"), "{command}");
     Ok(())
 }
 

@@ -23,7 +23,7 @@ use elastickv_tests::links::NodeIndex;
 use elastickv_tests::scale;
 use elastickv_tests::wait::TIMEOUT;
 
-use crate::resync::{
+use crate::backups::resync::{
     encrypted_cluster, resync, resync_from_leader, sidecar, start_alone_first, wait_until_complete, write,
 };
 

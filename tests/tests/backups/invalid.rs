@@ -16,7 +16,7 @@ use elastickv_tests::ports;
 use elastickv_tests::restored::restore_line;
 use elastickv_tests::transcripts::Operator;
 
-use crate::lifecycle::{copy, create, manifest};
+use crate::backups::lifecycle::{copy, create, manifest};
 
 fn flip_bit(file: &Path, at: usize) -> Result<()> {
     let mut bytes = fs::read(file)?;

@@ -12,7 +12,7 @@ use elastickv_tests::cluster::ClusterConfig;
 use elastickv_tests::restored::RestoredCluster;
 use elastickv_tests::wait::TIMEOUT;
 
-use crate::lifecycle::{SourceCluster, create, write};
+use crate::backups::lifecycle::{SourceCluster, create, write};
 
 /// At this failpoint, the content of a snapshot is fixed, but no row is written yet.
 const SNAPSHOT_BEGUN: &str = "snapshot-begun";

@@ -26,7 +26,7 @@ use elastickv_tests::restored::RestoredCluster;
 use elastickv_tests::wait::TIMEOUT;
 use serde_json::Value;
 
-use crate::lifecycle::{copy, key_ids};
+use crate::backups::lifecycle::{copy, key_ids};
 
 /// Two members of a stopped cluster: one has all acknowledged writes, and the other lacks some.
 struct SurvivingMembers {

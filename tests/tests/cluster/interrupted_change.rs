@@ -9,7 +9,7 @@ use elastickv_tests::cluster::{Cluster, ClusterConfig, control_group};
 use elastickv_tests::links::{LinkState, NodeIndex};
 use elastickv_tests::wait::{self, TIMEOUT};
 
-use crate::common::rejected;
+use crate::cluster::common::rejected;
 
 const CLIENT_TIMEOUT: Duration = Duration::from_millis(300);
 

@@ -13,7 +13,7 @@ use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::links::{LinkState, NodeIndex};
 use elastickv_tests::wait::{self, TIMEOUT};
 
-use crate::common::{get, put, rejected};
+use crate::cluster::common::{get, put, rejected};
 
 /// This timeout is long enough to avoid unwanted elections on a busy machine.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);

@@ -14,8 +14,8 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 use uuid::Uuid;
 
-use crate::admin::{list, text};
-use crate::common::{follower, put, rejected};
+use crate::cluster::admin::{list, text};
+use crate::cluster::common::{follower, put, rejected};
 
 /// The number of pairs that `kv export` reads with one call.
 const EXPORT_PAGE: usize = 1000;

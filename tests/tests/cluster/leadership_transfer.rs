@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use elastickv_tests::cluster::ClusterConfig;
 use elastickv_tests::wait::{TIMEOUT, until};
 
-use crate::common::put;
+use crate::cluster::common::put;
 
 const TRANSFERS: u64 = 9;
 

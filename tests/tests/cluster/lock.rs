@@ -10,7 +10,7 @@ use elastickv_tests::cluster::ClusterConfig;
 use elastickv_tests::file_modes::ensure_private;
 use elastickv_tests::wait::{self, TIMEOUT};
 
-use crate::common::{put, run_before_server};
+use crate::cluster::common::{put, run_before_server};
 
 const WRITES: usize = 200;
 const POLL_INTERVAL: Duration = Duration::from_micros(100);

@@ -11,7 +11,7 @@ use tonic::Code;
 use tonic::client::Grpc;
 use tonic_prost::ProstCodec;
 
-use crate::common::{follower, get, put, rejected, rejected_as};
+use crate::cluster::common::{follower, get, put, rejected, rejected_as};
 
 /// Locks with this TTL do not expire during a test.
 const LONG_TTL_MS: u64 = 600_000;

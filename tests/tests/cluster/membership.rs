@@ -11,7 +11,7 @@ use elastickv_tests::wait::{self, TIMEOUT};
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::common::{put, rejected};
+use crate::cluster::common::{put, rejected};
 
 /// This storage reserve is larger than any disk. The disk therefore counts as full.
 const UNLIMITED_RESERVE: &str = "--storage-reserve=1048576GiB";

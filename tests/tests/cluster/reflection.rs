@@ -7,11 +7,12 @@ use elastickv_tests::cluster::ClusterConfig;
 use elastickv_tests::{python, workspace};
 use tokio::process::Command;
 
-use crate::common::follower;
+use crate::cluster::common::follower;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs Python"]
 async fn a_python_client_learns_the_services_by_reflection() -> Result<()> {
-    let Some(interpreter) = python::environment()? else { return Ok(()) };
+    let interpreter = python::environment()?;
     let cluster = ClusterConfig::new("reflection").start().await?;
     run_python_client(interpreter, &follower(&cluster).await?.address.to_string(), &[]).await?;
     cluster.finish().await

@@ -6,7 +6,7 @@ use elastickv_tests::client::Consistency::{Linearizable, Stale};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::wait::{self, TIMEOUT};
 
-use crate::common::{get, put};
+use crate::cluster::common::{get, put};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_nodes_agree_on_data_and_status() -> Result<()> {

@@ -14,7 +14,7 @@ use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
 use elastickv_tests::wait::{self, TIMEOUT};
 use tonic::Code;
 
-use crate::common::{follower, get, rejected, rejected_as};
+use crate::cluster::common::{follower, get, rejected, rejected_as};
 
 async fn write(client: &Client, mutations: Vec<v1::Mutation>) -> CallResult<v1::CommitResponse> {
     client.commit(commit_request(mutations)).await

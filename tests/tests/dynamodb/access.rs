@@ -17,7 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::common::{patient_config, simple_table};
+use crate::dynamodb::common::{patient_config, simple_table};
 
 const READER: &str = "reader";
 const WRITER: &str = "writer";
@@ -40,7 +40,6 @@ async fn clients_need_tls_a_signature_and_a_role() -> Result<()> {
     check_signatures(&cluster).await?;
     check_roles(&cluster).await?;
     check_limits(&cluster).await?;
-    check_boto3(&cluster)?;
     check_listing(&cluster).await?;
     check_metrics(&cluster).await?;
     check_secrets_and_reload(&cluster).await?;
@@ -150,17 +149,20 @@ async fn stall(cluster: &Cluster) -> Result<impl Future<Output = Result<()>> + u
     })
 }
 
-fn check_boto3(cluster: &Cluster) -> Result<()> {
-    let Some(interpreter) = python::environment()? else { return Ok(()) };
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs Python"]
+async fn boto3_works_with_tls_and_an_access_key() -> Result<()> {
+    let interpreter = python::environment()?;
+    let cluster = start(patient_config("dynamodb-boto3")).await?;
     let mut command = Command::new(interpreter);
     command.args(["-c", BOTO3, &format!("https://{}", cluster.nodes()[0].dynamodb_address)]);
     command
         .arg(cluster.authority()?.certificate())
         .arg(READER)
-        .arg(credentials(cluster, READER)?.secret_access_key);
+        .arg(credentials(&cluster, READER)?.secret_access_key);
     let output = process::run(command.env("no_proxy", "*"))?;
     ensure!(output.trim() == "blue", "{output}");
-    Ok(())
+    cluster.finish().await
 }
 
 async fn check_listing(cluster: &Cluster) -> Result<()> {

@@ -8,7 +8,7 @@ use elastickv_tests::test_slots;
 use jiff::Timestamp;
 use serde_json::{Value as Json, json};
 
-use crate::common::patient_config;
+use crate::dynamodb::common::patient_config;
 
 const TABLE: &str = "items";
 
@@ -29,7 +29,7 @@ async fn limits_tokens_and_local_indexes_work_as_documented() -> Result<()> {
     an_update_that_only_removes_creates_no_item(client).await?;
     not_contains_is_false_for_a_missing_attribute(client).await?;
     an_index_cannot_redefine_an_attribute(client).await?;
-    crate::partiql::statements_work_as_documented(client).await?;
+    crate::dynamodb::partiql::statements_work_as_documented(client).await?;
     cluster.finish().await
 }
 

@@ -13,7 +13,7 @@ use elastickv_tests::test_slots;
 use elastickv_tests::wait::TIMEOUT;
 use serde_json::{Value as Json, json};
 
-use crate::common::steady_config;
+use crate::dynamodb::common::steady_config;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_sort_keys_stay_readable_after_encryption_is_enabled() -> Result<()> {

@@ -11,7 +11,7 @@ use elastickv_tests::wait::{self, TIMEOUT};
 use jiff::Timestamp;
 use serde_json::{Value as Json, json};
 
-use crate::common::{simple_table, steady_config};
+use crate::dynamodb::common::{simple_table, steady_config};
 
 /// The server handles 200 items per step.
 const ITEMS: usize = 2_000;

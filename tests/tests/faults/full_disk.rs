@@ -5,8 +5,7 @@
 //! While a disk is full, only writes are rejected. All nodes must keep running and serve reads, and no acknowledged
 //! write may be lost. After the large file is deleted, writes must succeed again without a restart.
 //!
-//! `ELASTICKV_SCALE=full cargo test --release -p elastickv-tests --test faults full_disk` fills the disks
-//! eighty times instead of ten times.
+//! `ELASTICKV_SCALE=full` with `--release` fills the disks eighty times instead of ten times.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -50,6 +49,7 @@ const NEXT_SEGMENT_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs root"]
 async fn full_disks_only_prevent_writes() -> Result<()> {
     let _slot = test_slots::acquire_all().await?;
     for _ in 0..scale::pick(ROUNDS.0, ROUNDS.1) {

@@ -20,8 +20,9 @@ fn check_error(output: &Output, expected: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs Python"]
 async fn a_script_can_read_a_backup_with_only_the_kek() -> Result<()> {
-    let Some(interpreter) = tokio::task::spawn_blocking(python::environment).await?? else { return Ok(()) };
+    let interpreter = tokio::task::spawn_blocking(python::environment).await??;
     let cluster = ClusterConfig::new("by-hand").nodes(1).encrypted().start().await?;
     let client = cluster.nodes()[0].client();
     client.put("before\0it was sealed".into(), "clear".into(), Bytes::new()).await?;

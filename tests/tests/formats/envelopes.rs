@@ -171,8 +171,9 @@ fn open_in_python(interpreter: &Path, vectors: &TestVectors) -> Result<String> {
 }
 
 #[test]
+#[ignore = "second tier: needs Python"]
 fn python_decrypts_what_rust_encrypts() -> Result<()> {
-    let Some(interpreter) = python::environment()? else { return Ok(()) };
+    let interpreter = python::environment()?;
     let vectors = encrypt_vectors()?;
     let compressed = vectors.rows.iter().filter(|row| row.row.0[ROW_HEADER_BYTES + 1] == 1).count();
     let output = open_in_python(&interpreter, &vectors)?;
@@ -183,8 +184,9 @@ fn python_decrypts_what_rust_encrypts() -> Result<()> {
 
 /// Control: modified data must be detected. This proves that the script checks the vectors.
 #[test]
+#[ignore = "second tier: needs Python"]
 fn python_rejects_modified_data() -> Result<()> {
-    let Some(interpreter) = python::environment()? else { return Ok(()) };
+    let interpreter = python::environment()?;
     let changes: [fn(&mut TestVectors); 4] = [
         |vectors| vectors.rows[5].row.0[0] ^= 1,
         |vectors| vectors.entries[5].envelope.0[20] ^= 1,
@@ -200,8 +202,9 @@ fn python_rejects_modified_data() -> Result<()> {
 }
 
 #[test]
+#[ignore = "second tier: needs Python"]
 fn rust_decrypts_what_python_encrypts() -> Result<()> {
-    let Some(interpreter) = python::environment()? else { return Ok(()) };
+    let interpreter = python::environment()?;
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("theirs.json");
     run(&interpreter, "seal", &file)?;

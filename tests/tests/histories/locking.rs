@@ -9,7 +9,7 @@ use elastickv_tests::nemesis::{FaultKind, FaultRounds};
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{scale, test_slots};
 
-use crate::run::{HistoryRun, SEED};
+use crate::histories::run::{HistoryRun, SEED};
 
 /// This test uses fewer clients than other tests, because all clients use the same few accounts.
 const CLIENTS: usize = 12;

@@ -14,7 +14,7 @@ use elastickv_tests::histories::HistoryConfig;
 use elastickv_tests::nemesis::{FaultKind, FaultRounds};
 use elastickv_tests::{scale, test_slots};
 
-use crate::run::{HistoryRun, SEED};
+use crate::histories::run::{HistoryRun, SEED};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn histories_are_strictly_serializable_during_faults() -> Result<()> {

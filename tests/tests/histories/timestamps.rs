@@ -27,6 +27,7 @@ const CLOCK_JUMP_ROUND: usize = 10;
 const KILL_INTERVAL: usize = 4;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: measures time"]
 async fn a_leader_hands_out_200_000_timestamps_per_second() -> Result<()> {
     let _slot = test_slots::acquire_all().await?;
     let cluster = ClusterConfig::new("stamps").start().await?;

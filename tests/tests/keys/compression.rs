@@ -4,8 +4,8 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 
-use crate::admin::{admin, encryption};
-use crate::common::rolling_restart;
+use crate::keys::admin::{admin, encryption};
+use crate::keys::common::rolling_restart;
 
 const VALUE_BYTES: usize = 100_000;
 

@@ -19,11 +19,11 @@ use elastickv_tests::wait::TIMEOUT;
 use elastickv_tests::{nonces, ports};
 use elastickv_types::{GroupId, LogIndex};
 
-use crate::common::{
+use crate::keys::common::{
     ENCRYPTION_FLAGS, EXIT_START_REFUSED, any_follower, check_value, encrypt, log_since_start, logged_error,
     put, refused_start, replace_flags, set_keks, start_and_settle, stop,
 };
-use crate::data_directory::DataDirectory;
+use crate::keys::data_directory::DataDirectory;
 
 mod parts;
 

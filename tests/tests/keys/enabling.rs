@@ -11,12 +11,12 @@ use elastickv_tests::operator::{AdminCommandResult, admin_on_cluster};
 use elastickv_tests::wait::{self, TIMEOUT};
 use serde_json::Value;
 
-use crate::admin::{blocker, encryption};
-use crate::common::{
+use crate::keys::admin::{blocker, encryption};
+use crate::keys::common::{
     any_follower, check_encrypted, check_value, encrypt, leader_client, put, restart, rolling_restart,
     set_keks, start_and_settle, stop_all, wait_for_value,
 };
-use crate::gates::blockers;
+use crate::keys::gates::blockers;
 
 const PLAINTEXT: &str = "a-canary-from-before-the-cutover";
 const ENCRYPTED_ROW: &str = "a-canary-from-after-the-cutover-of-rows";

@@ -18,8 +18,8 @@ use elastickv_tests::transcripts::Operator;
 use elastickv_tests::wait::TIMEOUT;
 use elastickv_types::FullNodeId;
 
-use crate::admin::{Blocker, CONFIRM_FLAGS, admin, blocker, blockers_in, encryption};
-use crate::common::{ENCRYPTION_FLAGS, EXIT_START_REFUSED, refused_start, replace_flags};
+use crate::keys::admin::{Blocker, CONFIRM_FLAGS, admin, blocker, blockers_in, encryption};
+use crate::keys::common::{ENCRYPTION_FLAGS, EXIT_START_REFUSED, refused_start, replace_flags};
 
 const SKEW_MS: i64 = 60_000;
 /// The name of the check for duplicate short ids, and the reason that it reports.

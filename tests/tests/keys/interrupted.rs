@@ -11,7 +11,7 @@ use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::wait::{self, TIMEOUT};
 use uuid::Uuid;
 
-use crate::common::{encrypt, leader_client};
+use crate::keys::common::{encrypt, leader_client};
 
 /// Delays before the leader is killed. They range from before the rotation's first log entry to after its last entry.
 const DELAYS_MS: [u64; 8] = [0, 4, 8, 15, 30, 60, 120, 250];

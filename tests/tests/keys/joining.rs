@@ -9,7 +9,7 @@ use elastickv_tests::cluster::{Cluster, ClusterConfig, Node, kek};
 use elastickv_tests::links::NodeIndex;
 use elastickv_tests::wait::TIMEOUT;
 
-use crate::common::{ENCRYPTION_FLAGS, is_in_files, put, replace_flags, stop, wait_for_value_on};
+use crate::keys::common::{ENCRYPTION_FLAGS, is_in_files, put, replace_flags, stop, wait_for_value_on};
 
 const CANARY: &str = "a-canary-that-no-new-member-may-store-as-plaintext";
 

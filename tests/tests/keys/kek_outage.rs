@@ -21,8 +21,8 @@ use elastickv_tests::{scale, test_slots};
 use elastickv_types::FullNodeId;
 use futures_util::future::try_join_all;
 
-use crate::common::{all_clients, check_value, encrypt, leader_client, put, stop, stop_all};
-use crate::data_directory::DataDirectory;
+use crate::keys::common::{all_clients, check_value, encrypt, leader_client, put, stop, stop_all};
+use crate::keys::data_directory::DataDirectory;
 
 /// The duration of an outage, in the short run and in the full run. Both durations exceed the timeout of a KEK call.
 const OUTAGE: (Duration, Duration) = (Duration::from_secs(6), Duration::from_secs(90));
@@ -160,6 +160,7 @@ async fn test_every_call(operation: EncryptionOperation, calls: usize) -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
 async fn keys_are_created_despite_a_kek_outage_at_any_call() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     // The preflight checks run twice, and each run wraps and unwraps a test key. Between the two runs, the operation
@@ -168,6 +169,7 @@ async fn keys_are_created_despite_a_kek_outage_at_any_call() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
 async fn keys_are_rotated_and_rewrapped_despite_a_kek_outage_at_any_call() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     // Each operation makes two KEK calls in its preflight checks. A rotation makes two more calls for its new key. A

@@ -4,8 +4,7 @@
 //! may be stored as plaintext.
 //!
 //! Each control run disables one safety rule, to show that the test detects the resulting problem. By default, only a
-//! few failpoints are tested. `ELASTICKV_SCALE=full cargo test -p elastickv-tests --test keys leader_changes` tests all
-//! failpoints.
+//! few failpoints are tested. `ELASTICKV_SCALE=full` tests all failpoints.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -26,12 +25,12 @@ use elastickv_tests::wait::{self, PermanentError, TIMEOUT};
 use elastickv_tests::{nemesis, scale, test_slots};
 use elastickv_types::Timestamp;
 
-use crate::common::{leader_client, stop_all};
-use crate::failpoints::cluster_under_load::{ClusterUnderLoad, FailureKind, NodeFailure};
-use crate::failpoints::command::{KeyCommand, run_once_commands};
-use crate::failpoints::encryption_state::wait_for_same_state;
-use crate::failpoints::failures_at_each_hit;
-use crate::failpoints::table::NodeRole;
+use crate::keys::common::{leader_client, stop_all};
+use crate::keys::failpoints::cluster_under_load::{ClusterUnderLoad, FailureKind, NodeFailure};
+use crate::keys::failpoints::command::{KeyCommand, run_once_commands};
+use crate::keys::failpoints::encryption_state::wait_for_same_state;
+use crate::keys::failpoints::failures_at_each_hit;
+use crate::keys::failpoints::table::NodeRole;
 
 const COMMANDS: [KeyCommand; 4] =
     [KeyCommand::EnableStorage, KeyCommand::EnableRaft, KeyCommand::RotateStorage, KeyCommand::RotateRaft];
@@ -55,6 +54,7 @@ const CANARIES: usize = 24;
 const PLAINTEXT_ENTRIES: usize = 5;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
 async fn cutovers_and_rotations_survive_a_leader_change_at_every_point() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let seed = nemesis::seed();
@@ -84,7 +84,7 @@ fn default_failures() -> Vec<NodeFailure> {
     DEFAULT_FAILURES.map(failure).into()
 }
 
-/// Returns one leadership transfer for each failpoint that a leader reaches. ([`crate::failpoints`] kills the leader at
+/// Returns one leadership transfer for each failpoint that a leader reaches. ([`crate::keys::failpoints`] kills the leader at
 /// the same failpoints.)
 async fn all_failures() -> Result<Vec<NodeFailure>> {
     let running = ClusterUnderLoad::start("leaders-watched").await?;

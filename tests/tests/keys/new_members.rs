@@ -13,9 +13,9 @@ use elastickv_tests::links::NodeIndex;
 use elastickv_tests::wait::{self, TIMEOUT};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use crate::common::{any_follower, encrypt, leader_client, stop, stop_all};
-use crate::data_directory::DataDirectory;
-use crate::rewrite::setup::RowCounts;
+use crate::keys::common::{any_follower, encrypt, leader_client, stop, stop_all};
+use crate::keys::data_directory::DataDirectory;
+use crate::keys::rewrite::setup::RowCounts;
 
 const CANARIES: usize = 200;
 const CONCURRENCY: usize = 16;

@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::nonces::NonceReport;
 
-use crate::common::{check_value, encrypt, put, start_and_settle, stop};
+use crate::keys::common::{check_value, encrypt, put, start_and_settle, stop};
 
 const STARTS: usize = 3;
 const WRITES: usize = 20;

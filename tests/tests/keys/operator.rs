@@ -11,11 +11,11 @@ use elastickv_tests::workspace;
 use elastickv_tests::written_canaries::WrittenCanaries;
 use serde_json::Value;
 
-use crate::admin::{
+use crate::keys::admin::{
     CONFIRM_FLAGS, admin_command, encryption, endpoints, expect_status, listed_keys, output_of,
 };
-use crate::common::{all_clients, any_follower, check_value, put, start_and_settle};
-use crate::rewrite::leaks;
+use crate::keys::common::{all_clients, any_follower, check_value, put, start_and_settle};
+use crate::keys::rewrite::leaks;
 
 /// The number of canaries that are written before encryption is enabled.
 const CANARIES: usize = 50;

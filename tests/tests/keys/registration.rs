@@ -11,12 +11,12 @@ use elastickv_tests::links::NodeIndex;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_types::LocalEpoch;
 
-use crate::common::{
+use crate::keys::common::{
     EXIT_START_REFUSED, any_follower, check_value, leader_client, log_since_start, put, refused_start,
     restart, start_and_settle, stop, stop_all,
 };
-use crate::data_directory::DataDirectory;
-use crate::failpoints::encryption_state::wait_for_same_state;
+use crate::keys::data_directory::DataDirectory;
+use crate::keys::failpoints::encryption_state::wait_for_same_state;
 
 const REGISTERED_MESSAGE: &str = "registered as a writer";
 

@@ -13,10 +13,10 @@ use elastickv_tests::transcripts::Operator;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_types::{LoadToken, LocalEpoch, LogIndex};
 
-use crate::common::{
+use crate::keys::common::{
     ENCRYPTION_FLAGS, EXIT_START_REFUSED, put, refused_start, replace_flags, set_keks, start_and_settle, stop,
 };
-use crate::data_directory::{DataDirectory, RAFT, STORAGE, key};
+use crate::keys::data_directory::{DataDirectory, RAFT, STORAGE, key};
 
 const NODE: NodeIndex = NodeIndex(0);
 

@@ -8,16 +8,17 @@ use anyhow::{Context, Result, ensure};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::{debian, workspace};
 
-use crate::admin::{encryption, endpoints, listed_keys, output_of};
-use crate::common::leader_client;
+use crate::keys::admin::{encryption, endpoints, listed_keys, output_of};
+use crate::keys::common::leader_client;
 
 const SHELLS: [&str; 3] = ["bash", "zsh", "fish"];
 /// Key ids are random, so after this many rotations they almost certainly start with different digits.
 const ROTATIONS: usize = 20;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs Python, zsh and fish"]
 async fn shells_complete_key_ids_and_member_names() -> Result<()> {
-    SHELLS.into_iter().try_for_each(|shell| debian::ensure(shell, shell))?;
+    SHELLS.into_iter().try_for_each(|shell| debian::require(shell, shell))?;
     let cluster = ClusterConfig::on_tmpfs("shells").nodes(1).encrypted().start().await?;
     leader_client(&cluster).await?.enable_storage().await?;
     encryption(&cluster, "rotate-dek --purpose storage", 0).await?;
@@ -80,7 +81,7 @@ async fn press_tab(shell: &str, line: &str, expected: Option<&str>) -> Result<St
         "zsh" => format!("fpath=({scripts} $fpath); compinit -u -D"),
         _ => format!("source {scripts}/elastickv-admin.{shell}"),
     };
-    let admin = workspace::admin()?;
+    let admin = workspace::plain_admin()?;
     let admin_dir = admin.parent().unwrap_or(Path::new("."));
     let path = format!("{}:{}", admin_dir.display(), std::env::var("PATH")?);
     let mut command = Command::new("python3");

@@ -1,14 +1,12 @@
 //! What a node does when it starts, with and without keys.
 
-use std::io::ErrorKind;
-
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::cluster::ClusterConfig;
 
-use crate::common::{
+use crate::keys::common::{
     check_encrypted, check_value, encrypt, is_in_files, put, replace_flags, restart, start_and_settle, stop,
 };
-use crate::data_directory::DataDirectory;
+use crate::keys::data_directory::DataDirectory;
 
 const CANARY: &str = "a-canary-that-is-looked-for-in-files";
 
@@ -34,7 +32,7 @@ async fn a_node_without_keys_writes_load_marks_but_no_sidecar() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_kek_is_erased_from_the_environment() -> Result<()> {
-    let cluster = ClusterConfig::on_tmpfs("variable").nodes(1).encrypted().prepare().await?;
+    let cluster = ClusterConfig::on_tmpfs("variable").nodes(1).encrypted().traceable().prepare().await?;
     let node = &cluster.nodes()[0];
     let (kek, control) = ("1f".repeat(32), "2e".repeat(32));
     replace_flags(&node.process, &["--kek="], vec!["--kek=env:THE_KEK".into()]);
@@ -43,11 +41,8 @@ async fn a_kek_is_erased_from_the_environment() -> Result<()> {
     start_and_settle(&cluster, node.index).await?;
     encrypt(&cluster).await?;
     let process = node.process.id().context("the node has ended")?;
-    match std::fs::read_to_string(format!("/proc/{process}/environ")) {
-        Ok(environment) => ensure!(environment.contains(&control) && !environment.contains(&kek)),
-        // Only root can read the environment of a server process.
-        Err(error) => ensure!(error.kind() == ErrorKind::PermissionDenied, "{error}"),
-    }
+    let environment = std::fs::read_to_string(format!("/proc/{process}/environ"))?;
+    ensure!(environment.contains(&control) && !environment.contains(&kek));
     cluster.finish().await
 }
 

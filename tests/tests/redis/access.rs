@@ -8,8 +8,8 @@ use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
 use sha2::{Digest, Sha256};
 
-use crate::common::{config, expect, expect_error};
-use crate::reserved_keys;
+use crate::redis::common::{config, expect, expect_error};
+use crate::redis::reserved_keys;
 
 const TOKEN: &str = "token-of-the-reader";
 const WORKER_TOKEN: &str = "token-of-the-worker";

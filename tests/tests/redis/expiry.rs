@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use elastickv_tests::redis::Reply;
 use elastickv_tests::wait::TIMEOUT;
 
-use crate::common::{expect, patient_config};
+use crate::redis::common::{expect, patient_config};
 
 const COMMAND_EXECUTED: &str = "redis-command-executed";
 const TIME_TO_LIVE_MS: i64 = 600_000;

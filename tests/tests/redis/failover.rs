@@ -7,7 +7,7 @@ use elastickv_tests::redis::Reply;
 use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
 
-use crate::common::{expect, steady_config, strings};
+use crate::redis::common::{expect, steady_config, strings};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_of_a_follower_continue_after_a_failover() -> Result<()> {

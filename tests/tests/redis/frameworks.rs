@@ -15,15 +15,16 @@ use elastickv_tests::process::{Process, ProcessConfig, describe_exit};
 use elastickv_tests::wait::{self, PermanentError, TIMEOUT};
 use elastickv_tests::{python, scale, test_slots, workspace};
 
-use crate::common::patient_config;
+use crate::redis::common::patient_config;
 
 /// The fastest come first. Each framework is stopped after its check, which leaves more CPU time for the others.
 const PYTHON_FRAMEWORKS: [&str; 5] = ["django", "dramatiq", "huey", "celery", "rq"];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs Python and Node.js"]
 async fn no_job_is_lost_when_the_leader_is_killed() -> Result<()> {
-    let Some(python) = python::or_skip("Python", python::redis_environment())? else { return Ok(()) };
-    let Some(node) = python::or_skip("Node.js", NodeJs::install("node"))? else { return Ok(()) };
+    let python = python::redis_environment()?;
+    let node = NodeJs::install("node")?;
     // The start of these programs takes all cores, which could cause elections in other tests.
     let _slots = test_slots::acquire_all().await?;
     let cluster = patient_config("frameworks").encrypted().start().await?;

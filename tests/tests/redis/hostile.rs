@@ -7,7 +7,7 @@ use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::common::{config, expect, expect_error, strings};
+use crate::redis::common::{config, expect, expect_error, strings};
 
 /// The default of `--max-connections`.
 const MAX_CLIENTS: u64 = 10_000;

@@ -9,7 +9,7 @@ use elastickv_tests::transcripts::Operator;
 use elastickv_tests::wait::TIMEOUT;
 use elastickv_tests::{ports, test_slots};
 
-use crate::common::{config, expect};
+use crate::redis::common::{config, expect};
 
 const CTRL_C: &str = "\x03";
 const CANNOT_CONNECT: &str = "EK-1001";
@@ -40,8 +40,9 @@ const READS: &[&str] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs Redis"]
 async fn an_import_copies_all_types_and_follows_changes() -> Result<()> {
-    let Some(redis) = ReferenceServer::start().await? else { return Ok(()) };
+    let redis = ReferenceServer::start().await?;
     let _slot = test_slots::acquire().await?;
     let cluster = config("redis-import").nodes(1).start().await?;
     let node = cluster.node(cluster.settle(TIMEOUT).await?);

@@ -8,7 +8,7 @@ use elastickv_tests::client::Client;
 use elastickv_tests::client::Consistency::{Linearizable, Stale};
 use elastickv_tests::redis::{Connection, Reply};
 
-use crate::common::{config, expect};
+use crate::redis::common::{config, expect};
 
 /// The row of the Redis key `secret` in database 1.
 const ROW: Bytes = Bytes::from_static(b"\xff\xff\x01secret");

@@ -12,8 +12,8 @@ use elastickv_tests::redis::{Connection, Reply};
 use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
 
-use crate::common::{expect, steady_config};
-use crate::reserved_keys;
+use crate::redis::common::{expect, steady_config};
+use crate::redis::reserved_keys;
 
 /// The keys of the pages of large collections start with these bytes.
 const PAGE_PREFIX: &[u8] = b"\xff\xffp";

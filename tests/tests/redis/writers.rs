@@ -9,7 +9,7 @@ use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
 use serde_json::{Value as Json, json};
 
-use crate::common::{config, expect, expect_error};
+use crate::redis::common::{config, expect, expect_error};
 
 const COMMAND_EXECUTED: &str = "redis-command-executed";
 const COMMIT_BEGUN: &str = "write-routed";

@@ -1,13 +1,8 @@
 //! Golden tests of planning. `UPDATE_GOLDENFILES=1` rewrites the scripts with the current output.
 
-#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
-#![allow(clippy::disallowed_methods, reason = "the scripts are in the source tree")]
-
-mod support;
-
 use std::path::{Path, PathBuf};
 
-use support::script::Script;
+use crate::support::script::Script;
 
 fn scripts() -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");

@@ -10,10 +10,6 @@
 //!
 //! Each of the other tests disables one rule and checks that the model finds the resulting error.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::print_stdout, reason = "a test")]
-
-mod support;
-
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
@@ -21,7 +17,8 @@ use std::rc::Rc;
 use elastickv_fsm::*;
 use elastickv_types::*;
 use stateright::{Checker, HasDiscoveries, Model, Property};
-use support::key;
+
+use crate::support::{self, key};
 
 const WRITES: usize = 2;
 /// Number of leader changes.

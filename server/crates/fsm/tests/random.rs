@@ -4,14 +4,13 @@
 //! replays the lost entries from the log. The two replicas have to stay equal. Another test hides one part of the state
 //! from the planner and checks that an invariant then fails.
 
-mod support;
-
 use std::collections::BTreeSet;
 
 use elastickv_fsm::*;
-use support::invariants::Invariants;
-use support::random::{CommandGenerator, HiddenState};
-use support::{Logged, TestReplica};
+
+use crate::support::invariants::Invariants;
+use crate::support::random::{CommandGenerator, HiddenState};
+use crate::support::{Logged, TestReplica};
 
 const SEEDS: u64 = 60;
 const ENTRIES: u64 = 400;

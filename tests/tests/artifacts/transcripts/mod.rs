@@ -47,7 +47,9 @@ fn every_exit_status_occurs_in_a_transcript() -> Result<()> {
     Ok(())
 }
 
-pub async fn check_commands() -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
+async fn all_commands_match_their_transcripts() -> Result<()> {
     let config = ClusterConfig::new("transcripts")
         .nodes(3)
         .encrypted()

@@ -14,8 +14,8 @@ use elastickv_tests::wait::{self, TIMEOUT};
 use futures_util::future::try_join_all;
 use tokio_rustls::TlsConnector;
 
-use crate::admin::succeed;
-use crate::common::{put, tls_client, wait_for_log};
+use crate::cluster::admin::succeed;
+use crate::cluster::common::{put, tls_client, wait_for_log};
 
 /// The minimum number of writes. It keeps the clients busy during all replacements.
 const MIN_WRITES: u64 = 200;

@@ -15,15 +15,14 @@ use elastickv_tests::wait::{self, TIMEOUT};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::revocation;
-use crate::admin::{expect, list, run, succeed, text};
-use crate::common::{put, rejected, tls_client, wait_for_log};
-use crate::diagnostics::reports::unpack;
+use crate::cluster::admin::{expect, list, run, succeed, text};
+use crate::cluster::common::{put, rejected, tls_client, wait_for_log};
+use crate::cluster::diagnostics::reports::unpack;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn callers_need_valid_credentials_and_the_right_role() -> Result<()> {
     let cluster = ClusterConfig::new("credentials").with_tls().encrypted().start().await?;
     tokio::try_join!(check_certificates(&cluster), check_slow_handshake(&cluster))?;
-    check_python_client(&cluster).await?;
     check_tokens(&cluster).await?;
     check_role_changes(&cluster).await?;
     revocation::revoked_roles_end_running_calls(&cluster).await?;
@@ -78,12 +77,16 @@ async fn check_slow_handshake(cluster: &Cluster) -> Result<()> {
 }
 
 /// A Python client that was not written for elastickv also works with TLS.
-async fn check_python_client(cluster: &Cluster) -> Result<()> {
-    let Some(interpreter) = elastickv_tests::python::environment()? else { return Ok(()) };
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs Python"]
+async fn a_python_client_works_with_tls() -> Result<()> {
+    let interpreter = elastickv_tests::python::environment()?;
+    let cluster = ClusterConfig::on_tmpfs("python-tls").with_tls().start().await?;
     let authority = cluster.authority()?;
     let (ca, CertificateFiles { certificate, key }) = (authority.certificate(), authority.owner());
     let address = cluster.nodes()[0].address.to_string();
-    crate::reflection::run_python_client(interpreter, &address, &[&ca, key, certificate]).await
+    crate::cluster::reflection::run_python_client(interpreter, &address, &[&ca, key, certificate]).await?;
+    cluster.finish().await
 }
 
 async fn check_tokens(cluster: &Cluster) -> Result<()> {

@@ -23,7 +23,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use super::permissions::all_rpcs;
-use crate::common::{get, put, rejected, tls_client};
+use crate::cluster::common::{get, put, rejected, tls_client};
 
 const FIRST: NodeIndex = NodeIndex(0);
 const SECOND: NodeIndex = NodeIndex(1);

@@ -16,7 +16,7 @@ use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
 use super::unauthenticated;
-use crate::common::tls_client;
+use crate::cluster::common::tls_client;
 
 const ROLES: [&str; 4] = ["read", "write", "operate", "admin"];
 const SNAPSHOT: &str = "/elastickv.v1.Cluster/Snapshot";

@@ -12,7 +12,7 @@ use elastickv_tests::large_data::LargeData;
 use elastickv_tests::wait::{self, TIMEOUT};
 use tonic::{Code, Streaming};
 
-use crate::common::rejected_as;
+use crate::cluster::common::rejected_as;
 
 /// This amount exceeds the network buffers, so the server is still sending when the role is removed.
 const DATA_MIB: u64 = 16;

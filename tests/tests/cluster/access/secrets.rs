@@ -15,7 +15,7 @@ use elastickv_tests::wait::TIMEOUT;
 use elastickv_tests::workspace;
 use rustix::process::{Resource, Rlimit, Signal, kill_process, prlimit};
 
-use crate::common::{pid, run_before_server};
+use crate::cluster::common::{pid, run_before_server};
 
 /// Whether an aborted process writes a core dump on this machine.
 fn core_dumps_are_enabled() -> Result<bool> {
@@ -44,13 +44,11 @@ pub async fn check_no_core_dump(node: &Node) -> Result<()> {
 
 /// If the user's resource limits allow it, the server locks its memory so that the memory is never swapped out.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs root"]
 async fn server_memory_is_locked_if_permitted() -> Result<()> {
     const RAISE_LIMIT: &str = "ulimit -l unlimited";
     let raised = Command::new("sh").args(["-c", RAISE_LIMIT]).stderr(Stdio::null()).status()?.success();
-    if !(raised || can_lock_all_memory()) {
-        println!("SKIPPED: this user may not lock memory");
-        return Ok(());
-    }
+    ensure!(raised || can_lock_all_memory(), "this user may not lock memory. Add the capability IPC_LOCK");
     let cluster = ClusterConfig::new("locked").nodes(1).encrypted().start().await?;
     let process = &cluster.nodes()[0].process;
     process.terminate(TIMEOUT).await?;

@@ -5,7 +5,7 @@ use elastickv_tests::certificates::CertificateSpec;
 use elastickv_tests::cluster::Cluster;
 use elastickv_tests::wait::{self, TIMEOUT};
 
-use crate::common::{rejected, tls_client};
+use crate::cluster::common::{rejected, tls_client};
 
 /// The connection limit of the server.
 pub const MAX_CONNECTIONS: usize = 40;

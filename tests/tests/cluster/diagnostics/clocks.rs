@@ -6,7 +6,7 @@ use elastickv_tests::cluster::Cluster;
 use elastickv_tests::wait::TIMEOUT;
 use uuid::Uuid;
 
-use crate::admin::{expect, succeed, text};
+use crate::cluster::admin::{expect, succeed, text};
 
 const HOUR_MS: i64 = 3_600_000;
 const ROTATE: &str = "encryption rotate-dek --purpose storage";

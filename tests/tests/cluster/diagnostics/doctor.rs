@@ -8,7 +8,7 @@ use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_types::StoreId;
 use serde_json::Value;
 
-use crate::admin::{expect, list, run, succeed, text};
+use crate::cluster::admin::{expect, list, run, succeed, text};
 
 /// The severity, code and subject of each finding.
 fn findings(document: &Value) -> Vec<[&str; 3]> {

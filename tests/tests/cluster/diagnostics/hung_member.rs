@@ -10,7 +10,7 @@ use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::workspace;
 use serde_json::Value;
 
-use crate::admin::{self, list, run, text};
+use crate::cluster::admin::{self, list, run, text};
 
 /// The default deadline of a command.
 const DEADLINE: Duration = Duration::from_secs(10);

@@ -4,8 +4,8 @@ use anyhow::{Result, ensure};
 use elastickv_tests::cluster::Cluster;
 use elastickv_tests::wait::{self, TIMEOUT};
 
-use crate::admin::{expect, list, succeed};
-use crate::common::{put, wait_for_log};
+use crate::cluster::admin::{expect, list, succeed};
+use crate::cluster::common::{put, wait_for_log};
 
 const KEY: &str = "a-key-that-no-log-shows";
 const VALUE: &str = "a-value-that-no-log-shows";

@@ -9,8 +9,8 @@ use elastickv_tests::cluster::Cluster;
 use elastickv_tests::wait::TIMEOUT;
 use serde_json::Value;
 
-use crate::admin::{expect, list, run, succeed, text};
-use crate::common::put;
+use crate::cluster::admin::{expect, list, run, succeed, text};
+use crate::cluster::common::put;
 
 const KEY: &str = "canary-key-7f3a9b";
 const VALUE: &str = "canary-value-55ec01";
@@ -163,10 +163,7 @@ fn check_manifest(dir: &Path, manifest: &str, files: usize) -> Result<()> {
     Ok(std::fs::write(&file, text)?)
 }
 
-/// Unpack a bundle with the `tar` of the system.
 pub fn unpack(archive: &Path, dir: &Path) -> Result<()> {
-    std::fs::create_dir_all(dir)?;
-    let output = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(dir).output()?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Ok(())
+    let content = flate2::read::GzDecoder::new(std::fs::File::open(archive)?);
+    Ok(tar::Archive::new(content).unpack(dir)?)
 }

@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
-use elastickv_tests::cluster::Cluster;
+use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::wait::TIMEOUT;
 use elastickv_tests::workspace;
 use rustix::process::{Signal, kill_process};
@@ -12,8 +12,8 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
-use crate::admin;
-use crate::common::{follower, pid};
+use crate::cluster::admin;
+use crate::cluster::common::{follower, pid};
 
 struct WatchCommand {
     child: Child,
@@ -64,14 +64,15 @@ pub async fn watch_continues_while_a_member_is_down(cluster: &Cluster) -> Result
         let status = watch.interrupt().await?;
         ensure!(status == Some(0), "the command exited with {status:?} after Ctrl-C");
     }
-    check_terminal_output(cluster).await?;
     let (exit, report) = admin::run(cluster, "cluster status --watch").await?;
     ensure!(exit == 2, "{report}");
     Ok(())
 }
 
-/// On a terminal, the output is updated in place.
-async fn check_terminal_output(cluster: &Cluster) -> Result<()> {
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs Python"]
+async fn on_a_terminal_the_status_is_updated_in_place() -> Result<()> {
+    let cluster = ClusterConfig::on_tmpfs("watch-terminal").start().await?;
     let endpoint = cluster.nodes()[0].address.to_string();
     let mut command = Command::new("python3");
     command.arg(workspace::root().join("tests/python/watch_terminal.py")).arg("3/3 voters answer");
@@ -79,5 +80,5 @@ async fn check_terminal_output(cluster: &Cluster) -> Result<()> {
     command.args(["--watch", "--interval", "100ms"]);
     let output = command.output().await?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Ok(())
+    cluster.finish().await
 }

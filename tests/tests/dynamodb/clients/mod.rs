@@ -18,7 +18,7 @@ use elastickv_tests::process::{Process, ProcessConfig, describe_exit};
 use elastickv_tests::wait::{self, PermanentError, TIMEOUT};
 use elastickv_tests::{python, scale, test_slots, workspace};
 
-use crate::common::steady_config;
+use crate::dynamodb::common::steady_config;
 use balancer::LoadBalancer;
 
 const PYTHON_APPLICATIONS: &[&str] = &["resource", "client", "pynamodb", "provider"];
@@ -26,9 +26,10 @@ const NODE_APPLICATIONS: &[&str] = &["javascript"];
 const ROUTES: [&str; 2] = ["follower", "balancer"];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs Python and Node.js"]
 async fn applications_continue_when_the_leader_is_killed() -> Result<()> {
-    let Some(python) = python::environment()? else { return Ok(()) };
-    let Some(node) = python::or_skip("Node.js", NodeJs::install("node/dynamodb"))? else { return Ok(()) };
+    let python = python::environment()?;
+    let node = NodeJs::install("node/dynamodb")?;
     let _slot = test_slots::acquire_all().await?;
     let test = FailoverTest::start("dynamodb-clients").await?;
     let programs = [

@@ -11,7 +11,7 @@ use tokio::process::Command;
 use super::{FailoverTest, aws_environment};
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "downloads 300 MB"]
+#[ignore = "by hand: downloads 300 MB"]
 async fn opentofu_manages_a_table_although_the_leader_is_killed() -> Result<()> {
     let program = conda::install("opentofu=1.11.5")?.join("tofu");
     let plugins = conda::install("terraform-provider-aws=6.46.0")?.with_file_name("plugins");

@@ -12,14 +12,15 @@ use elastickv_tests::conformance::{Results, runner};
 use elastickv_tests::{python, test_slots, workspace};
 use tokio::process::Command;
 
-use crate::common::patient_config;
+use crate::dynamodb::common::patient_config;
 use differences::{Differences, OurResults, has_passed};
 use moto::Moto;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs Python"]
 async fn we_pass_the_tests_that_moto_passes() -> Result<()> {
-    let Some(python) = python::environment()? else { return Ok(()) };
-    let Some(moto) = python::or_skip("the tests of moto", Moto::install(python))? else { return Ok(()) };
+    let python = python::environment()?;
+    let moto = Moto::install(python)?;
     let differences = Differences::parse(include_str!("moto_differences.txt"))?;
     let _slot = test_slots::acquire().await?;
     // Each run has its own server of moto, because a run resets that server between tests.
@@ -41,7 +42,7 @@ async fn we_pass_the_tests_that_moto_passes() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs a checkout of dynalite; see docs/dynamodb-conformance.md"]
+#[ignore = "by hand: needs a checkout of dynalite; see docs/dynamodb-conformance.md"]
 async fn each_failure_in_the_suite_of_dynalite_is_explained() -> Result<()> {
     let checkout = checkout("DYNALITE_CHECKOUT")?;
     let mocha = || {
@@ -77,7 +78,7 @@ async fn each_failure_in_the_suite_of_dynalite_is_explained() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs a checkout of the Parity Suite; see docs/dynamodb-conformance.md"]
+#[ignore = "by hand: needs a checkout of the Parity Suite; see docs/dynamodb-conformance.md"]
 async fn each_failure_in_the_parity_suite_is_explained() -> Result<()> {
     let checkout = checkout("PARITY_CHECKOUT")?;
     let mut vitest = Command::new(checkout.join("node_modules/.bin/vitest"));

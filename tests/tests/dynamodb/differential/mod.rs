@@ -21,6 +21,7 @@ use report::Report;
 use servers::Servers;
 
 #[tokio::test]
+#[ignore = "second tier: needs dynoxide"]
 async fn generated_requests_get_the_same_answers_as_from_dynoxide() -> Result<()> {
     // The default is fixed, so that the result does not change from run to run.
     let seed: u64 = std::env::var("ELASTICKV_SEED").map_or(Ok(1), |seed| seed.parse())?;
@@ -29,7 +30,7 @@ async fn generated_requests_get_the_same_answers_as_from_dynoxide() -> Result<()
     let _slot = test_slots::acquire_all().await?;
     let mut pairs = Vec::new();
     for _ in 0..streams {
-        let Some(servers) = Servers::start().await? else { return Ok(()) };
+        let servers = Servers::start().await?;
         pairs.push(servers);
     }
     let report = RefCell::new(Report::default());

@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 use super::answer::answer;
 use super::generator::Request;
 use super::generator::tables::{self, TABLES, Table};
-use crate::common;
+use crate::dynamodb::common;
 
 pub struct Comparison {
     pub request: Request,
@@ -31,16 +31,15 @@ pub struct Servers {
 }
 
 impl Servers {
-    /// Returns `None` if the test should be skipped.
-    pub async fn start() -> Result<Option<Self>> {
-        let Some(dynoxide) = Dynoxide::start().await? else { return Ok(None) };
+    pub async fn start() -> Result<Self> {
+        let dynoxide = Dynoxide::start().await?;
         let cluster = common::patient_config("differential").nodes(1).start().await?;
         let mut ours = cluster.node(cluster.leader(TIMEOUT).await?).dynamodb();
         let mut theirs = dynoxide.client();
         for table in &TABLES {
             tokio::try_join!(ours.create_table(table.definition()), theirs.create_table(table.definition()))?;
         }
-        Ok(Some(Self { ours, theirs, one_sided_tokens: Vec::new(), cluster, _dynoxide: dynoxide }))
+        Ok(Self { ours, theirs, one_sided_tokens: Vec::new(), cluster, _dynoxide: dynoxide })
     }
 
     pub async fn finish(self) -> Result<()> {

@@ -19,7 +19,7 @@ use serde_json::{Value as Json, json};
 use super::client::HistoryClient;
 use super::lists::Method;
 use super::table::{self, TABLE};
-use crate::common::{patient_config, simple_table, steady_config};
+use crate::dynamodb::common::{patient_config, simple_table, steady_config};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_update_runs_again_if_its_item_changes_before_the_commit() -> Result<()> {

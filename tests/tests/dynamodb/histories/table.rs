@@ -11,7 +11,7 @@ use elastickv_tests::dynamodb::DynamoClient;
 use elastickv_tests::wait::{self, TIMEOUT};
 use serde_json::{Value as Json, json};
 
-use crate::common::simple_table;
+use crate::dynamodb::common::simple_table;
 
 pub const TABLE: &str = "lists";
 /// The row of an item ends with a hash of the partition key.

@@ -6,8 +6,7 @@
 //! strings). When the nodes have stopped, no file may contain a canary. The control run repeats the test without
 //! encryption, and must find the canaries.
 //!
-//! `ELASTICKV_SCALE=full cargo test --release -p elastickv-tests --test keys all_steps` writes ten thousand
-//! canaries.
+//! `ELASTICKV_SCALE=full` with `--release` writes ten thousand canaries.
 
 use std::fs;
 use std::path::Path;
@@ -24,8 +23,8 @@ use elastickv_tests::workload::{WorkloadWriters, WriteHistory, WriteOperation, W
 use elastickv_tests::written_canaries::WrittenCanaries;
 use elastickv_tests::{scale, test_slots};
 
-use crate::admin::{CONFIRM_FLAGS, admin, check_stage, encryption};
-use crate::common::{all_clients, leader_client, rolling_restart, set_keks, stop_all};
+use crate::keys::admin::{CONFIRM_FLAGS, admin, check_stage, encryption};
+use crate::keys::common::{all_clients, leader_client, rolling_restart, set_keks, stop_all};
 
 /// The number of writing and of reading clients.
 const CLIENTS: usize = 32;

@@ -14,7 +14,7 @@ use tonic::Code::{FailedPrecondition, InvalidArgument, NotFound};
 
 use super::checks::{ExpectedError, NOT_LEADER, check_rejected};
 use super::{bootstrap_with_keys, wrapped_key};
-use crate::common::{any_follower, leader_client, restart};
+use crate::keys::common::{any_follower, leader_client, restart};
 
 const BOOTSTRAPPED_OTHERWISE: ExpectedError = (FailedPrecondition, "BootstrappedOtherwise");
 const EPOCH_OUT_OF_RANGE: ExpectedError = (InvalidArgument, "LocalEpochOutOfRange");

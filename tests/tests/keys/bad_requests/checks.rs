@@ -7,7 +7,7 @@ use elastickv_tests::cluster::Cluster;
 use elastickv_tests::wait::{self, TIMEOUT};
 use tonic::Code;
 
-use crate::common::leader_client;
+use crate::keys::common::leader_client;
 
 /// The status code and the reason.
 pub type ExpectedError = (Code, &'static str);

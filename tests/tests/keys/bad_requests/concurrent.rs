@@ -9,7 +9,7 @@ use elastickv_tests::wait::TIMEOUT;
 use futures_util::future::join_all;
 
 use super::checks::{check_progress, key_count, wait_for_same_keys};
-use crate::common::leader_client;
+use crate::keys::common::leader_client;
 
 /// On a busy machine, one request may end before the next request arrives. In that case, the test tries again.
 const ATTEMPTS: usize = 10;

@@ -21,9 +21,9 @@ use elastickv_types::{ClusterId, Purpose};
 use futures_util::future::join_all;
 use tonic::Code;
 
-use crate::admin::{encryption, only_key};
-use crate::common::{all_clients, leader_client};
-use crate::data_directory::key;
+use crate::keys::admin::{encryption, only_key};
+use crate::keys::common::{all_clients, leader_client};
+use crate::keys::data_directory::key;
 use checks::{check_progress, check_rejected, key_count};
 
 /// Operations that are requested at the same time.

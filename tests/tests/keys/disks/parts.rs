@@ -14,7 +14,7 @@ use elastickv_tests::scale;
 use elastickv_tests::wait::{self, TIMEOUT};
 
 use super::{EXIT_NOT_ADMITTED, LOG, STORE, copy, encrypted_cluster};
-use crate::common::{
+use crate::keys::common::{
     EXIT_START_REFUSED, any_follower, leader_client, log_since_start, logged_error, put, stop,
 };
 

@@ -22,7 +22,7 @@ use uuid::Uuid;
 use super::command::{KeyCommand, KeyCommandOutcome, register_all, run_once_commands};
 use super::encryption_state::{EncryptionState, stage_after, wait_for_same_state};
 use super::table::NodeRole;
-use crate::common::stop;
+use crate::keys::common::stop;
 
 const WRITERS: usize = 3;
 const CLIENTS: usize = 6;

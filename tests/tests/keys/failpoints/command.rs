@@ -12,7 +12,7 @@ use elastickv_tests::cluster::Cluster;
 use elastickv_tests::wait::{self, PermanentError, TIMEOUT};
 use uuid::Uuid;
 
-use crate::common::leader_client;
+use crate::keys::common::leader_client;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum KeyCommand {

@@ -2,8 +2,8 @@
 //! complete the change, without any manual repair.
 //!
 //! First, all commands run without failures, and the test compares the failpoints that were reached with [`table`].
-//! Then a node is killed at each failpoint. By default, one failpoint of each step is tested.
-//! `ELASTICKV_SCALE=full cargo test -p elastickv-tests --test keys failpoints` tests all failpoints.
+//! Then a node is killed at each failpoint. By default, one failpoint of each step is tested. `ELASTICKV_SCALE=full`
+//! tests all failpoints.
 
 pub mod cluster_under_load;
 pub mod command;
@@ -44,6 +44,7 @@ const ONCE_IN_ORDER: [KeyCommand; 4] =
 const MAX_FAILURES_PER_CLUSTER: usize = 24;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
 async fn commands_can_be_repeated_after_a_kill_at_any_failpoint() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let running = ClusterUnderLoad::start("points").await?;

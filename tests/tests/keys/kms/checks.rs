@@ -16,7 +16,7 @@ use elastickv_tests::workspace;
 use super::secrets;
 use super::servers::{KEK, KmsServers, uri};
 use super::softhsm::{MODULE, PIN, WRONG_PIN};
-use crate::admin::expect_status;
+use crate::keys::admin::expect_status;
 
 const EXIT_KEK_UNUSABLE: i32 = 12;
 const CLOSED_PORT: &str = "http://127.0.0.1:1";
@@ -49,8 +49,9 @@ const DESCRIPTIONS: [(KmsService, &str, &str); 4] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs key management services"]
 async fn kms_check_names_each_problem_and_no_output_contains_a_secret() -> Result<()> {
-    let Some(mut servers) = KmsServers::start(&KmsService::ALL).await? else { return Ok(()) };
+    let mut servers = KmsServers::start(&KmsService::ALL).await?;
     // One test runs all these checks, because starting the servers takes several seconds.
     secrets::check_all(&servers).await?;
     check_descriptions(&servers).await?;
@@ -131,7 +132,7 @@ async fn check_hsm(servers: &KmsServers) -> Result<()> {
     servers.hsm().set_pin(PIN)?;
     // The debug build of `elastickv-admin` has no PKCS#11 support.
     if workspace::profile() == "debug" && std::env::var_os("ELASTICKV_ADMIN_BIN").is_none() {
-        let mut plain = Command::new(workspace::admin()?);
+        let mut plain = Command::new(workspace::plain_admin()?);
         plain.args(["kms", "check", &uri]);
         let document = expect_status(plain, EXIT_KEK_UNUSABLE).await?.to_string();
         ensure!(document.contains(&NotBuilt.to_string()), "{document}");

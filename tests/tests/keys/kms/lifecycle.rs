@@ -18,21 +18,22 @@ use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::workload::{
     RequestOutcome, WorkloadProgress, WorkloadWriters, WriteHistory, WriterConfig,
 };
-use elastickv_tests::{ports, scale, test_slots, workspace};
+use elastickv_tests::{ports, scale, test_slots};
 
 use super::servers::{KEK, KmsServers, set_kek_flags};
 use super::softhsm::MODULE;
-use crate::admin::{admin, expect_status, listed_keys};
-use crate::common::{
+use crate::keys::admin::{admin, expect_status, listed_keys};
+use crate::keys::common::{
     all_clients, any_follower, check_value, encrypt, leader_client, put, restart, rolling_restart,
 };
-use crate::runbooks::node_control::NodeControl;
+use crate::keys::runbooks::node_control::NodeControl;
 
 const WRITES_PER_STEP: u64 = 20;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs key management services"]
 async fn a_cluster_under_load_uses_a_kms_from_bootstrap_to_restore() -> Result<()> {
-    let Some(mut servers) = KmsServers::start(&KmsService::ALL).await? else { return Ok(()) };
+    let mut servers = KmsServers::start(&KmsService::ALL).await?;
     let _slot = test_slots::acquire().await?;
     servers.connect_to_vault_directly();
     for service in KmsService::ALL {
@@ -138,9 +139,10 @@ async fn restore(servers: &KmsServers, cluster: &Cluster, kek: &str) -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs key management services"]
 async fn the_runbook_moves_the_kek_from_a_file_to_each_kms_and_back() -> Result<()> {
     let services = scale::pick(&[Aws, Vault, Gcp][..], &[Aws, Vault, Gcp, Azure, Pkcs11]);
-    let Some(servers) = KmsServers::start(services).await? else { return Ok(()) };
+    let servers = KmsServers::start(services).await?;
     let cluster = servers.prepare(ClusterConfig::on_tmpfs("kms-moves")).await?;
     cluster.start_all()?;
     cluster.settle(TIMEOUT).await?;
@@ -162,9 +164,7 @@ async fn move_through(
 ) -> Result<()> {
     let mut control = NodeControl::on(cluster)?;
     control.environment.extend(servers.environment.clone());
-    if services.contains(&Pkcs11) {
-        control.environment.push(("EK_ADMIN".to_owned(), workspace::testing_admin()?.display().to_string()));
-    }
+    if services.contains(&Pkcs11) {}
     let file = cluster.kek_file();
     let kek_uri =
         |service: Option<KmsService>| service.map_or(kek::uri(&file), |service| servers.uri(service, KEK));

@@ -16,8 +16,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::{Map, Value};
 
 use super::servers::{KEK, KmsServers, set_kek_flags, uri};
-use crate::admin::{admin, encryption, only_key};
-use crate::common::{
+use crate::keys::admin::{admin, encryption, only_key};
+use crate::keys::common::{
     EXIT_START_REFUSED, any_follower, check_value, encrypt, leader_client, put, refused_start, restart,
     rolling_restart, stop, stop_all,
 };
@@ -48,9 +48,10 @@ struct Outage {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs key management services"]
 async fn startups_and_operations_survive_each_kind_of_failure_at_each_kms_call() -> Result<()> {
     let services = scale::pick(&[Aws, Pkcs11][..], &KmsService::ALL);
-    let Some(servers) = KmsServers::start(services).await? else { return Ok(()) };
+    let servers = KmsServers::start(services).await?;
     let _slot = test_slots::acquire().await?;
     let all_outages = async {
         let outages = stream::iter(list_outages(&servers, services).await?).map(Ok);
@@ -249,8 +250,9 @@ fn sidecar_keys(cluster: &Cluster) -> Result<Map<String, Value>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs key management services"]
 async fn a_running_node_serves_without_its_hsm_and_a_starting_node_waits_for_the_hsm() -> Result<()> {
-    let Some(servers) = KmsServers::start(&[Pkcs11]).await? else { return Ok(()) };
+    let servers = KmsServers::start(&[Pkcs11]).await?;
     let cluster = servers.start_cluster(ClusterConfig::on_tmpfs("hsm-outage").nodes(1), Pkcs11).await?;
     encrypt(&cluster).await?;
     let (node, old_key) = (&cluster.nodes()[0], only_key(&cluster, "storage", "active").await?);
@@ -286,8 +288,9 @@ pub async fn wait_for_reason(node: &Node, reason: &str) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs key management services"]
 async fn nodes_wait_for_an_unreachable_kms_but_refuse_a_moved_alias() -> Result<()> {
-    let Some(servers) = KmsServers::start(&[Aws]).await? else { return Ok(()) };
+    let servers = KmsServers::start(&[Aws]).await?;
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::on_tmpfs("kms-start").nodes(scale::pick(3, 9)).with_fault_points();
     let cluster = servers.prepare(config).await?;

@@ -13,8 +13,8 @@ use elastickv_tests::wait::TIMEOUT;
 use super::outages::wait_for_reason;
 use super::servers::{HTTP_SERVICES, KEK, KmsServers, uri};
 use super::softhsm::{PIN, WRONG_PIN};
-use crate::admin::{endpoints, output_of};
-use crate::common::{encrypt, stop_all};
+use crate::keys::admin::{endpoints, output_of};
+use crate::keys::common::{encrypt, stop_all};
 
 /// With the fault `echo`, the KMS returns an error that contains this text and a copy of the request.
 const ECHO: &str = "cannot handle";

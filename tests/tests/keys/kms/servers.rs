@@ -13,11 +13,11 @@ use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::process::{Process, ProcessConfig, run};
 use elastickv_tests::scratch::Scratch;
 use elastickv_tests::wait::{self, PermanentError, TIMEOUT};
-use elastickv_tests::{http, ports, python, vault, workspace};
+use elastickv_tests::{conda, http, ports, python, workspace};
 use serde::de::DeserializeOwned;
 
 use super::softhsm::SoftHsm;
-use crate::common::replace_flags;
+use crate::keys::common::replace_flags;
 
 /// The name of a valid key that exists in every service.
 pub const KEK: &str = "kek";
@@ -47,9 +47,8 @@ pub struct KmsServers {
 }
 
 impl KmsServers {
-    /// Returns `None` if the test should be skipped.
-    pub async fn start(services: &[KmsService]) -> Result<Option<Self>> {
-        let Some(python) = python::environment()? else { return Ok(None) };
+    pub async fn start(services: &[KmsService]) -> Result<Self> {
+        let python = python::environment()?;
         let mut servers = Self {
             environment: BTreeMap::new(),
             proxy_address: ports::free()?.to_string(),
@@ -62,11 +61,11 @@ impl KmsServers {
         // final slash is required for the match.
         let dir = format!("{}/", servers.dir().display());
         if services.contains(&Vault) {
-            let Some(vault) = vault::program()? else { return Ok(None) };
+            let vault = conda::find_or_install("vault", "vault")?;
             servers.start_vault(vault, &dir).await?;
         }
         if services.contains(&Pkcs11) {
-            let Some(()) = python::or_skip("SoftHSM", SoftHsm::install())? else { return Ok(None) };
+            SoftHsm::require_packages()?;
             servers.hsm = Some(SoftHsm::create(servers.dir().join("hsm"), &python)?);
         }
         let script = workspace::root().join("tests/python/kms_server.py").display().to_string();
@@ -77,7 +76,7 @@ impl KmsServers {
         servers.environment = servers.control("environment").await?;
         servers.environment.extend([("HOME".into(), dir), ("NO_PROXY".into(), "127.0.0.1".into())]);
         servers.environment.extend(servers.hsm.as_ref().map(SoftHsm::variable));
-        Ok(Some(servers))
+        Ok(servers)
     }
 
     async fn start_vault(&mut self, vault: PathBuf, dir: &str) -> Result<()> {
@@ -170,8 +169,7 @@ impl KmsServers {
 
     /// Prepares an `elastickv-admin` command. Its environment contains only the variables for these servers.
     pub fn admin(&self, line: &str) -> Result<Command> {
-        let program = if line.contains("pkcs11:") { workspace::testing_admin() } else { workspace::admin() };
-        let mut command = Command::new(program?);
+        let mut command = Command::new(workspace::admin()?);
         command.env_clear().envs(&self.environment).args(line.split(' '));
         Ok(command)
     }

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use elastickv_tests::process::run;
 use elastickv_tests::{debian, workspace};
 
@@ -23,10 +23,11 @@ pub struct SoftHsm {
 }
 
 impl SoftHsm {
-    pub fn install() -> Result<()> {
-        debian::ensure("softhsm2-util", "softhsm2")?;
-        debian::ensure("pkcs11-tool", "opensc")?;
-        if Path::new(HEADERS).exists() { Ok(()) } else { debian::install("libp11-kit-dev") }
+    pub fn require_packages() -> Result<()> {
+        debian::require("softhsm2-util", "softhsm2")?;
+        debian::require("pkcs11-tool", "opensc")?;
+        ensure!(Path::new(HEADERS).exists(), "{HEADERS} is missing. Run `apt-get install libp11-kit-dev`");
+        Ok(())
     }
 
     pub fn create(dir: PathBuf, python: &Path) -> Result<Self> {

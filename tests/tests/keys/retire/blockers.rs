@@ -9,8 +9,8 @@ use elastickv_tests::wait::{self, TIMEOUT};
 use tokio::task::JoinHandle;
 
 use super::{LEADER, PAUSED, RetirementTest, WITH_LEFTOVERS, on_all_members, on_member, problems_in, union};
-use crate::admin::{CONFIRM_FLAGS, admin, admin_command, blocker, encryption, only_key, output_of};
-use crate::common::start_and_settle;
+use crate::keys::admin::{CONFIRM_FLAGS, admin, admin_command, blocker, encryption, only_key, output_of};
+use crate::keys::common::start_and_settle;
 
 /// At this failpoint, the content of a snapshot is fixed, but no row is written yet.
 const SNAPSHOT_BEGUN: &str = "snapshot-begun";

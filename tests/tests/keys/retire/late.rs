@@ -13,8 +13,8 @@ use elastickv_tests::wait::TIMEOUT;
 use super::{
     IN_SYNC_CHECK, LEADER, PAUSED, RetireBlockers, RetirementTest, on_all_members, on_member, pair, union,
 };
-use crate::admin::{CONFIRM_FLAGS, only_key};
-use crate::common::{replace_flags, start_and_settle};
+use crate::keys::admin::{CONFIRM_FLAGS, only_key};
+use crate::keys::common::{replace_flags, start_and_settle};
 
 /// At this failpoint, the leader has encrypted some writes but has not sent them to any other node.
 const WRITES_ENCRYPTED: &str = "writes-sealed";

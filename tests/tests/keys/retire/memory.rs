@@ -22,7 +22,7 @@ use anyhow::{Context, Result, ensure};
 use elastickv_crypto::WrapContext;
 use elastickv_tests::cluster::Node;
 
-use crate::data_directory::{DataDirectory, key};
+use crate::keys::data_directory::{DataDirectory, key};
 
 const KEY_BYTES: usize = 32;
 const PIECE_BYTES: usize = 16;
@@ -92,8 +92,7 @@ impl DataKeyBytes {
     fn search_suspended(&self, node: &Node) -> Result<FoundPieces> {
         let id = node.process.id().context("the server is not running")?;
         let maps = fs::read_to_string(format!("/proc/{id}/maps"))?;
-        // A server with keys protects its memory from other processes of the same user.
-        let memory = File::open(format!("/proc/{id}/mem")).context("only root can read the memory")?;
+        let memory = File::open(format!("/proc/{id}/mem")).context("this user may not trace it")?;
         let pages = File::open(format!("/proc/{id}/pagemap")).context("cannot open the page map")?;
         let search = AhoCorasick::new(self.pieces())?;
         let mut found = FoundPieces::default();

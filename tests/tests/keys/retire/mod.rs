@@ -28,8 +28,8 @@ use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
 use serde_json::Value;
 
-use crate::admin::{Blocker, CONFIRM_FLAGS, blocker, blockers_in, encryption, only_key};
-use crate::common::{put, rolling_restart};
+use crate::keys::admin::{Blocker, CONFIRM_FLAGS, blocker, blockers_in, encryption, only_key};
+use crate::keys::common::{put, rolling_restart};
 use memory::DataKeyBytes;
 
 const LEADER: NodeIndex = NodeIndex(0);
@@ -93,7 +93,8 @@ struct RetirementTest {
 
 impl RetirementTest {
     async fn start_encrypted(config: ClusterConfig) -> Result<Self> {
-        let config = config.encrypted().with_fault_points().election_timeout(Duration::from_millis(2500));
+        let config =
+            config.encrypted().traceable().with_fault_points().election_timeout(Duration::from_millis(2500));
         // The test may pause writes for a long time, so use a long timeout. Also disable automatic snapshots.
         let config = config.setting("request-timeout", "120s").setting("snapshot-entries", 0);
         let test = Self { cluster: config.start().await?, values: 0, occurred: RefCell::default() };

@@ -10,8 +10,8 @@ use elastickv_tests::wait::TIMEOUT;
 use serde_json::Value;
 
 use super::{LEADER, PAUSED, RetirementTest, late};
-use crate::admin::only_key;
-use crate::common::stop;
+use crate::keys::admin::only_key;
+use crate::keys::common::stop;
 
 const ROUNDS: (usize, usize) = (3, 20);
 /// The allowed variation in the time that a node needs to start.

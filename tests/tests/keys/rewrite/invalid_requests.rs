@@ -10,7 +10,7 @@ use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use serde_json::Value;
 use tonic::Status;
 
-use crate::admin::{CONFIRM_FLAGS, encryption};
+use crate::keys::admin::{CONFIRM_FLAGS, encryption};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_rewrite_requests_are_rejected() -> Result<()> {

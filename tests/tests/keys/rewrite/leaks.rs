@@ -10,8 +10,8 @@ use elastickv_tests::links::NodeIndex;
 use futures_util::future::try_join_all;
 
 use super::setup::number;
-use crate::admin::{admin_command, endpoints, json_output};
-use crate::common::stop_all;
+use crate::keys::admin::{admin_command, endpoints, json_output};
+use crate::keys::common::stop_all;
 
 #[derive(Debug)]
 pub struct LeakScan {

@@ -37,7 +37,7 @@ use elastickv_tests::{scale, test_slots};
 use futures_util::future::try_join_all;
 use serde_json::Value;
 
-use crate::admin::encryption;
+use crate::keys::admin::encryption;
 use held_timestamp::HoldRenewer;
 use rows::Overwriter;
 use setup::{DataSize, RewriteTest, RowCounts, number};
@@ -63,6 +63,7 @@ const SAMPLE: Range<u64> = 0..50;
 const REWRITE_DEADLINE: &str = "1800s";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
 async fn a_rewrite_during_failures_keeps_all_data_and_erases_old_bytes() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let size = DataSize { keys: scale::pick(KEYS.0, KEYS.1), canaries: scale::pick(CANARIES.0, CANARIES.1) };
@@ -101,6 +102,7 @@ async fn a_rewrite_during_failures_keeps_all_data_and_erases_old_bytes() -> Resu
 
 /// Control run: if the rewrite does not erase old bytes, the search must find the canaries.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
 async fn control_old_bytes_are_found_if_erasing_is_disabled() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::on_tmpfs("unerased").setting("testing-without", "erase");

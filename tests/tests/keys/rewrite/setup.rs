@@ -11,8 +11,8 @@ use elastickv_tests::written_canaries::WrittenCanaries;
 use serde_json::Value;
 
 use super::rows;
-use crate::admin::{CONFIRM_FLAGS, encryption, only_key};
-use crate::common::all_clients;
+use crate::keys::admin::{CONFIRM_FLAGS, encryption, only_key};
+use crate::keys::common::all_clients;
 
 pub const LOAD: WriterConfig = WriterConfig {
     writers: 16,

@@ -9,7 +9,7 @@ use elastickv_tests::cluster::Cluster;
 use elastickv_tests::wait::{self, TIMEOUT};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::admin::{admin_command, endpoints};
+use crate::keys::admin::{admin_command, endpoints};
 
 const EXIT_STILL_RUNNING: i32 = 8;
 

@@ -22,18 +22,19 @@ use elastickv_tests::process::{Process, ProcessConfig};
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{ports, test_slots, workspace};
 
-use crate::admin::{admin, check_stage, listed_keys, only_key};
-use crate::common::{
+use crate::keys::admin::{admin, check_stage, listed_keys, only_key};
+use crate::keys::common::{
     ENCRYPTION_FLAGS, EXIT_START_REFUSED, any_follower, leader_client, put, refused_start, replace_flags,
     stop,
 };
-use crate::rewrite::setup::RowCounts;
+use crate::keys::rewrite::setup::RowCounts;
 use node_control::{LONG_TIMEOUT, NodeControl, SHORT_TIMEOUT, text, wait_until_ready};
 
 const CLUSTER: &str = "test";
 const KEYS: usize = 50;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
 async fn runbooks_succeed_and_can_be_repeated_after_a_failure() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let mut cluster = ClusterConfig::on_tmpfs("runbooks").encrypted().with_fault_points().start().await?;

@@ -15,8 +15,8 @@ use elastickv_tests::process::Process;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::workspace;
 
-use crate::admin::endpoints;
-use crate::common::replace_flags;
+use crate::keys::admin::endpoints;
+use crate::keys::common::replace_flags;
 
 pub const LONG_TIMEOUT: &str = "120s";
 /// The timeout for waits that are expected to fail.

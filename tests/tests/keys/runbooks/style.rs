@@ -21,8 +21,9 @@ fn scripts() -> Result<Vec<PathBuf>> {
 }
 
 #[test]
+#[ignore = "second tier: needs shellcheck"]
 fn shellcheck_reports_no_problems() -> Result<()> {
-    debian::ensure("shellcheck", "shellcheck")?;
+    debian::require("shellcheck", "shellcheck")?;
     let scripts = scripts()?;
     let mut command = Command::new("shellcheck");
     command.args(["--shell=sh", "--external-sources", "--source-path=SCRIPTDIR"]).args(&scripts);

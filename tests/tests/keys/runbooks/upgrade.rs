@@ -9,8 +9,8 @@ use elastickv_tests::wait::{self, TIMEOUT};
 
 use super::node_control::{NodeControl, text};
 use super::{CLUSTER, use_other_node};
-use crate::admin::admin;
-use crate::common::{
+use crate::keys::admin::admin;
+use crate::keys::common::{
     EXIT_START_REFUSED, leader_client, put, refused_start, replace_flags, start_and_settle, stop,
 };
 

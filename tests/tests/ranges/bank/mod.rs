@@ -28,6 +28,7 @@ const RANGES: usize = ACCOUNTS / ACCOUNTS_PER_RANGE;
 const DESTINATIONS: [[&str; 3]; 3] = [["n1", "n2", "n4"], ["n2", "n3", "n4"], ["n1", "n3", "n4"]];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs Python"]
 async fn the_total_is_constant_at_every_timestamp_and_in_backups() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = ClusterConfig::for_ranges("bank").encrypted().start_with_learners(4).await?;
@@ -188,10 +189,9 @@ async fn check_backup(
     );
     let restored_commits = accounts::commit_timestamps(&restored.client).await?;
     ensure!(restored_commits.iter().eq(commits.range(..=read_ts)), "backup {number} has another history");
-    if let Some(found) = read_with_script(dir, &cluster.kek_file()).await? {
-        let expected = expected.iter().map(|pair| (hex::encode(&pair.key), hex::encode(&pair.value)));
-        ensure!(found.into_iter().eq(expected), "the script reads other values from backup {number}");
-    }
+    let found = read_with_script(dir, &cluster.kek_file()).await?;
+    let expected = expected.iter().map(|pair| (hex::encode(&pair.key), hex::encode(&pair.value)));
+    ensure!(found.into_iter().eq(expected), "the script reads other values from backup {number}");
 
     let restored_ranges = RangeAdmin::new(vec![restored.client.clone()]);
     ensure!(boundaries(&restored_ranges).await? == boundaries(&cluster.ranges()).await?, "the ranges differ");
@@ -206,12 +206,12 @@ async fn boundaries(ranges: &RangeAdmin) -> Result<Vec<(Bytes, Bytes)>> {
     Ok(ranges.list().await?.into_iter().map(|range| (range.start, range.end)).collect())
 }
 
-async fn read_with_script(dir: &Path, kek: &Path) -> Result<Option<BTreeMap<String, String>>> {
-    let Some(interpreter) = tokio::task::spawn_blocking(python::environment).await?? else { return Ok(None) };
+async fn read_with_script(dir: &Path, kek: &Path) -> Result<BTreeMap<String, String>> {
+    let interpreter = tokio::task::spawn_blocking(python::environment).await??;
     let script = workspace::root().join("tests/python/backup.py");
     let output = tokio::process::Command::new(interpreter).arg(script).arg(dir).arg(kek).output().await?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Ok(Some(serde_json::from_slice(&output.stdout)?))
+    Ok(serde_json::from_slice(&output.stdout)?)
 }
 
 /// The balancer causes a snapshot for each new replica. This must not force a backup to start again.

@@ -7,7 +7,7 @@ use elastickv_tests::client::{Consistency, request_id};
 use elastickv_tests::wait::{self, TIMEOUT};
 
 use super::{Gateway, text};
-use crate::requests::{commit_of, put};
+use crate::ranges::requests::{commit_of, put};
 
 /// `b` and `d` are the first keys of their ranges.
 const KEYS: [&str; 10] = ["a1", "a2", "a3", "b", "b1", "b2", "c1", "c2", "d", "d1"];

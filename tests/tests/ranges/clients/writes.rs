@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use v1::condition::Expected;
 
 use super::{Gateway, expect_error, text};
-use crate::requests::{commit_of, put};
+use crate::ranges::requests::{commit_of, put};
 
 /// One key in each group.
 const KEYS: [&str; 3] = ["a5", "b5", "c5"];

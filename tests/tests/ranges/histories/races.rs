@@ -10,7 +10,7 @@ use elastickv_tests::client::Client;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::wait::{self, TIMEOUT};
 
-use crate::requests::{commit_of, delete, put};
+use crate::ranges::requests::{commit_of, delete, put};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 

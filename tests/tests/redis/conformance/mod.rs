@@ -10,21 +10,19 @@ use std::fmt;
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::conformance::{Results, TestList};
 use elastickv_tests::redis::ReferenceServer;
-use elastickv_tests::{python, scale, test_slots};
+use elastickv_tests::{scale, test_slots};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use crate::common::config;
+use crate::redis::common::config;
 use suites::{Suite, Tools};
 
 /// If set, only the suites whose names contain this text are run.
 const FILTER_VARIABLE: &str = "ELASTICKV_SUITE";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs Redis"]
 async fn we_pass_the_tests_that_redis_passes() -> Result<()> {
-    let Some(tools) = python::or_skip("the Redis test suites", Tools::install())? else { return Ok(()) };
-    if ReferenceServer::start().await?.is_none() {
-        return Ok(());
-    }
+    let tools = Tools::install()?;
     let names = Vec::from_iter(Suite::all().map(Suite::name));
     let known = TestList::parse(include_str!("known_differences.txt"), &names)?;
     let full_run_only = TestList::parse(scale::pick(include_str!("full_run_only.txt"), ""), &names)?;
@@ -62,7 +60,7 @@ async fn run_on_both(
     known: &TestList,
     full_run_only: &TestList,
 ) -> Result<(Suite, Results, Results)> {
-    let reference = ReferenceServer::start().await?.context("Redis is not installed")?;
+    let reference = ReferenceServer::start().await?;
     let cluster = config("conformance").nodes(1).encrypted().setting("gc-retention", "30s").start().await?;
     cluster.encrypt().await?;
     let full_run_only = full_run_only.of(suite.name());

@@ -106,7 +106,7 @@ pub struct Tools {
 
 impl Tools {
     pub fn install() -> Result<Self> {
-        debian::ensure("tclsh", "tcl")?;
+        debian::require("tclsh", "tcl")?;
         let python = python::redis_environment()?;
         let redis = REDIS.install("redis-source", |dir| debian::download_source("redis", dir))?;
         let redis_py = REDIS_PY.install_from_pypi(&python, "redis", "8.2.1")?;

@@ -18,7 +18,7 @@ use elastickv_tests::wait::TIMEOUT;
 use elastickv_tests::{scale, test_slots};
 use tokio::task::JoinSet;
 
-use crate::common::config;
+use crate::redis::common::config;
 use client::HistoryClient;
 use lists::Method;
 

@@ -19,21 +19,13 @@ struct SmallFileSystem {
 }
 
 impl SmallFileSystem {
-    /// Returns `None` if the user may not mount a file system. Panics if mounting fails for root.
-    fn new(bytes: u64) -> Option<Self> {
+    fn new(bytes: u64) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let size = format!("size={bytes}");
         let mut mount = Command::new("mount");
         let mounted = mount.args(["-t", "tmpfs", "-o", &size, "elastickv-test"]).arg(dir.path()).output();
-        let root = std::fs::metadata("/proc/self").unwrap().uid() == 0;
-        match mounted {
-            Ok(output) if output.status.success() => Some(Self { dir }),
-            failed => {
-                assert!(!root, "root could not mount a file system: {failed:?}");
-                println!("not tested: only root can mount a small file system");
-                None
-            }
-        }
+        assert!(mounted.as_ref().is_ok_and(|output| output.status.success()), "cannot mount: {mounted:?}");
+        Self { dir }
     }
 
     fn open_store(&self, options: LsmOptions) -> LsmEngine {
@@ -128,8 +120,9 @@ fn write_until_full(engine: &LsmEngine, from: u64, bytes: usize) -> u64 {
 }
 
 #[test]
+#[ignore = "second tier: needs root"]
 fn below_the_reserve_only_writes_are_refused() {
-    let Some(small) = SmallFileSystem::new(64 * MIB) else { return };
+    let small = SmallFileSystem::new(64 * MIB);
     let engine = small.open_store(options(24 * MIB));
     let full = write_until_full(&engine, 0, 100_000);
     assert!(full > 50);
@@ -145,8 +138,9 @@ fn below_the_reserve_only_writes_are_refused() {
 }
 
 #[test]
+#[ignore = "second tier: needs root"]
 fn writes_resume_when_there_is_free_space() {
-    let Some(small) = SmallFileSystem::new(64 * MIB) else { return };
+    let small = SmallFileSystem::new(64 * MIB);
     let engine = small.open_store(options(16 * MIB));
     write(&engine, 0, 1000).unwrap();
     small.fill(&engine, 17 * MIB);
@@ -160,9 +154,10 @@ fn writes_resume_when_there_is_free_space() {
 
 /// The store has no reserve here, so its flushes start and then find the disk full.
 #[test]
+#[ignore = "second tier: needs root"]
 fn a_full_disk_during_a_flush_loses_nothing() {
     const BYTES: usize = 9_000;
-    let Some(small) = SmallFileSystem::new(96 * MIB) else { return };
+    let small = SmallFileSystem::new(96 * MIB);
     let engine = small.open_store(options(0));
     let mut next = 0;
     for leave in [0, 20_000, 600_000] {
@@ -185,8 +180,9 @@ fn a_full_disk_during_a_flush_loses_nothing() {
 
 /// A node must be able to start on a full disk, and to apply the lost batches again from its log.
 #[test]
+#[ignore = "second tier: needs root"]
 fn a_store_that_closes_on_a_full_disk_returns_to_its_last_checkpoint() {
-    let Some(small) = SmallFileSystem::new(48 * MIB) else { return };
+    let small = SmallFileSystem::new(48 * MIB);
     let engine = small.open_store(options(4 * MIB));
     write(&engine, 0, 30_000).unwrap();
     engine.persist().unwrap();
@@ -214,8 +210,9 @@ fn a_failure_without_a_full_disk_is_permanent() {
 }
 
 #[test]
+#[ignore = "second tier: needs root"]
 fn writes_resume_after_a_full_disk_during_a_compaction() {
-    let Some(small) = SmallFileSystem::new(48 * MIB) else { return };
+    let small = SmallFileSystem::new(48 * MIB);
     let engine = Arc::new(small.open_store(options(MIB)));
     (0..8).for_each(|number| write(&engine, number, 400_000).unwrap());
     // `fill` cannot wait for background work while a compaction is paused.
@@ -234,8 +231,9 @@ fn writes_resume_after_a_full_disk_during_a_compaction() {
 }
 
 #[test]
+#[ignore = "second tier: needs root"]
 fn a_refused_batch_does_not_appear_after_a_reopening() {
-    let Some(small) = SmallFileSystem::new(48 * MIB) else { return };
+    let small = SmallFileSystem::new(48 * MIB);
     for leave in [0, 4096, 20_000, 29_000] {
         let engine = small.open_store(options(0));
         write(&engine, 0, 30_000).unwrap();
@@ -250,8 +248,9 @@ fn a_refused_batch_does_not_appear_after_a_reopening() {
 }
 
 #[test]
+#[ignore = "second tier: needs root"]
 fn reads_are_not_affected_by_a_full_disk() {
-    let Some(small) = SmallFileSystem::new(48 * MIB) else { return };
+    let small = SmallFileSystem::new(48 * MIB);
     let engine = small.open_store(options(0));
     (0..10).for_each(|number| write(&engine, number, 50_000).unwrap());
     let (stop, reads) = (AtomicBool::new(false), AtomicU64::new(0));
@@ -306,9 +305,10 @@ fn values_until_a_flush(engine: &LsmEngine) -> u64 {
 }
 
 #[test]
+#[ignore = "second tier: needs root"]
 fn a_flush_starts_earlier_if_less_space_is_free() {
     for (mib, values) in [(32, 16), (13, 8), (4, 1)] {
-        let Some(disk) = SmallFileSystem::new(mib * MIB) else { return };
+        let disk = SmallFileSystem::new(mib * MIB);
         let engine = disk.open_store(options_with_memtable(MIB));
         assert_eq!(values_until_a_flush(&engine), values, "{mib} MiB");
     }

@@ -1,8 +1,5 @@
 //! A replica without consensus: the tests pass entries to it, and it stores its state in an engine.
 
-#![allow(dead_code, reason = "each test uses a part")]
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic fails the test")]
-
 use std::path::Path;
 
 use bytes::Bytes;

@@ -94,12 +94,15 @@ fn a_file_of_another_user_is_refused() {
     for (owner, mode) in [(0, 0o444), (0, 0o460), (0, 0o450), (0, 0o441), (1000, 0o440)] {
         assert_eq!(check(owner, mode, 1000, true), Err(InvalidKeyFile::Mode { mode }));
     }
+}
+
+#[test]
+#[ignore = "second tier: needs root"]
+fn the_file_of_another_user_is_refused() {
     let dir = tempdir().unwrap();
     let path = key_file(&dir, "kek", &[7; 32], 0o600);
-    // Only root may change the owner of a file.
-    if std::os::unix::fs::chown(&path, Some(12345), None).is_ok() {
-        assert!(matches!(reason(&path), InvalidKeyFile::Owner { owner: 12345, .. }));
-    }
+    std::os::unix::fs::chown(&path, Some(12345), None).unwrap();
+    assert!(matches!(reason(&path), InvalidKeyFile::Owner { owner: 12345, .. }));
 }
 
 #[test]

@@ -6,10 +6,10 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::differential::answer::sort;
-use crate::differential::generator::tables::{LARGE, ONLINE};
-use crate::differential::generator::values::UNUSUAL_NUMBERS;
-use crate::differential::servers::Comparison;
+use crate::dynamodb::differential::answer::sort;
+use crate::dynamodb::differential::generator::tables::{LARGE, ONLINE};
+use crate::dynamodb::differential::generator::values::UNUSUAL_NUMBERS;
+use crate::dynamodb::differential::servers::Comparison;
 
 /// Returns `None` if the rule is not about this request.
 type Rule = fn(&mut Comparison) -> Option<()>;

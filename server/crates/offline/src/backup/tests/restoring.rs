@@ -154,13 +154,12 @@ fn a_newly_formatted_volume_counts_as_empty() {
 }
 
 #[test]
+#[ignore = "second tier: needs root"]
 fn root_creates_no_files_in_the_directory_of_another_user() {
     let dir = tempfile::tempdir().unwrap();
-    // Only root can change the owner of a directory.
-    if std::os::unix::fs::chown(dir.path(), Some(12345), None).is_ok() {
-        let opened = EmptyDir::open(SystemFiles::shared(), dir.path());
-        let Err(BackupError::DataDir(refused)) = opened else { panic!("{opened:?}") };
-        assert!(matches!(refused, DataDirError::OtherUser { owner: 12345, user: 0, .. }), "{refused:?}");
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "no lock file is created");
-    }
+    std::os::unix::fs::chown(dir.path(), Some(12345), None).unwrap();
+    let opened = EmptyDir::open(SystemFiles::shared(), dir.path());
+    let Err(BackupError::DataDir(refused)) = opened else { panic!("{opened:?}") };
+    assert!(matches!(refused, DataDirError::OtherUser { owner: 12345, user: 0, .. }), "{refused:?}");
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "no lock file is created");
 }

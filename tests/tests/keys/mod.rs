@@ -1,13 +1,5 @@
 //! Encryption: cutovers, key changes, rewrites, preflight checks, and starts that must be refused.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::indexing_slicing,
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "tests use the clock, the file system and the terminal directly"
-)]
-
 mod admin;
 mod all_steps;
 mod bad_requests;

@@ -1,13 +1,5 @@
 //! Full disks, damaged files, interrupted snapshot transfers and hostile callers.
 
-#![allow(
-    clippy::disallowed_methods,
-    clippy::indexing_slicing,
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "tests use the clock, the file system and the terminal directly"
-)]
-
 mod damage;
 mod damaged_transfer;
 mod deletes;

@@ -1,0 +1,5 @@
+//! The server with the feature `testing`.
+
+fn main() {
+    elastickv::main()
+}

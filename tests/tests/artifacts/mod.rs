@@ -1,0 +1,10 @@
+//! The released binaries, the README commands, the installation, and the transcripts.
+
+mod demo;
+mod first_steps;
+mod install;
+mod monitoring;
+mod pitfalls;
+mod readme;
+mod released;
+mod transcripts;

@@ -1,0 +1,22 @@
+//! All tests that start real processes. They share one executable, because each executable links most of the workspace.
+//!
+//! `cargo test --workspace --test processes keys::` runs one suite. CONTRIBUTING.md describes the two tiers.
+
+#![allow(
+    clippy::disallowed_methods,
+    clippy::indexing_slicing,
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "tests use the clock, the file system and the terminal directly"
+)]
+
+mod artifacts;
+mod backups;
+mod cluster;
+mod dynamodb;
+mod faults;
+mod formats;
+mod histories;
+mod keys;
+mod ranges;
+mod redis;
