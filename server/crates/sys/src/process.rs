@@ -6,8 +6,10 @@ use rustix::fs::Mode;
 use rustix::process::{Pid, Signal};
 
 /// Makes the kernel kill this process when its parent ends, for any reason. This stays in effect after
-/// `exec`. Fails if `parent` is not the current parent of this process.
+/// `exec`. Fails if `parent` is not the current parent of this process. On other systems than Linux, the process can
+/// outlive its parent.
 pub fn end_with_parent(parent: u32) -> io::Result<()> {
+    #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
     // The parent may have ended before this call. Then the kernel would never send the signal.
     let now = rustix::process::getppid().map(|id| id.as_raw_pid().unsigned_abs());
@@ -45,5 +47,6 @@ pub fn host_name() -> String {
 /// resident memory then grows twice as much.
 pub fn disable_huge_pages() {
     // On a kernel without transparent huge pages, there is nothing to disable.
+    #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
