@@ -19,10 +19,6 @@ pub enum ServerExitCode {
 impl ServerExitCode {
     pub fn exit(self) -> ! {
         drop(std::io::stdout().flush());
-        // An instrumented build writes its profile in an exit handler (packaging/build-optimized.sh).
-        if cfg!(instrumented) {
-            std::process::exit(self as i32)
-        }
         crate::ffi::exit_without_handlers(self as u8)
     }
 }

@@ -82,7 +82,10 @@ pub fn start_services(
             operations: operations.clone(),
             stopped,
         })))
-        .with(RaftAdminServer::new(raft_admin::RaftAdminService { node: node.clone(), operations: operations.clone() }))
+        .with(RaftAdminServer::new(raft_admin::RaftAdminService {
+            node: node.clone(),
+            operations: operations.clone(),
+        }))
         .with(AdminServer::from_arc(node.clone()))
         .with(DistributionServer::from_arc(node.clone()))
         .with(large!(RangesServer::from_arc(node.clone())))

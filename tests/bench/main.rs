@@ -38,7 +38,6 @@ mod store;
 mod targets;
 #[cfg(test)]
 mod tests;
-mod train;
 mod turns;
 mod verdict;
 
@@ -74,8 +73,6 @@ enum Benchmark {
     EncryptionCost(encryption_cost::EncryptionCostOptions),
     /// Measure the speed of rewrites and backups, and their effect on clients
     Rewrite(rewrite::RewriteOptions),
-    /// Run a mix of workloads for profile-guided optimization, which takes about 3 minutes
-    Train,
 }
 
 impl Arguments {
@@ -91,7 +88,6 @@ impl Arguments {
                 encryption_cost::run(options, &file("encryption-cost")).await
             }
             Benchmark::Rewrite(options) => rewrite::run(options, &file("rewrite")).await,
-            Benchmark::Train => train::run().await,
         }
     }
 }

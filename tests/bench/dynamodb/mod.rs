@@ -72,16 +72,6 @@ pub async fn run(options: DynamoOptions, file: &Path) -> Result<()> {
     try_join_all(servers.map(DynamoServer::end)).await.map(drop)
 }
 
-/// Runs each workload briefly, without other servers.
-pub async fn train() -> Result<()> {
-    let (server, partitions) = (DynamoServer::three_nodes(Medium::Tmpfs).await?, 100);
-    workload::fill(&server, partitions).await?;
-    for operation in [GetItem, Query, PutItem, TransactWriteItems] {
-        comparison::alternate("training", [DynamoLoad { server: &server, operation, partitions }], 2).await?;
-    }
-    server.end().await
-}
-
 /// `all` has the results of the same workload, in the order of the servers.
 fn columns(series: &TurnSeries, all: &[TurnSeries]) -> Result<report::Row> {
     let mut row = series.columns();

@@ -117,22 +117,6 @@ pub async fn run(options: RedisOptions, file: &Path) -> Result<()> {
     saved
 }
 
-/// Runs each workload briefly, without other servers.
-pub async fn train() -> Result<()> {
-    use RedisOperation::{Get, Hget, Incr, PushAndPop, Set, Zadd, Zrange};
-    const SIZE: u64 = 20_000;
-    let server = RedisServer::elastickv(Medium::Tmpfs).await?;
-    workload::fill_strings(&mut server.connect().await?, SIZE).await?;
-    workload::fill_collections(&mut server.connect().await?, SIZE).await?;
-    for operation in [Get, Hget, Zrange, Set, Incr, PushAndPop, Zadd] {
-        for (round, pipeline) in (0..).zip([1, 16]) {
-            let load = RedisLoad { pipeline, ..RedisLoad::new(operation, SIZE, CLIENTS) };
-            RedisContender { name: "sealed", server: &server, load }.turn(round).await?;
-        }
-    }
-    server.end().await
-}
-
 impl RedisResults {
     async fn measure_part(&mut self, part: RedisPart, medium: Medium) -> Result<()> {
         let ours = RedisServer::elastickv(medium).await?;

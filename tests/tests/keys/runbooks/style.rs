@@ -6,17 +6,17 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::{debian, workspace};
 
-const OTHER_SCRIPTS: [&str; 2] = ["install.sh", "packaging/build-optimized.sh"];
+const INSTALL_SCRIPT: &str = "install.sh";
 
 fn scripts() -> Result<Vec<PathBuf>> {
-    let mut scripts = Vec::from(OTHER_SCRIPTS.map(|path| workspace::root().join(path)));
+    let mut scripts = vec![workspace::root().join(INSTALL_SCRIPT)];
     for entry in std::fs::read_dir(workspace::root().join("docs/runbooks"))? {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "sh") {
             scripts.push(path);
         }
     }
-    ensure!(scripts.len() == 12, "{scripts:?}");
+    ensure!(scripts.len() == 11, "{scripts:?}");
     Ok(scripts)
 }
 
@@ -54,7 +54,7 @@ fn every_runbook_is_listed_and_has_a_help_text() -> Result<()> {
         if name == "common.sh" {
             continue;
         }
-        let is_runbook = !OTHER_SCRIPTS.iter().any(|path| script.ends_with(path));
+        let is_runbook = !script.ends_with(INSTALL_SCRIPT);
         ensure!(!is_runbook || page.contains(&format!("({name})")), "{name} is not in the README");
         let output = Command::new(&script).arg("--help").output()?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
