@@ -161,6 +161,7 @@ async fn wait_for_lines(output: &Path, lines: usize) -> Result<()> {
 
 /// Without backpressure, each stalled stream would buffer all values.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
 async fn stalled_readers_need_little_memory_and_miss_nothing() -> Result<()> {
     const VALUES: usize = 256;
     const VALUE_BYTES: usize = 256 << 10;

@@ -30,6 +30,7 @@ async fn two_phase_transfers_preserve_the_total_while_leaders_are_killed() -> Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
 async fn control_without_locks_the_total_changes() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::new("no-locks").setting("testing-without", "locks");

@@ -29,24 +29,28 @@ async fn histories_are_strictly_serializable_during_faults() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
 async fn control_without_read_validation_updates_are_lost() -> Result<()> {
     let any_of = [DivergedLists, LostAppend, ReadSkew, WriteSkew, WrongTotal];
     control("read-validation", 1, &FaultKind::ALL, &any_of).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
 async fn control_without_request_ids_repeated_writes_are_applied_twice() -> Result<()> {
     let any_of = [DuplicateAppend, AbortedRead, OwnEffectRead, DivergedLists, NotLinearizable];
     control("sessions", 4, &FaultKind::ALL, &any_of).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
 async fn control_without_leader_confirmation_reads_are_stale() -> Result<()> {
     let any_of = [RealTimeCycle, NotLinearizable, LostAppend, DivergedLists];
     control("fresh-reads", 2, &FaultKind::ALL, &any_of).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
 async fn control_without_the_ceiling_a_clock_jump_hides_writes() -> Result<()> {
     let any_of = [DecreasingTimestamp, LostAppend, NotLinearizable, RealTimeCycle, WrongTotal];
     control("ceiling", 1, &[FaultKind::JumpClock], &any_of).await

@@ -77,6 +77,7 @@ async fn timestamps_are_monotonic_across_leader_changes_and_clock_jumps() -> Res
 
 /// Control run: without the ceiling (the replicated upper limit of timestamps), timestamps follow the wall clock.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
 async fn control_without_the_ceiling_timestamps_go_backwards() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = ClusterConfig::new("falling").setting("testing-without", "ceiling");

@@ -202,6 +202,7 @@ async fn three_nodes_continue_during_a_kek_outage() -> Result<()> {
 /// A node without the KEK cannot encrypt, so it must give up the leadership. If two nodes lack the KEK, they must not
 /// pass the leadership back and forth forever.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
 async fn leaders_without_the_kek_hand_over_to_a_node_that_can_encrypt() -> Result<()> {
     let cluster = ClusterConfig::on_tmpfs("away-leader").encrypted().start().await?;
     encrypt(&cluster).await?;
@@ -257,6 +258,7 @@ async fn wait_until_waiting_for_key(cluster: &Cluster, index: NodeIndex) -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
 async fn a_cluster_that_starts_without_the_kek_waits_and_reports_it() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = ClusterConfig::on_tmpfs("away-start").encrypted().start().await?;

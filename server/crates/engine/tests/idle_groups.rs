@@ -1,6 +1,6 @@
 //! Measures the cost of idle groups. `ELASTICKV_GROUPS` sets the number of groups.
 //!
-//! `cargo test --release -p elastickv-engine --test idle_groups -- --nocapture` prints the measurements.
+//! `cargo test --release -p elastickv-engine --test idle_groups -- --ignored --nocapture` prints the measurements.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::indexing_slicing, reason = "a measurement")]
 #![allow(clippy::disallowed_methods, reason = "it looks into /proc itself")]
@@ -13,6 +13,7 @@ const IDLE: Duration = Duration::from_secs(2);
 const TICKS_PER_SECOND: f64 = 100.0;
 
 #[test]
+#[ignore = "second tier: measures time"]
 fn idle_groups_use_few_resources() {
     let groups: u32 = std::env::var("ELASTICKV_GROUPS").map_or(128, |text| text.parse().unwrap());
     let (dir, options) = (tempfile::tempdir().unwrap(), LsmOptions::default());

@@ -66,6 +66,7 @@ async fn histories_are_strictly_serializable_during_faults() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
 async fn control_without_read_validation_updates_of_grpc_clients_are_lost() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let config = config("no-local-read-sets").nodes(1).setting("testing-without", "local-read-sets");
