@@ -22,6 +22,7 @@ pub fn start(
     let ServerCommand::Run(config) = args::parse(args.iter())? else {
         anyhow::bail!("this command runs no node")
     };
+    config.testing.activate()?;
     let authorizer = Arc::new(Authorizer::new(&config, environment.clock.clone())?);
     let startup = Arc::new(Startup::new(authorizer, &config));
     let gateway = Gateway::new(startup.clone());

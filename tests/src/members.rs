@@ -9,9 +9,9 @@ use anyhow::{Context, Result};
 use elastickv_proto as pb;
 use pb::raft_admin_client::RaftAdminClient;
 use tonic::Status;
-use tonic::transport::Channel;
 
 use crate::client::CallError;
+use crate::client::Channel;
 use crate::cluster::Cluster;
 use crate::links::NodeIndex;
 use crate::wait::{self, PermanentError, TIMEOUT};

@@ -4,10 +4,10 @@ use std::ops::Range;
 
 use anyhow::Result;
 use elastickv_proto::v1;
+use elastickv_tests::client::Channel;
 use elastickv_tests::client::request_id;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use tonic::transport::Channel;
 use v1::txn_client::TxnClient;
 
 use crate::load::{Caller, VALUE_BYTES, key, random_value};

@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use elastickv_proto::v1;
+use elastickv_tests::client::Channel;
 use elastickv_tests::client::Client;
 use elastickv_tests::wait::{self, TIMEOUT};
-use tonic::transport::Channel;
 use v1::jobs_client::JobsClient;
 
 use crate::elastickv;

@@ -4,10 +4,9 @@ use elastickv_proto as pb;
 use elastickv_proto::v1;
 use futures_util::FutureExt;
 use pb::encryption_admin_client::EncryptionAdminClient;
-use tonic::transport::Channel;
 use v1::encryption_client::EncryptionClient;
 
-use super::{CallResult, Client};
+use super::{CallResult, Channel, Client};
 
 impl Client {
     pub fn encryption_admin(&self) -> EncryptionAdminClient<Channel> {

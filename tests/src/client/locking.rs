@@ -4,9 +4,8 @@ use bytes::Bytes;
 use elastickv_proto as pb;
 use futures_util::FutureExt;
 use pb::transactional_kv_client::TransactionalKvClient;
-use tonic::transport::Channel;
 
-use super::{CallResult, Client, MAX_MESSAGE_BYTES};
+use super::{CallResult, Channel, Client, MAX_MESSAGE_BYTES};
 
 impl Client {
     pub fn transactional_kv(&self) -> TransactionalKvClient<Channel> {

@@ -22,8 +22,11 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use pb::raft_admin_client::RaftAdminClient;
 use pb::raw_kv_client::RawKvClient;
-use tonic::transport::{Channel, Endpoint};
+use tonic::body::Body;
+use tonic::transport::Endpoint;
 use tonic::{Request, Response, Status};
+use tower::util::BoxCloneSyncService;
+use tower::{Service, ServiceExt};
 use uuid::Uuid;
 use v1::backup_client::BackupClient;
 use v1::cluster_client::ClusterClient;
@@ -38,6 +41,9 @@ const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
 /// The id of the control group, which every cluster has.
 pub const CONTROL_GROUP: u64 = 1;
+
+/// A connection to a real or a simulated node.
+pub type Channel = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Status>;
 
 pub type CallResult<T> = std::result::Result<T, CallError>;
 
@@ -60,7 +66,17 @@ pub struct Client {
 impl Client {
     /// Create a client for the node at `address` (`host:port`). Must be called inside a Tokio runtime.
     pub fn new(address: &str) -> Result<Self> {
-        Ok(Self { channel: endpoint(address)?.connect_lazy(), deadline: DEADLINE, is_internal: false })
+        Ok(Self::over(endpoint(address)?.connect_lazy()))
+    }
+
+    pub fn over<S>(channel: S) -> Self
+    where
+        S: Service<http::Request<Body>, Response = http::Response<Body>> + Clone + Send + Sync + 'static,
+        S::Error: std::error::Error + Send + Sync,
+        S::Future: Send,
+    {
+        let channel = Channel::new(channel.map_err(|error| Status::from_error(error.into())));
+        Self { channel, deadline: DEADLINE, is_internal: false }
     }
 
     /// Like [`Self::new`], but uses TLS and the dialer's certificate.
@@ -79,11 +95,7 @@ impl Client {
             connections.fetch_add(1, Ordering::SeqCst);
             dialer.clone().dial(uri, Default::default())
         });
-        Ok(Self {
-            channel: endpoint(address)?.connect_with_connector_lazy(connector),
-            deadline: DEADLINE,
-            is_internal: false,
-        })
+        Ok(Self::over(endpoint(address)?.connect_with_connector_lazy(connector)))
     }
 
     /// Returns a client that shares this connection but has a different timeout per call.

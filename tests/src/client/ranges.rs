@@ -5,11 +5,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
 use elastickv_proto::v1;
-use tonic::transport::Channel;
 use tonic::{Response, Status};
 use v1::ranges_client::RangesClient;
 
-use super::{CallError, Client};
+use super::{CallError, Channel, Client};
 use crate::wait::{self, PermanentError};
 
 /// A move answers only when it has finished.

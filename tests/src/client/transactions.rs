@@ -6,10 +6,9 @@ use elastickv_proto::v1;
 use futures_util::FutureExt;
 use pb::distribution_client::DistributionClient;
 use tonic::Streaming;
-use tonic::transport::Channel;
 use v1::txn_client::TxnClient;
 
-use super::{CallResult, Client, MAX_MESSAGE_BYTES};
+use super::{CallResult, Channel, Client, MAX_MESSAGE_BYTES};
 
 impl Client {
     fn txn(&self) -> TxnClient<Channel> {

@@ -17,6 +17,7 @@ type SharedContent = Arc<Mutex<Vec<u8>>>;
 pub struct MemoryFiles {
     files: Mutex<BTreeMap<PathBuf, SharedContent>>,
     largest_read: Arc<Mutex<usize>>,
+    size: Option<u64>,
 }
 
 impl MemoryFiles {
@@ -24,12 +25,17 @@ impl MemoryFiles {
         Arc::default()
     }
 
+    /// The disk reports this size, and that half of it is free.
+    pub fn with_size(bytes: u64) -> Arc<Self> {
+        Arc::new(Self { size: Some(bytes), ..Self::default() })
+    }
+
     /// An independent copy of all files.
     pub fn copy(&self) -> Arc<Self> {
         let files = self.files.lock();
         let copies =
             files.iter().map(|(path, content)| (path.clone(), Arc::new(Mutex::new(content.lock().clone()))));
-        Arc::new(Self { files: Mutex::new(copies.collect()), largest_read: Arc::default() })
+        Arc::new(Self { files: Mutex::new(copies.collect()), largest_read: Arc::default(), size: self.size })
     }
 
     /// Creates or replaces a file.
@@ -120,7 +126,8 @@ impl Files for MemoryFiles {
     }
 
     fn space(&self, _path: &Path) -> io::Result<DiskSpace> {
-        Ok(DiskSpace { free: u64::MAX / 2, total: u64::MAX })
+        let total = self.size.unwrap_or(u64::MAX);
+        Ok(DiskSpace { free: total / 2, total })
     }
 }
 
@@ -130,6 +137,11 @@ struct MemoryFile {
     largest_read: Arc<Mutex<usize>>,
 }
 
+/// Unlike `Vec::resize`, this is fast without optimization.
+fn grow(content: &mut Vec<u8>, len: usize) {
+    content.append(&mut vec![0; len.saturating_sub(content.len())]);
+}
+
 impl File for MemoryFile {
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut largest = self.largest_read.lock();
@@ -137,17 +149,15 @@ impl File for MemoryFile {
         let content = self.content.lock();
         let from = content.get(usize::try_from(offset).unwrap_or(usize::MAX)..).unwrap_or_default();
         let len = from.len().min(bytes.len());
-        bytes.iter_mut().zip(from).for_each(|(into, byte)| *into = *byte);
+        bytes.split_at_mut(len).0.copy_from_slice(from.split_at(len).0);
         Ok(len)
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut content = self.content.lock();
         let from = usize::try_from(offset).map_err(io::Error::other)?;
-        let end = from + bytes.len();
-        let len = content.len().max(end);
-        content.resize(len, 0);
-        content.splice(from..end, bytes.iter().copied());
+        grow(&mut content, from + bytes.len());
+        content.split_at_mut(from).1.split_at_mut(bytes.len()).0.copy_from_slice(bytes);
         Ok(())
     }
 
@@ -161,9 +171,7 @@ impl File for MemoryFile {
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        let mut content = self.content.lock();
-        let len = usize::try_from(len).map_err(io::Error::other)?.max(content.len());
-        content.resize(len, 0);
+        grow(&mut self.content.lock(), usize::try_from(len).map_err(io::Error::other)?);
         Ok(())
     }
 

@@ -9,6 +9,7 @@ use elastickv_proto::v1::peer_client::PeerClient;
 use elastickv_store::{Consistency, ReadAt};
 use elastickv_sys::files::SystemFiles;
 use elastickv_tests::certificates::CertificateSpec;
+use elastickv_tests::client::Channel;
 use elastickv_tests::client::{CONTROL_GROUP, CallError};
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node, control_group};
 use elastickv_tests::links::NodeIndex;
@@ -20,7 +21,6 @@ use prost::Message;
 use serde::Serialize;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Status;
-use tonic::transport::Channel;
 
 use super::permissions::all_rpcs;
 use crate::cluster::common::{get, put, rejected, tls_client};

@@ -9,9 +9,10 @@ use elastickv_proto::v1::cluster_server::{Cluster, ClusterServer};
 use elastickv_proto::v1::txn_client::TxnClient;
 use elastickv_proto::v1::txn_server::{Txn, TxnServer};
 use elastickv_proto::v1::*;
+use elastickv_tests::client::Channel;
 use elastickv_tests::cluster::Node;
 use elastickv_tests::ports;
-use tonic::transport::{Channel, Server};
+use tonic::transport::Server;
 use tonic::{Request, Response, Status};
 
 type Answer<T> = Result<Response<T>, Status>;

@@ -1,0 +1,323 @@
+//! The nodes of a simulated cluster, and the loop that runs them.
+//!
+//! Each node has a Tokio runtime with paused time, and so have the clients. In each step, the packets that are due
+//! arrive, and every runtime runs for one millisecond.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicU64};
+use std::time::Duration;
+use std::{io, mem};
+
+use anyhow::{Context, Result, anyhow, bail};
+use elastickv::simulation::{self, Channel, Environment, Machine};
+use elastickv_engine::{EngineError, LsmOptions, SharedEngine};
+use elastickv_proto as pb;
+use elastickv_sys::clock::{Clock, MonotonicTime};
+use elastickv_test_support::random::SeededRandom;
+use elastickv_tests::client::{CallError, CallResult, Client, RangeAdmin};
+use elastickv_tests::wait::{self, TIMEOUT};
+use elastickv_tls::NodeDialer;
+use elastickv_types::PeerAddress;
+use futures_util::FutureExt;
+use parking_lot::{Mutex, MutexGuard};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use tempfile::TempDir;
+use tokio::runtime::{Builder, Runtime};
+use tokio::task::JoinHandle;
+
+use crate::disk::Disk;
+use crate::network::{Host, Link, Network, Quality};
+use crate::process;
+
+/// The first nodes are the voters of the control group. The others are learners.
+pub const VOTERS: usize = 3;
+const STEP: Duration = Duration::from_millis(1);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// In a step without time, a runtime gets this many turns to run its tasks.
+const TURNS_WITHOUT_TIME: usize = 4;
+
+#[derive(Debug)]
+pub struct Cluster {
+    pub network: Network,
+    pub nodes: Vec<Node>,
+    settings: Vec<String>,
+    random: Mutex<StdRng>,
+    /// The KEK is the only real file.
+    kek_dir: TempDir,
+}
+
+#[derive(Debug)]
+pub struct Node {
+    pub host: Host,
+    wall_offset_ms: Arc<AtomicI64>,
+    state: Mutex<NodeState>,
+}
+
+#[derive(Debug)]
+pub struct NodeState {
+    disk: Arc<Disk>,
+    process: Option<Process>,
+    /// While this is above zero, the node runs no code. Its clocks continue.
+    pub pauses: u32,
+    /// The monotonic clock advances only in every n-th step.
+    pub slowdown: u64,
+}
+
+#[derive(Debug)]
+struct Process {
+    runtime: Runtime,
+    clock: Arc<NodeClock>,
+    failure: JoinHandle<Result<()>>,
+    paused_ms: u64,
+}
+
+impl Cluster {
+    /// `settings` are further flags for all nodes.
+    pub fn new(seed: u64, nodes: usize, quality: Quality, settings: Vec<String>) -> Result<Arc<Self>> {
+        let mut random = StdRng::seed_from_u64(seed);
+        let kek_dir =
+            tempfile::Builder::new().prefix(&format!("simulate-{}-", std::process::id())).tempdir()?;
+        elastickv_kek::file::generate(&kek_dir.path().join("kek"), &*SeededRandom::shared(seed))?;
+        Ok(Arc::new(Self {
+            network: Network::new(StdRng::from_rng(&mut random), quality),
+            nodes: (1..=nodes).map(|number| Node::new(Host(number))).collect::<io::Result<_>>()?,
+            settings,
+            random: Mutex::new(random),
+            kek_dir,
+        }))
+    }
+
+    /// Runs the cluster until `clients` returns, or until a node fails.
+    pub fn run<T: Send + 'static>(
+        &self,
+        clients: impl Future<Output = Result<T>> + Send + 'static,
+    ) -> Result<T> {
+        let runtime = new_runtime()?;
+        let clients = runtime.spawn(clients);
+        while !clients.is_finished() {
+            self.network.deliver_due_packets();
+            for node in &self.nodes {
+                node.step()?;
+            }
+            process::set_running_host(Host::CLIENTS);
+            runtime.block_on(async { tokio::time::sleep(STEP).await });
+            process::advance_one_ms();
+        }
+        runtime.block_on(clients)?
+    }
+
+    /// Starts all nodes, and makes them members of one cluster.
+    pub async fn form(&self) -> Result<()> {
+        self.nodes.iter().try_for_each(|node| self.start(node))?;
+        for node in self.nodes.iter().skip(VOTERS) {
+            let request = &pb::RaftAdminAddLearnerRequest {
+                id: node.host.to_string(),
+                address: address(node.host),
+                previous_index: 0,
+            };
+            let add = |client: Client| async move {
+                client.raft_admin().add_learner(request.clone()).await.map_err(CallError::from)
+            };
+            self.call_leader("a new learner", add).await?;
+        }
+        Ok(())
+    }
+
+    pub fn start(&self, node: &Node) -> Result<()> {
+        let mut state = node.state();
+        let clock =
+            Arc::new(NodeClock { uptime_ms: AtomicU64::new(0), wall_offset_ms: node.wall_offset_ms.clone() });
+        let environment = Environment {
+            files: state.disk.files(),
+            clock: clock.clone(),
+            random: SeededRandom::shared(self.random.lock().random()),
+            machine: Arc::new(SimulatedMachine {
+                host: node.host,
+                network: self.network.clone(),
+                disk: state.disk.clone(),
+            }),
+        };
+        let runtime = new_runtime()?;
+        let (gateway, failure) = {
+            let _entered = runtime.enter();
+            simulation::start(&self.command_line(node.host), environment)?
+        };
+        self.network.listen(node.host, runtime.handle().clone(), gateway);
+        state.process = Some(Process { runtime, clock, failure, paused_ms: 0 });
+        Ok(())
+    }
+
+    /// Returns false if the node was not running.
+    pub fn crash(&self, node: &Node) -> Result<bool> {
+        let mut state = node.state();
+        let Some(process) = state.process.take() else { return Ok(false) };
+        // A crash runs no destructors.
+        mem::forget(process);
+        self.network.close(node.host);
+        state.disk = Arc::new(state.disk.after_crash(&mut self.random.lock())?);
+        Ok(true)
+    }
+
+    /// Ends all nodes without running their destructors, which could wait for simulated time.
+    pub fn abandon(&self) -> io::Result<()> {
+        self.nodes.iter().for_each(|node| mem::forget(node.state().process.take()));
+        std::fs::remove_dir_all(self.kek_dir.path())
+    }
+
+    pub fn named(&self, name: &str) -> Option<&Node> {
+        self.nodes.iter().find(|node| node.host.to_string() == name)
+    }
+
+    pub fn client(&self, host: Host) -> Client {
+        Client::over(self.network.channel(Link { from: Host::CLIENTS, to: host }))
+    }
+
+    pub fn clients(&self) -> Vec<Client> {
+        self.nodes.iter().map(|node| self.client(node.host)).collect()
+    }
+
+    pub fn ranges(&self) -> RangeAdmin {
+        RangeAdmin::new(self.clients())
+    }
+
+    /// Calls one voter after the other, until a call succeeds.
+    pub async fn call_leader<T, F>(&self, what: &str, call: impl Fn(Client) -> F) -> Result<T>
+    where
+        F: Future<Output = CallResult<T>>,
+    {
+        wait::until(what, TIMEOUT * 2, || async {
+            let mut errors = Vec::new();
+            for client in self.clients().into_iter().take(VOTERS) {
+                match call(client).await {
+                    Ok(response) => return Ok(response),
+                    Err(error) => errors.push(error.to_string()),
+                }
+            }
+            tracing::debug!("waiting for {what}: {errors:?}");
+            tokio::time::sleep(RETRY_DELAY).await;
+            Err(anyhow!("{errors:?}"))
+        })
+        .await
+    }
+
+    fn command_line(&self, host: Host) -> Vec<String> {
+        let voters: Vec<_> =
+            (1..=VOTERS).map(Host).map(|voter| format!("{voter}={}", address(voter))).collect();
+        let flags = [
+            "elastickv".to_owned(),
+            format!("--node-name={host}"),
+            format!("--listen={}", address(host)),
+            "--data-dir=/data".to_owned(),
+            "--cluster-name=simulation".to_owned(),
+            if host.0 <= VOTERS {
+                format!("--bootstrap-members={}", voters.join(","))
+            } else {
+                "--join".to_owned()
+            },
+            "--storage-reserve=16MiB".to_owned(),
+            "--encryption-enabled".to_owned(),
+            format!("--kek=file:{}", self.kek_dir.path().join("kek").display()),
+        ];
+        [&flags, self.settings.as_slice()].concat()
+    }
+}
+
+impl Node {
+    fn new(host: Host) -> io::Result<Self> {
+        let state = NodeState { disk: Arc::new(Disk::new()?), process: None, pauses: 0, slowdown: 1 };
+        Ok(Self { host, wall_offset_ms: Arc::default(), state: Mutex::new(state) })
+    }
+
+    pub fn state(&self) -> MutexGuard<'_, NodeState> {
+        self.state.lock()
+    }
+
+    pub fn set_wall_offset(&self, ms: i64) {
+        self.wall_offset_ms.store(ms, Relaxed);
+    }
+
+    fn step(&self) -> Result<()> {
+        let mut state = self.state();
+        let NodeState { process: Some(process), pauses, slowdown, .. } = &mut *state else { return Ok(()) };
+        if *pauses > 0 {
+            process.paused_ms += 1;
+            return Ok(());
+        }
+        process::set_running_host(self.host);
+        process.step(process::now_ms().is_multiple_of(*slowdown));
+        if process.failure.is_finished() {
+            let result = (&mut process.failure).now_or_never().context("the node has no result")??;
+            bail!("{} has stopped: {:#}", self.host, result.err().context("the node has no error")?);
+        }
+        Ok(())
+    }
+}
+
+impl Process {
+    fn step(&mut self, time_passes: bool) {
+        let paused_ms = mem::take(&mut self.paused_ms);
+        self.clock.uptime_ms.fetch_add(paused_ms, Relaxed);
+        self.runtime.block_on(async {
+            if paused_ms > 0 {
+                tokio::time::advance(Duration::from_millis(paused_ms)).await;
+            }
+            if time_passes {
+                return tokio::time::sleep(STEP).await;
+            }
+            for _ in 0..TURNS_WITHOUT_TIME {
+                tokio::task::yield_now().await;
+            }
+        });
+        self.clock.uptime_ms.fetch_add(time_passes.into(), Relaxed);
+    }
+}
+
+fn new_runtime() -> io::Result<Runtime> {
+    Builder::new_current_thread().enable_time().start_paused(true).build()
+}
+
+fn address(host: Host) -> String {
+    format!("127.0.0.1:{}", host.0)
+}
+
+#[derive(Debug)]
+struct NodeClock {
+    uptime_ms: AtomicU64,
+    wall_offset_ms: Arc<AtomicI64>,
+}
+
+impl Clock for NodeClock {
+    fn now(&self) -> MonotonicTime {
+        MonotonicTime::default().after(Duration::from_millis(self.uptime_ms.load(Relaxed)))
+    }
+
+    fn unix_ms(&self) -> u64 {
+        process::unix_ms().saturating_add_signed(self.wall_offset_ms.load(Relaxed))
+    }
+
+}
+
+#[derive(Debug)]
+struct SimulatedMachine {
+    host: Host,
+    network: Network,
+    disk: Arc<Disk>,
+}
+
+impl Machine for SimulatedMachine {
+    fn connect(&self, address: &PeerAddress, _: Option<NodeDialer>) -> Result<Channel, String> {
+        let port = address.to_string().rsplit(':').next().and_then(|port| port.parse().ok());
+        Ok(self.network.channel(Link { from: self.host, to: Host(port.ok_or("the address has no port")?) }))
+    }
+
+    fn open_store(&self, dir: &Path, _: LsmOptions) -> Result<SharedEngine, EngineError> {
+        Ok(self.disk.open_store(dir))
+    }
+
+    fn is_store_in_use(&self, dir: &Path) -> io::Result<bool> {
+        Ok(self.disk.is_store_in_use(dir))
+    }
+}

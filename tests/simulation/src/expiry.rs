@@ -1,0 +1,48 @@
+//! Checks that values do not expire early (ADR 64).
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use elastickv_proto::v1;
+use elastickv_tests::client::{Client, Consistency, request_id};
+use rand::RngExt;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+const TOLERANCE: Duration = Duration::from_millis(500);
+const READ_INTERVAL: Duration = Duration::from_millis(200);
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Writes values with a time to live, and reads each of them until it may expire. Returns the first value that was
+/// missing too early.
+pub async fn watch_values(
+    prefix: &'static str,
+    clients: Vec<Client>,
+    mut random: StdRng,
+    stopped: watch::Receiver<bool>,
+) -> Option<String> {
+    for number in (0..).take_while(|_| !*stopped.borrow()) {
+        let key = Bytes::from(format!("{prefix}/expiring/{number}"));
+        let ttl_ms = random.random_range(1000..=6000);
+        let change = Some(v1::mutation::Change::Put("value".into()));
+        let mutations = vec![v1::Mutation { key: key.clone(), change, ttl_ms, expire_at: 0 }];
+        let request = v1::CommitRequest { mutations, request_id: request_id(), ..Default::default() };
+        let began = Instant::now();
+        let is_stored =
+            clients.choose(&mut random)?.with_deadline(CALL_TIMEOUT).commit(request).await.is_ok();
+        let must_exist = || is_stored && began.elapsed() + TOLERANCE < Duration::from_millis(ttl_ms);
+        sleep(READ_INTERVAL).await;
+        while must_exist() {
+            let client = clients.choose(&mut random)?.with_deadline(CALL_TIMEOUT);
+            if matches!(client.get(key.clone(), Consistency::Linearizable).await, Ok(None)) && must_exist() {
+                let age = began.elapsed().as_millis();
+                tracing::error!("{key:?} has expired early");
+                return Some(format!("early expiry: {key:?} is missing after {age} of {ttl_ms} ms"));
+            }
+            sleep(READ_INTERVAL).await;
+        }
+    }
+    None
+}

@@ -1,0 +1,88 @@
+//! Runs whole clusters on simulated time, networks and disks, and judges their histories (ADR 73).
+//!
+//! A *seed* determines a run completely: the size of the cluster, the clients, the faults, and the order of all events.
+
+#![allow(
+    clippy::disallowed_methods,
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "this program replaces elastickv-sys, and reports to the terminal"
+)]
+
+mod atomicity;
+mod campaign;
+mod cluster;
+mod commit_latency;
+mod disk;
+mod expiry;
+mod faults;
+mod keys;
+mod network;
+mod process;
+mod report;
+mod scenario;
+
+use std::process::ExitCode;
+
+use anyhow::Result;
+use clap::{Args, Parser};
+
+use campaign::Campaign;
+use faults::Fault;
+
+/// Runs whole clusters on simulated time, networks and disks.
+#[derive(Debug, Parser)]
+enum Command {
+    /// Run many seeds, each in a process of its own.
+    Many(Campaign),
+    /// Run one seed.
+    Seed(SeedOptions),
+    /// Measure commits across two groups, over links with 2 ms of delay.
+    CommitLatency(RunOptions),
+}
+
+#[derive(Debug, Args)]
+struct SeedOptions {
+    seed: u64,
+    /// Print the report as JSON.
+    #[arg(long)]
+    json: bool,
+    /// Print the logs of all nodes. This does not change the run.
+    #[arg(long, value_name = "FILTER", num_args = 0..=1, default_missing_value = "info,openraft=warn,audit=off")]
+    log: Option<String>,
+    #[command(flatten)]
+    run: RunOptions,
+}
+
+#[derive(Clone, Debug, Args)]
+struct RunOptions {
+    /// Disable a safety rule. The names are those of the server's flag --testing-without.
+    #[arg(long, value_name = "RULE")]
+    without: Option<String>,
+    /// Inject only these kinds of faults, instead of kinds that the seed chooses.
+    #[arg(long, value_name = "KIND", value_delimiter = ',')]
+    faults: Vec<Fault>,
+}
+
+impl RunOptions {
+    fn server_flags(&self) -> Vec<String> {
+        self.without.iter().map(|rule| format!("--testing-without={rule}")).collect()
+    }
+}
+
+fn main() -> Result<ExitCode> {
+    let has_passed = match Command::parse() {
+        Command::Many(campaign) => campaign.run()?,
+        Command::Seed(SeedOptions { seed, json, log, run }) => {
+            let report = process::simulate(seed, log.as_deref(), || scenario::run(seed, &run))?;
+            println!("{}", if json { serde_json::to_string(&report)? } else { report.to_string() });
+            report.problems.is_empty()
+        }
+        Command::CommitLatency(run) => {
+            let latency = process::simulate(0, None, || commit_latency::measure(&run))?;
+            println!("{} ms", latency.as_millis());
+            true
+        }
+    };
+    Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
