@@ -35,7 +35,7 @@ fn status(survey: &Survey, replies: &MemberReply) -> FinishedCommand<EncryptionS
 #[test]
 fn encryption_status() {
     let healthy = samples::healthy();
-    check("encryption-status", 0, &status(&healthy, &responses::sealed()));
+    check("encryption-status", 0, &status(&healthy, &responses::encrypted()));
     check("encryption-status-clear", 0, &status(&healthy, &responses::clear(&healthy)));
     let troubled = status(&samples::troubled(), &responses::troubled());
     check("encryption-status-troubled", 7, &troubled);
@@ -45,18 +45,18 @@ fn encryption_status() {
 /// Without a leader, the report uses the state of the only member that answers.
 #[test]
 fn status_without_a_leader() {
-    let mut replies = responses::sealed();
+    let mut replies = responses::encrypted();
     replies.retain(|name, _| name == "n1");
     let finished = status(&samples::without_quorum(), &replies);
     assert_eq!(finished.exit.code(), 7);
     let report = &finished.result.as_ref().unwrap().report;
     assert_eq!((report.leader.as_deref(), report.told_by.as_deref()), (None, Some("n1")));
-    assert_eq!(report.stage.as_deref(), Some("storage-sealed"));
+    assert_eq!(report.stage.as_deref(), Some("storage-encrypted"));
 }
 
 #[test]
 fn different_states_at_the_same_index_are_a_fault() {
-    let mut replies = responses::sealed();
+    let mut replies = responses::encrypted();
     let facts = replies.get_mut("n3").unwrap().as_mut().ok().unwrap().facts.as_mut().unwrap();
     facts.fingerprint = vec![0xcd; 32].into();
     let finished = status(&samples::healthy(), &replies);
@@ -68,7 +68,7 @@ fn different_states_at_the_same_index_are_a_fault() {
 
 fn checked(passes: bool) -> FinishedCommand<CheckReport> {
     let judgement = JudgementView::from(&responses::judgement(passes));
-    let keks = MemberKek::of(&encryption(&samples::healthy(), &responses::sealed()));
+    let keks = MemberKek::of(&encryption(&samples::healthy(), &responses::encrypted()));
     let report = CheckReport { cluster_name: "prod-tokyo".to_owned(), judgement, keks };
     finished(report.judgement.refusal(), report.judgement.warnings(), report)
 }
@@ -140,7 +140,7 @@ fn data_keys() {
     use v1::{KeyState, Purpose};
     let raft = v1::EncryptionKey {
         closed_index: Some(190_000),
-        last_sealed: vec![v1::LastSealed { group_id: 1, index: 184_299 }],
+        last_encrypted: vec![v1::LastEncrypted { group_id: 1, index: 184_299 }],
         floors: vec![1],
         ..responses::key(RAFT_KEY, Purpose::Raft, KeyState::Closed, 30)
     };
@@ -219,23 +219,23 @@ fn doctor(survey: &Survey, replies: &MemberReply, gate: &v1::Judgement) -> Docto
 fn doctor_findings() {
     let report = doctor(&samples::troubled(), &responses::troubled(), &responses::judgement(false));
     check("doctor-troubled", 9, &finished(report.problem(), Vec::new(), report));
-    let report = doctor(&samples::healthy(), &responses::sealed(), &v1::Judgement::default());
+    let report = doctor(&samples::healthy(), &responses::encrypted(), &v1::Judgement::default());
     check("doctor-well", 0, &finished(report.problem(), Vec::new(), report));
 }
 
 #[test]
 fn forecasts() {
     let survey = samples::healthy();
-    let status = encryption(&survey, &responses::sealed());
+    let status = encryption(&survey, &responses::encrypted());
     check_report("encryption-forecast", ForecastReport::of(&survey, &status, GivenRates::default()));
-    let given = GivenRates { seals_per_second: Some(20_000.0), starts_per_day: Some(0.5) };
+    let given = GivenRates { encryptions_per_second: Some(20_000.0), starts_per_day: Some(0.5) };
     check_report("encryption-forecast-given", ForecastReport::of(&survey, &status, given));
 }
 
 #[test]
 fn evidence() {
     let survey = samples::healthy();
-    let status = encryption(&survey, &responses::sealed());
+    let status = encryption(&survey, &responses::encrypted());
     let keys = [
         responses::key(OLD_KEY, v1::Purpose::Storage, v1::KeyState::Retiring, 95),
         responses::key(STORAGE_KEY, v1::Purpose::Storage, v1::KeyState::Active, 3),

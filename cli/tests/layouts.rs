@@ -160,11 +160,11 @@ fn backups() {
         bytes: Decimal(3_221_225_472),
         rows: Decimal(41_205),
         clear_rows: Decimal(2),
-        sealed_rows: Decimal(41_203),
+        encrypted_rows: Decimal(41_203),
         proof,
     };
     check_report("backup-create", report(None));
-    let proof = BackupProof { keys_unwrapped: 3, values_opened: 2, needs_previous_kek: false };
+    let proof = BackupProof { keys_unwrapped: 3, values_decrypted: 2, needs_previous_kek: false };
     check_report("backup-verify", report(Some(proof)));
     let kek = KekLabel { provider: "file".into(), key: "kek".into(), version: "b9a0478b".into() };
     let (key_id, key_hex) = (0x1234_5678, "0x12345678".to_owned());
@@ -187,7 +187,7 @@ fn restored() -> RestoreReport {
         rows: Decimal(41_205),
         bytes: Decimal(3_221_225_472),
         applied_index: Decimal(184_273),
-        sealed: true,
+        encrypted: true,
         kek: Some("file:/etc/elastickv/kek".to_owned()),
     }
 }

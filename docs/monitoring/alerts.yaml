@@ -84,21 +84,21 @@ groups:
 
   - name: elastickv-encryption
     rules:
-      - alert: ElastickvSealedDataDoesNotOpen
+      - alert: ElastickvDecryptionFails
         expr: increase(elastickv_encryption_decrypt_failures_total[10m]) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot decrypt some data: {{ $labels.reason }}"
           action: "Find the affected rows and their encryption key: elastickv-admin encryption status --verify"
-      - alert: ElastickvKeyNotOpen
-        expr: elastickv_encryption_unopened_keys > 0
+      - alert: ElastickvKeyNotUnwrapped
+        expr: elastickv_encryption_pending_keys > 0
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot unwrap a data encryption key of the cluster"
           action: "Test the KEK on that machine: elastickv-admin kms check URI"
-      - alert: ElastickvSealsUnderOldKey
-        expr: elastickv_encryption_seal_dek_id != on (instance, purpose) elastickv_encryption_active_dek_id
+      - alert: ElastickvEncryptsUnderOldKey
+        expr: elastickv_encryption_encrypting_dek_id != on (instance, purpose) elastickv_encryption_active_dek_id
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -30,7 +30,7 @@ while :; do
     ek encryption rewrite status --watch --deadline "$EK_REWRITE_PATIENCE"
 done
 [ "$ended" -eq 0 ] || exit "$ended"
-sealed=$(ask /data/job/log_sealed encryption rewrite status)
-[ "$sealed" = true ] || refuse "the Raft log may still contain plaintext; run this again"
+encrypted=$(ask /data/job/log_encrypted encryption rewrite status)
+[ "$encrypted" = true ] || refuse "the Raft log may still contain plaintext; run this again"
 ek encryption status --verify
 say "$cluster is encrypted; keep two copies of the KEK, away from nodes and backups"

@@ -121,7 +121,7 @@ impl ErrorResponse {
         let message = error.to_string();
         match error {
             WriteError::Group(error) => Self::group(group, error),
-            WriteError::NoKey(_) => Self::new(Code::Unavailable, "KeyNotOpen", message).retryable(),
+            WriteError::NoKey(_) => Self::new(Code::Unavailable, "KeyNotUnwrapped", message).retryable(),
             WriteError::NotOwner => Self::moved(message),
             WriteError::Busy | WriteError::Prepared(_) => {
                 Self::new(Code::ResourceExhausted, "Busy", message).retryable()
@@ -159,7 +159,7 @@ impl ErrorResponse {
         match error {
             ProposeError::Group(error) => Self::group(group, error),
             ProposeError::OutcomeUnknown => Self::new(Code::Aborted, "OutcomeUnknown", message),
-            ProposeError::NoKey(_) => Self::new(Code::Unavailable, "KeyNotOpen", message),
+            ProposeError::NoKey(_) => Self::new(Code::Unavailable, "KeyNotUnwrapped", message),
         }
     }
 
@@ -249,8 +249,8 @@ impl ErrorResponse {
             }
             ReadFailure::Compacted { asked, oldest } => Self::compacted(*asked, *oldest, error),
             ReadFailure::BadToken(_) => Self::bad_request("MalformedToken", error),
-            ReadFailure::NoKey(_) => Self::new(Code::Unavailable, "KeyNotOpen", error).retryable(),
-            ReadFailure::PlaintextRow => Self::new(Code::DataLoss, "UnsealedRow", error),
+            ReadFailure::NoKey(_) => Self::new(Code::Unavailable, "KeyNotUnwrapped", error).retryable(),
+            ReadFailure::PlaintextRow => Self::new(Code::DataLoss, "PlaintextRow", error),
             ReadFailure::Damaged(_) => Self::new(Code::DataLoss, "Fault", error),
         }
     }
@@ -359,7 +359,7 @@ impl From<InboundError> for ErrorResponse {
             InboundError::BeforeSnapshot { least } => {
                 Self::new(Code::Unavailable, "SnapshotNeeded", &error).with("index", least.get())
             }
-            InboundError::NoKey(_) => Self::new(Code::Unavailable, "KeyNotOpen", error),
+            InboundError::NoKey(_) => Self::new(Code::Unavailable, "KeyNotUnwrapped", error),
             InboundError::Snapshot(_) => Self::new(Code::Aborted, "SnapshotFailed", error),
         }
     }

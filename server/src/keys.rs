@@ -1,8 +1,8 @@
 //! Manages the DEKs of a node that was started with encryption. Unwraps the DEKs, and registers the node as a writer (a
 //! node that may encrypt with them).
 
-mod opener;
 mod peers;
+mod unwrapper;
 mod writers;
 
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use elastickv_types::KekLabel;
 
 use crate::peers::Peers;
 
-pub use opener::KeyOpener;
 pub use peers::KeyPeers;
+pub use unwrapper::KeyUnwrapper;
 pub use writers::{WriterRegistrar, later_load, registration_rejected};
 
 /// The DEKs, the KEKs that wrap them, and the background tasks for the keys.
@@ -25,7 +25,7 @@ pub use writers::{WriterRegistrar, later_load, registration_rejected};
 pub struct KeyManager {
     pub store: Arc<Keystore>,
     pub keks: Keks,
-    pub opener: Arc<KeyOpener>,
+    pub unwrapper: Arc<KeyUnwrapper>,
     pub writers: Arc<WriterRegistrar>,
 }
 
@@ -40,10 +40,10 @@ impl KeyManager {
         supervisor: &Supervisor,
     ) -> Self {
         let key_peers = KeyPeers::new(peers, stored);
-        let opener = KeyOpener::new(store.clone(), keks.clone(), key_peers.clone());
-        supervisor.start("key unwrapping", opener.clone().run(random));
+        let unwrapper = KeyUnwrapper::new(store.clone(), keks.clone(), key_peers.clone());
+        supervisor.start("key unwrapping", unwrapper.clone().run(random));
         let writers = WriterRegistrar::new(store.clone(), key_peers);
-        Self { store, keks, opener, writers }
+        Self { store, keks, unwrapper, writers }
     }
 }
 

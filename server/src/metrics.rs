@@ -175,6 +175,6 @@ impl Page {
         self.group_gauge("gc_pending_rows", help, gc.pending);
         let help =
             "Old versions that the last pass of garbage collection kept because they cannot be decrypted";
-        self.group_gauge("gc_unopened_rows", help, gc.unopened);
+        self.group_gauge("gc_undecryptable_rows", help, gc.undecryptable);
     }
 }

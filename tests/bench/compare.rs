@@ -46,7 +46,7 @@ pub struct CompareOptions {
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [LoadOperation::Put])]
     operations: Vec<LoadOperation>,
     /// Stores to compare
-    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [StoreKind::Elastickv, StoreKind::Sealed, StoreKind::Etcd])]
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [StoreKind::Elastickv, StoreKind::Encrypted, StoreKind::Etcd])]
     stores: Vec<StoreKind>,
     #[arg(long, default_value_t = 100_000)]
     keys: u64,

@@ -31,7 +31,7 @@ pub struct EncryptionCostOptions {
 
 #[derive(Clone, Copy, Debug, Serialize)]
 struct Pair {
-    sealed: Turn,
+    encrypted: Turn,
     clear: Turn,
 }
 
@@ -61,13 +61,14 @@ pub async fn run(options: EncryptionCostOptions, file: &Path) -> Result<()> {
 
 pub async fn measure(medium: Medium, operation: LoadOperation, pair_count: usize) -> Result<CostCell> {
     let shape = LoadShape { operation, ..LoadShape::default() };
-    let (sealed_store, sealed) = start(StoreKind::Sealed, medium, shape).await?;
+    let (encrypted_store, encrypted) = start(StoreKind::Encrypted, medium, shape).await?;
     let (clear_store, clear) = start(StoreKind::Elastickv, medium, shape).await?;
-    let pairs = turns::interleave(&sealed, &clear, pair_count).await?;
-    let pairs: Vec<_> = pairs.into_iter().map(|(sealed, clear)| Pair { sealed, clear }).collect();
-    sealed_store.end().await?;
+    let pairs = turns::interleave(&encrypted, &clear, pair_count).await?;
+    let pairs: Vec<_> = pairs.into_iter().map(|(encrypted, clear)| Pair { encrypted, clear }).collect();
+    encrypted_store.end().await?;
     clear_store.end().await?;
-    let ratio = |of: fn(&Turn) -> f64| Ratio::of(pairs.iter().map(|pair| of(&pair.sealed) / of(&pair.clear)));
+    let ratio =
+        |of: fn(&Turn) -> f64| Ratio::of(pairs.iter().map(|pair| of(&pair.encrypted) / of(&pair.clear)));
     Ok(CostCell {
         medium,
         operation,
@@ -110,7 +111,7 @@ impl CostCell {
         let median = |of: fn(&Pair) -> f64| report::median(self.pairs.iter().map(of));
         vec![
             ("MEDIUM, OPERATION", format!("{:?} {:?}", self.medium, self.operation)),
-            ("ENCRYPTED /S", format!("{:.0}", median(|pair| pair.sealed.per_second))),
+            ("ENCRYPTED /S", format!("{:.0}", median(|pair| pair.encrypted.per_second))),
             ("PLAINTEXT /S", format!("{:.0}", median(|pair| pair.clear.per_second))),
             ("THROUGHPUT", self.throughput.text()),
             ("P99", self.p99.text()),

@@ -47,8 +47,8 @@ pub async fn measure(fill_bytes: usize, pair_count: usize) -> Result<Vec<KeyCoun
         let idle = probe::wait_for_idle(TIMEOUT).await?;
         eprintln!("measuring {operation:?}; the machine is {idle:.0} % idle");
         let shape = |keys| LoadShape { operation, keys, ..LoadShape::default() };
-        let many = StoreUnderLoad::connect(StoreKind::Sealed, &many_store, shape(MANY_KEYS)).await?;
-        let few = StoreUnderLoad::connect(StoreKind::Sealed, &few_store, shape(FEW_KEYS)).await?;
+        let many = StoreUnderLoad::connect(StoreKind::Encrypted, &many_store, shape(MANY_KEYS)).await?;
+        let few = StoreUnderLoad::connect(StoreKind::Encrypted, &few_store, shape(FEW_KEYS)).await?;
         let pairs = turns::alternate(&many, &few, pair_count).await?;
         let p50 = Ratio::of(pairs.iter().map(|(many, few)| many.p50_us / few.p50_us))?;
         cells.push(KeyCountCell { operation, is_preloaded, p50, idle, pairs });

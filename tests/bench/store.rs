@@ -25,7 +25,7 @@ pub enum StoreKind {
     #[value(name = "ours")]
     Elastickv,
     /// elastickv with encryption
-    Sealed,
+    Encrypted,
     Etcd,
 }
 
@@ -39,7 +39,7 @@ impl StoreKind {
 
     pub async fn put(self, connection: &mut GrpcConnection, key: Bytes, value: Bytes) -> Result<()> {
         match self {
-            StoreKind::Elastickv | StoreKind::Sealed => elastickv::put(connection, key, value).await,
+            StoreKind::Elastickv | StoreKind::Encrypted => elastickv::put(connection, key, value).await,
             StoreKind::Etcd => etcd::put(connection, key, value).await,
         }
     }
@@ -47,7 +47,7 @@ impl StoreKind {
     /// Returns whether the key exists.
     pub async fn get(self, connection: &mut GrpcConnection, key: Bytes) -> Result<bool> {
         match self {
-            StoreKind::Elastickv | StoreKind::Sealed => elastickv::get(connection, key).await,
+            StoreKind::Elastickv | StoreKind::Encrypted => elastickv::get(connection, key).await,
             StoreKind::Etcd => etcd::get(connection, key).await,
         }
     }
@@ -68,14 +68,14 @@ impl StoreCluster {
     ) -> Result<Self> {
         let config = match kind {
             StoreKind::Elastickv => elastickv::cluster_config(medium)?,
-            StoreKind::Sealed => elastickv::cluster_config(medium)?.encrypted(),
+            StoreKind::Encrypted => elastickv::cluster_config(medium)?.encrypted(),
             StoreKind::Etcd => return Ok(Self::Etcd(Etcd::start(medium, prepare).await?)),
         };
         let cluster = config.prepare().await?;
         cluster.nodes().iter().for_each(|node| node.process.change(&prepare));
         cluster.start_all()?;
         cluster.settle(TIMEOUT).await?;
-        if kind == StoreKind::Sealed {
+        if kind == StoreKind::Encrypted {
             elastickv::enable_encryption(&cluster).await?;
         }
         Ok(Self::Elastickv(Box::new(cluster)))

@@ -164,7 +164,7 @@ impl TargetResults {
         let mut verdicts: Vec<_> = self.compare.iter().flat_map(etcd_verdicts).collect();
         if let Some(cost) = &self.cost {
             let workload = workload_name(Medium::Tmpfs, LoadOperation::Put, LoadShape::default().clients);
-            let target = |figure: &str| format!("{workload}: {figure}, sealed / clear");
+            let target = |figure: &str| format!("{workload}: {figure}, encrypted / clear");
             verdicts.push(AtLeast(0.97).check_median(target("throughput"), cost.throughput));
             verdicts.push(AtMost(MAX_P99_RATIO).check_median(target("p99"), cost.p99));
         }
@@ -198,27 +198,27 @@ fn workload_name(medium: Medium, operation: LoadOperation, clients: usize) -> St
 }
 
 fn etcd_verdicts(cell: &ComparisonCell) -> Vec<Verdict> {
-    let Some((sealed, etcd)) = cell.sides.get(&StoreKind::Sealed).zip(cell.sides.get(&StoreKind::Etcd))
+    let Some((encrypted, etcd)) = cell.sides.get(&StoreKind::Encrypted).zip(cell.sides.get(&StoreKind::Etcd))
     else {
         return Vec::new();
     };
     let LoadShape { operation, clients, .. } = cell.shape;
     let workload = workload_name(cell.medium, operation, clients);
-    let target = |figure: &str| format!("{workload}: {figure}, sealed / etcd");
+    let target = |figure: &str| format!("{workload}: {figure}, encrypted / etcd");
     let min_throughput = match (operation, clients) {
         (LoadOperation::Get, _) => 3.0,
         (LoadOperation::Put, 1) => 1.5,
         (LoadOperation::Put, _) => 2.0,
     };
-    let throughput = sealed.per_second / etcd.per_second;
+    let throughput = encrypted.per_second / etcd.per_second;
     let mut verdicts = vec![AtLeast(min_throughput).check(target("throughput"), throughput)];
     if operation == LoadOperation::Put {
         if clients == 1 {
-            verdicts.push(AtMost(0.7).check(target("p50"), sealed.p50_us / etcd.p50_us));
+            verdicts.push(AtMost(0.7).check(target("p50"), encrypted.p50_us / etcd.p50_us));
         }
-        verdicts.push(AtMost(1.0).check(target("p99"), sealed.p99_us / etcd.p99_us));
+        verdicts.push(AtMost(1.0).check(target("p99"), encrypted.p99_us / etcd.p99_us));
         if cell.medium == Medium::Disk {
-            let bytes = sealed.device_bytes_per_operation / etcd.device_bytes_per_operation;
+            let bytes = encrypted.device_bytes_per_operation / etcd.device_bytes_per_operation;
             verdicts.push(AtMost(1.0).check(target("device bytes"), bytes));
         }
     }

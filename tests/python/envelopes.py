@@ -1,7 +1,7 @@
 """Decrypt and create test vectors with an independent implementation of the format pages.
 
-    envelopes.py open FILE    decrypt and check all vectors in the file
-    envelopes.py seal FILE    create vectors for the server to decrypt
+    envelopes.py decrypt FILE    decrypt and check all vectors in the file
+    envelopes.py encrypt FILE    create vectors for the server to decrypt
 
 A file contains rows, log entries and wrapped keys as JSON. Bytes are in hex.
 """
@@ -90,14 +90,14 @@ def snappy_pack(value):
     return bytes(out)
 
 
-def open_envelope(key, key_id, envelope, aad_of):
+def decrypt_envelope(key, key_id, envelope, aad_of):
     version, flag, stored_key_id = struct.unpack(">BBI", envelope[:6])
     assert (version, stored_key_id) == (1, key_id), "wrong version or key id"
     plain = AESGCM(key).decrypt(envelope[6:HEADER], envelope[HEADER:], aad_of(flag))
     return flag, plain
 
 
-def open_row(row):
+def decrypt_row(row):
     stored, row_key = unhex(row["row"]), unhex(row["row_key"])
     header, envelope = stored[:9], stored[9:]
     assert header[0] & 0b110 == 0b010, "the row is not encrypted"
@@ -105,7 +105,7 @@ def open_row(row):
     def aad(flag):
         return row_aad(flag, row["key_id"], header, row_key)
 
-    flag, plain = open_envelope(unhex(row["key"]), row["key_id"], envelope, aad)
+    flag, plain = decrypt_envelope(unhex(row["key"]), row["key_id"], envelope, aad)
     return flag, snappy_expand(plain) if flag == 1 else plain
 
 
@@ -120,17 +120,17 @@ def is_rejected(call):
 def check(vectors):
     compressed = 0
     for row in vectors["rows"]:
-        flag, value = open_row(row)
+        flag, value = decrypt_row(row)
         compressed += flag
         assert value == unhex(row["value"]), row
         moved = dict(row, row_key=row["row_key"] + "00")
-        assert is_rejected(lambda: open_row(moved)), "decrypted with the wrong row key"
+        assert is_rejected(lambda: decrypt_row(moved)), "decrypted with the wrong row key"
     for entry in vectors["entries"]:
         key, key_id, envelope = unhex(entry["key"]), entry["key_id"], unhex(entry["envelope"])
-        flag, command = open_envelope(key, key_id, envelope, lambda _: entry_aad(key_id, entry["group"]))
+        flag, command = decrypt_envelope(key, key_id, envelope, lambda _: entry_aad(key_id, entry["group"]))
         assert (flag, command) == (0, unhex(entry["command"])), entry
         other_group_aad = entry_aad(key_id, entry["group"] + 1)
-        assert is_rejected(lambda: open_envelope(key, key_id, envelope, lambda _: other_group_aad))
+        assert is_rejected(lambda: decrypt_envelope(key, key_id, envelope, lambda _: other_group_aad))
     for wrap in vectors["wrapped"]:
         wrapped, key = unhex(wrap["wrapped"]), unhex(wrap["key"])
         aad = wrap_aad(unhex(wrap["cluster"]), wrap["key_id"], wrap["purpose"])
@@ -140,22 +140,22 @@ def check(vectors):
     print(f"opened {counts}, {compressed} of the rows compressed")
 
 
-def seal_row(length, number):
+def encrypt_row(length, number):
     key, key_id, nonce = os.urandom(32), 1 + number, os.urandom(12)
     header = struct.pack(">BQ", 0b010 | number & 1, number * 1000)
     row_key, value = os.urandom(number % 40 + 11), os.urandom(length)
     flag = 1 if number % 3 == 0 and value else 0
     plain = snappy_pack(value) if flag else value
-    sealed = AESGCM(key).encrypt(nonce, plain, row_aad(flag, key_id, header, row_key))
-    stored = header + prefix(flag, key_id) + nonce + sealed
+    encrypted = AESGCM(key).encrypt(nonce, plain, row_aad(flag, key_id, header, row_key))
+    stored = header + prefix(flag, key_id) + nonce + encrypted
     return {"key": key.hex(), "key_id": key_id, "row_key": row_key.hex(), "row": stored.hex(), "value": value.hex()}
 
 
-def seal_entry(length, number):
+def encrypt_entry(length, number):
     key, key_id, nonce, group = os.urandom(32), 0xFFFFFFFF - number, os.urandom(12), number + 1
     command = os.urandom(length)
-    sealed = AESGCM(key).encrypt(nonce, command, entry_aad(key_id, group))
-    envelope = prefix(0, key_id) + nonce + sealed
+    encrypted = AESGCM(key).encrypt(nonce, command, entry_aad(key_id, group))
+    envelope = prefix(0, key_id) + nonce + encrypted
     return {"key": key.hex(), "key_id": key_id, "group": group, "envelope": envelope.hex(), "command": command.hex()}
 
 
@@ -177,15 +177,15 @@ def wrap_key(number):
 def make_vectors():
     lengths = [0, 1, 15, 16, 17, 63, 64, 65, 1000, 4096, 70000]
     return {
-        "rows": [seal_row(length, number) for number, length in enumerate(lengths)],
-        "entries": [seal_entry(length, number) for number, length in enumerate(lengths)],
+        "rows": [encrypt_row(length, number) for number, length in enumerate(lengths)],
+        "entries": [encrypt_entry(length, number) for number, length in enumerate(lengths)],
         "wrapped": [wrap_key(number) for number in range(8)],
     }
 
 
 def main():
     command, path = sys.argv[1:]
-    if command == "open":
+    if command == "decrypt":
         with open(path, encoding="utf-8") as file:
             check(json.load(file))
     else:

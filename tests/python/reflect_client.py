@@ -60,7 +60,7 @@ def transact(txn):
 
 
 def lock_and_commit(kv, timestamps):
-    """Run two-phase transactions, as older clients do."""
+    """Run locking transactions, as older clients do."""
     expect(kv.call("Put", key=b"two/1", value=b"100").success, "Put of an account")
     start = timestamps.call("GetTimestamp").timestamp
     mutations = [{"key": b"two/1", "value": b"60"}, {"key": b"two/2", "value": b"40"}]

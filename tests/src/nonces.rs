@@ -17,7 +17,7 @@ const MAX_EXAMPLES: usize = 5;
 #[derive(Clone, Debug, Default)]
 pub struct NonceReport {
     pub files: usize,
-    pub seals: usize,
+    pub encryptions: usize,
     pub repeats: usize,
     examples: Vec<String>,
 }
@@ -43,12 +43,12 @@ impl NonceReport {
             if record == &[0; RECORD_BYTES] {
                 continue;
             }
-            self.seals += 1;
+            self.encryptions += 1;
             if !seen.insert(*record) {
                 self.repeats += 1;
                 if self.examples.len() < MAX_EXAMPLES {
                     self.examples.push(format!(
-                        "{}, seal {number} of {}",
+                        "{}, encryption {number} of {}",
                         hex::encode(record),
                         path.display()
                     ));
@@ -60,8 +60,8 @@ impl NonceReport {
 
 impl fmt::Display for NonceReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { files, seals, repeats, examples } = self;
-        write!(f, "{seals} encryptions by {files} nodes, {repeats} repeated nonces")?;
+        let Self { files, encryptions, repeats, examples } = self;
+        write!(f, "{encryptions} encryptions by {files} nodes, {repeats} repeated nonces")?;
         examples.iter().try_for_each(|example| write!(f, "\n  {example}"))
     }
 }
@@ -83,7 +83,7 @@ mod tests {
     fn repeated_nonces_are_found_within_and_across_files() {
         let record = |byte: u8| [byte; RECORD_BYTES];
         let clean = check_records(&[&[record(1), record(2), record(0), record(0)], &[record(3)]]);
-        assert_eq!((clean.files, clean.seals, clean.repeats), (2, 3, 0));
+        assert_eq!((clean.files, clean.encryptions, clean.repeats), (2, 3, 0));
         assert_eq!(check_records(&[&[record(1), record(2), record(1)]]).repeats, 1);
         assert_eq!(check_records(&[&[record(1)], &[record(2), record(1)]]).repeats, 1);
         let mut other_key = record(1);

@@ -211,7 +211,7 @@ Examples:
     #[command(after_help = "\
 The forecast measures how fast each node encrypts, and how often each node
 restarts. If there is too little data, the forecast shows no date. You can then
-set these two rates with --seals-per-second and --starts-per-day.
+set these two rates with --encryptions-per-second and --starts-per-day.
 
 The leader rotates a DEK automatically when 90% of its nonces are used. In
 addition, each node can start at most 65,535 times with one DEK. The leader
@@ -221,7 +221,7 @@ old DEKs, but the leader does not rotate a DEK because of its age.
 Examples:
   elastickv-admin encryption forecast
   elastickv-admin encryption forecast --within 90d --fail-on warn
-  elastickv-admin encryption forecast --seals-per-second 20000")]
+  elastickv-admin encryption forecast --encryptions-per-second 20000")]
     Forecast(ForecastArgs),
 
     /// Create a report for auditors: members, DEKs, past operations and results of `scan leak`
@@ -513,7 +513,7 @@ pub struct OperationHistoryArgs {
 pub struct ForecastArgs {
     /// Encryptions per second on the busiest node (default: the measured rate)
     #[arg(long, value_name = "NUMBER", value_parser = rate)]
-    pub seals_per_second: Option<f64>,
+    pub encryptions_per_second: Option<f64>,
     /// Restarts of a node per day (default: the measured rate)
     #[arg(long, value_name = "NUMBER", value_parser = rate)]
     pub starts_per_day: Option<f64>,

@@ -57,8 +57,8 @@ fn after_rejection(reason: RejectionReason, details: &RejectionDetails) -> Retry
     use RejectionReason::*;
     match reason {
         NotLeader => details.leader_address.clone().map_or(RetryDecision::Elsewhere, RetryDecision::Follow),
-        // `KeyNotOpen` means that the leader cannot decrypt a data key. Another node will become the leader.
-        NoLeader | NoQuorum | NotReady | KeyNotOpen | OutcomeUnknown | Fault => RetryDecision::Elsewhere,
+        // `KeyNotUnwrapped` means that the leader cannot decrypt a data key. Another node will become the leader.
+        NoLeader | NoQuorum | NotReady | KeyNotUnwrapped | OutcomeUnknown | Fault => RetryDecision::Elsewhere,
         // A lock will be released by its owner or will expire, and a move will end.
         Busy | KeyLocked | RangeBusy | RangeMoved => RetryDecision::Pause(details.retry_after),
         _ => RetryDecision::Stop,
@@ -105,8 +105,17 @@ mod tests {
     /// This policy prevents duplicate writes.
     #[test]
     fn retries_writes_only_if_they_were_not_proposed() {
-        let retried =
-            [NotLeader, NoLeader, NoQuorum, NotReady, Busy, KeyLocked, KeyNotOpen, RangeBusy, RangeMoved];
+        let retried = [
+            NotLeader,
+            NoLeader,
+            NoQuorum,
+            NotReady,
+            Busy,
+            KeyLocked,
+            KeyNotUnwrapped,
+            RangeBusy,
+            RangeMoved,
+        ];
         let unknown = [OutcomeUnknown, Fault, RequestExpired];
         for reason in RejectionReason::ALL {
             let failure = refused(*reason);

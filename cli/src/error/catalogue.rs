@@ -87,8 +87,8 @@ codes! {
         OperationRunning OperationGivenUp OperationIdSpent UnknownOperation NotBootstrapped NotCapable NoWayBack
     }
     data_keys {
-        UnknownKeyId AmbiguousKeyId EpochNearlyExhausted KeyNotOpen TooManyKeys NonceBudgetLow KeyOld
-        UnsealedRow RowsUnopened ClearRowsFound BudgetEnds
+        UnknownKeyId AmbiguousKeyId EpochNearlyExhausted KeyNotUnwrapped TooManyKeys NonceBudgetLow KeyOld
+        PlaintextRow RowsUndecryptable ClearRowsFound BudgetEnds
     }
     sidecars {
         SidecarBehind SidecarMissing DataDirRolledBack StateDiffers OwnStateUnreadable SidecarUnfit OtherBuild
@@ -98,7 +98,7 @@ codes! {
         PreviousKekNeeded
     }
     jobs {
-        WaitEnded SnapshotFailed OperationGoesOn JobGoesOn NoSuchJob JobRunning JobOver RowsNotSealed
+        WaitEnded SnapshotFailed OperationGoesOn JobGoesOn NoSuchJob JobRunning JobOver RowsNotEncrypted
         LogStillClear
     }
     directories {
@@ -114,7 +114,7 @@ codes! {
     }
     findings {
         DigestsDiffer LeakFound BadCanaries StageFailed PatientIll ClocksApart CertificateEnds JobStands
-        OperationStands BackupOld NoSpareVoter NotAllSealed NotLookedAt FilesRejected ClusterTimeWrong
+        OperationStands BackupOld NoSpareVoter NotAllEncrypted NotLookedAt FilesRejected ClusterTimeWrong
     }
     ranges {
         UnknownRange NotAdjacent InvalidPlacement RangeBusy MoveFailed MovesGoOn

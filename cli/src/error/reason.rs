@@ -56,7 +56,7 @@ reasons! {
         CommitmentWrong CreatedTooLate FloorBeforeCutover CountBroken CatalogChanged TermTooHigh;
     UnknownGroup: UnknownGroup;
     BadLogLevel: BadLogLevel;
-    NotReady: NotReady KeyNotOpen UnknownProcedure;
+    NotReady: NotReady KeyNotUnwrapped UnknownProcedure;
     MembershipConflict: MembershipConflict ChangeRefused MembershipChanged;
     ChangeInProgress: ChangeInProgress;
     UnknownMember: UnknownMember;
@@ -102,8 +102,8 @@ reasons! {
     NotBootstrapped: NotBootstrapped;
     UnknownKeyId: UnknownKey;
     TooManyKeys: TooManyKeys;
-    UnsealedRow: UnsealedRow;
-    RowsNotSealed: RowsNotSealed;
+    PlaintextRow: PlaintextRow;
+    RowsNotEncrypted: RowsNotEncrypted;
     JobRunning: JobRunning;
     NoSuchJob: UnknownJob;
     JobOver: JobOver;

@@ -28,7 +28,7 @@ pub struct BackupReport {
     pub bytes: Decimal,
     pub rows: Decimal,
     pub clear_rows: Decimal,
-    pub sealed_rows: Decimal,
+    pub encrypted_rows: Decimal,
     /// The result of a test decryption with the KEK; null if no KEK was given.
     pub proof: Option<BackupProof>,
 }
@@ -36,7 +36,7 @@ pub struct BackupReport {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct BackupProof {
     pub keys_unwrapped: u64,
-    pub values_opened: u64,
+    pub values_decrypted: u64,
     /// True if `--kek` alone is not enough, because some DEKs need `--kek-previous`.
     pub needs_previous_kek: bool,
 }
@@ -55,7 +55,7 @@ impl BackupReport {
             bytes: Decimal(manifest.files.values().map(|file| file.bytes).sum()),
             rows: Decimal(manifest.groups.iter().map(|group| group.rows).sum()),
             clear_rows: Decimal(manifest.clear_rows),
-            sealed_rows: Decimal(manifest.keys.iter().map(|key| key.rows).sum()),
+            encrypted_rows: Decimal(manifest.keys.iter().map(|key| key.rows).sum()),
             proof,
         }
     }
@@ -65,25 +65,29 @@ impl Report for BackupReport {
     const KIND: &'static str = "Backup";
 
     fn table(&self) -> Table {
-        let Self { directory, cluster_name, node, taken_at, rows, clear_rows, sealed_rows, .. } = self;
+        let Self { directory, cluster_name, node, taken_at, rows, clear_rows, encrypted_rows, .. } = self;
         let size = bytes_text(self.bytes.0);
         let clear = if clear_rows.0 > 0 { Tone::Warn } else { Tone::Plain };
-        let proof =
-            self.proof.as_ref().map(|BackupProof { keys_unwrapped, values_opened, needs_previous_kek }| {
+        let proof = self.proof.as_ref().map(
+            |BackupProof { keys_unwrapped, values_decrypted, needs_previous_kek }| {
                 let (tone, keks) = if *needs_previous_kek {
                     (Tone::Warn, "the KEK alone is not enough; with the previous KEK, it unwraps")
                 } else {
                     (Tone::Good, "the KEK unwraps")
                 };
-                Cell::new(tone, format!("{keks} all {keys_unwrapped} DEKs; {values_opened} values decrypted"))
-            });
+                Cell::new(
+                    tone,
+                    format!("{keks} all {keys_unwrapped} DEKs; {values_decrypted} values decrypted"),
+                )
+            },
+        );
         let untested = || Cell::new(Tone::Dim, "decryption was not tested; use `backup verify --kek`");
-        let proof = proof.or_else(|| (sealed_rows.0 > 0).then(untested));
+        let proof = proof.or_else(|| (encrypted_rows.0 > 0).then(untested));
         Table::new()
             .line(Cell::new(Tone::Good, format!("{directory}: {size}, complete")))
             .line(format!("cluster {cluster_name}, taken from {node} at {taken_at}"))
             .line(format!("{rows} versions at index {}, timestamp {}", self.applied_index, self.read_ts))
-            .line(Cell::new(clear, format!("{sealed_rows} encrypted, {clear_rows} in plaintext")))
+            .line(Cell::new(clear, format!("{encrypted_rows} encrypted, {clear_rows} in plaintext")))
             .lines(proof)
     }
 
@@ -162,7 +166,7 @@ pub struct RestoreReport {
     /// The index of the last log entry in the backup. The log of the new cluster continues after it.
     pub applied_index: Decimal,
     /// True if the new cluster has DEKs. Its nodes then need the KEK.
-    pub sealed: bool,
+    pub encrypted: bool,
     /// The location of the KEK, as the operator gave it.
     #[serde(skip)]
     pub kek: Option<String>,
@@ -187,7 +191,7 @@ impl RestoreReport {
             rows: Decimal(restored.rows),
             bytes: Decimal(restored.bytes),
             applied_index: Decimal(restored.last.index.get()),
-            sealed: restored.has_keys,
+            encrypted: restored.has_keys,
             kek: kek.cloned(),
         }
     }
@@ -198,7 +202,7 @@ impl Report for RestoreReport {
 
     fn table(&self) -> Table {
         let Self { directory, node, address, cluster_id, cluster_name, rows, .. } = self;
-        let kek = self.kek.as_ref().filter(|_| self.sealed);
+        let kek = self.kek.as_ref().filter(|_| self.encrypted);
         let keys = kek.map(|kek| format!(" --encryption-enabled --kek {kek}")).unwrap_or_default();
         Table::new()
             .line(Cell::new(Tone::Good, format!("{directory}: {rows} versions, {}", bytes_text(self.bytes.0))))

@@ -47,7 +47,7 @@ pub fn key(id: u32, purpose: v1::Purpose, state: v1::KeyState, age_days: u64) ->
 fn keys() -> Vec<v1::EncryptionKey> {
     use v1::{KeyState, Purpose};
     let raft = v1::EncryptionKey {
-        last_sealed: vec![v1::LastSealed { group_id: 1, index: 184_299 }],
+        last_encrypted: vec![v1::LastEncrypted { group_id: 1, index: 184_299 }],
         ..key(RAFT_KEY, Purpose::Raft, KeyState::Active, 30)
     };
     vec![
@@ -57,15 +57,15 @@ fn keys() -> Vec<v1::EncryptionKey> {
     ]
 }
 
-fn member_key(key_id: u32, purpose: v1::Purpose, epoch: u32, seals: u64) -> v1::MemberKey {
+fn member_key(key_id: u32, purpose: v1::Purpose, epoch: u32, encryptions: u64) -> v1::MemberKey {
     v1::MemberKey {
         key_id,
         purpose: purpose.into(),
-        open: true,
+        unwrapped: true,
         local_epoch: epoch,
-        seals,
+        encryptions,
         registered_epoch: Some(epoch),
-        seal_key: key_id != OLD_KEY,
+        encrypting_key: key_id != OLD_KEY,
         ..v1::MemberKey::default()
     }
 }
@@ -80,7 +80,7 @@ fn member_facts(name: &str, epoch: u32) -> v1::MemberFacts {
         sidecar_present: true,
         sidecar_index: 184_102,
         stage: Some(v1::EncryptionStage {
-            name: v1::encryption_stage::Name::StorageSealed.into(),
+            name: v1::encryption_stage::Name::StorageEncrypted.into(),
             bootstrap_index: Some(184_100),
             storage_index: Some(184_102),
             ..Default::default()
@@ -112,7 +112,7 @@ fn status_response(facts: v1::MemberFacts) -> v1::EncryptionStatusResponse {
 }
 
 /// Three healthy members. Values are encrypted, the log is not.
-pub fn sealed() -> MemberReply {
+pub fn encrypted() -> MemberReply {
     let members = [("n1", 7), ("n2", 9), ("n3", 8)];
     members.map(|(name, epoch)| (name.to_owned(), Ok(status_response(member_facts(name, epoch))))).into()
 }
@@ -124,11 +124,11 @@ pub fn troubled() -> MemberReply {
     faulty.sidecar_index = 184_000;
     faulty.previous_kek = Some(kek("00112233"));
     faulty.groups[0].waits_for_key = Some(STORAGE_KEY);
-    faulty.keys[1].open = false;
-    faulty.keys[1].seal_key = false;
+    faulty.keys[1].unwrapped = false;
+    faulty.keys[1].encrypting_key = false;
     let message = "the KEK can not be reached".to_owned();
     faulty.keys[1].closed_by = Some(v1::Reason { name: "KekUnavailable".to_owned(), message });
-    faulty.keys[2].seals = 4_200_000_000;
+    faulty.keys[2].encryptions = 4_200_000_000;
     let off = v1::MemberFacts {
         encryption_enabled: false,
         kek: None,
@@ -177,7 +177,7 @@ fn waiting(member: &str, message: &str) -> v1::Waiting {
     v1::Waiting {
         member: member.to_owned(),
         group_id: 1,
-        name: "KeyNotOpen".to_owned(),
+        name: "KeyNotUnwrapped".to_owned(),
         message: message.to_owned(),
         since_ms: NOW - 4_000,
     }
@@ -216,7 +216,7 @@ pub fn rotation(state: v1::OperationState) -> v1::Operation {
             ..begun
         },
         _ => v1::Operation {
-            phase: "open".to_owned(),
+            phase: "unwrap".to_owned(),
             waiting: vec![waiting("n1", "key 305419896 is not open")],
             ..begun
         },

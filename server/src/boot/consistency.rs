@@ -115,13 +115,13 @@ mod tests {
         let differ = |store: &GroupState, snapshot: &GroupState| {
             check_cutovers(store, Some(snapshot)).err().map(|stop| stop.name)
         };
-        let sealed = state(Some(7), Some(9));
-        assert!(check_cutovers(&sealed, None).is_ok());
+        let encrypted = state(Some(7), Some(9));
+        assert!(check_cutovers(&encrypted, None).is_ok());
         for earlier in [state(None, None), state(Some(7), None), state(None, Some(9))] {
-            assert_eq!((differ(&sealed, &earlier), differ(&earlier, &sealed)), (None, None));
+            assert_eq!((differ(&encrypted, &earlier), differ(&earlier, &encrypted)), (None, None));
         }
         for other in [state(Some(8), Some(9)), state(Some(7), Some(8)), state(None, Some(8))] {
-            let both = (differ(&sealed, &other), differ(&other, &sealed));
+            let both = (differ(&encrypted, &other), differ(&other, &encrypted));
             assert_eq!(both, (Some("CutoversDiffer"), Some("CutoversDiffer")));
         }
     }

@@ -98,7 +98,7 @@ impl KeyStartup<'_> {
             return Ok(None);
         };
         let found = in_place(|| self.sidecar(&file, &stored))?;
-        let open = self.unwrap_seal_keys(keks, found.as_ref(), &stored).await?;
+        let open = self.unwrap_encrypting_keys(keks, found.as_ref(), &stored).await?;
         let replayed = self.replay_log(&stored, &open)?;
         let rebuilds = found.is_some() && stored.applied.last.is_none();
         let replaced = self.replaced_keys(found.as_ref(), &replayed.membership).await;
@@ -110,7 +110,7 @@ impl KeyStartup<'_> {
         self.ask_peers(&checked.registrations(), replayed.membership.clone()).await?;
         let store = in_place(|| checked.run())?;
         for material in open {
-            store.open(material)?;
+            store.add_unwrapped(material)?;
         }
         let (keks, members) = (keks.clone(), replayed.membership);
         Ok(Some(StartedKeys { store, keks, members, control: replayed.control, rebuilds }))
@@ -231,7 +231,7 @@ impl KeyStartup<'_> {
 
     /// Unwraps the keys that this node would encrypt with. Fails if the KEK is wrong. If the KEK is unavailable, the
     /// keys are unwrapped later.
-    async fn unwrap_seal_keys(
+    async fn unwrap_encrypting_keys(
         &self,
         keks: &Keks,
         found: Option<&DurableSidecar>,
@@ -239,10 +239,10 @@ impl KeyStartup<'_> {
     ) -> Result<Vec<KeyMaterial>, StopReason> {
         let Some(sidecar) = found.map(DurableSidecar::sidecar) else { return Ok(Vec::new()) };
         let key_peers = KeyPeers::new(self.context.peers.clone(), stored.membership.clone());
-        let sealing = sidecar.keys.iter().filter(|(_, entry)| entry.state.may_seal());
-        let first = sealing.clone().next();
-        let waiting = first.map(|(&key, entry)| KeyLookupError::NotOpen { key, purpose: entry.purpose });
-        let mut unwrapping = pin!(join_all(sealing.map(|(&key, entry)| {
+        let encrypting = sidecar.keys.iter().filter(|(_, entry)| entry.state.may_encrypt());
+        let first = encrypting.clone().next();
+        let waiting = first.map(|(&key, entry)| KeyLookupError::NotUnwrapped { key, purpose: entry.purpose });
+        let mut unwrapping = pin!(join_all(encrypting.map(|(&key, entry)| {
             let context = WrapContext { cluster: sidecar.cluster, key, purpose: entry.purpose };
             unwrap(keks, &key_peers, context, entry)
         })));

@@ -61,7 +61,7 @@ pub fn stage(control: &ControlState) -> v1::EncryptionStage {
     let stage = control.stage;
     let name = same_variant!(
         stage, EncryptionStage => v1::encryption_stage::Name,
-        Cleartext, Bootstrapped, StorageSealed, RaftSealed, FullySealed
+        Cleartext, Bootstrapped, StorageEncrypted, RaftEncrypted, FullyEncrypted
     );
     v1::EncryptionStage {
         name: name.into(),
@@ -115,7 +115,7 @@ fn replica_from_wire(message: v1::MemberGroup) -> Option<ReplicaReport> {
         rewrite: message.rewrite.and_then(part_from_wire),
         counted: message.counted.as_ref().and_then(row_count_from_wire),
         older_reads: message.older_reads,
-        last_sealed: message.last_sealed.iter().map(key_index_from_wire).collect::<Option<_>>()?,
+        last_encrypted: message.last_encrypted.iter().map(key_index_from_wire).collect::<Option<_>>()?,
         leftovers: message.leftovers,
         building: message.building_snapshot_index.map(LogIndex::new),
         is_empty: message.empty,
@@ -138,8 +138,8 @@ fn probe_from_wire(probe: &v1::KekProbeResult) -> KekProbeResult {
     let cause = || probe.reason.clone().unwrap_or_default().message;
     match probe.outcome() {
         ProbeOutcome::Unspecified | ProbeOutcome::Mismatch => KekProbeResult::Mismatch,
-        ProbeOutcome::Opened => KekProbeResult::Opened,
-        ProbeOutcome::OpenedByPrevious => KekProbeResult::OpenedByPrevious,
+        ProbeOutcome::Unwrapped => KekProbeResult::Unwrapped,
+        ProbeOutcome::UnwrappedByPrevious => KekProbeResult::UnwrappedByPrevious,
         ProbeOutcome::Unavailable => KekProbeResult::Unavailable(cause()),
         ProbeOutcome::Refused => KekProbeResult::Refused(cause()),
         ProbeOutcome::NoKek => KekProbeResult::NoKek,
@@ -150,10 +150,10 @@ fn member_key_from_wire(key: &v1::MemberKey) -> Option<MemberKey> {
     Some(MemberKey {
         key: KeyId::from_u32(key.key_id)?,
         purpose: purpose_from_wire(key.purpose)?,
-        open: key.open,
+        unwrapped: key.unwrapped,
         epoch: LocalEpoch::from_wire(key.local_epoch).ok()?,
-        seals: key.seals,
-        seal_key: key.seal_key,
+        encryptions: key.encryptions,
+        encrypting_key: key.encrypting_key,
     })
 }
 
@@ -164,12 +164,12 @@ pub fn part(part: &JobPart) -> v1::JobPart {
         job_id: Bytes::copy_from_slice(part.job.as_bytes()),
         activity: part.activity.clone(),
         done: part.done,
-        log_sealed: part.log_sealed,
+        log_encrypted: part.log_encrypted,
         total_rows: part.total.rows,
         total_bytes: part.total.bytes,
         rows: part.finished.rows,
         bytes: part.finished.bytes,
-        unopened_rows: part.unopened,
+        undecryptable_rows: part.undecryptable,
         counted_rows: part.counted,
         speed: part.speed,
         waiting: part.waiting.clone().map(|(name, message, since_ms)| v1::Waiting {
@@ -188,11 +188,11 @@ fn part_from_wire(message: v1::JobPart) -> Option<JobPart> {
         job: OperationId::from_slice(&message.job_id)?,
         activity: message.activity,
         done: message.done,
-        log_sealed: message.log_sealed,
+        log_encrypted: message.log_encrypted,
         under: KeyId::from_u32(message.under_key_id),
         total: amount(message.total_rows, message.total_bytes),
         finished: amount(message.rows, message.bytes),
-        unopened: message.unopened_rows,
+        undecryptable: message.undecryptable_rows,
         counted: message.counted_rows,
         speed: message.speed,
         waiting: message.waiting.map(|waiting| (waiting.name, waiting.message, waiting.since_ms)),
@@ -209,7 +209,7 @@ pub fn count(count: &RowCount) -> v1::Count {
         malformed_rows: count.tally.malformed,
         rows: count.rows,
         took_ms: millis(count.took),
-        sealed_only: count.sealed_only,
+        encrypted_only: count.encrypted_only,
     }
 }
 
@@ -230,7 +230,7 @@ pub fn job(job: &RewriteJob, reports: &[MemberReport]) -> v1::Job {
         begun_ms: job.origin.at.get(),
         changed_index: job.changed.get(),
         rate: job.rate.map_or(0, ByteRate::get),
-        log_sealed: matches!(job.phase, JobPhase::Finished { log_sealed: true, .. }),
+        log_encrypted: matches!(job.phase, JobPhase::Finished { log_encrypted: true, .. }),
         under_key_id: job.phase.under().map_or(0, KeyId::get),
         members: reports.iter().map(member).collect(),
     }
@@ -398,7 +398,7 @@ pub fn key(
         node_name: name_of(writer.node),
         local_epoch: u32::from(writer.epoch.get()),
     });
-    let last_sealed = |index: &LogIndex| v1::LastSealed { group_id: group.get(), index: index.get() };
+    let last_encrypted = |index: &LogIndex| v1::LastEncrypted { group_id: group.get(), index: index.get() };
     v1::EncryptionKey {
         key_id: id.get(),
         purpose: purpose(row.purpose).into(),
@@ -410,7 +410,7 @@ pub fn key(
         kek: row.wrapping.as_ref().map(|wrapping| kek(wrapping.kek())),
         commitment: Bytes::copy_from_slice(row.commitment.as_bytes()),
         writers: writers.collect(),
-        last_sealed: state.raft.last_sealed.get(&id).map(last_sealed).into_iter().collect(),
+        last_encrypted: state.raft.last_encrypted.get(&id).map(last_encrypted).into_iter().collect(),
         floors: state.raft.floor.get(&id).map(|_| group.get()).into_iter().collect(),
     }
 }

@@ -43,8 +43,8 @@ async fn run_probe(node: &Node, probe: &v1::KekProbe) -> (Outcome, Option<v1::Re
         return (Outcome::Mismatch, reason("Malformed", "cannot decode the KEK probe".to_owned()));
     };
     match keys.keks.unwrap(context, &wrapped, commitment, PROBE_TIMEOUT).await {
-        Ok((_, UsedKek::Current)) => (Outcome::Opened, None),
-        Ok((_, UsedKek::Previous)) => (Outcome::OpenedByPrevious, None),
+        Ok((_, UsedKek::Current)) => (Outcome::Unwrapped, None),
+        Ok((_, UsedKek::Previous)) => (Outcome::UnwrappedByPrevious, None),
         Err(error @ KekError::Mismatch { .. }) => {
             (Outcome::Mismatch, reason("KekMismatch", error.to_string()))
         }
@@ -100,22 +100,22 @@ pub fn member_facts(node: &Node) -> v1::MemberFacts {
 
 fn keys(node: &Node, own: &KeyManager, control: &ControlState) -> Vec<v1::MemberKey> {
     let store = &own.store;
-    let unopened: BTreeMap<_, _> =
-        own.opener.unopened_keys().into_iter().map(|(key, reason)| (key.key, reason)).collect();
-    let seals: Vec<_> =
-        Purpose::ALL.into_iter().filter_map(|purpose| store.keyring().seal_key(purpose)).collect();
+    let pending: BTreeMap<_, _> =
+        own.unwrapper.pending_keys().into_iter().map(|(key, reason)| (key.key, reason)).collect();
+    let encrypting: Vec<_> =
+        Purpose::ALL.into_iter().filter_map(|purpose| store.keyring().encrypting_key(purpose)).collect();
     let member_key = |status: KeyStatus| v1::MemberKey {
         key_id: status.key.get(),
         purpose: encryption::purpose(status.purpose).into(),
-        open: status.open,
-        closed_by: unopened
+        unwrapped: status.unwrapped,
+        closed_by: pending
             .get(&status.key)
-            .filter(|_| !status.open)
-            .map(|text| v1::Reason { name: "KeyNotOpen".to_owned(), message: text.clone() }),
+            .filter(|_| !status.unwrapped)
+            .map(|text| v1::Reason { name: "KeyNotUnwrapped".to_owned(), message: text.clone() }),
         local_epoch: u32::from(status.epoch.get()),
-        seals: status.seals,
+        encryptions: status.encryptions,
         registered_epoch: control.writers.of(status.key, node.me()).map(|row| u32::from(row.epoch.get())),
-        seal_key: seals.iter().any(|(key, _)| *key == status.key),
+        encrypting_key: encrypting.iter().any(|(key, _)| *key == status.key),
     };
     store.status().into_iter().map(member_key).collect()
 }

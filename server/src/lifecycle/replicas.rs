@@ -70,12 +70,12 @@ fn report(replica: &HostedReplica) -> v1::MemberGroup {
         snapshot_index: index(status.snapshot),
         cutover_index: applied.state.raft.cutover.map(LogIndex::get),
         waits_for_key: match status.waiting {
-            Some(GroupWaitReason::Key(KeyLookupError::NotOpen { key, .. })) => Some(key.get()),
+            Some(GroupWaitReason::Key(KeyLookupError::NotUnwrapped { key, .. })) => Some(key.get()),
             _ => None,
         },
         counted: replica.row_counter.last().as_ref().map(encryption::count),
         leftovers: group.leftovers(),
-        last_sealed: applied.state.raft.last_sealed.iter().map(key_index).collect(),
+        last_encrypted: applied.state.raft.last_encrypted.iter().map(key_index).collect(),
         floor: applied.state.raft.floor.iter().map(key_index).collect(),
         rewrite: replica.rewriter.part().as_ref().map(encryption::part),
         ..v1::MemberGroup::default()

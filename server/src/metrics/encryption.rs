@@ -14,11 +14,11 @@ impl Page {
         self.read_state(node);
         self.read_rows(node);
         let store = node.keys.as_ref().map(|keys| &keys.store);
-        let overhead = store.filter(|store| store.seals_rows()).map_or(0, |_| ENVELOPE_OVERHEAD_BYTES);
+        let overhead = store.filter(|store| store.encrypts_rows()).map_or(0, |_| ENVELOPE_OVERHEAD_BYTES);
         let help = "Bytes that encryption currently adds to a stored value";
         self.gauge("encryption_value_overhead_bytes", help, overhead);
-        let unopened = store.map_or(0, |store| store.unopened_keys().len());
-        self.gauge("encryption_unopened_keys", "DEKs that this node knows but has not unwrapped", unopened);
+        let pending = store.map_or(0, |store| store.pending_keys().len());
+        self.gauge("encryption_pending_keys", "DEKs that this node knows but has not unwrapped", pending);
         let recorded = store.and_then(|store| store.recorded());
         let applied = recorded.map_or(0, |recorded| recorded.sidecar().applied.get());
         let help = "Log index of the last key change in the sidecar";
@@ -34,9 +34,9 @@ impl Page {
         let stage = state.control.as_ref().map(|control| (control.stage_name(), 1));
         let help = "1 for the current encryption stage, as applied on this node";
         self.family("encryption_stage", help, "stage", stage);
-        let last_sealed = state.raft.last_sealed.iter().map(|(key, index)| (key.get(), index.get()));
+        let last_encrypted = state.raft.last_encrypted.iter().map(|(key, index)| (key.get(), index.get()));
         let help = "Index of the last log entry encrypted under a DEK";
-        self.family("encryption_last_index_per_raft_dek", help, "key_id", last_sealed);
+        self.family("encryption_last_index_per_raft_dek", help, "key_id", last_encrypted);
     }
 
     fn read_rows(&mut self, node: &Node) {
@@ -58,15 +58,21 @@ impl Page {
         let epochs = status.iter().map(|key| (key.key.get(), key.epoch.get()));
         let help = "Local epoch of this node under a DEK; 65535 means exhausted";
         self.family("encryption_local_epoch", help, "key_id", epochs);
-        let seals = status.iter().map(|key| (key.key.get(), key.seals));
+        let encryptions = status.iter().map(|key| (key.key.get(), key.encryptions));
         let help = "Encryptions under a DEK since the start of this node";
-        self.family("encryption_writes_per_dek", help, "key_id", seals);
+        self.family("encryption_writes_per_dek", help, "key_id", encryptions);
         let active = |purpose: Purpose| Some((purpose.as_str(), keyring.active(purpose)?.get()));
         let help = "Active DEK of the cluster";
         self.family("encryption_active_dek_id", help, "purpose", Purpose::ALL.into_iter().filter_map(active));
-        let sealing = |purpose: Purpose| Some((purpose.as_str(), keyring.seal_key(purpose)?.0.get()));
+        let encrypting =
+            |purpose: Purpose| Some((purpose.as_str(), keyring.encrypting_key(purpose)?.0.get()));
         let help = "DEK that this node encrypts with; it may lag behind the active one";
-        self.family("encryption_seal_dek_id", help, "purpose", Purpose::ALL.into_iter().filter_map(sealing));
+        self.family(
+            "encryption_encrypting_dek_id",
+            help,
+            "purpose",
+            Purpose::ALL.into_iter().filter_map(encrypting),
+        );
         let failures = Family::<[(&str, &str); 1], Counter>::default();
         for failure in DecryptionFailure::ALL {
             let counter = failures.get_or_create(&[("reason", failure.as_str())]);

@@ -31,8 +31,8 @@ impl NotReadyReason {
 
     /// If the node waits for a key, the message also says why the key cannot be unwrapped.
     pub fn waiting(what: GroupWaitReason, keys: Option<&KeyManager>) -> Self {
-        if let GroupWaitReason::Key(KeyLookupError::NotOpen { key, .. }) = what
-            && let Some(cause) = keys.and_then(|keys| keys.opener.last_error(key))
+        if let GroupWaitReason::Key(KeyLookupError::NotUnwrapped { key, .. }) = what
+            && let Some(cause) = keys.and_then(|keys| keys.unwrapper.last_error(key))
         {
             return Self::new("Waiting", format!("{what}: {cause}"));
         }
@@ -100,12 +100,13 @@ impl Node {
     fn missing_key(&self) -> Option<String> {
         let keys = self.keys.as_ref()?;
         let keyring = keys.store.keyring();
-        let seals_entries = self.control_group().applied().state.raft.cutover.is_some();
-        let sealed = [(Purpose::Storage, keys.store.seals_rows()), (Purpose::Raft, seals_entries)];
-        let missing = |&(purpose, sealed): &(Purpose, bool)| sealed && keyring.seal_key(purpose).is_none();
-        let (purpose, _) = sealed.into_iter().find(missing)?;
-        let unopened = keys.opener.unopened_keys().into_iter().find(|(key, _)| key.purpose == purpose);
-        Some(match unopened {
+        let encrypts_entries = self.control_group().applied().state.raft.cutover.is_some();
+        let encrypted = [(Purpose::Storage, keys.store.encrypts_rows()), (Purpose::Raft, encrypts_entries)];
+        let missing =
+            |&(purpose, encrypted): &(Purpose, bool)| encrypted && keyring.encrypting_key(purpose).is_none();
+        let (purpose, _) = encrypted.into_iter().find(missing)?;
+        let pending = keys.unwrapper.pending_keys().into_iter().find(|(key, _)| key.purpose == purpose);
+        Some(match pending {
             Some((key, reason)) => {
                 format!("waiting for a key: {purpose} key {} is not unwrapped: {reason}", key.key)
             }

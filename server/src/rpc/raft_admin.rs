@@ -233,7 +233,7 @@ impl RaftAdminService {
         let (group, applied) = (self.node.control_group(), self.node.control_group().applied());
         // The new member may not support the cluster versions at which the log began.
         let needs_snapshot =
-            applied.state.is_sealed() || applied.state.cluster_version() > ClusterVersion::FIRST;
+            applied.state.is_encrypted() || applied.state.cluster_version() > ClusterVersion::FIRST;
         let min_index = applied.last.filter(|_| needs_snapshot).map(|id| id.index);
         let required: RequiredSnapshots =
             min_index.map(|min_index| (group.group(), min_index)).into_iter().collect();

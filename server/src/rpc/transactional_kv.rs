@@ -1,4 +1,4 @@
-//! `TransactionalKV`: single keys, scans, and two-phase transactions.
+//! `TransactionalKV`: single keys, scans, and locking transactions.
 
 mod request;
 

@@ -146,7 +146,7 @@ impl RedisResults {
         // No target refers to this contender. It shows what replication with `WAIT` costs on this machine.
         let replicated = RedisServer::redis(medium, 2).await?;
         let servers =
-            [("sealed", ours), ("Redis", &redis), ("Kvrocks", &kvrocks), ("Redis, 3 nodes", &replicated)];
+            [("encrypted", ours), ("Redis", &redis), ("Kvrocks", &kvrocks), ("Redis, 3 nodes", &replicated)];
         for (_, server) in servers {
             workload::fill_strings(&mut server.connect().await?, KEYS).await?;
         }

@@ -80,7 +80,7 @@ async fn rewrite_twice(medium: Medium, size: u64) -> Result<(Cluster, [RewriteSp
     elastickv::enable_encryption(&cluster).await?;
     let first_job = rewrite(node, "clear").await?;
     client.rotate(DekPurpose::Storage).await?;
-    let jobs = [first_job, rewrite(node, "sealed").await?];
+    let jobs = [first_job, rewrite(node, "encrypted").await?];
     Ok((cluster, jobs))
 }
 
@@ -126,11 +126,11 @@ async fn rewrite(node: &Node, rows_were: &'static str) -> Result<RewriteSpeed> {
         |phase| phases.range(phase..).next().map(|(_, reading)| reading).context("a phase did not end");
     let (rows, erasing, done) =
         (start_of(RewritePhase::Rows)?, start_of(RewritePhase::Erasing)?, start_of(RewritePhase::Done)?);
-    let (sealed, took) = (mib(erasing.bytes - rows.bytes), erasing.at.duration_since(rows.at));
+    let (encrypted, took) = (mib(erasing.bytes - rows.bytes), erasing.at.duration_since(rows.at));
     let measured = RewriteSpeed {
         rows_were,
-        mib_per_second: sealed / seconds(took),
-        mib_per_core_second: sealed / (erasing.cpu - rows.cpu).max(0.01),
+        mib_per_second: encrypted / seconds(took),
+        mib_per_core_second: encrypted / (erasing.cpu - rows.cpu).max(0.01),
         total_seconds: seconds(done.at.duration_since(rows.at)),
         peak_extra_mib: mib(peak.saturating_sub(rows.disk)),
         after_mib: mib(disk),

@@ -75,7 +75,7 @@ pub async fn measure(options: &RewriteOptions) -> Result<RewriteUnderLoad> {
     })
     .await?;
     let leader = elastickv::leader(&cluster).await?.address.to_string();
-    let load = LoadGenerator::connect(StoreKind::Sealed, &leader, LoadShape::default()).await?;
+    let load = LoadGenerator::connect(StoreKind::Encrypted, &leader, LoadShape::default()).await?;
     let turn = async |change| {
         job.change(change).await?;
         let (result, (), ()) = load.run(TURN_WARM_UP, TURN, async || Ok(())).await?;

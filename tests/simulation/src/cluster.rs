@@ -297,7 +297,6 @@ impl Clock for NodeClock {
     fn unix_ms(&self) -> u64 {
         process::unix_ms().saturating_add_signed(self.wall_offset_ms.load(Relaxed))
     }
-
 }
 
 #[derive(Debug)]

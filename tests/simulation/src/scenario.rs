@@ -74,7 +74,7 @@ impl Plan {
                 .map(|_| names.sample(random, 3).cloned().collect())
                 .collect(),
             faults: Fault::value_variants().sample(random, kinds).copied().collect(),
-            clients: HistoryConfig { clients: 6, seed, two_phase_clients: random.random_range(0..=2) },
+            clients: HistoryConfig { clients: 6, seed, locking_clients: random.random_range(0..=2) },
             runs_balancer: random.random_ratio(1, 4),
             changes_ranges: random.random(),
             starts_encrypted: random.random_ratio(3, 4),
@@ -223,7 +223,7 @@ fn judge(record: &HistoryRecord, report: &mut Report) {
     let findings = record.check_across_groups();
     report.problems.extend((!findings.is_clean()).then(|| findings.to_string()));
     report.problems.extend(record.unread.iter().map(|error| format!("the final read has failed: {error}")));
-    if record.two_phase.out_of_turn > 0 {
+    if record.locking.out_of_turn > 0 {
         report.problems.push("a commit was refused although its transaction held all locks".to_owned());
     }
 }

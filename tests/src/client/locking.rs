@@ -1,4 +1,4 @@
-//! Two-phase transactions (`TransactionalKV`).
+//! Locking transactions (`TransactionalKV`).
 
 use bytes::Bytes;
 use elastickv_proto as pb;

@@ -49,10 +49,10 @@ impl HistoryClient {
         Self { id, origin, caller: RetryingClient::new(nodes, id as usize, random), shared }
     }
 
-    pub async fn run(mut self, two_phase: bool) {
+    pub async fn run(mut self, locking: bool) {
         while !self.shared.progress.is_stopped() {
             match self.caller.random.random_range(0..100) {
-                choice if two_phase => self.run_locking(choice).await,
+                choice if locking => self.run_locking(choice).await,
                 0..50 => self.transact_on_lists().await,
                 50..65 => self.transfer().await,
                 65..75 => self.read_snapshot().await,

@@ -1,4 +1,4 @@
-//! Transfers that use two-phase transactions and run concurrently with optimistic transactions.
+//! Transfers that use locking transactions and run concurrently with optimistic transactions.
 //!
 //! Some transactions are rolled back. Other transactions are abandoned, and their locks stay until they expire. If a
 //! client finds a locked key, it retries with a new timestamp. If a request gets no response, the client sends the
@@ -17,7 +17,7 @@ use crate::client::Client;
 const LOCK_TTL_MS: u64 = 1_500;
 
 #[derive(Clone, Copy, Default, Debug)]
-pub struct TwoPhaseOutcomes {
+pub struct LockingOutcomes {
     pub committed: usize,
     /// Attempts that found a key locked by another transaction.
     pub locked: usize,
@@ -61,7 +61,7 @@ impl HistoryClient {
         };
         let call = self.record_call(begun, &result);
         if let Ok(Some(commit)) = result {
-            self.record().two_phase.committed += 1;
+            self.record().locking.committed += 1;
             self.record_timestamp(call, commit.commit_ts, commit.already_applied);
         }
     }
@@ -79,11 +79,11 @@ impl HistoryClient {
             TransactionEnd::Commit => self.commit_locked(start_ts, transfer).await.map(Some),
             TransactionEnd::RollBack => {
                 self.caller.write(move |node| async move { node.roll_back(start_ts).await }).await?;
-                self.record().two_phase.rolled_back += 1;
+                self.record().locking.rolled_back += 1;
                 Ok(None)
             }
             TransactionEnd::Abandon => {
-                self.record().two_phase.given_up += 1;
+                self.record().locking.given_up += 1;
                 Ok(None)
             }
         }
@@ -94,9 +94,9 @@ impl HistoryClient {
         let errors = self.caller.write(lock).await?;
         let Some(error) = errors.first() else { return Ok(()) };
         match error.reason.as_str() {
-            "KeyLocked" => self.record().two_phase.locked += 1,
-            "Conflict" => self.record().two_phase.conflicts += 1,
-            "TransactionRolledBack" => self.record().two_phase.expired += 1,
+            "KeyLocked" => self.record().locking.locked += 1,
+            "Conflict" => self.record().locking.conflicts += 1,
+            "TransactionRolledBack" => self.record().locking.expired += 1,
             other => return Err(CallFailure::Refused(other.to_owned())),
         }
         // An earlier PreWrite may still arrive. Roll back, so that its locks do not block other transactions.
@@ -114,12 +114,12 @@ impl HistoryClient {
         let Some(error) = response.errors.first() else { return Ok(response) };
         match error.reason.as_str() {
             "TransactionRolledBack" => {
-                self.record().two_phase.expired += 1;
+                self.record().locking.expired += 1;
                 Err(CallFailure::Conflict(error.reason.clone()))
             }
             "TransactionExpired" => Err(CallFailure::Unknown(error.reason.clone())),
             other => {
-                self.record().two_phase.out_of_turn += 1;
+                self.record().locking.out_of_turn += 1;
                 Err(CallFailure::Refused(other.to_owned()))
             }
         }

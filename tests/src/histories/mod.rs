@@ -4,7 +4,7 @@
 //! ([`lists`]), on bank accounts ([`bank`]) and on single keys ([`registers`]). All clients use the same few keys, so
 //! there are many conflicts.
 //!
-//! The clients of [`HistoryConfig::two_phase_clients`] only transfer money, mostly with two-phase transactions
+//! The clients of [`HistoryConfig::locking_clients`] only transfer money, mostly with locking transactions
 //! ([`locking`]).
 //!
 //! A call without a response is retried on another node with the same request id ([`retry`]). Some calls are retried
@@ -30,20 +30,20 @@ use crate::client::Client;
 use crate::process::locked;
 use crate::workload::WorkloadProgress;
 use history_client::{HistoryClient, SharedHistoryState};
-pub use locking::TwoPhaseOutcomes;
+pub use locking::LockingOutcomes;
 pub use record::HistoryRecord;
 
 #[derive(Clone, Copy, Debug)]
 pub struct HistoryConfig {
     pub clients: usize,
     pub seed: u64,
-    /// This many of the clients run only transfers, most of them with two-phase transactions.
-    pub two_phase_clients: usize,
+    /// This many of the clients run only transfers, most of them with locking transactions.
+    pub locking_clients: usize,
 }
 
 impl HistoryConfig {
     pub fn new(seed: u64) -> Self {
-        Self { clients: 32, seed, two_phase_clients: 0 }
+        Self { clients: 32, seed, locking_clients: 0 }
     }
 }
 
@@ -63,7 +63,7 @@ impl HistoryClients {
         let client = |id| HistoryClient::new(id, &nodes, config.seed, origin, Arc::clone(&shared));
         client(0).open_accounts().await?;
         let running =
-            (1..=config.clients).map(|id| client(id as u32).run(id <= config.two_phase_clients)).collect();
+            (1..=config.clients).map(|id| client(id as u32).run(id <= config.locking_clients)).collect();
         Ok(Self { running, final_reader: client(u32::MAX), shared })
     }
 

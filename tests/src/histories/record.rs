@@ -3,7 +3,7 @@
 use elastickv_check::bank::{Bank, Snapshot};
 use elastickv_check::{ElapsedNanos, Findings, lists, registers, timestamps};
 
-use super::TwoPhaseOutcomes;
+use super::LockingOutcomes;
 use super::bank::{ACCOUNTS, TOTAL};
 use crate::workload::TimedCall;
 
@@ -15,7 +15,7 @@ pub struct HistoryRecord {
     pub snapshots: Vec<Snapshot>,
     pub registers: Vec<registers::RegisterOperation>,
     pub timestamps: Vec<timestamps::TimestampBatch>,
-    pub two_phase: TwoPhaseOutcomes,
+    pub locking: LockingOutcomes,
     /// If the final read of all data failed, this field contains the error.
     pub unread: Option<String>,
     /// Retried calls whose earlier attempt had already taken effect.

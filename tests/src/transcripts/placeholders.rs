@@ -134,7 +134,7 @@ mod tests {
         assert_eq!(line("the beginning of 12, 17"), line("the beginning of 12, 13, 17"));
         assert_eq!(line("10.0.0.11:50051: no"), line("10.0.0.13:50051: no"));
         assert_ne!(line("10.0.0.11:50051: no"), line("10.0.0.99:50051: no"));
-        assert_eq!(line("n1 killed, n2 leads; sealed"), line("n1 killed, n3 leads; sealed"));
+        assert_eq!(line("n1 killed, n2 leads; encrypted"), line("n1 killed, n3 leads; encrypted"));
         assert_eq!(line("in f28e6baf117d45d4.building, n1.log"), "in #.building, n1.log");
         assert_eq!(line("a faded facade"), "a faded facade");
     }

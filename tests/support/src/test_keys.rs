@@ -88,7 +88,9 @@ pub fn keystore(node: &str) -> Arc<Keystore> {
 pub fn adopt(keystore: &Keystore, table: &KeyTable) {
     let change = keystore.record(table).expect("the sidecar is written");
     keystore.publish(change);
-    for unopened in keystore.unopened_keys() {
-        keystore.open(material(unopened.key, unopened.purpose)).expect("the key matches its commitment");
+    for pending in keystore.pending_keys() {
+        keystore
+            .add_unwrapped(material(pending.key, pending.purpose))
+            .expect("the key matches its commitment");
     }
 }

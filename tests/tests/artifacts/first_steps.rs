@@ -61,7 +61,7 @@ async fn a_new_user_gets_from_the_dev_server_to_encrypted_data() -> Result<()> {
         step(&mut user, &format!("encryption {line} --yes --expect-cluster dev"))?;
     }
     step(&mut user, "encryption rewrite")?;
-    ensure!(user.run_json("encryption report")?.to_string().contains("fully-sealed"));
+    ensure!(user.run_json("encryption report")?.to_string().contains("fully-encrypted"));
 
     // After a restart, the node must still have its data and its KEK.
     stop(server).await?;

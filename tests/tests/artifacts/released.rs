@@ -17,8 +17,11 @@ const TESTING_FLAGS: [&str; 3] = ["losing-ignoring-sync", "testing-file-layer", 
 #[ignore = "second tier: calls cargo"]
 fn the_released_server_contains_no_test_code() -> Result<()> {
     let points = Failpoint::ALL.iter().map(|point| point.name());
-    let hooks =
-        [Misbehavior::ProposeClear.name(), PausePoint::WritesSealed.name(), PausePoint::SnapshotBegun.name()];
+    let hooks = [
+        Misbehavior::ProposeClear.name(),
+        PausePoint::WritesEncrypted.name(),
+        PausePoint::SnapshotBegun.name(),
+    ];
     let words: Vec<_> = TESTING_FLAGS.into_iter().chain(points).chain(hooks).collect();
     let search = AhoCorasick::new(&words)?;
     let found = |server: PathBuf| -> Result<BTreeSet<&str>> {

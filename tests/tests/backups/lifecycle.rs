@@ -33,12 +33,12 @@ const KEYS: usize = 40;
 enum Stage {
     Clear,
     Bootstrapped,
-    SealingRows,
-    RowsSealed,
+    EncryptingRows,
+    RowsEncrypted,
     StorageKeyInstalled,
     StorageRotated,
-    SealingLog,
-    LogSealed,
+    EncryptingLog,
+    LogEncrypted,
     RaftKeyInstalled,
     RaftRotated,
     Rewrapped,
@@ -51,7 +51,7 @@ enum Stage {
 use Stage::*;
 
 const DEFAULT_STAGES: [Stage; 8] =
-    [Clear, Bootstrapped, StorageKeyInstalled, SealingLog, RaftKeyInstalled, Rewriting, Closed, Retired];
+    [Clear, Bootstrapped, StorageKeyInstalled, EncryptingLog, RaftKeyInstalled, Rewriting, Closed, Retired];
 
 /// A backup, and the data of the source cluster when the backup was created.
 struct StageBackup {
@@ -71,13 +71,13 @@ impl SourceCluster {
         let mut backups = vec![self.create_backup(Clear).await?];
         client.bootstrap_encryption(Default::default()).await?;
         backups.push(self.create_backup(Bootstrapped).await?);
-        backups.push(self.backup_during(client.enable_storage(), "step-due", SealingRows).await?);
-        backups.push(self.create_backup(RowsSealed).await?);
+        backups.push(self.backup_during(client.enable_storage(), "step-due", EncryptingRows).await?);
+        backups.push(self.create_backup(RowsEncrypted).await?);
         let rotation = client.rotate(DekPurpose::Storage);
         backups.push(self.backup_during(rotation, "key-held", StorageKeyInstalled).await?);
         backups.push(self.create_backup(StorageRotated).await?);
-        backups.push(self.backup_during(client.enable_raft(), "step-due", SealingLog).await?);
-        backups.push(self.create_backup(LogSealed).await?);
+        backups.push(self.backup_during(client.enable_raft(), "step-due", EncryptingLog).await?);
+        backups.push(self.create_backup(LogEncrypted).await?);
         let rotation = client.rotate(DekPurpose::Raft);
         backups.push(self.backup_during(rotation, "key-held", RaftKeyInstalled).await?);
         backups.push(self.create_backup(RaftRotated).await?);
@@ -127,7 +127,7 @@ impl SourceCluster {
         let report =
             admin(&format!("backup verify {} --kek {uri}", dir.display())).await?.expect_status(0)?;
         let has_plaintext_rows = report["data"]["clear_rows"].as_str() != Some("0");
-        ensure!(has_plaintext_rows == (stage < RowsSealed), "{stage:?}: {}", report["data"]);
+        ensure!(has_plaintext_rows == (stage < RowsEncrypted), "{stage:?}: {}", report["data"]);
         Ok(StageBackup { stage, dir, content: self.client.scan_all(Linearizable).await? })
     }
 
@@ -197,7 +197,7 @@ async fn a_backup_of_any_stage_can_be_restored_and_the_new_cluster_gets_its_own_
         }
     }
     let tally = source.cluster.nonces()?;
-    ensure!(tally.files > 1 && tally.seals > 2_000, "too few nonces to prove anything: {tally}");
+    ensure!(tally.files > 1 && tally.encryptions > 2_000, "too few nonces to prove anything: {tally}");
     source.cluster.finish().await
 }
 
@@ -230,6 +230,6 @@ async fn check_restored(source: &SourceCluster, backup: &StageBackup) -> Result<
     ensure!(backup_keys.is_disjoint(&source_keys), "keys {backup_keys:?} belong to the source");
     restored.stop().await?;
     let found = CanarySearch::of(&canaries)?.below(&restored.data_dir)?;
-    ensure!((found.canaries() == 0) == (*stage >= LogSealed), "{found}");
+    ensure!((found.canaries() == 0) == (*stage >= LogEncrypted), "{found}");
     Ok(())
 }

@@ -102,10 +102,10 @@ async fn a_lost_majority_is_recovered_from_one_member() -> Result<()> {
     leader.enable_storage().await?;
     leader.enable_raft().await?;
     let old_keys = key_ids(&leader, |_| true).await?;
-    let members = lose_a_majority(&cluster, "sealed", true).await?;
+    let members = lose_a_majority(&cluster, "encrypted", true).await?;
     // The command must choose the member with the most recent data by itself.
     let (recovered, report) =
-        recover(&cluster, &[members.lagging, members.survivor], "r1", "of-sealed").await?;
+        recover(&cluster, &[members.lagging, members.survivor], "r1", "of-encrypted").await?;
     let best = &report["data"]["survivors"][0];
     ensure!(best["node"] == cluster.node(members.survivor).name.as_str(), "{report}");
     let unapplied = number(&best["last_index"])? - number(&best["applied_index"])?;

@@ -1,4 +1,4 @@
-//! Tests two-phase transactions through followers, during restarts and with snapshots. Also tests scans without paging.
+//! Tests locking transactions through followers, during restarts and with snapshots. Also tests scans without paging.
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;

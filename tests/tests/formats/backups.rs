@@ -25,7 +25,7 @@ async fn a_script_can_read_a_backup_with_only_the_kek() -> Result<()> {
     let interpreter = tokio::task::spawn_blocking(python::environment).await??;
     let cluster = ClusterConfig::new("by-hand").nodes(1).encrypted().start().await?;
     let client = cluster.nodes()[0].client();
-    client.put("before\0it was sealed".into(), "clear".into(), Bytes::new()).await?;
+    client.put("before\0it was encrypted".into(), "clear".into(), Bytes::new()).await?;
     client.enable_storage().await?;
     client.enable_raft().await?;
     for number in 0..50 {

@@ -95,7 +95,7 @@ fn encrypt_row(number: usize, value: &[u8]) -> Result<RowVector> {
     let row_key = vec![b'k'; 11 + number * 13];
     let mut row = BytesMut::from(&header[..]);
     let context = RowContext { header: &header, row_key: &row_key };
-    dek.seal(nonces(&dek).next()?, context, value, &mut row)?;
+    dek.encrypt(nonces(&dek).next()?, context, value, &mut row)?;
     Ok(RowVector { key, key_id, row_key: Hex(row_key), row: Hex(row.to_vec()), value: Hex(value.to_vec()) })
 }
 
@@ -104,7 +104,7 @@ fn encrypt_entry(number: usize, command: &[u8]) -> Result<EntryVector> {
     let dek = dek::<Raft>(&key, key_id)?;
     let context = EntryContext { group: GroupId::from_u64(group).context("group 0")? };
     let mut envelope = BytesMut::new();
-    dek.seal(nonces(&dek).next()?, context, &mut envelope, |out| out.extend_from_slice(command))?;
+    dek.encrypt(nonces(&dek).next()?, context, &mut envelope, |out| out.extend_from_slice(command))?;
     Ok(EntryVector { key, key_id, group, envelope: Hex(envelope.to_vec()), command: Hex(command.to_vec()) })
 }
 
@@ -133,16 +133,16 @@ fn check_row(row: &RowVector) -> Result<()> {
     let (header, envelope) = row.row.0.split_first_chunk().context("a row without a header")?;
     let context = RowContext { header, row_key: &row.row_key.0 };
     let mut plaintext = BytesMut::new();
-    dek::<Storage>(&row.key, row.key_id)?.open(context, envelope, &mut plaintext)?;
+    dek::<Storage>(&row.key, row.key_id)?.decrypt(context, envelope, &mut plaintext)?;
     ensure!(plaintext == row.value.0, "the row has another value");
     Ok(())
 }
 
 fn check_entry(entry: &EntryVector) -> Result<()> {
     let context = EntryContext { group: GroupId::from_u64(entry.group).context("group 0")? };
-    let mut opened = BytesMut::new();
-    dek::<Raft>(&entry.key, entry.key_id)?.open(context, &entry.envelope.0, &mut opened)?;
-    ensure!(opened == entry.command.0, "the entry has another command");
+    let mut decrypted = BytesMut::new();
+    dek::<Raft>(&entry.key, entry.key_id)?.decrypt(context, &entry.envelope.0, &mut decrypted)?;
+    ensure!(decrypted == entry.command.0, "the entry has another command");
     Ok(())
 }
 
@@ -164,10 +164,10 @@ fn run(interpreter: &Path, action: &str, file: &Path) -> Result<String> {
 }
 
 /// Let the script decrypt the vectors, and return its output.
-fn open_in_python(interpreter: &Path, vectors: &TestVectors) -> Result<String> {
+fn decrypt_in_python(interpreter: &Path, vectors: &TestVectors) -> Result<String> {
     let file = tempfile::NamedTempFile::new()?;
     fs::write(&file, serde_json::to_vec(vectors)?)?;
-    run(interpreter, "open", file.path())
+    run(interpreter, "decrypt", file.path())
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn python_decrypts_what_rust_encrypts() -> Result<()> {
     let interpreter = python::environment()?;
     let vectors = encrypt_vectors()?;
     let compressed = vectors.rows.iter().filter(|row| row.row.0[ROW_HEADER_BYTES + 1] == 1).count();
-    let output = open_in_python(&interpreter, &vectors)?;
+    let output = decrypt_in_python(&interpreter, &vectors)?;
     ensure!(output.contains("'rows': 22, 'entries': 22, 'wrapped': 8"), "{output}");
     ensure!(compressed > 3 && output.contains(&format!("{compressed} of the rows compressed")), "{output}");
     Ok(())
@@ -196,7 +196,7 @@ fn python_rejects_modified_data() -> Result<()> {
     for change in changes {
         let mut vectors = encrypt_vectors()?;
         change(&mut vectors);
-        ensure!(open_in_python(&interpreter, &vectors).is_err());
+        ensure!(decrypt_in_python(&interpreter, &vectors).is_err());
     }
     Ok(())
 }
@@ -207,7 +207,7 @@ fn rust_decrypts_what_python_encrypts() -> Result<()> {
     let interpreter = python::environment()?;
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("theirs.json");
-    run(&interpreter, "seal", &file)?;
+    run(&interpreter, "encrypt", &file)?;
     let vectors: TestVectors = serde_json::from_slice(&fs::read(&file)?)?;
     ensure!((vectors.rows.len(), vectors.entries.len(), vectors.wrapped.len()) == (11, 11, 8));
     for (number, row) in vectors.rows.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Two-phase transactions transfer money between accounts while leaders are killed. The total must not
+//! Locking transactions transfer money between accounts while leaders are killed. The total must not
 //! change, and no lock may remain.
 
 use anyhow::{Context, Result, ensure};
@@ -15,12 +15,12 @@ use crate::histories::run::{HistoryRun, SEED};
 const CLIENTS: usize = 12;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_phase_transfers_preserve_the_total_while_leaders_are_killed() -> Result<()> {
+async fn locking_transfers_preserve_the_total_while_leaders_are_killed() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let run = run_with_kills(ClusterConfig::new("locking").encrypted(), scale::pick(4, 20)).await?;
     run.require_consistent(70.0, scale::pick(5.0, 1.0))?;
     let HistoryRun { cluster, record, summary, .. } = run;
-    let counts = record.two_phase;
+    let counts = record.locking;
     ensure!(counts.out_of_turn == 0, "{counts:?}");
     ensure!(counts.committed > summary.acknowledged / 10, "{counts:?}");
     ensure!(counts.locked > 0 && counts.given_up > 0 && counts.rolled_back > 0, "no conflicts: {counts:?}");
@@ -40,7 +40,7 @@ async fn control_without_locks_the_total_changes() -> Result<()> {
 async fn run_with_kills(config: ClusterConfig, rounds: usize) -> Result<HistoryRun> {
     let (seed, acknowledged_between) = (*SEED, scale::pick(150, 800));
     let kills = FaultRounds { rounds, seed, acknowledged_between, faults: vec![FaultKind::KillLeader] };
-    HistoryRun::of(config, HistoryConfig { clients: CLIENTS, seed, two_phase_clients: CLIENTS }, kills).await
+    HistoryRun::of(config, HistoryConfig { clients: CLIENTS, seed, locking_clients: CLIENTS }, kills).await
 }
 
 /// The leader rolls back abandoned transactions, so no lock may remain.

@@ -18,7 +18,7 @@ use elastickv_kek::{Kek, KekUri};
 use elastickv_keyring::{
     ActiveKeys, KeyState, LoadMark, LoadRecord, Sidecar, SidecarFile, SidecarKey, SidecarOwner,
 };
-use elastickv_mvcc::CleartextSealer;
+use elastickv_mvcc::CleartextCipher;
 use elastickv_sys::files::SystemFiles;
 use elastickv_sys::random::SystemRandom;
 use elastickv_tests::cluster::Node;
@@ -147,7 +147,7 @@ impl DataDirectory {
         let at = applied.last.context("the store has applied no entry")?.index;
         let membership = applied.state.membership.context("the store contains no membership")?;
         let tables = read_tables(&*engine.view()?, &keyspaces, applied.generation)?;
-        let store = GroupStore { keyspaces: &keyspaces, engine: &*engine, sealer: &CleartextSealer };
+        let store = GroupStore { keyspaces: &keyspaces, engine: &*engine, cipher: &CleartextCipher };
         let mut batch = ApplyBatch::new(store, applied, tables);
         let begin = OperationPhase::Begin {
             kind: OperationKind::EnableStorage,

@@ -34,7 +34,7 @@ async fn encrypted_cluster(label: &str) -> Result<Cluster> {
     let cluster =
         ClusterConfig::on_tmpfs(label).encrypted().setting("testing-without", "fresh-salts").start().await?;
     encrypt(&cluster).await?;
-    put(&cluster, "sealed", "value").await?;
+    put(&cluster, "encrypted", "value").await?;
     Ok(cluster)
 }
 
@@ -318,7 +318,7 @@ async fn an_emptied_directory_cannot_use_the_name_of_a_member() -> Result<()> {
         copy(&saved, &node.data_dir)?;
         start_and_settle(&cluster, index).await?;
     }
-    check_value(&cluster, "sealed", "value").await?;
+    check_value(&cluster, "encrypted", "value").await?;
     cluster.check_digests().await?;
     cluster.finish().await
 }

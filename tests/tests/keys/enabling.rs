@@ -33,14 +33,14 @@ async fn stages(cluster: &Cluster) -> Result<Vec<Name>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_and_log_entries_are_encrypted_after_their_cutovers() -> Result<()> {
-    let cluster = ClusterConfig::on_tmpfs("seal-rows").encrypted().start().await?;
+    let cluster = ClusterConfig::on_tmpfs("encrypt-rows").encrypted().start().await?;
     put(&cluster, "before", PLAINTEXT).await?;
     wait_for_value(&cluster, "before", PLAINTEXT).await?;
     let response = leader_client(&cluster).await?.enable_storage().await?;
     ensure!(!response.was_already_active && response.applied_index > 0);
     ensure!(response.operation.as_ref().is_some_and(|operation| operation.settled));
     ensure!(response.capability_summary.len() == 3);
-    ensure!(stages(&cluster).await? == [Name::StorageSealed; 3]);
+    ensure!(stages(&cluster).await? == [Name::StorageEncrypted; 3]);
     let again = leader_client(&cluster).await?.enable_storage().await?;
     ensure!(again.was_already_active && again.applied_index == response.applied_index);
     let bootstrapped = leader_client(&cluster).await?.bootstrap_encryption(Default::default()).await?;
@@ -65,7 +65,7 @@ async fn rows_and_log_entries_are_encrypted_after_their_cutovers() -> Result<()>
 async fn encrypt_log_and_replace_keys(cluster: &Cluster) -> Result<()> {
     let response = leader_client(cluster).await?.enable_raft().await?;
     ensure!(!response.was_already_active, "{}", response.applied_index);
-    ensure!(stages(cluster).await? == [Name::FullySealed; 3]);
+    ensure!(stages(cluster).await? == [Name::FullyEncrypted; 3]);
     put(cluster, "entry", ENCRYPTED_ENTRY).await?;
     for (key, purpose) in [("storage", DekPurpose::Storage), ("raft", DekPurpose::Raft)] {
         let rotated = leader_client(cluster).await?.rotate(purpose).await?;
@@ -100,7 +100,7 @@ async fn lock(cluster: &Cluster, ttl_ms: u64, keys: &[&'static str], value: &'st
 async fn the_values_in_transaction_locks_are_encrypted() -> Result<()> {
     const LOCK_TTL_MS: u64 = 600_000;
     let cluster =
-        ClusterConfig::on_tmpfs("seal-locks").encrypted().setting("keep-log-entries", 0).start().await?;
+        ClusterConfig::on_tmpfs("encrypt-locks").encrypted().setting("keep-log-entries", 0).start().await?;
     let plaintext_ts = lock(&cluster, LOCK_TTL_MS, &["clear"], PLAINTEXT).await?;
     encrypt(&cluster).await?;
     let encrypted_ts = lock(&cluster, LOCK_TTL_MS, &["a", "b"], ENCRYPTED_ENTRY).await?;
@@ -147,7 +147,7 @@ async fn a_kek_can_be_removed_once_no_member_needs_it() -> Result<()> {
     let cluster = ClusterConfig::on_tmpfs("rewrap").encrypted().start().await?;
     bootstrap_with_a_member_down(&cluster).await?;
     encrypt(&cluster).await?;
-    put(&cluster, "sealed", ENCRYPTED_ROW).await?;
+    put(&cluster, "encrypted", ENCRYPTED_ROW).await?;
     let (old, new) = (cluster.kek_file(), cluster.scratch().join("new-kek.bin"));
     kek::create(&new)?;
     set_keks(&cluster, &new, Some(&old));
@@ -178,7 +178,7 @@ async fn a_kek_can_be_removed_once_no_member_needs_it() -> Result<()> {
     cluster.settle(TIMEOUT).await?;
     set_keks(&cluster, &new, None);
     rolling_restart(&cluster).await?;
-    check_value(&cluster, "sealed", ENCRYPTED_ROW).await?;
+    check_value(&cluster, "encrypted", ENCRYPTED_ROW).await?;
     put(&cluster, "later", ENCRYPTED_ROW).await?;
     wait_for_value(&cluster, "later", ENCRYPTED_ROW).await?;
     cluster.finish().await

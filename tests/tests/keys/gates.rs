@@ -46,7 +46,7 @@ impl MemberProblem {
         match self {
             MemberProblem::Unreachable => ("reachable", "Unreachable"),
             MemberProblem::EncryptionDisabled => ("encryption-enabled", "EncryptionNotEnabled"),
-            MemberProblem::WrongKek => ("kek-opens-probe", "KekMismatch"),
+            MemberProblem::WrongKek => ("kek-unwraps-probe", "KekMismatch"),
             MemberProblem::ClockSkew => ("clock", "ClockSkew"),
         }
     }

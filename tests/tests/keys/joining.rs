@@ -71,7 +71,8 @@ async fn encrypt_after_admission_check(cluster: &mut Cluster, leader: NodeIndex)
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_node_needs_the_kek_and_encrypts_even_its_first_row() -> Result<()> {
-    let mut cluster = ClusterConfig::on_tmpfs("join-sealed").encrypted().with_fault_points().start().await?;
+    let mut cluster =
+        ClusterConfig::on_tmpfs("join-encrypted").encrypted().with_fault_points().start().await?;
     let founders = cluster.node_indexes();
     let leader = cluster.leader(TIMEOUT).await?;
     join_after_preflight_checks(&mut cluster, leader).await?;

@@ -169,7 +169,7 @@ async fn write_to_lagging_leader(cluster: &Cluster, limit: Duration) -> Result<F
     written?;
     cluster.settle(TIMEOUT).await?;
     let encryption_state = wait_for_same_state(cluster).await?;
-    ensure!(encryption_state.stage == Name::FullySealed, "the stage is {encryption_state:?}");
+    ensure!(encryption_state.stage == Name::FullyEncrypted, "the stage is {encryption_state:?}");
     for (number, canary) in canaries.iter().enumerate() {
         let stored = leader_client(cluster).await?.get(key_of(number), Linearizable).await?;
         ensure!(stored.as_deref() == Some(canary.as_slice()), "write {number} is lost");
@@ -184,7 +184,7 @@ async fn wait_for_cutover(leader: &Node) -> Result<()> {
     let cutover = wait::until("the leader to apply the cutover", TIMEOUT, || async {
         let status = leader.client().encryption_status().await?;
         let stage = status.facts.and_then(|facts| facts.stage).unwrap_or_default().name();
-        let is_done = stage == Name::FullySealed;
+        let is_done = stage == Name::FullyEncrypted;
         ensure!(is_done || status.running.is_some(), PermanentError("the operation has ended".to_owned()));
         ensure!(is_done, "the stage is {}", stage.as_str_name());
         Ok(())

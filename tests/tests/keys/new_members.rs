@@ -93,7 +93,7 @@ async fn check_same_keys(cluster: &Cluster, index: NodeIndex) -> Result<()> {
         ensure!(facts.control_index == leader_facts.control_index, "{:?}", facts.control_index);
         ensure!(facts.fingerprint == leader_facts.fingerprint, "the keys differ at the same index");
         for key in &facts.keys {
-            ensure!(key.open, "key {} is not unwrapped", key.key_id);
+            ensure!(key.unwrapped, "key {} is not unwrapped", key.key_id);
             ensure!(key.registered_epoch == Some(key.local_epoch), "{} is not registered", key.key_id);
         }
         Ok(())
@@ -172,7 +172,7 @@ async fn a_new_member_accepts_no_entries_before_its_first_snapshot() -> Result<(
     let mut cluster = ClusterConfig::on_tmpfs("first-snapshot").encrypted().start().await?;
     let clear = WrittenValues::new(&cluster, "clear").await?;
     encrypt(&cluster).await?;
-    let encrypted = WrittenValues::new(&cluster, "sealed").await?;
+    let encrypted = WrittenValues::new(&cluster, "encrypted").await?;
     let without_rule = join(&mut cluster, Some("first-snapshot")).await?;
     // This node cannot apply the first encrypted entry. To encrypt the entry's rows, the node must be registered as a
     // writer. But its registration comes later in the log.

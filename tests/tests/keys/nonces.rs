@@ -35,7 +35,7 @@ async fn write_after_restarts(config: ClusterConfig) -> Result<(Cluster, NonceRe
 async fn repeated_nonces_are_detected() -> Result<()> {
     let (cluster, report) = write_after_restarts(ClusterConfig::on_tmpfs("nonces")).await?;
     // Each write needs two nonces: one for its row and one for its log entry.
-    ensure!(report.seals >= STARTS * WRITES * 2 && report.repeats == 0, "{report}");
+    ensure!(report.encryptions >= STARTS * WRITES * 2 && report.repeats == 0, "{report}");
     cluster.finish().await?;
     let without_rule = ClusterConfig::on_tmpfs("nonces-again").setting("testing-without", "fresh-nonces");
     let (cluster, report) = write_after_restarts(without_rule).await?;

@@ -23,9 +23,9 @@ const MAX_HINTS: usize = 10;
 /// Commands, each with the text that it prints when everything is encrypted.
 const CLAIMS: [(&str, &str); 5] = [
     ("encryption status", "all data encrypted"),
-    ("encryption status -o json", "\"stage\": \"fully-sealed\""),
-    ("encryption report", "| fully-sealed |"),
-    ("encryption report -o short", "stage=fully-sealed"),
+    ("encryption status -o json", "\"stage\": \"fully-encrypted\""),
+    ("encryption report", "| fully-encrypted |"),
+    ("encryption report -o short", "stage=fully-encrypted"),
     ("doctor", "no problems found"),
 ];
 

@@ -23,7 +23,7 @@ const REGISTERED_MESSAGE: &str = "registered as a writer";
 async fn encrypted_cluster(label: &str) -> Result<Cluster> {
     let cluster = ClusterConfig::on_tmpfs(label).encrypted().with_fault_points().start().await?;
     leader_client(&cluster).await?.enable_storage().await?;
-    put(&cluster, "sealed", "value").await?;
+    put(&cluster, "encrypted", "value").await?;
     Ok(cluster)
 }
 
@@ -85,13 +85,13 @@ async fn a_lost_encrypted_store_is_rebuilt_from_the_log() -> Result<()> {
     let index = cluster.node_indexes()[0];
     put(&cluster, "clear", "value").await?;
     leader_client(&cluster).await?.enable_storage().await?;
-    put(&cluster, "sealed", "value").await?;
+    put(&cluster, "encrypted", "value").await?;
     stop(&cluster, index).await?;
     ensure!(cluster.node(index).remove_state()? == 1);
     start_and_settle(&cluster, index).await?;
     ensure!(DataDirectory::of(cluster.node(index)).epochs()? == [1, 1]);
     check_value(&cluster, "clear", "value").await?;
-    check_value(&cluster, "sealed", "value").await?;
+    check_value(&cluster, "encrypted", "value").await?;
     cluster.finish().await
 }
 
@@ -108,7 +108,7 @@ async fn a_node_registers_for_keys_that_were_created_while_it_was_down() -> Resu
     ensure!(sidecar.keys.len() == 3, "the node has not received the key: {:?}", sidecar.keys.keys());
     let active = sidecar.active.storage;
     ensure!(sidecar.keys[&active].epoch.get() == 0, "the first local epoch under a new key must be 0");
-    let metric = format!("elastickv_encryption_seal_dek_id{{purpose=\"storage\"}} {active}");
+    let metric = format!("elastickv_encryption_encrypting_dek_id{{purpose=\"storage\"}} {active}");
     wait::until("the node to encrypt under the new key", TIMEOUT, || async {
         ensure!(cluster.node(index).http("/metrics").await?.body.contains(&metric), "missing: {metric}");
         Ok(())
@@ -116,10 +116,10 @@ async fn a_node_registers_for_keys_that_were_created_while_it_was_down() -> Resu
     .await?;
     let metrics = cluster.node(index).http("/metrics").await?.body;
     for line in [
-        "elastickv_encryption_stage{stage=\"storage-sealed\"} 1".to_owned(),
+        "elastickv_encryption_stage{stage=\"storage-encrypted\"} 1".to_owned(),
         format!("elastickv_encryption_active_dek_id{{purpose=\"storage\"}} {active}"),
         format!("elastickv_encryption_local_epoch{{key_id=\"{active}\"}} 0"),
-        "elastickv_encryption_unopened_keys 0".to_owned(),
+        "elastickv_encryption_pending_keys 0".to_owned(),
         format!("elastickv_encryption_sidecar_raft_index {}", sidecar.applied),
     ] {
         ensure!(metrics.contains(&line), "the metrics do not contain {line}");

@@ -57,13 +57,13 @@ async fn a_node_with_keys_uses_a_new_epoch_at_each_startup() -> Result<()> {
     ensure!(directory.epochs()? == [0, 0]);
     start_and_settle(&cluster, index).await?;
     for start in 1..4 {
-        put(&cluster, &format!("sealed-{start}"), CANARY).await?;
+        put(&cluster, &format!("encrypted-{start}"), CANARY).await?;
         ensure!(directory.epochs()? == [start, start], "{:?} in start {start}", directory.epochs()?);
         let sidecar = directory.sidecar()?;
         ensure!(sidecar.keys.values().all(|key| key.token == sidecar.load.token()));
         restart(&cluster, node.index).await?;
         for before in 1..=start {
-            check_value(&cluster, &format!("sealed-{before}"), CANARY).await?;
+            check_value(&cluster, &format!("encrypted-{before}"), CANARY).await?;
         }
         check_value(&cluster, "clear", "as before").await?;
     }

@@ -64,7 +64,7 @@ async fn the_lifecycle_leaves_no_plaintext_while_ranges_split_and_move() -> Resu
     written.write(&clients(&cluster), canaries / 3).await?;
     step(&cluster, "rewrite").await?;
     let status = step(&cluster, "status --verify").await?;
-    ensure!(status["stage"] == "fully-sealed", "{status}");
+    ensure!(status["stage"] == "fully-encrypted", "{status}");
     let old_keys = key_ids(&status, "active");
     step(&cluster, "rotate-dek --purpose storage").await?;
     step(&cluster, "rotate-dek --purpose raft").await?;

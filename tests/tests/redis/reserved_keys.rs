@@ -87,7 +87,7 @@ async fn check_keys_are_refused(grpc: &Client, start_ts: u64) -> Result<()> {
         ("delete", grpc.delete(ROW, Bytes::new()).await.err()),
         ("range delete", grpc.delete_range(delete).await.err()),
         ("prewrite", grpc.lock(start_ts, 0, vec![locked]).await.err()),
-        ("two-phase commit", grpc.commit_locked(start_ts, vec![ROW]).await.err()),
+        ("locking commit", grpc.commit_locked(start_ts, vec![ROW]).await.err()),
     ];
     for (call, request) in [
         ("mutation", v1::CommitRequest { mutations: put(ROW), ..commit.clone() }),

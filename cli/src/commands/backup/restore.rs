@@ -61,7 +61,11 @@ pub async fn verify(session: &Session, args: &VerifyArgs) -> CommandResult<Backu
                 Some(current) => verified.prove_kek(&current).await.is_err(),
                 None => false,
             };
-            Some(BackupProof { keys_unwrapped: proof.keys, values_opened: proof.values, needs_previous_kek })
+            Some(BackupProof {
+                keys_unwrapped: proof.keys,
+                values_decrypted: proof.values,
+                needs_previous_kek,
+            })
         }
         None => None,
     };

@@ -73,13 +73,13 @@ impl DemoRun<'_> {
         Ok(format!("DEKs created at index {}; nothing is encrypted yet", text(&done, "/first_index")))
     }
 
-    pub async fn seal_values(&self) -> Result<String, CliError> {
+    pub async fn encrypt_values(&self) -> Result<String, CliError> {
         let done = self.step("enable-storage-envelope").await?;
         let members = self.nodes.len();
         Ok(format!("{members} members encrypt values from index {} on", text(&done, "/first_index")))
     }
 
-    pub async fn seal_log(&self) -> Result<String, CliError> {
+    pub async fn encrypt_log(&self) -> Result<String, CliError> {
         self.step("enable-raft-envelope").await.map(|done| format!("the log is encrypted {}", since(&done)))
     }
 
@@ -89,7 +89,7 @@ impl DemoRun<'_> {
 
     /// Requests log encryption, and kills the leader as soon as it has accepted the request. The next leader may refuse
     /// the operation, because a member is down. In that case, this stage repeats the request.
-    pub async fn seal_log_with_failover(&mut self) -> Result<String, CliError> {
+    pub async fn encrypt_log_with_failover(&mut self) -> Result<String, CliError> {
         let leader = self.leader().await?;
         let index = self.nodes.iter().position(|node| node.name == leader);
         let index = index.ok_or_else(|| stage_error("the leader is not one of the nodes"))?;

@@ -33,7 +33,9 @@ impl DemoRun<'_> {
         let output = self.done(&["encryption", "rewrite"]).await?;
         let members = list(&output, "/job/members");
         let rows: u64 = members.iter().map(|member| number(member, "/rows")).sum();
-        ensure(text(&output, "/job/log_sealed") == "true", || "a log still contains plaintext".to_owned())?;
+        ensure(text(&output, "/job/log_encrypted") == "true", || {
+            "a log still contains plaintext".to_owned()
+        })?;
         Ok(format!("{rows} values on {} members encrypted again, old data erased", members.len()))
     }
 

@@ -1,8 +1,8 @@
 //! The stages and their order.
 
 use DemoStage::{
-    Bootstrap, Count, CreateCluster, FirstLeakScan, LastLeakScan, ReadBack, Redis, Rewrite, SealLog,
-    SealValues,
+    Bootstrap, Count, CreateCluster, EncryptLog, EncryptValues, FirstLeakScan, LastLeakScan, ReadBack, Redis,
+    Rewrite,
 };
 
 use super::demonstration::DemoRun;
@@ -47,9 +47,9 @@ stages! {
     FirstLeakScan first_leak_scan "first leak scan":
         "a node is stopped, and the written values are found in its files";
     Bootstrap bootstrap "bootstrap": "the cluster creates its DEKs";
-    SealValues seal_values "storage cutover": "all members encrypt new values from now on";
-    SealLog seal_log "raft cutover": "all members encrypt new log entries from now on";
-    SealLogWithFailover seal_log_with_failover "raft cutover":
+    EncryptValues encrypt_values "storage cutover": "all members encrypt new values from now on";
+    EncryptLog encrypt_log "raft cutover": "all members encrypt new log entries from now on";
+    EncryptLogWithFailover encrypt_log_with_failover "raft cutover":
         "new log entries are encrypted as well, and the leader is killed meanwhile";
     Rotate rotate "rotate": "a new DEK replaces the active one";
     Rewrite rewrite "rewrite": "old values are encrypted again, and their previous form is erased";
@@ -69,7 +69,7 @@ stages! {
 
 /// All stages. The leader is killed during the stage that enables log encryption.
 pub fn walk() -> Vec<DemoStage> {
-    ALL.iter().copied().filter(|stage| *stage != DemoStage::SealLog).collect()
+    ALL.iter().copied().filter(|stage| *stage != DemoStage::EncryptLog).collect()
 }
 
 pub const QUICK: [DemoStage; 10] = [
@@ -77,8 +77,8 @@ pub const QUICK: [DemoStage; 10] = [
     Redis,
     FirstLeakScan,
     Bootstrap,
-    SealValues,
-    SealLog,
+    EncryptValues,
+    EncryptLog,
     Rewrite,
     Count,
     ReadBack,

@@ -99,7 +99,7 @@ pub async fn prepare(
     session.set_interruption_error(interrupted.hint(resume_command));
     let (job, is_new) = match start_or_find_rewrite(session, survey, rate).await {
         // The cluster does not encrypt values yet. So only log entries can need the key. Purge these entries.
-        Err(error) if error.code() == Code::RowsNotSealed => return purge_logs(session).await,
+        Err(error) if error.code() == Code::RowsNotEncrypted => return purge_logs(session).await,
         job => job?,
     };
     let ended = JobView::from(&follow_rewrite(session, job).await);

@@ -59,7 +59,10 @@ pub async fn query(
 pub async fn forecast(session: &Session, args: &ForecastArgs) -> CommandResult<ForecastReport> {
     let survey = super::query_members(session).await?;
     let status = of(session, &survey).await;
-    let given = GivenRates { seals_per_second: args.seals_per_second, starts_per_day: args.starts_per_day };
+    let given = GivenRates {
+        encryptions_per_second: args.encryptions_per_second,
+        starts_per_day: args.starts_per_day,
+    };
     let report = ForecastReport::of(&survey, &status, given);
     warn_all(session, report.warnings(args.within));
     // If a member did not answer, the forecast is incomplete: that member may reach a limit first.

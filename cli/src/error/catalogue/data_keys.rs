@@ -21,7 +21,7 @@ super::entries! {
         story: "A node can start at most 65,535 times while it uses the same DEK. The leader rotates the DEK \
                 automatically before a node reaches this limit. With the new DEK, the count begins at zero.",
     }
-    KeyNotOpen 1307 Warnings {
+    KeyNotUnwrapped 1307 Warnings {
         title: "a member cannot unwrap a DEK yet",
         state: "data is safe; the member delays all work that needs the DEK",
         hint: "check the KEK, and read the server log of that node",
@@ -51,7 +51,7 @@ super::entries! {
         story: "Regular rotation limits how much data can be read with a leaked DEK. A rotation takes only seconds, \
                 because it does not encrypt old data again.",
     }
-    UnsealedRow 1313 FaultFound {
+    PlaintextRow 1313 FaultFound {
         title: "a plaintext value was found in a fully encrypted store",
         state: "elastickv did not write this value; find out who changed the files",
         hint: "{cli} encryption status --verify   # counts such values on every member",
@@ -59,7 +59,7 @@ super::entries! {
                 values. So another program or a person must have changed the files. Clients cannot read the value, and \
                 a rewrite will not encrypt it. Keep a copy of the member's files, then remove the member.",
     }
-    RowsUnopened 1314 Warnings {
+    RowsUndecryptable 1314 Warnings {
         title: "a rewrite found damaged values that it cannot decrypt",
         state: "the damaged values cannot be read; the rewrite skips them",
         hint: "{cli} cluster digest   # shows whether the other members have intact copies",

@@ -87,7 +87,7 @@ super::entries! {
         story: "The voters that currently answer are just enough for a quorum. Three voters tolerate the loss of one, \
                 and five voters tolerate the loss of two.",
     }
-    NotAllSealed 2017 Warnings {
+    NotAllEncrypted 2017 Warnings {
         title: "not all data is encrypted",
         state: "unencrypted data can be read from the disks of the nodes",
         hint: "{cli} encryption status",

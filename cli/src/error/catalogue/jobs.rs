@@ -52,7 +52,7 @@ super::entries! {
         story: "A finished or cancelled rewrite cannot be resumed. Start a new rewrite to encrypt the remaining \
                 values.",
     }
-    RowsNotSealed 1608 Refused {
+    RowsNotEncrypted 1608 Refused {
         title: "encryption of new values is not enabled yet",
         state: "nothing was changed",
         hint: "{cli} encryption enable-storage-envelope   # run this first",

@@ -146,7 +146,7 @@ super::entries! {
         title: "a transaction has locked the key",
         state: "nothing was changed by this command",
         hint: "run the command again, or use a longer --deadline",
-        story: "Another client is changing the key in a two-phase transaction. The lock ends when that transaction is \
+        story: "Another client is changing the key in a locking transaction. The lock ends when that transaction is \
                 committed or rolled back. If the transaction never finishes, the lock expires (after 20 seconds by \
                 default). The command retried until its --deadline passed.",
     }

@@ -35,7 +35,7 @@ impl Severity {
             | Code::RangesUnavailable
             | Code::StorageFull
             | Code::NotCapable
-            | Code::KeyNotOpen
+            | Code::KeyNotUnwrapped
             | Code::StateDiffers
             | Code::SidecarMissing
             | Code::SidecarUnfit
@@ -52,7 +52,7 @@ impl Severity {
             | Code::BackupAltered
             | Code::BackupForeign
             | Code::FilesRejected => Severity::Fault,
-            Code::MembershipPending | Code::LogStillClear | Code::NotAllSealed | Code::SetAside => {
+            Code::MembershipPending | Code::LogStillClear | Code::NotAllEncrypted | Code::SetAside => {
                 Severity::Note
             }
             _ => Severity::Warning,

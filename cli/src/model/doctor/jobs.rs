@@ -42,7 +42,7 @@ pub fn of_job(job: &v1::Job, now_ms: u64) -> Vec<Finding> {
             let finding = Finding::new(Code::JobStands, "rewrite", text).with_severity(Severity::Note);
             vec![finding.with_means(means).with_try(resume)]
         }
-        v1::JobState::Finished if !job.log_sealed => {
+        v1::JobState::Finished if !job.log_encrypted => {
             let text = "old values are encrypted, but the log contained plaintext during the rewrite";
             vec![Finding::new(Code::LogStillClear, "rewrite", text)]
         }
@@ -62,9 +62,9 @@ fn of_member(member: &v1::JobMember, now_ms: u64) -> Vec<Finding> {
 }
 
 fn undecryptable_rows(member: &v1::JobMember) -> Option<Finding> {
-    let rows = member.part.as_ref()?.unopened_rows;
+    let rows = member.part.as_ref()?.undecryptable_rows;
     let text = format!("{rows} values of {} cannot be decrypted", member.name);
-    (rows > 0).then(|| Finding::new(Code::RowsUnopened, &member.name, text))
+    (rows > 0).then(|| Finding::new(Code::RowsUndecryptable, &member.name, text))
 }
 
 /// Checks the cluster id and the age of a backup. The data of the backup is not verified.
@@ -89,7 +89,7 @@ mod tests {
 
     fn job(state: v1::JobState, part: v1::JobPart) -> v1::Job {
         let member = v1::JobMember { name: "n2".into(), part: Some(part), ..Default::default() };
-        v1::Job { state: state.into(), members: vec![member], log_sealed: true, ..Default::default() }
+        v1::Job { state: state.into(), members: vec![member], log_encrypted: true, ..Default::default() }
     }
 
     fn waiting(since_ms: u64) -> v1::JobPart {
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn reports_unreadable_values_during_and_after_a_job() {
-        let part = v1::JobPart { unopened_rows: 3, done: true, ..Default::default() };
+        let part = v1::JobPart { undecryptable_rows: 3, done: true, ..Default::default() };
         for state in [v1::JobState::Running, v1::JobState::Finished] {
             assert_eq!(of_job(&job(state, part.clone()), 0).len(), 1);
         }

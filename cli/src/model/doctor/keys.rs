@@ -5,13 +5,13 @@ use crate::error::{Code, RejectionReason};
 use crate::model::encryption::{EncryptionStatusReport, FindingView, JudgementView};
 
 /// These preflight checks find problems that the rest of `doctor` cannot find.
-const EXTRA_CHECKS: [&str; 4] = ["kek-opens-probe", "file-system", "short-id-unique", "epoch-headroom"];
+const EXTRA_CHECKS: [&str; 4] = ["kek-unwraps-probe", "file-system", "short-id-unique", "epoch-headroom"];
 
 pub fn of_encryption(report: &EncryptionStatusReport) -> Vec<Finding> {
     let mut found: Vec<Finding> = report.warnings().iter().map(Finding::of).collect();
-    let sealed = report.stage.as_deref().is_some_and(|stage| stage != "cleartext");
+    let encrypted = report.stage.as_deref().is_some_and(|stage| stage != "cleartext");
     // If nothing is encrypted, nodes do not need to support encryption.
-    found.retain(|finding| sealed || finding.code != Code::NotCapable);
+    found.retain(|finding| encrypted || finding.code != Code::NotCapable);
     for finding in &mut found {
         specialize_command(report, finding);
     }
@@ -46,15 +46,15 @@ fn incomplete_encryption(report: &EncryptionStatusReport) -> Option<Finding> {
     let text = match stage {
         "cleartext" if capable => "nodes support encryption, but values and log are still plaintext",
         "bootstrapped" => "the cluster has DEKs, but nothing is encrypted yet",
-        "storage-sealed" => "new values are encrypted, but the log contains them in plaintext",
-        "raft-sealed" => "the log is encrypted, but values are plaintext",
-        "new-data-sealed" => {
+        "storage-encrypted" => "new values are encrypted, but the log contains them in plaintext",
+        "raft-encrypted" => "the log is encrypted, but values are plaintext",
+        "new-data-encrypted" => {
             "new data is encrypted; older data can be read from the disks until a rewrite has finished"
         }
         _ => return None,
     };
     let next = report.next.as_deref().unwrap_or_default().replacen("elastickv-admin", "{cli}", 1);
-    Some(Finding::new(Code::NotAllSealed, "cluster", text).with_try(next))
+    Some(Finding::new(Code::NotAllEncrypted, "cluster", text).with_try(next))
 }
 
 /// Converts the results of the preflight checks in `EXTRA_CHECKS` to findings.

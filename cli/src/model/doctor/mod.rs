@@ -216,7 +216,7 @@ mod tests {
     #[test]
     fn only_faults_are_errors() {
         assert!(report(&[Code::MixedBuilds]).problem().is_none());
-        let problem = report(&[Code::StorageFull, Code::KeyNotOpen]).problem().unwrap();
+        let problem = report(&[Code::StorageFull, Code::KeyNotUnwrapped]).problem().unwrap();
         assert_eq!((problem.code(), problem.exit().code()), (Code::PatientIll, 9));
         assert_eq!(problem.blocking().len(), 2);
         let worst = problem.code_to_explain();

@@ -6,8 +6,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 /// The stage in which new values and new log entries are encrypted, but older data may still be plaintext.
-pub const NEW_DATA_SEALED: &str = "new-data-sealed";
-pub const FULLY_SEALED: &str = "fully-sealed";
+pub const NEW_DATA_ENCRYPTED: &str = "new-data-encrypted";
+pub const FULLY_ENCRYPTED: &str = "fully-encrypted";
 
 /// The name of the command that starts this kind of operation.
 pub fn kind_word(raw: i32) -> String {
@@ -46,16 +46,16 @@ pub fn state_word(raw: i32) -> String {
     known.to_owned()
 }
 
-/// The name of the stage. A cluster is "fully-sealed" only after a rewrite has also encrypted the older data.
+/// The name of the stage. A cluster is "fully-encrypted" only after a rewrite has also encrypted the older data.
 pub fn stage_word(stage: &v1::EncryptionStage) -> String {
     use v1::encryption_stage::Name;
     let known = match Name::try_from(stage.name) {
         Ok(Name::Cleartext) => "cleartext",
         Ok(Name::Bootstrapped) => "bootstrapped",
-        Ok(Name::StorageSealed) => "storage-sealed",
-        Ok(Name::RaftSealed) => "raft-sealed",
-        Ok(Name::FullySealed) if stage.rewritten_index.is_none() => NEW_DATA_SEALED,
-        Ok(Name::FullySealed) => FULLY_SEALED,
+        Ok(Name::StorageEncrypted) => "storage-encrypted",
+        Ok(Name::RaftEncrypted) => "raft-encrypted",
+        Ok(Name::FullyEncrypted) if stage.rewritten_index.is_none() => NEW_DATA_ENCRYPTED,
+        Ok(Name::FullyEncrypted) => FULLY_ENCRYPTED,
         Ok(Name::Unspecified) | Err(_) => return format!("stage-{}", stage.name),
     };
     known.to_owned()
@@ -65,10 +65,10 @@ pub fn stage_text(word: &str) -> &str {
     match word {
         "cleartext" => "not encrypted",
         "bootstrapped" => "DEKs created, nothing encrypted",
-        "storage-sealed" => "stage 1 of 3: new values encrypted, log in plaintext",
-        "raft-sealed" => "stage 1 of 3: log encrypted, values in plaintext",
-        NEW_DATA_SEALED => "stage 2 of 3: new data encrypted, older data still readable on disk",
-        FULLY_SEALED => "stage 3 of 3: all data encrypted",
+        "storage-encrypted" => "stage 1 of 3: new values encrypted, log in plaintext",
+        "raft-encrypted" => "stage 1 of 3: log encrypted, values in plaintext",
+        NEW_DATA_ENCRYPTED => "stage 2 of 3: new data encrypted, older data still readable on disk",
+        FULLY_ENCRYPTED => "stage 3 of 3: all data encrypted",
         other => other,
     }
 }
@@ -117,10 +117,10 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_fully_sealed_before_a_rewrite() {
-        let name = v1::encryption_stage::Name::FullySealed.into();
-        assert_eq!(stage_word(&stage(name, None)), NEW_DATA_SEALED);
-        assert_eq!(stage_word(&stage(name, Some(9))), FULLY_SEALED);
+    fn nothing_is_fully_encrypted_before_a_rewrite() {
+        let name = v1::encryption_stage::Name::FullyEncrypted.into();
+        assert_eq!(stage_word(&stage(name, None)), NEW_DATA_ENCRYPTED);
+        assert_eq!(stage_word(&stage(name, Some(9))), FULLY_ENCRYPTED);
     }
 
     #[test]

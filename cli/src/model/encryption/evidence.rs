@@ -60,7 +60,7 @@ pub struct Attestation {
     pub control_index: Option<Decimal>,
     pub fingerprint: Option<String>,
     /// The keys with which the member encrypts new data.
-    pub seals_under: Vec<u32>,
+    pub encrypts_under: Vec<u32>,
 }
 
 /// The output of `scan leak -o json`.
@@ -155,7 +155,7 @@ impl EvidenceReport {
 
 fn attestation(survey: &Survey, member: &EncryptionMember) -> Attestation {
     let entry = survey.member(&member.name).map(|member| &member.entry);
-    let seals = member.keys.iter().filter(|key| key.seal_key).map(|key| key.key_id);
+    let encrypting = member.keys.iter().filter(|key| key.encrypting_key).map(|key| key.key_id);
     Attestation {
         name: member.name.clone(),
         role: member.role,
@@ -168,7 +168,7 @@ fn attestation(survey: &Survey, member: &EncryptionMember) -> Attestation {
         sidecar: member.sidecar,
         control_index: member.control_index,
         fingerprint: member.fingerprint.clone(),
-        seals_under: seals.collect(),
+        encrypts_under: encrypting.collect(),
     }
 }
 

@@ -83,7 +83,7 @@ fn members(members: &[Attestation]) -> Grid<&Attestation> {
         .left("attested", Always, attested)
         .left("stage", Always, |member| Cell::maybe(member.stage.as_ref()))
         .left("encrypts under", Always, |member| {
-            let keys: Vec<String> = member.seals_under.iter().map(u32::to_string).collect();
+            let keys: Vec<String> = member.encrypts_under.iter().map(u32::to_string).collect();
             keys.join(", ")
         })
         .left("sidecar", Always, |member| Cell::maybe(member.sidecar))

@@ -30,7 +30,7 @@ const MAX_FORECAST: Duration = Duration::from_secs(1000 * 365 * 86_400);
 /// Rates that the operator gave.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct GivenRates {
-    pub seals_per_second: Option<f64>,
+    pub encryptions_per_second: Option<f64>,
     pub starts_per_day: Option<f64>,
 }
 
@@ -83,7 +83,7 @@ impl ForecastReport {
         let active = status.keys.iter().filter(|standing| standing.key.state == "active");
         let budgets = active.flat_map(|standing| {
             let usage = KeyUsage { survey, status, standing };
-            [usage.nonces(given.seals_per_second), usage.epochs(given.starts_per_day), usage.age()]
+            [usage.nonces(given.encryptions_per_second), usage.epochs(given.starts_per_day), usage.age()]
         });
         Self {
             cluster_name: status.cluster_name.clone(),
@@ -148,7 +148,7 @@ impl KeyUsage<'_> {
     fn nonces(&self, given: Option<f64>) -> KeyBudget {
         let blank = self.blank("nonces", ROTATION_NONCES);
         let budgets = self.holders().map(|(member, key)| {
-            let used = key.seals.0;
+            let used = key.encryptions.0;
             let counted = self.counted_for(member).filter(|time| *time >= MIN_MEASUREMENT);
             let measured = counted.map(|time| used as f64 / time.as_secs_f64());
             let budget = KeyBudget { member: Some(member.clone()), used: Decimal(used), ..blank.clone() };

@@ -31,7 +31,7 @@ pub struct JobView {
     /// The limit in bytes per second; null if there is none.
     pub rate: Option<Decimal>,
     /// True if no member's log contained plaintext user data when the job finished.
-    pub log_sealed: bool,
+    pub log_encrypted: bool,
     pub members: Vec<JobMemberView>,
 }
 
@@ -41,7 +41,7 @@ pub struct JobMemberView {
     /// The member's current step, such as "counting", "rows" or "locks"; "silent" if the member did not answer.
     pub activity: String,
     pub done: bool,
-    pub log_sealed: bool,
+    pub log_encrypted: bool,
     pub rows: Decimal,
     pub total_rows: Decimal,
     pub bytes: Decimal,
@@ -51,7 +51,7 @@ pub struct JobMemberView {
     /// The current speed in bytes per second.
     pub speed: Decimal,
     pub eta_ms: Option<Millis>,
-    pub unopened_rows: Decimal,
+    pub undecryptable_rows: Decimal,
     pub waiting_for: Option<String>,
 }
 
@@ -76,7 +76,7 @@ impl From<&v1::Job> for JobView {
             begun_at: utc(job.begun_ms),
             begun_index: Decimal(job.begun_index),
             rate: (job.rate > 0).then_some(Decimal(job.rate)),
-            log_sealed: job.log_sealed,
+            log_encrypted: job.log_encrypted,
             members: members.collect(),
         }
     }
@@ -99,7 +99,7 @@ impl From<&v1::JobMember> for JobMemberView {
         Self {
             member: member.name.clone(),
             done: part.done,
-            log_sealed: part.log_sealed,
+            log_encrypted: part.log_encrypted,
             rows: Decimal(part.rows),
             total_rows: Decimal(part.total_rows),
             bytes: Decimal(part.bytes),
@@ -107,7 +107,7 @@ impl From<&v1::JobMember> for JobMemberView {
             per_cent: counted.then_some(share),
             speed: Decimal(part.speed),
             eta_ms: has_eta.then(|| Millis(remaining.saturating_mul(1000) / part.speed)),
-            unopened_rows: Decimal(part.unopened_rows),
+            undecryptable_rows: Decimal(part.undecryptable_rows),
             waiting_for: waiting.or_else(|| silent.then(|| member.silence.clone())),
             activity,
         }
@@ -150,14 +150,17 @@ impl JobView {
     }
 
     pub fn warnings(&self) -> Vec<Warning> {
-        let unopened = self.members.iter().filter(|member| member.unopened_rows.0 > 0).map(|member| {
-            let JobMemberView { member, unopened_rows, .. } = member;
-            let text = format!("{member}: {unopened_rows} values cannot be decrypted, and stay as they are");
-            Warning::new(Code::RowsUnopened, text)
-        });
+        let undecryptable =
+            self.members.iter().filter(|member| member.undecryptable_rows.0 > 0).map(|member| {
+                let JobMemberView { member, undecryptable_rows, .. } = member;
+                let text = format!(
+                    "{member}: {undecryptable_rows} values cannot be decrypted, and stay as they are"
+                );
+                Warning::new(Code::RowsUndecryptable, text)
+            });
         let text = "all values are encrypted, but logs may still contain plaintext";
-        let log_is_plaintext = self.state == "finished" && !self.log_sealed;
-        unopened.chain(log_is_plaintext.then(|| Warning::new(Code::LogStillClear, text))).collect()
+        let log_is_plaintext = self.state == "finished" && !self.log_encrypted;
+        undecryptable.chain(log_is_plaintext.then(|| Warning::new(Code::LogStillClear, text))).collect()
     }
 
     /// The error for a command that stopped waiting before the job finished.
@@ -193,7 +196,7 @@ impl Report for JobReport {
             .right("ETA", IfRoom(1), |member| Cell::maybe(member.eta_ms))
             .left("WAITING FOR", Always, |member| Cell::maybe(member.waiting_for.as_ref()))
             .may_be_cut(24);
-        let ended = match (job.state, job.log_sealed) {
+        let ended = match (job.state, job.log_encrypted) {
             ("finished", true) => "; no log contains plaintext",
             ("finished", false) => "; logs may still contain plaintext",
             _ => "",

@@ -25,7 +25,7 @@ pub struct KeyView {
     pub kek: Option<KekView>,
     pub commitment: String,
     pub writers: Vec<WriterView>,
-    pub last_sealed: Vec<LastSealedView>,
+    pub last_encrypted: Vec<LastEncryptedView>,
     /// The ids of the Raft groups in which new log entries may no longer use this key.
     pub floors: Vec<Decimal>,
 }
@@ -39,7 +39,7 @@ pub struct WriterView {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
-pub struct LastSealedView {
+pub struct LastEncryptedView {
     pub group_id: Decimal,
     pub index: Decimal,
 }
@@ -51,7 +51,7 @@ impl From<&v1::EncryptionKey> for KeyView {
             full_id_hex: full_id_text(writer.full_node_id),
             local_epoch: writer.local_epoch,
         });
-        let last_sealed = |last: &v1::LastSealed| LastSealedView {
+        let last_encrypted = |last: &v1::LastEncrypted| LastEncryptedView {
             group_id: Decimal(last.group_id),
             index: Decimal(last.index),
         };
@@ -67,7 +67,7 @@ impl From<&v1::EncryptionKey> for KeyView {
             kek: key.kek.as_ref().map(KekView::from),
             commitment: hex::encode(&key.commitment),
             writers: writers.collect(),
-            last_sealed: key.last_sealed.iter().map(last_sealed).collect(),
+            last_encrypted: key.last_encrypted.iter().map(last_encrypted).collect(),
             floors: key.floors.iter().copied().map(Decimal).collect(),
         }
     }
@@ -143,7 +143,7 @@ impl Report for KeyReport {
             Some(("wrapped by", key.kek.as_ref().map_or("none (retired)".to_owned(), KekView::to_string))),
             Some(("commitment", key.commitment.clone())),
         ];
-        let last_entries = key.last_sealed.iter().map(|last| {
+        let last_entries = key.last_encrypted.iter().map(|last| {
             let floor = if key.floors.contains(&last.group_id) { ", no new entries accepted" } else { "" };
             format!("last entry  group {} at index {}{floor}", last.group_id, last.index)
         });

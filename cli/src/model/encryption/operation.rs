@@ -423,9 +423,9 @@ mod tests {
         let waiting =
             vec![v1::Waiting { member: "n3".into(), message: "no key".into(), ..Default::default() }];
         let running =
-            v1::Operation { phase: "open".into(), waiting, ..operation(v1::OperationState::Running) };
+            v1::Operation { phase: "unwrap".into(), waiting, ..operation(v1::OperationState::Running) };
         let view = OperationView::from(&running);
-        assert_eq!(view.progress(), "rotate-dek: open; waiting for n3: no key");
+        assert_eq!(view.progress(), "rotate-dek: unwrap; waiting for n3: no key");
         assert_eq!(view.problem("again").unwrap().blocking().len(), 1);
     }
 }

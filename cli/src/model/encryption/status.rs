@@ -11,7 +11,7 @@ use elastickv_types::GroupId;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::enum_names::{KekView, NEW_DATA_SEALED, purpose_word, stage_word};
+use super::enum_names::{KekView, NEW_DATA_ENCRYPTED, purpose_word, stage_word};
 use super::operation::WaitingView;
 use super::{KeyView, OperationView, Verification, key_hex};
 use crate::client::{RpcFailure, Survey, SurveyedMember};
@@ -101,12 +101,12 @@ pub struct MemberKeyView {
     pub key_id: u32,
     pub key_hex: String,
     pub purpose: String,
-    pub open: bool,
+    pub unwrapped: bool,
     pub closed_because: Option<String>,
     pub local_epoch: u32,
     pub registered_epoch: Option<u32>,
-    pub seals: Decimal,
-    pub seal_key: bool,
+    pub encryptions: Decimal,
+    pub encrypting_key: bool,
 }
 
 /// A key, and how the members use it.
@@ -115,10 +115,10 @@ pub struct KeyStanding {
     #[serde(flatten)]
     pub key: KeyView,
     /// The highest number of encryptions with this key on any one node. A node resets its count when it restarts.
-    pub most_seals: Decimal,
+    pub most_encryptions: Decimal,
     pub nonce_budget: Decimal,
-    pub open_on: usize,
-    pub sealing_on: usize,
+    pub unwrapped_on: usize,
+    pub encrypting_on: usize,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
@@ -146,16 +146,16 @@ impl EncryptionStatusReport {
         let answers = || replies.values().filter_map(|reply| reply.as_ref().ok()?.facts.as_ref());
         let clear_rows = stage.is_some_and(|stage| answers().any(|facts| found_clear_rows(facts, stage)));
         let stage_name = stage.map(|stage| match clear_rows {
-            true => NEW_DATA_SEALED.to_owned(),
+            true => NEW_DATA_ENCRYPTED.to_owned(),
             false => stage_word(stage),
         });
         let next = stage_name.as_deref().and_then(|name| match name {
-            NEW_DATA_SEALED if clear_rows => Some("elastickv-admin encryption status --verify"),
-            NEW_DATA_SEALED => Some(next_of_rewrite(answers().filter_map(|facts| facts.rewrite.as_ref()))),
-            "cleartext" | "bootstrapped" | "raft-sealed" => {
+            NEW_DATA_ENCRYPTED if clear_rows => Some("elastickv-admin encryption status --verify"),
+            NEW_DATA_ENCRYPTED => Some(next_of_rewrite(answers().filter_map(|facts| facts.rewrite.as_ref()))),
+            "cleartext" | "bootstrapped" | "raft-encrypted" => {
                 Some("elastickv-admin encryption enable-storage-envelope")
             }
-            "storage-sealed" => Some("elastickv-admin encryption enable-raft-envelope"),
+            "storage-encrypted" => Some("elastickv-admin encryption enable-raft-envelope"),
             _ => None,
         });
         Self {
@@ -238,7 +238,8 @@ fn found_clear_rows(facts: &v1::MemberFacts, stage: &v1::EncryptionStage) -> boo
     counts.any(|(group_id, count)| {
         // The count of a data group has no index that could be compared with the end of the rewrite.
         let is_data_group = group_id > GroupId::CONTROL.get();
-        count.clear_rows > 0 && if is_data_group { count.sealed_only } else { count.begun_index >= rewritten }
+        count.clear_rows > 0
+            && if is_data_group { count.encrypted_only } else { count.begun_index >= rewritten }
     })
 }
 
@@ -246,7 +247,7 @@ fn found_clear_rows(facts: &v1::MemberFacts, stage: &v1::EncryptionStage) -> boo
 fn next_of_rewrite<'a>(parts: impl Iterator<Item = &'a v1::JobPart>) -> &'static str {
     // If a member is done and its log has no plaintext, the leader may not have recorded the result yet. Keep this
     // member in the list, so that the hint suggests waiting instead of a new rewrite.
-    let unfinished = |part: &&v1::JobPart| part.activity != "cancelled" && (!part.done || part.log_sealed);
+    let unfinished = |part: &&v1::JobPart| part.activity != "cancelled" && (!part.done || part.log_encrypted);
     let activities: Vec<&str> = parts.filter(unfinished).map(|part| part.activity.as_str()).collect();
     match activities.contains(&"paused") {
         _ if activities.is_empty() => "elastickv-admin encryption rewrite",
@@ -285,7 +286,7 @@ fn with_facts(base: EncryptionMember, facts: &v1::MemberFacts) -> EncryptionMemb
         (true, None) => Some("no KEK"),
         (true, Some(_)) => None,
     };
-    let sealing = facts.keys.iter().filter(|key| key.seal_key).map(|key| key.local_epoch);
+    let encrypting = facts.keys.iter().filter(|key| key.encrypting_key).map(|key| key.local_epoch);
     EncryptionMember {
         capable: Some(because.is_none()),
         incapable_because: because,
@@ -297,7 +298,7 @@ fn with_facts(base: EncryptionMember, facts: &v1::MemberFacts) -> EncryptionMemb
         sidecar_index: facts.sidecar_present.then_some(Decimal(facts.sidecar_index)),
         control_index: facts.control_index.map(Decimal),
         fingerprint: facts.control_index.map(|_| hex::encode(&facts.fingerprint)),
-        local_epoch: sealing.max(),
+        local_epoch: encrypting.max(),
         keys: facts.keys.iter().map(member_key).collect(),
         waits_for_keys: facts.groups.iter().filter_map(|group| group.waits_for_key).collect(),
         ..base
@@ -314,17 +315,17 @@ fn sidecar(facts: &v1::MemberFacts) -> &'static str {
 }
 
 fn member_key(key: &v1::MemberKey) -> MemberKeyView {
-    let reason = key.closed_by.as_ref().filter(|_| !key.open);
+    let reason = key.closed_by.as_ref().filter(|_| !key.unwrapped);
     MemberKeyView {
         key_id: key.key_id,
         key_hex: key_hex(key.key_id),
         purpose: purpose_word(key.purpose),
-        open: key.open,
+        unwrapped: key.unwrapped,
         closed_because: reason.map(|reason| non_empty(&reason.message).unwrap_or(reason.name.clone())),
         local_epoch: key.local_epoch,
         registered_epoch: key.registered_epoch,
-        seals: Decimal(key.seals),
-        seal_key: key.seal_key,
+        encryptions: Decimal(key.encryptions),
+        encrypting_key: key.encrypting_key,
     }
 }
 
@@ -332,10 +333,10 @@ fn standing(key: &v1::EncryptionKey, members: &[EncryptionMember]) -> KeyStandin
     let held: Vec<&MemberKeyView> = members.iter().filter_map(|member| member.key(key.key_id)).collect();
     KeyStanding {
         key: KeyView::from(key),
-        most_seals: Decimal(held.iter().map(|held| held.seals.0).max().unwrap_or(0)),
+        most_encryptions: Decimal(held.iter().map(|held| held.encryptions.0).max().unwrap_or(0)),
         nonce_budget: Decimal(NONCE_BUDGET),
-        open_on: held.iter().filter(|held| held.open).count(),
-        sealing_on: held.iter().filter(|held| held.seal_key).count(),
+        unwrapped_on: held.iter().filter(|held| held.unwrapped).count(),
+        encrypting_on: held.iter().filter(|held| held.encrypting_key).count(),
     }
 }
 
@@ -345,10 +346,10 @@ mod tests {
 
     #[test]
     fn suggests_how_to_continue_a_rewrite() {
-        let part = |activity: &str, done, log_sealed| v1::JobPart {
+        let part = |activity: &str, done, log_encrypted| v1::JobPart {
             activity: activity.to_owned(),
             done,
-            log_sealed,
+            log_encrypted,
             ..v1::JobPart::default()
         };
         let next = |parts: &[v1::JobPart]| {

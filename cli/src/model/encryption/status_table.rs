@@ -80,7 +80,7 @@ impl EncryptionStatusReport {
             .left("KEK LAST SUCCESS", Wide, |member| Cell::maybe(member.kek_last_success_at.as_ref()))
             .left("STAGE", Wide, |member| Cell::maybe(member.stage.as_ref()))
             .left("ENCRYPTS UNDER", Wide, |member| {
-                let keys = member.keys.iter().filter(|key| key.seal_key);
+                let keys = member.keys.iter().filter(|key| key.encrypting_key);
                 let keys: Vec<String> = keys.map(|key| key.key_id.to_string()).collect();
                 Cell::maybe(non_empty(&keys.join(", ")))
             })
@@ -95,12 +95,12 @@ impl EncryptionStatusReport {
             .left("STATE", Always, |standing| standing.key.state_cell())
             .left("CREATED", IfRoom(2), |standing| standing.key.created_text())
             .left("NONCE BUDGET", IfRoom(1), budget_cell)
-            .left("OPEN ON", IfRoom(3), |standing| {
-                let missing = standing.open_on < members && standing.key.state != "retired";
+            .left("UNWRAPPED", IfRoom(3), |standing| {
+                let missing = standing.unwrapped_on < members && standing.key.state != "retired";
                 let tone = if missing { Tone::Warn } else { Tone::Plain };
-                Cell::new(tone, format!("{}/{members}", standing.open_on))
+                Cell::new(tone, format!("{}/{members}", standing.unwrapped_on))
             })
-            .left("ACTIVE ON", Wide, |standing| format!("{}/{members}", standing.sealing_on))
+            .left("ACTIVE ON", Wide, |standing| format!("{}/{members}", standing.encrypting_on))
             .left("HEX", Wide, |standing| &standing.key.key_hex)
             .left("KEK", Wide, |standing| Cell::maybe(standing.key.kek.as_ref()))
     }
@@ -150,6 +150,6 @@ fn budget_cell(standing: &KeyStanding) -> Cell {
     if matches!(standing.key.state.as_str(), "closed" | "retired") {
         return "closed".into();
     }
-    let tone = if standing.most_seals.0 >= ROTATION_NONCES { Tone::Warn } else { Tone::Plain };
-    Cell::new(tone, percent_text(standing.most_seals.0, NONCE_BUDGET))
+    let tone = if standing.most_encryptions.0 >= ROTATION_NONCES { Tone::Warn } else { Tone::Plain };
+    Cell::new(tone, percent_text(standing.most_encryptions.0, NONCE_BUDGET))
 }

@@ -18,7 +18,7 @@ impl EncryptionStatusReport {
         found.extend(different_values(Code::KeksDiffer, "members use different KEKs", keks));
         for standing in self.keys.iter().filter(|standing| standing.key.state == "active") {
             let (id, purpose) = (standing.key.key_id, &standing.key.purpose);
-            if standing.most_seals.0 >= ROTATION_NONCES {
+            if standing.most_encryptions.0 >= ROTATION_NONCES {
                 let text = format!("a node has used most of its nonces under {purpose} DEK {id}");
                 found.push(Warning::new(Code::NonceBudgetLow, text).about(format!("key {id}")));
             }
@@ -54,13 +54,14 @@ fn member_warnings(member: &EncryptionMember) -> Vec<(Code, String)> {
         Some("missing") => found.push((Code::SidecarMissing, format!("{name} has no sidecar"))),
         _ => {}
     }
-    for key in member.keys.iter().filter(|key| !key.open) {
+    for key in member.keys.iter().filter(|key| !key.unwrapped) {
         let because = key.closed_because.as_deref().unwrap_or("it is being unwrapped");
-        found.push((Code::KeyNotOpen, format!("{name} has not unwrapped DEK {}: {because}", key.key_id)));
+        found
+            .push((Code::KeyNotUnwrapped, format!("{name} has not unwrapped DEK {}: {because}", key.key_id)));
     }
     for key in &member.waits_for_keys {
         let text = format!("{name} has stopped applying its log and waits for DEK {key}");
-        found.push((Code::KeyNotOpen, text));
+        found.push((Code::KeyNotUnwrapped, text));
     }
     if member.local_epoch.is_some_and(|epoch| epoch > u32::from(LocalEpoch::WARN_ABOVE.get())) {
         found.push((

@@ -20,9 +20,9 @@ pub type MemberCounts = BTreeMap<String, Result<v1::Count, String>>;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct Verification {
     /// True if a rewrite has encrypted all rows. Any plaintext row is then an error.
-    pub sealed_before: bool,
+    pub encrypted_before: bool,
     /// The key that the last finished rewrite used; null if no rewrite has finished. No row should use an older key.
-    pub sealed_under: Option<u32>,
+    pub encrypted_under: Option<u32>,
     pub members: Vec<VerifiedMember>,
 }
 
@@ -39,7 +39,7 @@ pub struct VerifiedMember {
     pub findings: Vec<String>,
     /// True if a rewrite has encrypted all rows of this member. Any plaintext row is then an error.
     #[serde(skip)]
-    was_sealed: bool,
+    was_encrypted: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
@@ -56,7 +56,7 @@ struct ExpectedKeys<'a> {
     /// The state and the creation index of each key.
     keys: BTreeMap<u32, (&'a str, u64)>,
     /// The key of the last rewrite, if it has finished.
-    sealed_under: Option<u32>,
+    encrypted_under: Option<u32>,
 }
 
 impl<'a> ExpectedKeys<'a> {
@@ -68,18 +68,19 @@ impl<'a> ExpectedKeys<'a> {
     /// Whether this key is older than the key of the last rewrite. If so, no row should use this key.
     fn should_be_rewritten(&self, key: u32) -> bool {
         let created = |key: u32| self.keys.get(&key).map(|(_, created)| *created);
-        let older = created(key).zip(self.sealed_under.and_then(created)).is_some_and(|(key, new)| key < new);
+        let older =
+            created(key).zip(self.encrypted_under.and_then(created)).is_some_and(|(key, new)| key < new);
         older && matches!(self.state(key), Some("retiring" | "closed"))
     }
 }
 
 impl Verification {
-    pub fn of(status: &EncryptionStatusReport, counts: &MemberCounts, sealed_under: Option<u32>) -> Self {
+    pub fn of(status: &EncryptionStatusReport, counts: &MemberCounts, encrypted_under: Option<u32>) -> Self {
         let keys = status.keys.iter().map(|standing| &standing.key);
         let keys = keys.map(|key| (key.key_id, (key.state.as_str(), key.created_index.0)));
-        let expected = ExpectedKeys { keys: keys.collect(), sealed_under };
+        let expected = ExpectedKeys { keys: keys.collect(), encrypted_under };
         let members = counts.iter().map(|(name, count)| member(name, count, &expected));
-        Self { sealed_before: sealed_under.is_some(), sealed_under, members: members.collect() }
+        Self { encrypted_before: encrypted_under.is_some(), encrypted_under, members: members.collect() }
     }
 
     pub fn problem(&self) -> Option<CliError> {
@@ -95,11 +96,11 @@ impl Verification {
         let error = CliError::new(Code::ClearRowsFound, texts.join("; ")).blocked_by(found);
         // A correct node never writes plaintext rows after a rewrite. So a member with such rows is faulty. Another
         // rewrite would not help.
-        let affected = self.members.iter().find(|row| row.was_sealed && row.clear_rows.0 > 0);
+        let affected = self.members.iter().find(|row| row.was_encrypted && row.clear_rows.0 > 0);
         Some(match affected.map(|row| &row.member) {
             Some(name) => {
                 let hint = format!("keep a copy of {name}'s files, then: {{cli}} cluster remove {name}");
-                error.hint(hint).caused_by(Code::UnsealedRow)
+                error.hint(hint).caused_by(Code::PlaintextRow)
             }
             None => error,
         })
@@ -114,10 +115,10 @@ impl Verification {
     }
 
     pub fn warnings(&self) -> Vec<Warning> {
-        let clear = self.members.iter().filter(|row| row.clear_rows.0 > 0 && !row.was_sealed);
+        let clear = self.members.iter().filter(|row| row.clear_rows.0 > 0 && !row.was_encrypted);
         let warning = |VerifiedMember { member, clear_rows, .. }: &VerifiedMember| {
             let text = format!("{member} has {clear_rows} plaintext values; a rewrite encrypts them");
-            Warning::new(Code::NotAllSealed, text)
+            Warning::new(Code::NotAllEncrypted, text)
         };
         clear.map(warning).collect()
     }
@@ -149,9 +150,9 @@ fn member(name: &str, count: &Result<v1::Count, String>, expected: &ExpectedKeys
     };
     let keys: Vec<VerifiedKey> = count.keys.iter().map(key).collect();
     let mut findings = Vec::new();
-    // Even if the last rewrite did not finish, an earlier rewrite may have encrypted all rows (`sealed_only`).
-    let was_sealed = expected.sealed_under.is_some() || count.sealed_only;
-    if count.clear_rows > 0 && was_sealed {
+    // Even if the last rewrite did not finish, an earlier rewrite may have encrypted all rows (`encrypted_only`).
+    let was_encrypted = expected.encrypted_under.is_some() || count.encrypted_only;
+    if count.clear_rows > 0 && was_encrypted {
         findings.push(format!("{} plaintext values after a rewrite", count.clear_rows));
     }
     for VerifiedKey { rows, key_id, .. } in keys.iter().filter(|key| key.state.is_none()) {
@@ -173,7 +174,7 @@ fn member(name: &str, count: &Result<v1::Count, String>, expected: &ExpectedKeys
         keys,
         took_ms: Millis(count.took_ms),
         findings,
-        was_sealed,
+        was_encrypted,
     }
 }
 
@@ -185,7 +186,7 @@ mod tests {
     fn reports_plaintext_rows_and_rows_with_unexpected_keys() {
         let held = |id: u32, state: &'static str| (id, (state, u64::from(id)));
         let keys = [held(5, "retiring"), held(6, "closed"), held(7, "active"), held(8, "retired")];
-        let expected = |sealed_under| ExpectedKeys { keys: keys.into(), sealed_under };
+        let expected = |encrypted_under| ExpectedKeys { keys: keys.into(), encrypted_under };
         let count = |clear_rows, keys: &[(u32, u64)], malformed_rows| {
             let keys = keys.iter().map(|(key_id, rows)| v1::KeyCount { key_id: *key_id, rows: *rows });
             Ok(v1::Count { clear_rows, keys: keys.collect(), malformed_rows, ..v1::Count::default() })
@@ -198,15 +199,15 @@ mod tests {
         let replaced = || count(0, &[(5, 1), (6, 1), (7, 1)], 0);
         assert_eq!((found(replaced(), no), found(replaced(), yes)), (0, 2));
         assert_eq!(found(replaced(), Some(6)), 1, "a rotation came after the rewrite");
-        let after_another = Ok(v1::Count { clear_rows: 3, sealed_only: true, ..v1::Count::default() });
+        let after_another = Ok(v1::Count { clear_rows: 3, encrypted_only: true, ..v1::Count::default() });
         assert_eq!(found(after_another, no), 1, "a later rewrite was cancelled");
         let members = vec![member("n1", &count(3, &[], 0), &expected(yes))];
-        let verification = Verification { sealed_before: true, sealed_under: yes, members };
+        let verification = Verification { encrypted_before: true, encrypted_under: yes, members };
         let problem = verification.problem().unwrap();
-        assert_eq!((problem.exit().code(), problem.code_to_explain()), (9, Code::UnsealedRow));
+        assert_eq!((problem.exit().code(), problem.code_to_explain()), (9, Code::PlaintextRow));
         let members = vec![member("n1", &count(3, &[], 0), &expected(no))];
-        let verification = Verification { sealed_before: false, sealed_under: no, members };
+        let verification = Verification { encrypted_before: false, encrypted_under: no, members };
         let codes: Vec<Code> = verification.warnings().iter().map(|warning| warning.code).collect();
-        assert_eq!((verification.problem(), codes), (None, vec![Code::NotAllSealed]));
+        assert_eq!((verification.problem(), codes), (None, vec![Code::NotAllEncrypted]));
     }
 }

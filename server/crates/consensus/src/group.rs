@@ -255,7 +255,7 @@ impl GroupHandle {
         }
     }
 
-    /// The locks of two-phase transactions in the applied state.
+    /// The locks of locking transactions in the applied state.
     pub fn locked(&self) -> LockStatistics {
         self.inner.replica.locked()
     }
@@ -351,7 +351,7 @@ impl GroupHandle {
         StoredRequests { keyspaces, generation }.get(&*read.view, request)
     }
 
-    /// How a two-phase transaction has ended, if that is still stored.
+    /// How a locking transaction has ended, if that is still stored.
     pub fn transaction_outcome(
         &self,
         read: &ReadView,

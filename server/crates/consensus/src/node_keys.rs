@@ -11,11 +11,11 @@ use bytes::{Bytes, BytesMut};
 use elastickv_crypto::{
     Compression, CryptoError, ENVELOPE_OVERHEAD_BYTES, EntryContext, EnvelopeHeader, Raft, Storage,
 };
-use elastickv_fsm::{Command, ControlState, GroupState, KeyRow, encode_payload, encode_sealed};
+use elastickv_fsm::{Command, ControlState, GroupState, KeyRow, encode_encrypted, encode_payload};
 use elastickv_keyring::{
     KeyAndNonce, KeyLookupError, KeyState, KeyTable, KeyTableEntry, KeyringError, Keystore, RegisteredEpoch,
 };
-use elastickv_mvcc::{CleartextSealer, EncryptingSealer, SealedOnly, SharedSealer};
+use elastickv_mvcc::{CleartextCipher, EncryptedOnly, KeystoreCipher, SharedRowCipher};
 use elastickv_types::{ClusterId, FullNodeId, GroupId, KeyId, LogIndex, Purpose};
 
 /// The keys of a node. Empty if the node was started without encryption.
@@ -63,9 +63,9 @@ impl NodeKeysError {
     /// Returns the lookup error if a key is only temporarily unavailable on this node.
     pub fn waits_for(&self) -> Option<KeyLookupError> {
         match self {
-            NodeKeysError::Key(key @ (KeyLookupError::NotOpen { .. } | KeyLookupError::NoSealKey { .. })) => {
-                Some(*key)
-            }
+            NodeKeysError::Key(
+                key @ (KeyLookupError::NotUnwrapped { .. } | KeyLookupError::NoEncryptingKey { .. }),
+            ) => Some(*key),
             _ => None,
         }
     }
@@ -103,15 +103,15 @@ impl NodeKeys {
         self.store()?.keyring().version()
     }
 
-    /// Returns a sealer, which encrypts and decrypts the rows of one group. While `sealed_only` is set, the sealer
+    /// Returns a cipher, which encrypts and decrypts the rows of one group. While `encrypted_only` is set, the cipher
     /// treats a plaintext row as an error.
-    pub fn sealer(&self, sealed_only: SealedOnly) -> SharedSealer {
+    pub fn cipher(&self, encrypted_only: EncryptedOnly) -> SharedRowCipher {
         match &self.0 {
             Some(enabled) => Arc::new(
-                EncryptingSealer::new(enabled.store.clone(), sealed_only)
+                KeystoreCipher::new(enabled.store.clone(), encrypted_only)
                     .with_compression(enabled.compression),
             ),
-            None => Arc::new(CleartextSealer),
+            None => Arc::new(CleartextCipher),
         }
     }
 
@@ -121,63 +121,72 @@ impl NodeKeys {
     }
 
     /// Encodes a command as the payload of a log entry.
-    pub fn payload(&self, group: GroupId, command: &Command, sealed: bool) -> Result<Bytes, NodeKeysError> {
-        if !sealed {
+    pub fn payload(
+        &self,
+        group: GroupId,
+        command: &Command,
+        encrypted: bool,
+    ) -> Result<Bytes, NodeKeysError> {
+        if !encrypted {
             return Ok(encode_payload(command));
         }
         let KeyAndNonce { dek, nonce } = self.enabled()?.store.key_and_nonce::<Raft>()?;
-        let seal = |out: &mut BytesMut, put: &mut dyn FnMut(&mut BytesMut)| {
-            Ok(dek.seal(nonce, EntryContext { group }, out, put)?)
+        let encrypt = |out: &mut BytesMut, put: &mut dyn FnMut(&mut BytesMut)| {
+            Ok(dek.encrypt(nonce, EntryContext { group }, out, put)?)
         };
-        encode_sealed(command, ENVELOPE_OVERHEAD_BYTES, seal)
+        encode_encrypted(command, ENVELOPE_OVERHEAD_BYTES, encrypt)
     }
 
     /// Decrypts a log entry, and returns its command.
-    pub fn open(&self, group: GroupId, envelope: &Bytes) -> Result<Bytes, NodeKeysError> {
-        let opened = self.open_entry(group, envelope);
-        if let (Some(enabled), Err(error)) = (&self.0, &opened) {
+    pub fn decrypt(&self, group: GroupId, envelope: &Bytes) -> Result<Bytes, NodeKeysError> {
+        let decrypted = self.decrypt_entry(group, envelope);
+        if let (Some(enabled), Err(error)) = (&self.0, &decrypted) {
             match error {
                 NodeKeysError::Key(lookup) => enabled.store.failures().record_lookup_error(lookup),
                 NodeKeysError::Envelope(error) => enabled.store.failures().record_crypto_error(error),
                 _ => {}
             }
         }
-        opened
+        decrypted
     }
 
-    fn open_entry(&self, group: GroupId, envelope: &Bytes) -> Result<Bytes, NodeKeysError> {
+    fn decrypt_entry(&self, group: GroupId, envelope: &Bytes) -> Result<Bytes, NodeKeysError> {
         let key = Self::key_id_of(envelope)?;
         let keyring = self.enabled()?.store.keyring();
         let dek = keyring.key::<Raft>(key).map_err(|error| match error {
             // A data group can be ahead of the control group, which has yet to deliver the key.
             KeyLookupError::Unknown { key, purpose } if group != GroupId::CONTROL => {
-                KeyLookupError::NotOpen { key, purpose }
+                KeyLookupError::NotUnwrapped { key, purpose }
             }
             other => other,
         })?;
         let mut command = BytesMut::with_capacity(envelope.len());
-        dek.open(EntryContext { group }, envelope, &mut command)?;
+        dek.decrypt(EntryContext { group }, envelope, &mut command)?;
         Ok(command.freeze())
     }
 
     /// Fails if rows must be encrypted and no key is available to encrypt them.
-    pub fn can_seal_rows(&self) -> Result<(), NodeKeysError> {
+    pub fn can_encrypt_rows(&self) -> Result<(), NodeKeysError> {
         let Some(enabled) = &self.0 else { return Ok(()) };
         let keyring = enabled.store.keyring();
-        match enabled.store.seals_rows() && keyring.seal_key(Purpose::Storage).is_none() {
-            true => Err(KeyLookupError::NoSealKey { purpose: Purpose::Storage }.into()),
+        match enabled.store.encrypts_rows() && keyring.encrypting_key(Purpose::Storage).is_none() {
+            true => Err(KeyLookupError::NoEncryptingKey { purpose: Purpose::Storage }.into()),
             false => Ok(()),
         }
     }
 
     /// Whether this node has the keys that it needs to encrypt new data. Without these keys, the node cannot propose
     /// anything.
-    pub fn can_seal(&self, state: &GroupState) -> bool {
+    pub fn can_encrypt(&self, state: &GroupState) -> bool {
         let Some(enabled) = &self.0 else { return true };
-        let sealed =
-            [(Purpose::Storage, enabled.store.seals_rows()), (Purpose::Raft, state.raft.cutover.is_some())];
+        let encrypted = [
+            (Purpose::Storage, enabled.store.encrypts_rows()),
+            (Purpose::Raft, state.raft.cutover.is_some()),
+        ];
         let keyring = enabled.store.keyring();
-        sealed.into_iter().all(|(purpose, sealed)| !sealed || keyring.seal_key(purpose).is_some())
+        encrypted
+            .into_iter()
+            .all(|(purpose, encrypted)| !encrypted || keyring.encrypting_key(purpose).is_some())
     }
 
     /// Copies the keys, the encryption stage and the cutover from `state` to the sidecar. The cutover of a data group

@@ -191,7 +191,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let peers = self.peers.clone();
         let is_listed = snapshot.meta.last_membership.get_node(&self.member.id().get()) == Some(&self.member);
-        if !is_listed && (peers.group != GroupId::CONTROL || peers.replica.applied().state.is_sealed()) {
+        if !is_listed && (peers.group != GroupId::CONTROL || peers.replica.applied().state.is_encrypted()) {
             peers.snapshot_wanted.notify_one();
             return Err(snapshot_error(
                 "the snapshot is older than the registration of this member; a newer one is sent next",

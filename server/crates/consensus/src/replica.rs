@@ -20,7 +20,7 @@ use elastickv_fsm::{
     MembershipRecord, PerformError, drop_other_tables, read_applied, read_membership, read_tables,
 };
 use elastickv_keyring::KeyLookupError;
-use elastickv_mvcc::{AddedRows, RecentChanges, RowLatch, SealedOnly, SharedSealer};
+use elastickv_mvcc::{AddedRows, EncryptedOnly, RecentChanges, RowLatch, SharedRowCipher};
 use elastickv_sys::clock::{MonotonicTime, SharedClock};
 use elastickv_sys::task;
 use elastickv_types::{FullNodeId, GroupId, LogIndex, Purpose, Timestamp};
@@ -31,7 +31,7 @@ use crate::node_keys::{NodeKeys, NodeKeysError};
 use gc::GcProgress;
 use key_version::KeyVersions;
 use open_reads::{Era, OpenReads};
-use rewrite::{RECORD, RunningCompaction, read_sealed_only};
+use rewrite::{RECORD, RunningCompaction, read_encrypted_only};
 
 pub use gc::GcStepResult;
 pub use rewrite::{
@@ -62,7 +62,7 @@ pub struct ReadView {
     pub view: Arc<dyn View>,
     pub rows: KeyspaceName,
     pub applied: AppliedState,
-    pub sealer: SharedSealer,
+    pub cipher: SharedRowCipher,
     #[expect(dead_code, reason = "only kept alive")]
     era: Era,
 }
@@ -93,7 +93,7 @@ pub struct Replica {
     pub(crate) keyspaces: GroupKeyspaces,
     pub(crate) engine: SharedEngine,
     pub(crate) keys: NodeKeys,
-    pub(crate) sealer: SharedSealer,
+    pub(crate) cipher: SharedRowCipher,
     pub(crate) clock: SharedClock,
     /// This latch is held by every task that changes existing rows: garbage collection, rewrite and snapshot
     /// installation.
@@ -109,7 +109,7 @@ pub struct Replica {
     key_versions: Mutex<KeyVersions>,
     pub(crate) recent_changes: RecentChanges,
     /// Whether all rows of the current generation are known to be encrypted.
-    sealed_only: SealedOnly,
+    encrypted_only: EncryptedOnly,
     /// Readers take the read lock to open a view. Writers take the write lock to change the state and the rows
     /// together.
     state: RwLock<AppliedState>,
@@ -150,8 +150,8 @@ impl Replica {
         let membership = read_membership(&*view, &keyspaces)?;
         let gc_progress = GcProgress::read(&*view, &keyspaces, applied.generation, applied.state.oldest)?;
         let rewrite_progress = RewriteProgress::read(&*view, &keyspaces, applied.generation)?;
-        let sealed_only = SealedOnly::default();
-        sealed_only.set(read_sealed_only(&*view, &keyspaces, applied.generation)?);
+        let encrypted_only = EncryptedOnly::default();
+        encrypted_only.set(read_encrypted_only(&*view, &keyspaces, applied.generation)?);
         drop(view);
         engine.create_keyspace(&keyspaces.rows(applied.generation))?;
         engine.create_keyspace(&keyspaces.locks(applied.generation))?;
@@ -163,7 +163,7 @@ impl Replica {
             group,
             keyspaces,
             engine,
-            sealer: keys.sealer(sealed_only.clone()),
+            cipher: keys.cipher(encrypted_only.clone()),
             keys,
             clock,
             latch: RowLatch::default(),
@@ -175,7 +175,7 @@ impl Replica {
             open_reads: OpenReads::default(),
             key_versions: Mutex::new(KeyVersions { batch: None, generation }),
             recent_changes: RecentChanges::new(applied.state.last_commit_ts, RECENT_CHANGES_BYTES),
-            sealed_only,
+            encrypted_only,
             published: Mutex::new(applied.clone()),
             locked: Mutex::new(tables.locks.statistics()),
             tables: Mutex::new(Some(tables)),
@@ -223,7 +223,7 @@ impl Replica {
         let applied = self.state.read();
         let view = self.engine.view()?;
         let rows = self.keyspaces.rows(applied.generation);
-        Ok(ReadView { view, rows, applied: applied.clone(), sealer: self.sealer.clone(), era })
+        Ok(ReadView { view, rows, applied: applied.clone(), cipher: self.cipher.clone(), era })
     }
 
     /// A view, and the membership that is stored in that view.
@@ -234,7 +234,7 @@ impl Replica {
     }
 
     fn store(&self) -> GroupStore<'_> {
-        GroupStore { keyspaces: &self.keyspaces, engine: &*self.engine, sealer: &*self.sealer }
+        GroupStore { keyspaces: &self.keyspaces, engine: &*self.engine, cipher: &*self.cipher }
     }
 
     /// Stores and activates the keys of a state that is not applied yet. Using the keys early is safe for two reasons.
@@ -261,7 +261,7 @@ impl Replica {
         batch.set_membership(&membership);
         let ready = batch.finish();
         // The new rows may contain plaintext.
-        self.sealed_only.set(false);
+        self.encrypted_only.set(false);
         *self.uncounted_until.lock() = ready.applied.state.last_commit_ts;
         self.write(ready.batch, ready.applied, Some(membership))?;
         self.return_tables(ready.tables);
@@ -336,7 +336,7 @@ impl Replica {
     /// Whether new rows are still encrypted with a replaced key, because this node has not unwrapped the active key
     /// yet.
     pub(crate) fn uses_replaced_key(&self) -> bool {
-        self.keys.store().is_some_and(|store| store.seals_rows()) && self.rewrite_key().is_none()
+        self.keys.store().is_some_and(|store| store.encrypts_rows()) && self.rewrite_key().is_none()
     }
 
     /// Like [`Self::write`], for rows that were encrypted with a replaced key. A running rewrite job could miss these

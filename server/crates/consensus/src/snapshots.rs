@@ -333,7 +333,7 @@ impl Snapshots {
         while let Some(section) = reader.next_section()? {
             let (SnapshotSection::Rows(rows) | SnapshotSection::Locks(rows)) = section else { continue };
             for (key, value) in rows {
-                if let Err(error) = replica.sealer.open(&key, value) {
+                if let Err(error) = replica.cipher.decrypt(&key, value) {
                     return Err(explain_damage(replica, &key, error, path, reader.offset())?);
                 }
             }
@@ -390,7 +390,7 @@ fn explain_damage(
         Ok(row) => (format!("{row:?}"), read.rows.clone()),
         Err(_) => ("a lock".to_owned(), replica.keyspaces.locks(read.applied.generation)),
     };
-    let opened = read.view.get(&keyspace, key)?.map(|value| read.sealer.open(key, value));
+    let opened = read.view.get(&keyspace, key)?.map(|value| read.cipher.decrypt(key, value));
     if opened.is_some_and(|opened| opened.is_err_and(|error| error.is_damage())) {
         return Ok(SnapshotsError::DamagedRow { row, keyspace, error: Box::new(error) });
     }

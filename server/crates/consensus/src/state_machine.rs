@@ -208,9 +208,9 @@ impl StateMachine {
     async fn decode(&self, raft: &LogEncryption, id: LogId, payload: Bytes) -> io::Result<DecodedEntry> {
         let (form, command) = match Payload::split(payload).map_err(|error| fault(id, error))? {
             Payload::Clear(command) => (EntryForm::Clear, command),
-            Payload::Sealed(envelope) => {
+            Payload::Encrypted(envelope) => {
                 let key = NodeKeys::key_id_of(&envelope).map_err(|error| fault(id, error))?;
-                let form = EntryForm::Sealed(key);
+                let form = EntryForm::Encrypted(key);
                 if let Err(wrong_form) =
                     check_entry_header(raft, self.rules, EntryHeader { index: id.index, form })
                 {

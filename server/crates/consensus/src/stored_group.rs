@@ -91,14 +91,14 @@ impl StoredGroup {
 fn replay(group: GroupId, state: &mut GroupState, deks: &[Dek<Raft>], entry: LogEntry) {
     let (form, command) = match Payload::split(entry.payload) {
         Ok(Payload::Clear(command)) => (EntryForm::Clear, command),
-        Ok(Payload::Sealed(envelope)) => {
+        Ok(Payload::Encrypted(envelope)) => {
             let Ok(key) = NodeKeys::key_id_of(&envelope) else { return };
             let Some(dek) = deks.iter().find(|dek| dek.id() == key) else { return };
             let mut command = BytesMut::new();
-            if dek.open(EntryContext { group }, &envelope, &mut command).is_err() {
+            if dek.decrypt(EntryContext { group }, &envelope, &mut command).is_err() {
                 return;
             }
-            (EntryForm::Sealed(key), command.freeze())
+            (EntryForm::Encrypted(key), command.freeze())
         }
         Err(_) => return,
     };
@@ -139,7 +139,7 @@ fn implies_keys(entry: LogEntry) -> bool {
         return false;
     }
     match Payload::split(entry.payload) {
-        Ok(Payload::Sealed(_)) => true,
+        Ok(Payload::Encrypted(_)) => true,
         Ok(Payload::Clear(command)) => decode_command(command).is_ok_and(|command| {
             matches!(command, Command::Step(StepCommand { step: OperationStep::Bootstrap(_), .. }))
         }),
@@ -193,10 +193,10 @@ mod tests {
         let keystore = test_keys::keystore("n1");
         test_keys::adopt(&keystore, &test_keys::table(keystore.load_token(), None));
         let keys = node_keys(keystore, "n1");
-        for sealed in [false, true] {
+        for encrypted in [false, true] {
             let command = Command::Ceiling(TimestampBounds::default());
-            let log = log_with(keys.payload(GroupId::CONTROL, &command, sealed).unwrap());
-            assert_eq!(log_shows_keys(&log).unwrap(), sealed);
+            let log = log_with(keys.payload(GroupId::CONTROL, &command, encrypted).unwrap());
+            assert_eq!(log_shows_keys(&log).unwrap(), encrypted);
         }
     }
 

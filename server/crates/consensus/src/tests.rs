@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use elastickv_engine::{Batch, KeyspaceName, SharedEngine};
 use elastickv_keyring::Keystore;
-use elastickv_mvcc::{RowDraft, RowKey, Sealer};
+use elastickv_mvcc::{RowCipher, RowDraft, RowKey};
 use elastickv_test_support::clock::ManualClock;
 use elastickv_test_support::test_keys;
 use elastickv_types::{FullNodeId, GroupId, LogId, LogIndex, StoreId, Term, Timestamp};
@@ -40,9 +40,9 @@ pub fn put_raw(replica: &Replica, key: impl Into<Bytes>, row: impl Into<Bytes>) 
 }
 
 /// Writes one version of a key, and returns its stored length.
-pub fn put_version(replica: &Replica, sealer: &dyn Sealer, key: &[u8], at: u64, body: &[u8]) -> usize {
+pub fn put_version(replica: &Replica, cipher: &dyn RowCipher, key: &[u8], at: u64, body: &[u8]) -> usize {
     let key = RowKey::encode(key, Timestamp::from_u64(at));
-    let row = sealer.seal(&key, RowDraft { tombstone: false, expire_at: 0, body }).unwrap();
+    let row = cipher.encrypt(&key, RowDraft { tombstone: false, expire_at: 0, body }).unwrap();
     let len = row.len();
     put_raw(replica, key, row);
     len

@@ -19,7 +19,7 @@ fn main() {
     println!("Times are nanoseconds per call. The baseline encrypts the value without compression.");
     println!(
         "{:>8} {:>8} | {:>10} {:>10} {:>6} | {:>10} {:>10} {:>6} | {:>10}",
-        "kind", "bytes", "lz4 pack", "unpack", "share", "snappy", "unpack", "share", "seal"
+        "kind", "bytes", "lz4 pack", "unpack", "share", "snappy", "unpack", "share", "encrypt"
     );
     for (kind, make) in [("text", text as fn(usize) -> Vec<u8>), ("json", json), ("random", random)] {
         SIZES.iter().for_each(|&size| compare(kind, &make(size)));
@@ -37,7 +37,7 @@ fn compare(kind: &str, value: &[u8]) {
     let (mut from_lz4, mut from_snappy) = (vec![0; value.len()], vec![0; value.len()]);
     let mut decoder = snap::raw::Decoder::new();
     let cipher = aes_gcm::Aes256Gcm::new(&[7; 32].into());
-    let mut sealed = value.to_vec();
+    let mut encrypted = value.to_vec();
     let times = race(&mut [
         Box::new(|| {
             let packed = compress_into_with_table(black_box(value), &mut lz4, &mut table);
@@ -54,7 +54,7 @@ fn compare(kind: &str, value: &[u8]) {
             black_box(unpacked.expect("the block is valid"));
         }),
         Box::new(|| {
-            let text = InOutBuf::from(&mut sealed[..]);
+            let text = InOutBuf::from(&mut encrypted[..]);
             black_box(cipher.encrypt_inout_detached(&[3; 12].into(), &[0; 32], text).expect("short enough"));
         }),
     ]);

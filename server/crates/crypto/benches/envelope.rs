@@ -36,7 +36,7 @@ const NONCE: [u8; 12] = [3; 12];
 const FLOORS: [(usize, f64); 2] = [(1 << 10, 0.80), (16 << 10, 0.90)];
 
 fn main() {
-    println!("sealing with {}", cipher_name());
+    println!("encrypting with {}", cipher_name());
     println!(
         "{:>15} {:>8} | {:>9} {:>9} {:>9} {:>9} | ratio raw, copied",
         "", "bytes", "ours ns", "raw", "copied", "aes-gcm"
@@ -47,15 +47,17 @@ fn main() {
             "storage",
             &plain,
             ROW_AAD,
-            |dek: &Dek<Storage>, nonce, out| dek.seal(nonce, ROW, black_box(&plain), out),
-            |dek, sealed, out| dek.open(ROW, sealed, out),
+            |dek: &Dek<Storage>, nonce, out| dek.encrypt(nonce, ROW, black_box(&plain), out),
+            |dek, encrypted, out| dek.decrypt(ROW, encrypted, out),
         );
         compare(
             "raft",
             &plain,
             ENTRY_AAD,
-            |dek: &Dek<Raft>, nonce, out| dek.seal(nonce, ENTRY, out, |out| out.put_slice(black_box(&plain))),
-            |dek, sealed, out| dek.open(ENTRY, sealed, out),
+            |dek: &Dek<Raft>, nonce, out| {
+                dek.encrypt(nonce, ENTRY, out, |out| out.put_slice(black_box(&plain)))
+            },
+            |dek, encrypted, out| dek.decrypt(ENTRY, encrypted, out),
         );
     }
 }
@@ -65,25 +67,27 @@ fn compare<U: Usage>(
     name: &str,
     plain: &[u8],
     aad: usize,
-    seal: impl Fn(&Dek<U>, FreshNonce<U>, &mut BytesMut) -> Result<()>,
-    open: impl Fn(&Dek<U>, &[u8], &mut BytesMut) -> Result<()>,
+    encrypt: impl Fn(&Dek<U>, FreshNonce<U>, &mut BytesMut) -> Result<()>,
+    decrypt: impl Fn(&Dek<U>, &[u8], &mut BytesMut) -> Result<()>,
 ) {
     let (dek, nonces) = key::<U>();
-    let (mut sealed, mut opened) = (BytesMut::new(), BytesMut::new());
+    let (mut encrypted, mut decrypted) = (BytesMut::new(), BytesMut::new());
     let ours: Contender<'_> = Box::new(|| {
-        sealed.clear();
-        seal(&dek, nonces.next().expect("fresh"), &mut sealed).expect("short enough");
-        black_box(&sealed);
+        encrypted.clear();
+        encrypt(&dek, nonces.next().expect("fresh"), &mut encrypted).expect("short enough");
+        black_box(&encrypted);
     });
-    let contenders = vec![ours, raw::seal(plain, aad), raw::seal_copied(plain, aad), other::seal(plain, aad)];
-    report(&format!("{name} seal"), plain.len(), contenders);
+    let contenders =
+        vec![ours, raw::encrypt(plain, aad), raw::encrypt_copied(plain, aad), other::encrypt(plain, aad)];
+    report(&format!("{name} encrypt"), plain.len(), contenders);
     let ours: Contender<'_> = Box::new(|| {
-        opened.clear();
-        open(&dek, black_box(&sealed), &mut opened).expect("the ciphertext is valid");
-        black_box(&opened);
+        decrypted.clear();
+        decrypt(&dek, black_box(&encrypted), &mut decrypted).expect("the ciphertext is valid");
+        black_box(&decrypted);
     });
-    let contenders = vec![ours, raw::open(plain, aad), raw::open(plain, aad), other::open(plain, aad)];
-    report(&format!("{name} open"), plain.len(), contenders);
+    let contenders =
+        vec![ours, raw::decrypt(plain, aad), raw::decrypt(plain, aad), other::decrypt(plain, aad)];
+    report(&format!("{name} decrypt"), plain.len(), contenders);
 }
 
 fn report(doing: &str, size: usize, mut contenders: Vec<Contender<'_>>) {
@@ -117,7 +121,7 @@ mod other {
         aes_gcm::Aes256Gcm::new(&KEY.into())
     }
 
-    pub fn seal(plain: &[u8], aad: usize) -> Contender<'static> {
+    pub fn encrypt(plain: &[u8], aad: usize) -> Contender<'static> {
         let (cipher, mut text, aad) = (cipher(), plain.to_vec(), vec![1; aad]);
         Box::new(move || {
             let text = InOutBuf::from(black_box(&mut text[..]));
@@ -125,15 +129,15 @@ mod other {
         })
     }
 
-    pub fn open(plain: &[u8], aad: usize) -> Contender<'static> {
+    pub fn decrypt(plain: &[u8], aad: usize) -> Contender<'static> {
         let (cipher, mut text, aad) = (cipher(), plain.to_vec(), vec![1; aad]);
-        let sealed = cipher.encrypt_inout_detached(&NONCE.into(), &aad, InOutBuf::from(&mut text[..]));
-        let (tag, ciphertext) = (sealed.expect("short enough"), text.clone());
+        let encrypted = cipher.encrypt_inout_detached(&NONCE.into(), &aad, InOutBuf::from(&mut text[..]));
+        let (tag, ciphertext) = (encrypted.expect("short enough"), text.clone());
         Box::new(move || {
             text.copy_from_slice(black_box(&ciphertext));
-            let opened =
+            let decrypted =
                 cipher.decrypt_inout_detached(&NONCE.into(), &aad, InOutBuf::from(&mut text[..]), &tag);
-            opened.expect("the ciphertext is valid");
+            decrypted.expect("the ciphertext is valid");
             black_box(&text);
         })
     }
@@ -153,33 +157,34 @@ mod raw {
         Nonce::assume_unique_for_key(NONCE)
     }
 
-    pub fn seal(plain: &[u8], aad: usize) -> Contender<'static> {
+    pub fn encrypt(plain: &[u8], aad: usize) -> Contender<'static> {
         let (cipher, mut text, aad) = (cipher(), plain.to_vec(), vec![1; aad]);
         Box::new(move || {
-            let sealed =
+            let encrypted =
                 cipher.seal_in_place_separate_tag(nonce(), Aad::from(&aad), black_box(&mut text[..]));
-            let _ = black_box(sealed.expect("short enough"));
+            let _ = black_box(encrypted.expect("short enough"));
         })
     }
 
-    pub fn seal_copied(plain: &[u8], aad: usize) -> Contender<'_> {
+    pub fn encrypt_copied(plain: &[u8], aad: usize) -> Contender<'_> {
         let (cipher, mut text, aad) = (cipher(), plain.to_vec(), vec![1; aad]);
         Box::new(move || {
             text.copy_from_slice(black_box(plain));
-            let sealed =
+            let encrypted =
                 cipher.seal_in_place_separate_tag(nonce(), Aad::from(&aad), black_box(&mut text[..]));
-            let _ = black_box(sealed.expect("short enough"));
+            let _ = black_box(encrypted.expect("short enough"));
         })
     }
 
-    pub fn open(plain: &[u8], aad: usize) -> Contender<'static> {
+    pub fn decrypt(plain: &[u8], aad: usize) -> Contender<'static> {
         let (cipher, mut text, aad) = (cipher(), plain.to_vec(), vec![1; aad]);
         let tag = cipher.seal_in_place_separate_tag(nonce(), Aad::from(&aad), &mut text[..]);
         let (tag, ciphertext) = (tag.expect("short enough"), text.clone());
         Box::new(move || {
             text.copy_from_slice(black_box(&ciphertext));
-            let opened = cipher.open_in_place_separate_tag(nonce(), Aad::from(&aad), tag.as_ref(), &mut text);
-            opened.expect("the ciphertext is valid");
+            let decrypted =
+                cipher.open_in_place_separate_tag(nonce(), Aad::from(&aad), tag.as_ref(), &mut text);
+            decrypted.expect("the ciphertext is valid");
             black_box(&text);
         })
     }

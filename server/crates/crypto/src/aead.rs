@@ -34,9 +34,9 @@ pub(crate) struct TagMismatch;
 pub(crate) trait Cipher: Sized {
     fn new(key: &[u8; KEY_BYTES]) -> Self;
 
-    fn seal(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8]) -> Result<Tag, MessageTooLong>;
+    fn encrypt(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8]) -> Result<Tag, MessageTooLong>;
 
-    fn open(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8], tag: &Tag) -> Result<(), TagMismatch>;
+    fn decrypt(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8], tag: &Tag) -> Result<(), TagMismatch>;
 
     /// Zeroes the part of the stack that a call to the cipher has used.
     fn clear_call_stack();
@@ -55,23 +55,23 @@ impl<C: Cipher> Aead<C> {
     }
 
     /// Encrypts in place and returns the tag.
-    pub(crate) fn seal(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8]) -> Result<Tag, MessageTooLong> {
-        let sealed = sealed(&self.0, nonce, aad, text);
+    pub(crate) fn encrypt(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8]) -> Result<Tag, MessageTooLong> {
+        let encrypted = encrypted(&self.0, nonce, aad, text);
         C::clear_call_stack();
-        sealed
+        encrypted
     }
 
     /// Decrypts in place. If this fails, the content of `text` is undefined.
-    pub(crate) fn open(
+    pub(crate) fn decrypt(
         &self,
         nonce: &Nonce,
         aad: &[u8],
         text: &mut [u8],
         tag: &Tag,
     ) -> Result<(), TagMismatch> {
-        let opened = opened(&self.0, nonce, aad, text, tag);
+        let decrypted = decrypted(&self.0, nonce, aad, text, tag);
         C::clear_call_stack();
-        opened
+        decrypted
     }
 }
 
@@ -82,19 +82,19 @@ fn prepare<C: Cipher>(key: &[u8; KEY_BYTES]) -> C {
 }
 
 #[inline(never)]
-fn sealed<C: Cipher>(key: &C, nonce: &Nonce, aad: &[u8], text: &mut [u8]) -> Result<Tag, MessageTooLong> {
-    key.seal(nonce, aad, text)
+fn encrypted<C: Cipher>(key: &C, nonce: &Nonce, aad: &[u8], text: &mut [u8]) -> Result<Tag, MessageTooLong> {
+    key.encrypt(nonce, aad, text)
 }
 
 #[inline(never)]
-fn opened<C: Cipher>(
+fn decrypted<C: Cipher>(
     key: &C,
     nonce: &Nonce,
     aad: &[u8],
     text: &mut [u8],
     tag: &Tag,
 ) -> Result<(), TagMismatch> {
-    key.open(nonce, aad, text, tag)
+    key.decrypt(nonce, aad, text, tag)
 }
 
 /// Zeroes the stack after each call to the cipher. A test checks that the zeroed area is large enough.

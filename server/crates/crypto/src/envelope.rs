@@ -89,7 +89,7 @@ fn since(out: &mut BytesMut, start: usize) -> &mut [u8] {
 impl<U: Usage> Dek<U> {
     /// Calls `write`, which appends the plaintext and returns the flag byte. Then turns that plaintext into an
     /// envelope.
-    pub(crate) fn seal_frame(
+    pub(crate) fn encrypt_frame(
         &self,
         nonce: FreshNonce<U>,
         context: U::Context<'_>,
@@ -104,7 +104,7 @@ impl<U: Usage> Dek<U> {
         header.put_slice(&prefix);
         header.put_slice(&nonce);
         let len = text.len();
-        match context.with(&prefix, |aad| self.aead.seal(&nonce, aad, text)) {
+        match context.with(&prefix, |aad| self.aead.encrypt(&nonce, aad, text)) {
             Ok(tag) => {
                 out.put_slice(&tag);
                 Ok(())
@@ -117,7 +117,7 @@ impl<U: Usage> Dek<U> {
     }
 
     /// Appends the decrypted content of an envelope and returns its flag.
-    pub(crate) fn open_frame(
+    pub(crate) fn decrypt_frame(
         &self,
         context: U::Context<'_>,
         envelope: &[u8],
@@ -132,7 +132,7 @@ impl<U: Usage> Dek<U> {
         out.put_slice(envelope.get(HEADER_BYTES..).unwrap_or_default());
         let (text, tag) = since(out, start).split_last_chunk_mut().ok_or(forged)?;
         let prefix = prefix(header.flag, header.key);
-        match context.with(&prefix, |aad| self.aead.open(&header.nonce, aad, text, tag)) {
+        match context.with(&prefix, |aad| self.aead.decrypt(&header.nonce, aad, text, tag)) {
             Ok(()) => {
                 out.truncate(out.len() - TAG_BYTES);
                 Ok(header.flag)

@@ -12,20 +12,20 @@ const ROW: RowContext<'static> = RowContext { header: &[2, 0, 0, 0, 0, 0, 0, 0, 
 
 /// Decrypts `data` as the value of a row. The key id comes from the header in `data`.
 pub fn storage_envelope(data: &[u8]) {
-    envelope::<Storage>(data, |dek, out| dek.open(ROW, data, out));
+    envelope::<Storage>(data, |dek, out| dek.decrypt(ROW, data, out));
 }
 
 /// Decrypts `data` as a log entry. The key id comes from the header in `data`.
 pub fn raft_envelope(data: &[u8]) {
     let entry = EntryContext { group: GroupId::CONTROL };
-    envelope::<crate::Raft>(data, |dek, out| dek.open(entry, data, out));
+    envelope::<crate::Raft>(data, |dek, out| dek.decrypt(entry, data, out));
 }
 
-fn envelope<U: Usage>(data: &[u8], open: impl Fn(&Dek<U>, &mut BytesMut) -> Result<(), CryptoError>) {
+fn envelope<U: Usage>(data: &[u8], decrypt: impl Fn(&Dek<U>, &mut BytesMut) -> Result<(), CryptoError>) {
     let parsed = EnvelopeHeader::<U>::parse(data);
     let dek = dek::<U>(parsed.as_ref().map_or(KeyId::from_u32(1), |header| Some(header.key())));
     let mut out = BytesMut::new();
-    assert_eq!(parsed.err(), open(&dek, &mut out).err().filter(|error| !is_about_content(*error)));
+    assert_eq!(parsed.err(), decrypt(&dek, &mut out).err().filter(|error| !is_about_content(*error)));
     assert!(out.capacity() <= 2 * data.len(), "{} bytes allocated for {}", out.capacity(), data.len());
 }
 
@@ -38,20 +38,20 @@ pub fn compressed_value(data: &[u8]) {
     let dek = dek::<Storage>(KeyId::from_u32(1));
     let node = FullNodeId::of_name("n1").short();
     let nonces = NonceSource::new(&dek, node, LocalEpoch::ZERO, NonceSalt::new(0));
-    let mut sealed = BytesMut::new();
+    let mut encrypted = BytesMut::new();
     let nonce = nonces.next().expect("the first nonce");
-    let flagged = dek.seal_frame(nonce, ROW, &mut sealed, |out| {
+    let flagged = dek.encrypt_frame(nonce, ROW, &mut encrypted, |out| {
         out.extend_from_slice(data);
         1
     });
     flagged.expect("fuzz inputs are short enough");
     let mut out = BytesMut::new();
-    match dek.open(ROW, &sealed, &mut out) {
+    match dek.decrypt(ROW, &encrypted, &mut out) {
         Ok(()) => assert!(out.len() <= MAX_VALUE_BYTES),
         Err(CryptoError::Decompression { .. }) => assert!(out.is_empty()),
         Err(error) => panic!("refused for another reason: {error}"),
     }
-    let limit = MAX_VALUE_BYTES.min(22 * data.len()).max(sealed.len());
+    let limit = MAX_VALUE_BYTES.min(22 * data.len()).max(encrypted.len());
     assert!(out.capacity() <= 2 * limit, "{} bytes allocated for {}", out.capacity(), data.len());
 }
 
@@ -64,8 +64,8 @@ pub fn wrapped_key(data: &[u8]) {
     });
     let Some(id) = KeyId::from_u32(1) else { return };
     let context = WrapContext { cluster: ClusterId::from_bytes([2; 16]), key: id, purpose: Purpose::Raft };
-    let opened = key.map(|key| key.unwrap(context, &wrapped).is_ok());
-    assert_eq!(opened, Ok(false), "{} arbitrary bytes were unwrapped as a key", data.len());
+    let decrypted = key.map(|key| key.unwrap(context, &wrapped).is_ok());
+    assert_eq!(decrypted, Ok(false), "{} arbitrary bytes were unwrapped as a key", data.len());
 }
 
 fn dek<U: Usage>(id: Option<KeyId>) -> Dek<U> {

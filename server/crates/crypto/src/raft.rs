@@ -11,21 +11,21 @@ const PLAIN: u8 = 0;
 
 impl Dek<Raft> {
     /// Calls `write`, which appends the plaintext to `out`. Then turns that plaintext into an envelope, in place.
-    pub fn seal(
+    pub fn encrypt(
         &self,
         nonce: FreshNonce<Raft>,
         context: EntryContext,
         out: &mut BytesMut,
         write: impl FnOnce(&mut BytesMut),
     ) -> Result<()> {
-        self.seal_frame(nonce, context, out, |out| {
+        self.encrypt_frame(nonce, context, out, |out| {
             write(out);
             PLAIN
         })
     }
 
     /// Appends the decrypted content of an envelope, or nothing on failure.
-    pub fn open(&self, context: EntryContext, envelope: &[u8], out: &mut BytesMut) -> Result<()> {
-        self.open_frame(context, envelope, out).map(|_| ())
+    pub fn decrypt(&self, context: EntryContext, envelope: &[u8], out: &mut BytesMut) -> Result<()> {
+        self.decrypt_frame(context, envelope, out).map(|_| ())
     }
 }

@@ -22,19 +22,19 @@ pub enum Compression {
 }
 
 impl Dek<Storage> {
-    /// Like [`Self::seal_with`], with compression.
-    pub fn seal(
+    /// Like [`Self::encrypt_with`], with compression.
+    pub fn encrypt(
         &self,
         nonce: FreshNonce<Storage>,
         context: RowContext<'_>,
         value: &[u8],
         out: &mut BytesMut,
     ) -> Result<()> {
-        self.seal_with(Compression::IfSmaller, nonce, context, value, out)
+        self.encrypt_with(Compression::IfSmaller, nonce, context, value, out)
     }
 
     /// Appends an envelope that contains `value`.
-    pub fn seal_with(
+    pub fn encrypt_with(
         &self,
         compression: Compression,
         nonce: FreshNonce<Storage>,
@@ -46,7 +46,7 @@ impl Dek<Storage> {
             return Err(CryptoError::TooLong { len: value.len(), limit: MAX_VALUE_BYTES });
         }
         out.reserve(ENVELOPE_OVERHEAD_BYTES + value.len());
-        self.seal_frame(nonce, context, out, |out| {
+        self.encrypt_frame(nonce, context, out, |out| {
             if compression == Compression::IfSmaller && compress::append_compressed(value, out) {
                 return COMPRESSED;
             }
@@ -56,9 +56,9 @@ impl Dek<Storage> {
     }
 
     /// Appends the decrypted value of an envelope, or nothing on failure.
-    pub fn open(&self, context: RowContext<'_>, envelope: &[u8], out: &mut BytesMut) -> Result<()> {
+    pub fn decrypt(&self, context: RowContext<'_>, envelope: &[u8], out: &mut BytesMut) -> Result<()> {
         let start = out.len();
-        if self.open_frame(context, envelope, out)? == PLAIN {
+        if self.decrypt_frame(context, envelope, out)? == PLAIN {
             return Ok(());
         }
         compress::decompress_from(start, out, MAX_VALUE_BYTES).map_err(|_| {

@@ -82,7 +82,7 @@ impl WrappingKey {
         buffer.copy_from_slice(key.secret().as_slice());
         let aad = key.context(cluster).aad();
         let tag =
-            self.aead.seal(&nonce, &aad, buffer.as_mut_slice()).expect("a key is short enough to encrypt");
+            self.aead.encrypt(&nonce, &aad, buffer.as_mut_slice()).expect("a key is short enough to encrypt");
         out.put_slice(buffer.as_slice());
         out.put_slice(&tag);
         WrappedKey::new(Bytes::from(out)).expect("a wrapped key has a valid length")
@@ -92,12 +92,12 @@ impl WrappingKey {
         let WrapContext { key, purpose, .. } = context;
         let refused = CryptoError::Wrapping { key, purpose };
         let wrapped: &[u8; WRAPPED_BYTES] = wrapped.as_bytes().as_ref().try_into().map_err(|_| refused)?;
-        let (nonce, sealed) = wrapped.split_first_chunk().ok_or(refused)?;
-        let (ciphertext, tag) = sealed.split_last_chunk().ok_or(refused)?;
+        let (nonce, encrypted) = wrapped.split_first_chunk().ok_or(refused)?;
+        let (ciphertext, tag) = encrypted.split_last_chunk().ok_or(refused)?;
         let mut secret = empty_secret();
         secret.copy_from_slice(ciphertext);
-        let opened = self.aead.open(nonce, &context.aad(), secret.as_mut_slice(), tag);
-        opened.map_err(|_| refused)?;
+        let decrypted = self.aead.decrypt(nonce, &context.aad(), secret.as_mut_slice(), tag);
+        decrypted.map_err(|_| refused)?;
         Ok(KeyMaterial::unwrapped(key, purpose, secret))
     }
 }

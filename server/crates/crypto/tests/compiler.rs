@@ -24,9 +24,9 @@ const PRELUDE: &str = "
     )";
 
 const CORRECT_USE: &str = "
-    raft.seal(nonce, entry, any(), |_| ());
-    raft.open(entry, any(), any());
-    storage.seal(storage_nonce, row, any(), any());";
+    raft.encrypt(nonce, entry, any(), |_| ());
+    raft.decrypt(entry, any(), any());
+    storage.encrypt(storage_nonce, row, any(), any());";
 
 /// Wrong code, and the error that it must cause.
 const MISUSE: &[(&str, &str)] = &[
@@ -46,12 +46,12 @@ const MISUSE: &[(&str, &str)] = &[
     ("kek.aead;", "is private"),
     ("FreshNonce::<Raft> { key: any(), bytes: any(), usage: any() };", "`key`, `bytes` and `usage` of"),
     (
-        "raft.seal(nonce, entry, any(), |_| ()); raft.seal(nonce, entry, any(), |_| ());",
+        "raft.encrypt(nonce, entry, any(), |_| ()); raft.encrypt(nonce, entry, any(), |_| ());",
         "moved value: `nonce`",
     ),
-    ("raft.seal(storage_nonce, entry, any(), |_| ());", "mismatched types"),
-    ("raft.open(row, any(), any());", "mismatched types"),
-    ("storage.seal(storage_nonce, entry, any(), any());", "mismatched types"),
+    ("raft.encrypt(storage_nonce, entry, any(), |_| ());", "mismatched types"),
+    ("raft.decrypt(row, any(), any());", "mismatched types"),
+    ("storage.encrypt(storage_nonce, entry, any(), any());", "mismatched types"),
     ("enum Both {} impl Usage for Both {}", "Sealed"),
 ];
 

@@ -101,7 +101,7 @@ fn material() -> KeyMaterial {
 
 /// The test tries many lengths, because the cipher uses different SIMD code for different lengths.
 #[test]
-fn sealing_and_opening_leave_no_copy_on_the_stack() {
+fn encrypting_and_decrypting_leave_no_copy_on_the_stack() {
     grow_stack();
     let dek = Dek::<Storage>::new(material()).unwrap();
     let node = FullNodeId::of_name("n1").short();
@@ -109,12 +109,12 @@ fn sealing_and_opening_leave_no_copy_on_the_stack() {
     let row = RowContext { header: &[2, 0, 0, 0, 0, 0, 0, 0, 0], row_key: b"key" };
     for len in [0, 1, 16, 100, 1000, 1 << 10, 16 << 10, 100_000] {
         let (mut envelope, mut value) = (BytesMut::with_capacity(len + 64), BytesMut::with_capacity(len));
-        dek.seal(nonces.next().unwrap(), row, &vec![7; len], &mut envelope).unwrap();
-        assert_eq!(copies(), 0, "sealing {len} bytes");
-        dek.open(row, &envelope, &mut value).unwrap();
-        assert_eq!(copies(), 0, "opening {len} bytes");
+        dek.encrypt(nonces.next().unwrap(), row, &vec![7; len], &mut envelope).unwrap();
+        assert_eq!(copies(), 0, "encrypting {len} bytes");
+        dek.decrypt(row, &envelope, &mut value).unwrap();
+        assert_eq!(copies(), 0, "decrypting {len} bytes");
         envelope[40 - 16] ^= 1;
-        assert!(dek.open(row, &envelope, &mut value).is_err());
+        assert!(dek.decrypt(row, &envelope, &mut value).is_err());
         assert_eq!(copies(), 0, "refusing {len} bytes");
     }
 }

@@ -42,7 +42,7 @@ mod state;
 mod tests;
 
 pub use codec::{
-    CodecError, Payload, decode_command, decode_payload, encode_command, encode_payload, encode_sealed,
+    CodecError, Payload, decode_command, decode_payload, encode_command, encode_encrypted, encode_payload,
 };
 pub use command::*;
 pub use encoding::DecodeError;

@@ -235,14 +235,14 @@ fn outcome(log: &[Entry], rules: Rules) -> Rc<Outcome> {
 
 fn applied(before: &Outcome, at: u64, entry: Entry, rules: Rules) -> Outcome {
     let mut after = Outcome { answer: CommandAnswer::Nothing, ..before.clone() };
-    let (command, sealed) = match entry {
+    let (command, encrypted) = match entry {
         Entry::Blank => return after,
         Entry::Write { write, ts, form, .. } => (write_command(write, ts), form),
         Entry::Step(driver_step, form) => (command(&after.state, driver_step), form),
     };
-    let form = match sealed {
+    let form = match encrypted {
         ModelForm::Clear => EntryForm::Clear,
-        ModelForm::Under(raw) => EntryForm::Sealed(key(raw)),
+        ModelForm::Under(raw) => EntryForm::Encrypted(key(raw)),
     };
     let header = EntryHeader { index: LogIndex::new(at), form };
     if let Err(wrong_form) = check_entry_header(&after.state.raft, PlanningRules::default(), header) {
@@ -250,14 +250,14 @@ fn applied(before: &Outcome, at: u64, entry: Entry, rules: Rules) -> Outcome {
         return after;
     }
     // The entry has to be decrypted, so every replica must still have its key.
-    if let ModelForm::Under(raw) = sealed
+    if let ModelForm::Under(raw) = encrypted
         && key_state(&after.state, raw).is_none_or(KeyState::is_retired)
     {
         after.faulty = true;
         return after;
     }
     let mut state = after.state.clone();
-    if !rules.floor && entry == Entry::Step(DriverStep::Retire, sealed) {
+    if !rules.floor && entry == Entry::Step(DriverStep::Retire, encrypted) {
         std::sync::Arc::make_mut(&mut state.raft).floor.insert(key(OLD), LogIndex::new(at));
     }
     let decision = plan(&state, &NoCommittedData, PlanningRules::default(), header, command).unwrap();
@@ -313,7 +313,7 @@ fn unapplied_own_entries(cluster: &ClusterState) -> impl Iterator<Item = Entry> 
 }
 
 fn last_entry_with_old_key(state: &GroupState) -> usize {
-    state.raft.last_sealed.get(&key(OLD)).map_or(0, |last| last.get() as usize)
+    state.raft.last_encrypted.get(&key(OLD)).map_or(0, |last| last.get() as usize)
 }
 
 fn append_write(cluster: &mut ClusterState, write: usize, form: ModelForm, forced: bool) {

@@ -17,7 +17,7 @@ const ENTRIES: u64 = 400;
 
 #[derive(Default, Debug)]
 struct Stats {
-    fully_sealed: u64,
+    fully_encrypted: u64,
     rejections: BTreeSet<u32>,
     retired: u64,
     wrong_forms: u64,
@@ -64,7 +64,7 @@ fn run(seed: u64, hidden: HiddenState, stats: &mut Stats) -> Result<(), String> 
         assert_eq!(restarted.state(), steady.state());
     }
     let control = steady.control();
-    stats.fully_sealed += u64::from(control.stage.as_str() == "fully-sealed");
+    stats.fully_encrypted += u64::from(control.stage.as_str() == "fully-encrypted");
     stats.retired += control.keys.iter().filter(|(_, row)| row.state.is_retired()).count() as u64;
     Ok(())
 }
@@ -76,7 +76,7 @@ fn random_commands_keep_the_invariants() {
         run(seed, HiddenState::Nothing, &mut stats).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
     }
     // The test is only meaningful if operations succeed and every stage is reached.
-    assert!(stats.fully_sealed > SEEDS / 4 && stats.rejections.len() >= 17, "{stats:?}");
+    assert!(stats.fully_encrypted > SEEDS / 4 && stats.rejections.len() >= 17, "{stats:?}");
     assert!(stats.retired > SEEDS && stats.wrong_forms > SEEDS && stats.restarts > 10 * SEEDS, "{stats:?}");
 }
 

@@ -74,7 +74,7 @@ pub enum KeyLookupError {
     Unknown { key: KeyId, purpose: Purpose },
     /// The key will be unwrapped later; callers wait for it.
     #[error("{purpose} key {key} is not unwrapped yet")]
-    NotOpen { key: KeyId, purpose: Purpose },
+    NotUnwrapped { key: KeyId, purpose: Purpose },
     #[error("key {key} is a {found} key, not a {asked} key")]
     OtherPurpose { key: KeyId, asked: Purpose, found: Purpose },
     #[error("{purpose} key {key} is retired")]
@@ -82,7 +82,7 @@ pub enum KeyLookupError {
     /// This node cannot encrypt with any key of this purpose. A usable key is unwrapped, and its state is active or
     /// retiring. This node must also be registered as a writer of the key.
     #[error("no {purpose} key is available for encryption yet")]
-    NoSealKey { purpose: Purpose },
+    NoEncryptingKey { purpose: Purpose },
 }
 
 /// What is wrong with a sidecar, and where.

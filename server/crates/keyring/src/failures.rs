@@ -44,7 +44,7 @@ impl DecryptionFailureCounters {
     }
 
     pub fn record_lookup_error(&self, lookup: &KeyLookupError) {
-        if !matches!(lookup, KeyLookupError::NotOpen { .. } | KeyLookupError::NoSealKey { .. }) {
+        if !matches!(lookup, KeyLookupError::NotUnwrapped { .. } | KeyLookupError::NoEncryptingKey { .. }) {
             self.increment(DecryptionFailure::Key);
         }
     }
@@ -81,7 +81,7 @@ mod tests {
     fn only_real_failures_are_counted_by_cause() {
         let (failures, key) = (DecryptionFailureCounters::default(), KeyId::from_u32(7).expect("not zero"));
         let purpose = Purpose::Storage;
-        failures.record_lookup_error(&KeyLookupError::NotOpen { key, purpose });
+        failures.record_lookup_error(&KeyLookupError::NotUnwrapped { key, purpose });
         failures.record_lookup_error(&KeyLookupError::Unknown { key, purpose });
         failures.record_crypto_error(&CryptoError::Integrity { key });
         failures.record_crypto_error(&CryptoError::Integrity { key });

@@ -28,7 +28,7 @@ use crate::epoch::{ExhaustedEpochPolicy, WriterRegistration};
 use crate::error::{KeyLookupError, KeyringError, Result};
 use crate::failures::DecryptionFailureCounters;
 use crate::load_mark::LoadMark;
-use crate::ring::{KeySlot, Keyring, KeyringUsage, OpenKey, PurposeKeyring, SealKey};
+use crate::ring::{EncryptingKey, KeySlot, Keyring, KeyringUsage, PurposeKeyring, UnwrappedKey};
 use crate::sidecar::{DurableSidecar, Sidecar, SidecarFile, SidecarKey};
 use crate::table::{KeyState, KeyTable, RegisteredEpoch};
 
@@ -54,8 +54,8 @@ struct KeystoreState {
     recorded: Option<DurableSidecar>,
     /// The latest replicated state of each key.
     replicated: ReplicatedKeys,
-    storage: BTreeMap<KeyId, OpenKey<Storage>>,
-    raft: BTreeMap<KeyId, OpenKey<Raft>>,
+    storage: BTreeMap<KeyId, UnwrappedKey<Storage>>,
+    raft: BTreeMap<KeyId, UnwrappedKey<Raft>>,
     /// The error of the first failed write. After a failed write, the content on disk is unknown until a restart.
     failed: Option<KeyringError>,
 }
@@ -67,7 +67,7 @@ struct ReplicatedKeys {
     version: Option<LogIndex>,
     keys: BTreeMap<KeyId, ReplicatedKey>,
     retired: BTreeMap<KeyId, Purpose>,
-    rows_sealed: bool,
+    rows_encrypted: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -92,7 +92,7 @@ pub struct KeyAndNonce<U: Usage> {
 
 /// A wrapped key that is waiting to be unwrapped.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct UnopenedKey {
+pub struct PendingKey {
     pub key: KeyId,
     pub purpose: Purpose,
     pub wrapped: WrappedKey,
@@ -106,10 +106,10 @@ pub struct KeyStatus {
     pub key: KeyId,
     pub purpose: Purpose,
     pub state: KeyState,
-    pub open: bool,
+    pub unwrapped: bool,
     pub epoch: LocalEpoch,
     /// The number of encryptions by this process in this epoch.
-    pub seals: u64,
+    pub encryptions: u64,
 }
 
 impl Keystore {
@@ -164,8 +164,8 @@ impl Keystore {
     }
 
     /// Whether the cluster encrypts new rows.
-    pub fn seals_rows(&self) -> bool {
-        self.published.load().seals_rows
+    pub fn encrypts_rows(&self) -> bool {
+        self.published.load().encrypts_rows
     }
 
     /// Another thread may hold this lock while it syncs the sidecar.
@@ -260,17 +260,17 @@ impl Keystore {
     }
 
     /// The keys that still have to be unwrapped, lowest id first.
-    pub fn unopened_keys(&self) -> Vec<UnopenedKey> {
+    pub fn pending_keys(&self) -> Vec<PendingKey> {
         let state = self.lock_state();
-        let unopened = |(&key, entry): (&KeyId, &SidecarKey)| {
+        let pending = |(&key, entry): (&KeyId, &SidecarKey)| {
             let SidecarKey { purpose, wrapped, commitment, kek, .. } = entry.clone();
-            UnopenedKey { key, purpose, wrapped, commitment, kek }
+            PendingKey { key, purpose, wrapped, commitment, kek }
         };
-        state.recorded_keys().filter(|(key, _)| !state.is_open(**key)).map(unopened).collect()
+        state.recorded_keys().filter(|(key, _)| !state.is_unwrapped(**key)).map(pending).collect()
     }
 
     /// Adds an unwrapped key. Adding the same key again has no effect. A different key with the same id is refused.
-    pub fn open(&self, material: KeyMaterial) -> Result<()> {
+    pub fn add_unwrapped(&self, material: KeyMaterial) -> Result<()> {
         let (key, purpose) = (material.id(), material.purpose());
         let mut state = self.lock_state();
         let entry = state.entry(key, purpose)?;
@@ -280,17 +280,17 @@ impl Keystore {
         if entry.purpose != purpose {
             return Err(KeyLookupError::OtherPurpose { key, asked: purpose, found: entry.purpose }.into());
         }
-        if state.is_open(key) {
+        if state.is_unwrapped(key) {
             return Ok(());
         }
         match purpose {
             Purpose::Storage => {
-                let open = self.opened(&state, material)?;
-                state.storage.insert(key, open);
+                let unwrapped = self.unwrapped_key(&state, material)?;
+                state.storage.insert(key, unwrapped);
             }
             Purpose::Raft => {
-                let open = self.opened(&state, material)?;
-                state.raft.insert(key, open);
+                let unwrapped = self.unwrapped_key(&state, material)?;
+                state.raft.insert(key, unwrapped);
             }
         }
         self.publish_keyring(&mut state);
@@ -302,12 +302,12 @@ impl Keystore {
     pub fn key_and_nonce<U: KeyringUsage>(&self) -> Result<KeyAndNonce<U>> {
         loop {
             let keyring = self.published.load();
-            let seal = U::ring(&keyring).seal.as_ref();
-            let seal = seal.ok_or(KeyLookupError::NoSealKey { purpose: U::PURPOSE })?;
-            match seal.nonces.next() {
-                Ok(nonce) => return Ok(KeyAndNonce { dek: Arc::clone(&seal.dek), nonce }),
+            let encrypting = U::ring(&keyring).encrypting.as_ref();
+            let encrypting = encrypting.ok_or(KeyLookupError::NoEncryptingKey { purpose: U::PURPOSE })?;
+            match encrypting.nonces.next() {
+                Ok(nonce) => return Ok(KeyAndNonce { dek: Arc::clone(&encrypting.dek), nonce }),
                 Err(elastickv_crypto::CryptoError::NoncesExhausted { key }) => {
-                    self.next_epoch(key, U::PURPOSE, seal.nonces.epoch())?;
+                    self.next_epoch(key, U::PURPOSE, encrypting.nonces.epoch())?;
                 }
                 Err(other) => return Err(other.into()),
             }
@@ -321,9 +321,9 @@ impl Keystore {
             key,
             purpose: entry.purpose,
             state: state.state_of(key, entry),
-            open: state.is_open(key),
+            unwrapped: state.is_unwrapped(key),
             epoch: entry.epoch,
-            seals: state.seals(key),
+            encryptions: state.encryptions(key),
         };
         state.recorded_keys().map(status).collect()
     }
@@ -350,16 +350,24 @@ impl Keystore {
         Ok(())
     }
 
-    fn renew_nonces<U: Usage>(&self, recorded: Option<&DurableSidecar>, open: Option<&mut OpenKey<U>>) {
-        if let Some(open) = open {
-            open.nonces = self.nonces(recorded, &open.dek);
+    fn renew_nonces<U: Usage>(
+        &self,
+        recorded: Option<&DurableSidecar>,
+        unwrapped: Option<&mut UnwrappedKey<U>>,
+    ) {
+        if let Some(unwrapped) = unwrapped {
+            unwrapped.nonces = self.nonces(recorded, &unwrapped.dek);
         }
     }
 
-    fn opened<U: Usage>(&self, state: &KeystoreState, material: KeyMaterial) -> Result<OpenKey<U>> {
+    fn unwrapped_key<U: Usage>(
+        &self,
+        state: &KeystoreState,
+        material: KeyMaterial,
+    ) -> Result<UnwrappedKey<U>> {
         let dek = Arc::new(Dek::new(material)?);
         let nonces = self.nonces(state.recorded.as_ref(), &dek);
-        Ok(OpenKey { dek, nonces })
+        Ok(UnwrappedKey { dek, nonces })
     }
 
     fn nonces<U: Usage>(
@@ -409,10 +417,10 @@ impl UnpublishedKeyTable {
         let keys = table.keys.iter().map(|(&key, entry)| {
             (key, ReplicatedKey { state: entry.state, index: entry.index, registered: entry.registered })
         });
-        let rows_sealed = table.storage_cutover.is_some();
+        let rows_encrypted = table.storage_cutover.is_some();
         let retired = table.retired.clone();
         let version = Some(table.index);
-        Self(ReplicatedKeys { store_reported: true, version, keys: keys.collect(), retired, rows_sealed })
+        Self(ReplicatedKeys { store_reported: true, version, keys: keys.collect(), retired, rows_encrypted })
     }
 }
 
@@ -426,26 +434,26 @@ impl KeystoreState {
         Ok(entry.ok_or(KeyLookupError::Unknown { key, purpose })?)
     }
 
-    fn is_open(&self, key: KeyId) -> bool {
+    fn is_unwrapped(&self, key: KeyId) -> bool {
         self.storage.contains_key(&key) || self.raft.contains_key(&key)
     }
 
-    fn seals(&self, key: KeyId) -> u64 {
-        fn of<U: Usage>(open: Option<&OpenKey<U>>) -> u64 {
-            open.and_then(|open| open.nonces.as_ref()).map_or(0, |nonces| nonces.used())
+    fn encryptions(&self, key: KeyId) -> u64 {
+        fn of<U: Usage>(unwrapped: Option<&UnwrappedKey<U>>) -> u64 {
+            unwrapped.and_then(|unwrapped| unwrapped.nonces.as_ref()).map_or(0, |nonces| nonces.used())
         }
         of(self.storage.get(&key)) + of(self.raft.get(&key))
     }
 
     fn keyring(&self) -> Keyring {
-        let (seals_rows, version) = (self.seals_rows(), self.replicated.version);
-        Keyring { storage: self.ring(&self.storage), raft: self.ring(&self.raft), seals_rows, version }
+        let (encrypts_rows, version) = (self.encrypts_rows(), self.replicated.version);
+        Keyring { storage: self.ring(&self.storage), raft: self.ring(&self.raft), encrypts_rows, version }
     }
 
     /// The answer comes from the store. Until the store has published its key table, it comes from the sidecar.
-    fn seals_rows(&self) -> bool {
+    fn encrypts_rows(&self) -> bool {
         if self.replicated.store_reported {
-            return self.replicated.rows_sealed;
+            return self.replicated.rows_encrypted;
         }
         self.recorded.as_ref().is_some_and(|recorded| recorded.sidecar().storage_cutover.is_some())
     }
@@ -460,29 +468,32 @@ impl KeystoreState {
     }
 
     /// All recorded keys of a purpose, and the ids of retired ones.
-    fn ring<U: Usage>(&self, open: &BTreeMap<KeyId, OpenKey<U>>) -> PurposeKeyring<U> {
+    fn ring<U: Usage>(&self, unwrapped: &BTreeMap<KeyId, UnwrappedKey<U>>) -> PurposeKeyring<U> {
         let retired = self.replicated.retired.iter().filter(|(_, purpose)| **purpose == U::PURPOSE);
         let retired = retired.map(|(key, _)| *key).collect();
         let slots =
             self.recorded_keys().filter(|(_, entry)| entry.purpose == U::PURPOSE).map(|(&key, entry)| {
-                let dek = open.get(&key).map(|open| Arc::clone(&open.dek));
+                let dek = unwrapped.get(&key).map(|unwrapped| Arc::clone(&unwrapped.dek));
                 (key, KeySlot { state: self.state_of(key, entry), dek })
             });
-        PurposeKeyring { slots: slots.collect(), retired, seal: self.seal_key(open) }
+        PurposeKeyring { slots: slots.collect(), retired, encrypting: self.encrypting_key(unwrapped) }
     }
 
     /// Chooses the newest key that this node can use for encryption. The key must be unwrapped, and its state must be
     /// active or retiring. The node must also be registered as a writer of the key. A registration with an earlier
     /// epoch is enough.
-    fn seal_key<U: Usage>(&self, open: &BTreeMap<KeyId, OpenKey<U>>) -> Option<SealKey<U>> {
-        let candidates = open.iter().filter_map(|(key, open)| {
-            let (replicated, nonces) = (self.replicated.keys.get(key)?, open.nonces.as_ref()?);
+    fn encrypting_key<U: Usage>(
+        &self,
+        unwrapped: &BTreeMap<KeyId, UnwrappedKey<U>>,
+    ) -> Option<EncryptingKey<U>> {
+        let candidates = unwrapped.iter().filter_map(|(key, unwrapped)| {
+            let (replicated, nonces) = (self.replicated.keys.get(key)?, unwrapped.nonces.as_ref()?);
             let registered =
                 replicated.registered.is_some_and(|registered| registered.epoch <= nonces.epoch());
-            let seal = SealKey { dek: Arc::clone(&open.dek), nonces: Arc::clone(nonces) };
-            (replicated.state.may_seal() && registered).then_some((replicated.index, seal))
+            let encrypting = EncryptingKey { dek: Arc::clone(&unwrapped.dek), nonces: Arc::clone(nonces) };
+            (replicated.state.may_encrypt() && registered).then_some((replicated.index, encrypting))
         });
-        candidates.max_by_key(|(index, _)| *index).map(|(_, seal)| seal)
+        candidates.max_by_key(|(index, _)| *index).map(|(_, encrypting)| encrypting)
     }
 }
 
@@ -492,8 +503,12 @@ impl Keystore {
     pub(crate) fn skip_to(&self, purpose: Purpose, counter: u32) {
         let keyring = self.published.load();
         match purpose {
-            Purpose::Storage => keyring.storage.seal.iter().for_each(|seal| seal.nonces.skip_to(counter)),
-            Purpose::Raft => keyring.raft.seal.iter().for_each(|seal| seal.nonces.skip_to(counter)),
+            Purpose::Storage => {
+                keyring.storage.encrypting.iter().for_each(|encrypting| encrypting.nonces.skip_to(counter))
+            }
+            Purpose::Raft => {
+                keyring.raft.encrypting.iter().for_each(|encrypting| encrypting.nonces.skip_to(counter))
+            }
         }
     }
 }

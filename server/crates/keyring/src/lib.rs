@@ -41,7 +41,7 @@ mod tests;
 pub use epoch::{ExhaustedEpochPolicy, RecordedEpoch, WriterRegistration};
 pub use error::{KeyLookupError, KeyringError, Remedy, Result, SidecarFormatError};
 pub use failures::{DecryptionFailure, DecryptionFailureCounters};
-pub use keystore::{KeyAndNonce, KeyStatus, Keystore, UnopenedKey, UnpublishedKeyTable};
+pub use keystore::{KeyAndNonce, KeyStatus, Keystore, PendingKey, UnpublishedKeyTable};
 pub use load_mark::{
     DataDirPart, DataDirPartError, LoadMark, LoadMarkError, LoadMarkFile, LoadRecord, MismatchedParts,
     renew_load_marks,

@@ -11,7 +11,7 @@ use crate::table::KeyState;
 
 /// An unwrapped data key, with its nonces.
 #[derive(derive_more::Debug)]
-pub(crate) struct OpenKey<U: Usage> {
+pub(crate) struct UnwrappedKey<U: Usage> {
     #[debug("{:?}", dek.id())]
     pub dek: Arc<Dek<U>>,
     /// `None` if this process has no epoch for the key.
@@ -28,7 +28,7 @@ pub(crate) struct KeySlot<U: Usage> {
 
 /// The key that encrypts new data.
 #[derive(derive_more::Debug)]
-pub(crate) struct SealKey<U: Usage> {
+pub(crate) struct EncryptingKey<U: Usage> {
     #[debug("{:?}", dek.id())]
     pub dek: Arc<Dek<U>>,
     pub nonces: Arc<NonceSource<U>>,
@@ -38,7 +38,7 @@ pub(crate) struct SealKey<U: Usage> {
 pub struct PurposeKeyring<U: Usage> {
     pub(crate) slots: BTreeMap<KeyId, KeySlot<U>>,
     pub(crate) retired: BTreeSet<KeyId>,
-    pub(crate) seal: Option<SealKey<U>>,
+    pub(crate) encrypting: Option<EncryptingKey<U>>,
 }
 
 impl<U: Usage> PurposeKeyring<U> {
@@ -55,7 +55,7 @@ impl<U: Usage> PurposeKeyring<U> {
 pub struct Keyring {
     pub(crate) storage: PurposeKeyring<Storage>,
     pub(crate) raft: PurposeKeyring<Raft>,
-    pub(crate) seals_rows: bool,
+    pub(crate) encrypts_rows: bool,
     pub(crate) version: Option<LogIndex>,
 }
 
@@ -89,7 +89,7 @@ impl Keyring {
         let other_purpose = |found| KeyLookupError::OtherPurpose { key, asked: purpose, found };
         match ring.slots.get(&key).map(|slot| &slot.dek) {
             Some(Some(dek)) => Ok(dek),
-            Some(None) => Err(KeyLookupError::NotOpen { key, purpose }),
+            Some(None) => Err(KeyLookupError::NotUnwrapped { key, purpose }),
             None if ring.retired.contains(&key) => Err(KeyLookupError::Retired { key, purpose }),
             None if self.storage.knows(key) => Err(other_purpose(Purpose::Storage)),
             None if self.raft.knows(key) => Err(other_purpose(Purpose::Raft)),
@@ -111,9 +111,9 @@ impl Keyring {
     }
 
     /// The key and the epoch with which this node currently encrypts.
-    pub fn seal_key(&self, purpose: Purpose) -> Option<(KeyId, LocalEpoch)> {
+    pub fn encrypting_key(&self, purpose: Purpose) -> Option<(KeyId, LocalEpoch)> {
         fn of<U: Usage>(ring: &PurposeKeyring<U>) -> Option<(KeyId, LocalEpoch)> {
-            ring.seal.as_ref().map(|seal| (seal.dek.id(), seal.nonces.epoch()))
+            ring.encrypting.as_ref().map(|encrypting| (encrypting.dek.id(), encrypting.nonces.epoch()))
         }
         match purpose {
             Purpose::Storage => of(&self.storage),

@@ -40,7 +40,7 @@ impl KeyState {
         self <= KeyState::Retiring
     }
 
-    pub fn may_seal(self) -> bool {
+    pub fn may_encrypt(self) -> bool {
         matches!(self, KeyState::Active | KeyState::Retiring)
     }
 }

@@ -59,7 +59,7 @@ pub struct ReplicaReport {
     /// The number of open reads that were already open when the last row count ended.
     pub older_reads: u64,
     /// For each raft key, the index of the last applied entry that is encrypted with this key.
-    pub last_sealed: BTreeMap<KeyId, LogIndex>,
+    pub last_encrypted: BTreeMap<KeyId, LogIndex>,
     /// Files that may contain old rows or keys: old copies of data, and the remains of interrupted transfers.
     pub leftovers: Vec<String>,
     /// Control group only: the index of the oldest snapshot that is being built or sent.
@@ -92,8 +92,8 @@ impl MemberCapabilities {
         self.keys.iter().find(|held| held.key == key)
     }
 
-    pub fn has_open(&self, key: KeyId) -> bool {
-        self.key(key).is_some_and(|held| held.open)
+    pub fn has_unwrapped(&self, key: KeyId) -> bool {
+        self.key(key).is_some_and(|held| held.unwrapped)
     }
 }
 
@@ -101,21 +101,21 @@ impl MemberCapabilities {
 pub struct MemberKey {
     pub key: KeyId,
     pub purpose: Purpose,
-    pub open: bool,
+    pub unwrapped: bool,
     pub epoch: LocalEpoch,
     /// How many times the process has encrypted with the key in this epoch.
-    pub seals: u64,
+    pub encryptions: u64,
     /// The node currently encrypts with this key.
-    pub seal_key: bool,
+    pub encrypting_key: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum KekProbeResult {
     /// The leader sent no probe (a wrapped test key).
     NotAsked,
-    Opened,
+    Unwrapped,
     /// Only the previous KEK unwrapped the probe.
-    OpenedByPrevious,
+    UnwrappedByPrevious,
     Mismatch,
     /// The KEK cannot be reached at the moment.
     Unavailable(String),
@@ -139,13 +139,13 @@ pub struct JobPart {
     /// The member has rewritten all rows that it currently stores.
     pub done: bool,
     /// The log contains no plaintext user entries.
-    pub log_sealed: bool,
+    pub log_encrypted: bool,
     /// The key with which the job encrypts the rows. `None` until the work has begun.
     pub under: Option<KeyId>,
     pub total: RowAmount,
     pub finished: RowAmount,
     /// The number of rows that cannot be decrypted. The job does not change these rows.
-    pub unopened: u64,
+    pub undecryptable: u64,
     pub counted: u64,
     pub speed: u64,
     /// Why the work is waiting. The tuple has the name of the reason, its description, and a start time in Unix ms.
@@ -159,10 +159,10 @@ impl JobPart {
             self.activity.clone_from(&other.activity);
         }
         self.done &= other.done && other.job == self.job && other.under == self.under;
-        self.log_sealed &= other.log_sealed;
+        self.log_encrypted &= other.log_encrypted;
         self.total.add(other.total);
         self.finished.add(other.finished);
-        self.unopened += other.unopened;
+        self.undecryptable += other.undecryptable;
         self.counted += other.counted;
         // The replicas measure their speed together.
         self.speed = self.speed.max(other.speed);

@@ -344,7 +344,7 @@ impl ChangeFeed {
                 .view
                 .get(rows.keyspace, row_key)?
                 .ok_or(RowError::MissingRow { commit_ts: *commit_ts })?;
-            let version = KeyVersion::of(*commit_ts, rows.sealer.open(row_key, stored)?);
+            let version = KeyVersion::of(*commit_ts, rows.cipher.decrypt(row_key, stored)?);
             bytes += memory_of(row) + version.value.len();
             changes.push(ChangedVersion { key: rows.decode(row_key)?.user_key, version });
             self.window_bytes -= memory_of(row);

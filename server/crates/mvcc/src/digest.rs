@@ -45,20 +45,20 @@ impl RowReader<'_> {
             if row.commit_ts > up_to || resolved_key.as_ref() == Some(&row.head) {
                 continue;
             }
-            let opened = self.sealer.open(&row.raw_key, row.value.clone())?;
+            let decrypted = self.cipher.decrypt(&row.raw_key, row.value.clone())?;
             if row.commit_ts <= self.oldest {
                 resolved_key = Some(row.head.clone());
-                if hides(&opened, self.oldest) {
+                if hides(&decrypted, self.oldest) {
                     continue;
                 }
             }
-            for part in [&self.decode(&row.raw_key)?.user_key, &opened.body] {
+            for part in [&self.decode(&row.raw_key)?.user_key, &decrypted.body] {
                 hash.update((part.len() as u64).to_be_bytes());
                 hash.update(part);
             }
             hash.update(row.commit_ts.get().to_be_bytes());
-            hash.update([u8::from(opened.tombstone)]);
-            hash.update(opened.expire_at.to_be_bytes());
+            hash.update([u8::from(decrypted.tombstone)]);
+            hash.update(decrypted.expire_at.to_be_bytes());
             rows += 1;
             keys += u64::from(last_key.as_ref() != Some(&row.head));
             last_key = Some(row.head);

@@ -51,7 +51,7 @@ impl VersionExport {
             }
             let row = RawRow::new(rows, raw_key, value)?;
             let row_bytes = row.raw_key.len() + row.value.len();
-            if let Some(version) = self.open_if_readable(rows, row)? {
+            if let Some(version) = self.decrypt_if_readable(rows, row)? {
                 bytes += row_bytes;
                 page.push(version);
             }
@@ -60,18 +60,18 @@ impl VersionExport {
         Ok(page)
     }
 
-    fn open_if_readable(&mut self, rows: &RowReader<'_>, row: RawRow) -> Result<Option<ChangedVersion>> {
+    fn decrypt_if_readable(&mut self, rows: &RowReader<'_>, row: RawRow) -> Result<Option<ChangedVersion>> {
         if row.commit_ts > self.up_to || self.finished_key.as_ref() == Some(&row.head) {
             return Ok(None);
         }
-        let opened = rows.sealer.open(&row.raw_key, row.value)?;
+        let decrypted = rows.cipher.decrypt(&row.raw_key, row.value)?;
         if row.commit_ts <= self.oldest {
             self.finished_key = Some(row.head);
-            if hides(&opened, self.oldest) {
+            if hides(&decrypted, self.oldest) {
                 return Ok(None);
             }
         }
         let key = rows.decode(&row.raw_key)?.user_key;
-        Ok(Some(ChangedVersion { key, version: KeyVersion::of(row.commit_ts, opened) }))
+        Ok(Some(ChangedVersion { key, version: KeyVersion::of(row.commit_ts, decrypted) }))
     }
 }

@@ -5,10 +5,10 @@ use elastickv_engine::Direction;
 use elastickv_types::Timestamp;
 
 use crate::Result;
+use crate::row_cipher::DecryptedRow;
 use crate::row_reader::{RowReader, hides};
 use crate::rowkey::RowKey;
 use crate::scan::PageLimit;
-use crate::sealer::OpenedRow;
 
 #[derive(Clone, PartialEq, Eq, derive_more::Debug, serde::Serialize, serde::Deserialize)]
 #[debug(
@@ -25,7 +25,7 @@ pub struct KeyVersion {
 }
 
 impl KeyVersion {
-    pub(crate) fn of(commit_ts: Timestamp, row: OpenedRow) -> Self {
+    pub(crate) fn of(commit_ts: Timestamp, row: DecryptedRow) -> Self {
         Self { commit_ts, tombstone: row.tombstone, expire_at: row.expire_at, value: row.body }
     }
 }
@@ -51,7 +51,7 @@ impl RowReader<'_> {
         for pair in self.view.range(self.keyspace, range, Direction::Forward)? {
             let (raw_key, value) = pair?;
             let commit_ts = self.decode(&raw_key)?.commit_ts;
-            let row = self.sealer.open(&raw_key, value)?;
+            let row = self.cipher.decrypt(&raw_key, value)?;
             let last = commit_ts <= self.oldest;
             if last && hides(&row, self.oldest) {
                 break;

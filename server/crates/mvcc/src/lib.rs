@@ -8,7 +8,7 @@
 //!   authenticates a version before it decides whether the version is visible.
 //! - **Changes.** A [`ChangeFeed`] returns the new versions of a range in commit order. A [`VersionExport`] returns
 //!   all readable versions of a range in key order.
-//! - **Encryption.** A [`Sealer`] encrypts and decrypts rows. [`rewrite`] re-encrypts old rows that are in
+//! - **Encryption.** A [`RowCipher`] encrypts and decrypts rows. [`rewrite`] re-encrypts old rows that are in
 //!   plaintext or encrypted with a replaced key.
 //! - **Garbage collection.** [`gc`] removes versions that are visible only below a watermark. Long-running
 //!   readers can hold the watermark back with [`ReadPins`].
@@ -33,12 +33,12 @@ mod pins;
 mod read;
 pub mod rewrite;
 mod row;
+mod row_cipher;
 mod row_encryption;
 mod row_reader;
 mod rowkey;
 mod scan;
 mod scan_token;
-mod sealer;
 mod sizes;
 
 #[cfg(test)]
@@ -60,12 +60,12 @@ pub use newer_versions::{ReadSummary, ValueExpiry, first_newer_version, newer_ve
 pub use pins::{ReadPin, ReadPins, Watermark};
 pub use read::ReadValue;
 pub use row::{ROW_HEADER_BYTES, RowDraft, RowHeader, RowState};
-pub use row_encryption::EncryptingSealer;
+pub use row_cipher::{CleartextCipher, DecryptedRow, EncryptedOnly, RowCipher, SharedRowCipher};
+pub use row_encryption::KeystoreCipher;
 pub use row_reader::RowReader;
 pub use rowkey::{RowKey, escaped_len};
 pub use scan::{PageLimit, ScannedPage, ScannedPair};
 pub use scan_token::{ScanRequest, ScanToken};
-pub use sealer::{CleartextSealer, OpenedRow, SealedOnly, Sealer, SharedSealer};
 
 /// Why rows could not be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -83,10 +83,10 @@ pub enum RowError {
     #[error("the row that was committed at {commit_ts} is missing")]
     MissingRow { commit_ts: Timestamp },
     #[error("a row is encrypted, but this node has no keys")]
-    Sealed,
+    Encrypted,
     /// The cluster has encrypted all rows of this group, so a plaintext row may be forged.
     #[error("a row is plaintext, although all rows were encrypted")]
-    UnsealedRow,
+    PlaintextRow,
     /// The data key for this row is not available. The key may become available later.
     #[error(transparent)]
     Key(#[from] KeyLookupError),
@@ -132,9 +132,9 @@ impl RowError {
     /// damaged in this case.
     pub fn waits_for(&self) -> Option<KeyLookupError> {
         match self {
-            RowError::Key(key @ (KeyLookupError::NotOpen { .. } | KeyLookupError::NoSealKey { .. })) => {
-                Some(*key)
-            }
+            RowError::Key(
+                key @ (KeyLookupError::NotUnwrapped { .. } | KeyLookupError::NoEncryptingKey { .. }),
+            ) => Some(*key),
             _ => None,
         }
     }

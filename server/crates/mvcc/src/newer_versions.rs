@@ -10,8 +10,8 @@ use elastickv_types::Timestamp;
 
 use crate::key_iter::KeyIter;
 use crate::row::RowHeader;
+use crate::row_cipher::CleartextCipher;
 use crate::row_reader::RowReader;
-use crate::sealer::CleartextSealer;
 use crate::{Result, expiry};
 
 /// The commit timestamp of the key's newest version, if that timestamp is later than `than`.
@@ -112,5 +112,5 @@ pub fn summarize_reads<'s>(
 /// A reader that does not decrypt rows. `oldest` can be zero, because callers search only for recent versions, which
 /// garbage collection never removes.
 fn rows<'a>(view: &'a dyn View, keyspace: &'a KeyspaceName) -> RowReader<'a> {
-    RowReader { view, keyspace, sealer: &CleartextSealer, oldest: Timestamp::ZERO }
+    RowReader { view, keyspace, cipher: &CleartextCipher, oldest: Timestamp::ZERO }
 }

@@ -20,7 +20,7 @@ use elastickv_types::KeyId;
 use crate::Result;
 use crate::latch::RowReplacement;
 use crate::row::{RowHeader, RowState};
-use crate::sealer::Sealer;
+use crate::row_cipher::RowCipher;
 
 #[derive(Clone, Copy, Debug)]
 pub struct RewriteBudget {
@@ -32,7 +32,7 @@ pub struct RewriteBudget {
 
 /// The result of a step: the changes to write.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
-#[debug("RewriteStep({} of {visited} rows, {unopened} not decrypted, done: {})", replacements.len(), place.is_none())]
+#[debug("RewriteStep({} of {visited} rows, {undecryptable} not decrypted, done: {})", replacements.len(), place.is_none())]
 pub struct RewriteStep {
     pub replacements: Vec<RowReplacement>,
     /// Total size of the replaced rows.
@@ -41,7 +41,7 @@ pub struct RewriteStep {
     pub place: Option<Bytes>,
     pub visited: usize,
     /// The number of rows that need re-encryption but cannot be decrypted.
-    pub unopened: u64,
+    pub undecryptable: u64,
 }
 
 /// A position in a keyspace of rows or locks.
@@ -64,14 +64,15 @@ impl<'a> KeyspacePosition<'a> {
 /// Re-encrypts the next rows after `position`, where necessary. The caller writes the result.
 pub fn step(
     position: KeyspacePosition<'_>,
-    sealer: &dyn Sealer,
+    cipher: &dyn RowCipher,
     budget: RewriteBudget,
 ) -> Result<RewriteStep> {
-    let mut step = RewriteStep { replacements: Vec::new(), bytes: 0, place: None, visited: 0, unopened: 0 };
+    let mut step =
+        RewriteStep { replacements: Vec::new(), bytes: 0, place: None, visited: 0, undecryptable: 0 };
     for pair in position.rest()? {
         let (raw_key, old_value) = pair?;
         step.visited += 1;
-        step.visit(sealer, &raw_key, old_value)?;
+        step.visit(cipher, &raw_key, old_value)?;
         if step.visited >= budget.rows.get() || step.bytes >= budget.bytes {
             return Ok(RewriteStep { place: Some(raw_key), ..step });
         }
@@ -80,13 +81,13 @@ pub fn step(
 }
 
 impl RewriteStep {
-    fn visit(&mut self, sealer: &dyn Sealer, raw_key: &Bytes, old_value: Bytes) -> Result<()> {
-        let sealed = match sealer.needs_sealing(&old_value) {
+    fn visit(&mut self, cipher: &dyn RowCipher, raw_key: &Bytes, old_value: Bytes) -> Result<()> {
+        let encrypted = match cipher.needs_encryption(&old_value) {
             Ok(false) => return Ok(()),
-            Ok(true) => sealer.reseal(raw_key, old_value.clone()),
+            Ok(true) => cipher.reencrypt(raw_key, old_value.clone()),
             Err(error) => Err(error),
         };
-        match sealed {
+        match encrypted {
             Ok(new_value) => {
                 self.bytes += old_value.len() as u64;
                 self.replacements.push(RowReplacement { raw_key: raw_key.clone(), old_value, new_value });
@@ -95,7 +96,7 @@ impl RewriteStep {
             // available yet, the caller can retry the step. If the keyring has failed, the node must not encrypt
             // anything.
             Err(error) if !error.is_damage() => return Err(error),
-            Err(_) => self.unopened += 1,
+            Err(_) => self.undecryptable += 1,
         }
         Ok(())
     }
@@ -127,7 +128,7 @@ pub struct RowsByKey {
 impl RowsByKey {
     fn count(&mut self, value: &Bytes) {
         let amount = RowAmount { rows: 1, bytes: value.len() as u64 };
-        match sealing_key(value) {
+        match key_of_row(value) {
             Ok(None) => self.clear.add(amount),
             Ok(Some(key)) => self.keys.entry(key).or_default().add(amount),
             Err(_) => self.malformed += 1,
@@ -159,10 +160,10 @@ pub fn count_by_key(
 }
 
 /// The key with which a stored row is encrypted; `None` if the row is in plaintext.
-pub fn sealing_key(value: &[u8]) -> Result<Option<KeyId>> {
+pub fn key_of_row(value: &[u8]) -> Result<Option<KeyId>> {
     let (header, body) = RowHeader::split(value)?;
     match header.state {
         RowState::Clear => Ok(None),
-        RowState::Sealed => Ok(Some(EnvelopeHeader::<Storage>::parse(body)?.key())),
+        RowState::Encrypted => Ok(Some(EnvelopeHeader::<Storage>::parse(body)?.key())),
     }
 }

@@ -18,12 +18,12 @@ pub const ROW_HEADER_BYTES: usize = 9;
 
 const TOMBSTONE: u8 = 0b0000_0001;
 const STATE_MASK: u8 = 0b0000_0110;
-const SEALED: u8 = 0b0000_0010;
+const ENCRYPTED: u8 = 0b0000_0010;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RowState {
     Clear,
-    Sealed,
+    Encrypted,
 }
 
 /// The header of a row, which is never encrypted.
@@ -54,7 +54,7 @@ impl RowHeader {
     pub fn encode(self) -> [u8; ROW_HEADER_BYTES] {
         let state = match self.state {
             RowState::Clear => 0,
-            RowState::Sealed => SEALED,
+            RowState::Encrypted => ENCRYPTED,
         };
         let mut out = [0; ROW_HEADER_BYTES];
         let mut rest = &mut out[..];
@@ -72,7 +72,7 @@ impl RowHeader {
         let expire_at = value.get_u64();
         let state = match flags & STATE_MASK {
             0 => RowState::Clear,
-            SEALED => RowState::Sealed,
+            ENCRYPTED => RowState::Encrypted,
             _ => return Err(RowError::ReservedRowState { flags }),
         };
         if flags & !(TOMBSTONE | STATE_MASK) != 0 {

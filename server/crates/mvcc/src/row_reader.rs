@@ -5,16 +5,16 @@ use elastickv_engine::{Direction, KeyspaceName, View};
 use elastickv_types::Timestamp;
 
 use crate::expiry;
+use crate::row_cipher::{DecryptedRow, RowCipher};
 use crate::rowkey::RowKey;
-use crate::sealer::{OpenedRow, Sealer};
 use crate::{Result, RowError};
 
-/// A view of a keyspace, the sealer that decrypts its rows, and the oldest readable timestamp.
+/// A view of a keyspace, the cipher that decrypts its rows, and the oldest readable timestamp.
 #[derive(Clone, Copy, Debug)]
 pub struct RowReader<'a> {
     pub view: &'a dyn View,
     pub keyspace: &'a KeyspaceName,
-    pub sealer: &'a dyn Sealer,
+    pub cipher: &'a dyn RowCipher,
     /// Versions below this timestamp may have been collected. Get this timestamp after you open the view
     /// ([`ReadPins::oldest`](crate::ReadPins::oldest)).
     pub oldest: Timestamp,
@@ -49,8 +49,8 @@ impl RowReader<'_> {
         raw_key: &[u8],
         value: Bytes,
         at: Timestamp,
-    ) -> Result<Option<OpenedRow>> {
-        let row = self.sealer.open(raw_key, value)?;
+    ) -> Result<Option<DecryptedRow>> {
+        let row = self.cipher.decrypt(raw_key, value)?;
         Ok((!hides(&row, at)).then_some(row))
     }
 }
@@ -63,6 +63,6 @@ pub(crate) fn check_retained(at: Timestamp, oldest: Timestamp) -> Result<()> {
 }
 
 /// Whether a version is a tombstone or has expired at `at`. In both cases, the key is absent for the reader.
-pub(crate) fn hides(row: &OpenedRow, at: Timestamp) -> bool {
+pub(crate) fn hides(row: &DecryptedRow, at: Timestamp) -> bool {
     row.tombstone || expiry::is_expired(row.expire_at, at)
 }

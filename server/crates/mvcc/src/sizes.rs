@@ -57,7 +57,7 @@ fn live_value_len(row: Bytes, now: Timestamp) -> Option<usize> {
     let (header, body) = RowHeader::split(row).ok()?;
     let overhead = match header.state {
         RowState::Clear => 0,
-        RowState::Sealed => ENVELOPE_OVERHEAD_BYTES,
+        RowState::Encrypted => ENVELOPE_OVERHEAD_BYTES,
     };
     (!header.tombstone && !expiry::is_expired(header.expire_at, now))
         .then(|| body.len().saturating_sub(overhead))

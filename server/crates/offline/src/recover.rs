@@ -243,7 +243,7 @@ impl Survivor {
         let progress = replay.progress();
         tokio::select! {
             snapshot = replay.run() => Ok(snapshot?),
-            error = open_keys(&keystore, kek, cluster, progress) => Err(error),
+            error = unwrap_keys(&keystore, kek, cluster, progress) => Err(error),
         }
     }
 }
@@ -315,7 +315,7 @@ fn begin_load(
 
 /// Unwraps keys when the replay needs them. This function returns only if it fails. It also fails if the replay keeps
 /// waiting for a key after all keys are unwrapped.
-async fn open_keys(
+async fn unwrap_keys(
     keystore: &Keystore,
     kek: &Kek,
     cluster: ClusterId,
@@ -324,10 +324,10 @@ async fn open_keys(
     let mut changes = keystore.changes();
     loop {
         changes.mark_unchanged();
-        for key in keystore.unopened_keys() {
+        for key in keystore.pending_keys() {
             let context = WrapContext { cluster, key: key.key, purpose: key.purpose };
             let opened = kek.unwrap(context, &key.wrapped, key.commitment, kek_deadline()).await;
-            match opened.map(|material| keystore.open(material)) {
+            match opened.map(|material| keystore.add_unwrapped(material)) {
                 // An applied entry may have retired the key in the meantime.
                 Ok(Ok(()) | Err(KeyringError::Lookup(_))) => {}
                 Ok(Err(error)) => return error.into(),
@@ -336,7 +336,7 @@ async fn open_keys(
         }
         let changed = tokio::time::timeout(STALL_TIMEOUT, changes.changed()).await;
         let waits = matches!(replay.waiting(), Some(GroupWaitReason::Key(_)));
-        if changed.is_err() && waits && keystore.unopened_keys().is_empty() {
+        if changed.is_err() && waits && keystore.pending_keys().is_empty() {
             return RecoverError::NotRegistered;
         }
     }

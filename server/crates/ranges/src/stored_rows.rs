@@ -42,8 +42,8 @@ impl StoredRows {
     }
 
     pub fn rows(&self) -> RowReader<'_> {
-        let ReadView { view, rows, sealer, .. } = &self.view;
-        RowReader { view: &**view, keyspace: rows, sealer: &**sealer, oldest: self.state().oldest }
+        let ReadView { view, rows, cipher, .. } = &self.view;
+        RowReader { view: &**view, keyspace: rows, cipher: &**cipher, oldest: self.state().oldest }
     }
 
     /// The results of the requests whose commit timestamp passes a test.

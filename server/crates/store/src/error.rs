@@ -17,7 +17,7 @@ pub enum ErrorKind {
     Unavailable,
     /// Data that the request depends on has changed.
     Conflict,
-    /// A two-phase transaction has locked a key.
+    /// A locking transaction has locked a key.
     Locked,
     Busy,
     StorageFull,

@@ -9,6 +9,8 @@ mod cluster_clock;
 mod error;
 mod groups;
 mod leaders;
+mod locking;
+mod new_group_encryption;
 mod procedure;
 mod read_limits;
 mod reads;
@@ -16,10 +18,8 @@ mod reserved_keys;
 mod responses;
 mod routing;
 mod scans;
-mod sealing;
 mod snapshot;
 mod transaction;
-mod two_phase;
 mod watch;
 mod writers;
 mod writes;
@@ -47,12 +47,12 @@ pub use access::{
 };
 pub use error::{ErrorKind, StoreError};
 pub use groups::{Group, Groups, SAMPLE_EVERY, Sample, replica_store_id};
+pub use locking::StepRejection;
 pub use procedure::{Call, EncodedCall, Procedure, Transport, TransportError};
 pub use read_limits::Meter;
 pub use responses::EarlierResponse;
 pub use routing::{CallKind, CallOrigin, REPEAT_WINDOW};
 pub use transaction::{Freshness, PendingTransaction, Row, RowPage, Transaction, WriteSize};
-pub use two_phase::StepRejection;
 pub use watch::ChangeBatch;
 pub use writers::{SupervisedWriter, WriterFailure, WriterFailures, supervise};
 pub use writes::{Change, Expiry, Write};
@@ -118,7 +118,7 @@ impl Store {
         reads::register(&store);
         scans::register(&store);
         writes::register(&store);
-        two_phase::register(&store);
+        locking::register(&store);
         store.register(store.read_changes.clone());
         store.start_transactions();
         store
@@ -129,7 +129,7 @@ impl Store {
         let (store, its_group) = (self.clone(), group.clone());
         let recover = move || across_groups::recover_transactions(store.clone(), its_group.clone());
         group.group().while_leading("transaction recovery", recover);
-        sealing::start(self, group);
+        encrypting::start(self, group);
     }
 
     pub fn supervisor(&self) -> &Supervisor {

@@ -116,7 +116,7 @@ named_enum! {
     /// A key is unwrapped, but is not in use yet.
     KeyUnwrapped "key-unwrapped",
     /// The unwrapped key is in use.
-    KeyOpened "key-opened",
+    PendingKeyUnwrapped "pending-key-unwrapped",
     /// The checks at startup have passed. Nothing is written yet.
     StartChecked "start-checked",
     /// The sidecar records that a startup is in progress.
@@ -159,7 +159,7 @@ named_enum! {
     /// reported as reached only if the process has actually paused.
     PausePoint:
     /// A batch of writes is encrypted as a log entry, but is not proposed yet.
-    WritesSealed "writes-sealed",
+    WritesEncrypted "writes-encrypted",
     /// A snapshot has opened its read view of the store, and is about to be written.
     SnapshotBegun "snapshot-begun",
     /// A node has passed the checks for new members and is about to become a member.

@@ -3,7 +3,7 @@
 mod across_groups;
 mod changes;
 mod local_transactions;
-mod two_phase;
+mod locking;
 mod writes;
 
 use std::num::{NonZeroU32, NonZeroUsize};

@@ -36,7 +36,7 @@ pub struct GcStats {
     pub visited: u64,
     pub deleted: u64,
     /// The number of rows that could not be decrypted. Each pass counts these rows again.
-    pub unopened: u64,
+    pub undecryptable: u64,
     /// The estimated number of written rows that the watermark has reached since the last complete round began. A large
     /// row counts as several rows.
     pub pending: u64,
@@ -165,10 +165,10 @@ async fn step(
             let mut total = stats.lock();
             total.visited += step.visited as u64;
             total.deleted += step.deleted as u64;
-            total.unopened += step.unopened as u64;
+            total.undecryptable += step.undecryptable as u64;
             drop(total);
-            if step.unopened > 0 {
-                let (group, rows) = (group.group().get(), step.unopened);
+            if step.undecryptable > 0 {
+                let (group, rows) = (group.group().get(), step.undecryptable);
                 tracing::warn!(group, rows, "old versions cannot be decrypted and are kept");
             }
             Ok(step)

@@ -10,7 +10,7 @@
 //! needed when a client asks for a timestamp. A higher oldest readable timestamp is needed when there is garbage to
 //! collect.
 //!
-//! Each step of a two-phase transaction is a separate entry. Queued steps are proposed together.
+//! Each step of a locking transaction is a separate entry. Queued steps are proposed together.
 //!
 //! A proposal is valid only in the term in which it got its timestamp. A node may lose leadership and regain
 //! it in a later term. In between, another leader may have served reads at higher timestamps. Committing the

@@ -64,7 +64,7 @@ pub enum ReadFailure {
     /// The row is intact, but its key is not unwrapped yet.
     #[error("{0}")]
     NoKey(String),
-    #[error("{}", RowError::UnsealedRow)]
+    #[error("{}", RowError::PlaintextRow)]
     PlaintextRow,
     #[error("{0}")]
     Damaged(String),
@@ -87,7 +87,7 @@ impl From<RowError> for ReadFailure {
             RowError::MalformedToken { .. } | RowError::ForeignToken { .. } => {
                 Self::BadToken(error.to_string())
             }
-            RowError::UnsealedRow => Self::PlaintextRow,
+            RowError::PlaintextRow => Self::PlaintextRow,
             _ if error.waits_for().is_some() => Self::NoKey(error.to_string()),
             _ => Self::Damaged(error.to_string()),
         }
@@ -184,8 +184,8 @@ pub struct TimestampedView {
 
 impl TimestampedView {
     pub fn rows(&self) -> RowReader<'_> {
-        let ReadView { view, rows, sealer, applied, .. } = &self.view;
-        RowReader { view: &**view, keyspace: rows, sealer: &**sealer, oldest: applied.state.oldest }
+        let ReadView { view, rows, cipher, applied, .. } = &self.view;
+        RowReader { view: &**view, keyspace: rows, cipher: &**cipher, oldest: applied.state.oldest }
     }
 
     /// Fails unless the group serves the keys in this view. Every read must check this.

@@ -1,4 +1,4 @@
-//! The steps of two-phase transactions.
+//! The steps of locking transactions.
 //!
 //! Each step is a log entry with a timestamp. The timestamp of the commit step is the commit timestamp of the
 //! transaction. This timestamp is higher than the timestamps of all earlier reads. The commit entry also

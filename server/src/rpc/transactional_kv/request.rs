@@ -1,4 +1,4 @@
-//! Validates and converts requests of two-phase transactions.
+//! Validates and converts requests of locking transactions.
 
 use std::collections::BTreeSet;
 

@@ -18,7 +18,7 @@ const TEXT_LIMIT: MemoryLimit = MemoryLimit { factor: 8, fixed: 4096 };
 const JSON_LIMIT: MemoryLimit = MemoryLimit { factor: 16, fixed: 8 << 10 };
 
 pub const STORAGE_ENVELOPE: FuzzTarget =
-    target("storage-envelope", storage_envelope, sealed_values, long_envelopes, DECRYPTION_LIMIT);
+    target("storage-envelope", storage_envelope, encrypted_values, long_envelopes, DECRYPTION_LIMIT);
 pub const RAFT_ENVELOPE: FuzzTarget =
     target("raft-envelope", raft_envelope, || golden(ENVELOPES), long_envelopes, DECRYPTION_LIMIT);
 pub const COMPRESSED_VALUE: FuzzTarget = FuzzTarget {
@@ -38,7 +38,7 @@ pub const LOAD_MARK: FuzzTarget =
     target("load-mark", load_mark, || golden(SIDECAR_PAGE), long_texts, TEXT_LIMIT);
 
 /// Takes the example rows from the format page and removes their row headers, which leaves the envelopes.
-fn sealed_values() -> Vec<Vec<u8>> {
+fn encrypted_values() -> Vec<Vec<u8>> {
     let rows = golden(ENVELOPES).into_iter().filter(|row| row.len() > ROW_HEADER);
     rows.map(|mut row| row.split_off(ROW_HEADER)).collect()
 }

@@ -35,13 +35,13 @@ async fn errors_of_a_modified_store_match_their_transcripts() -> Result<()> {
 
     while_stopped(&cluster, victim, |store| store.put(deleted, None)).await?;
     operator.expect_error("EK-2001", "cluster digest", 9)?;
-    let sealed = while_stopped(&cluster, victim, |store| {
-        let sealed = store.get(early)?;
+    let encrypted = while_stopped(&cluster, victim, |store| {
+        let encrypted = store.get(early)?;
         store.put(early, Some(clear))?;
         let mut damaged = store.get(late)?.context("no row")?.to_vec();
         *damaged.last_mut().context("an empty row")? ^= 1;
         store.put(late, Some(damaged.into()))?;
-        Ok(sealed)
+        Ok(encrypted)
     })
     .await?;
     let on_victim = format!("--context none --endpoint {}", cluster.node(victim).address);
@@ -55,7 +55,7 @@ async fn errors_of_a_modified_store_match_their_transcripts() -> Result<()> {
     let counted = operator.run("encryption status --verify", "", &[])?;
     ensure!(counted.status.code() == Some(9), "{counted:?}");
     // Restore the encrypted row. With the plaintext row, the member can neither rewrite rows nor take a snapshot.
-    while_stopped(&cluster, victim, |store| store.put(early, sealed)).await?;
+    while_stopped(&cluster, victim, |store| store.put(early, encrypted)).await?;
     check_backup_by_another_member(&operator, &cluster, victim).await?;
     cluster.transfer_leadership(first, TIMEOUT).await?;
     operator.run_successfully("encryption rotate-dek --purpose storage")?;
@@ -82,11 +82,11 @@ async fn different_cutover(operator: &mut Operator, cluster: &Cluster, victim: N
     let record = while_stopped(cluster, victim, |store| {
         let mut state = store.applied.state.clone();
         let control = state.control.as_deref().context("no keys")?;
-        let EncryptionStage::FullySealed { bootstrap, storage, raft } = control.stage else {
+        let EncryptionStage::FullyEncrypted { bootstrap, storage, raft } = control.stage else {
             bail!("{control:?}")
         };
         let stage =
-            EncryptionStage::FullySealed { bootstrap, storage: LogIndex::new(storage.get() + 1), raft };
+            EncryptionStage::FullyEncrypted { bootstrap, storage: LogIndex::new(storage.get() + 1), raft };
         state.control = Some(Arc::new(ControlState { stage, ..control.clone() }));
         let record = state.record(StateRecordKey::Control).context("no record")?;
         store.replace_record(StateRecordKey::Control, record)?.context("no previous record")

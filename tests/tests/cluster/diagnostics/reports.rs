@@ -24,7 +24,8 @@ pub async fn forecast_shows_dates_for_known_rates(cluster: &Cluster) -> Result<(
     let age = budgets.iter().find(|budget| budget["budget"] == "age").context("no age")?;
     ensure!(age["full_at"].is_string() && age["limit"] == "90", "{age}");
     // At this rate, the nonces of a node are used up within a day.
-    let (exit, busy) = run(cluster, "encryption forecast --seals-per-second 100000 --fail-on warn").await?;
+    let (exit, busy) =
+        run(cluster, "encryption forecast --encryptions-per-second 100000 --fail-on warn").await?;
     let has_date = |budget: &&Value| budget["rate_is"] == "given" && budget["full_at"].is_string();
     ensure!(exit == 4 && list(&busy["data"]["budgets"]).iter().filter(has_date).count() == 2, "{busy}");
     Ok(())
@@ -41,7 +42,7 @@ pub async fn report_contains_the_encryption_state(cluster: &Cluster) -> Result<(
     let line = format!("encryption report --leak-scan {}", scan.display());
     let report = succeed(cluster, &line).await?;
     let data = &report["data"];
-    ensure!(data["stage"] == "fully-sealed" && data["members_agree"] == true, "{report}");
+    ensure!(data["stage"] == "fully-encrypted" && data["members_agree"] == true, "{report}");
     let members = data["members"].as_array().context("no members")?;
     ensure!(members.len() == 3 && members.iter().all(|member| member["attested"] == true), "{report}");
     let kinds: Vec<_> = list(&data["operations"]).iter().map(|operation| text(&operation["kind"])).collect();
@@ -128,7 +129,7 @@ pub async fn support_bundle_contains_no_user_data(cluster: &Cluster) -> Result<(
     let bundled_log = std::fs::read_to_string(dir.join("logs/1-n1-copy.log"))?;
     ensure!(bundled_log.lines().count() > 5, "the log lines of the server are missing:\n{bundled_log}");
     let status: Value = serde_json::from_slice(&std::fs::read(dir.join("encryption-status.json"))?)?;
-    ensure!(status["ok"] == true && status["data"]["stage"] == "fully-sealed", "{status}");
+    ensure!(status["ok"] == true && status["data"]["stage"] == "fully-encrypted", "{status}");
     Ok(())
 }
 

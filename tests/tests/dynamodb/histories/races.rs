@@ -79,7 +79,7 @@ async fn change_item_during_update(config: ClusterConfig) -> Result<Findings> {
     let (grpc, (key, value)) =
         (node.client().as_internal(), table::rows(node).await?.pop().context("there is no row")?);
     grpc.delete(key.clone(), request_id()).await?;
-    // The commit of a two-phase transaction does not stop at the pause point.
+    // The commit of a locking transaction does not stop at the pause point.
     let (start_ts, row) = (grpc.begin().await?, Kv { key: key.clone(), value, ..Default::default() });
     let conflicts = grpc.lock(start_ts, TIMEOUT.as_millis() as u64, vec![row]).await?;
     ensure!(conflicts.is_empty(), "cannot lock the row");

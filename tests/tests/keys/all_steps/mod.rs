@@ -70,15 +70,16 @@ async fn run(encrypted: bool) -> Result<FoundCanaries> {
     run.early.write(&all_clients(&run.cluster), EARLY_CANARIES).await?;
     run.command_step("bootstrap", 0, &format!("bootstrap {CONFIRM_FLAGS}"), "bootstrapped").await?;
     let line = format!("enable-storage-envelope {CONFIRM_FLAGS}");
-    run.command_step("rows encrypted", 0, &line, "storage-sealed").await?;
+    run.command_step("rows encrypted", 0, &line, "storage-encrypted").await?;
     let line = format!("enable-raft-envelope {CONFIRM_FLAGS}");
-    run.command_step("log encrypted", 1, &line, "new-data-sealed").await?;
-    run.command_step("storage DEK rotated", 1, "rotate-dek --purpose storage", "new-data-sealed").await?;
-    run.command_step("raft DEK rotated", 0, "rotate-dek --purpose raft", "new-data-sealed").await?;
+    run.command_step("log encrypted", 1, &line, "new-data-encrypted").await?;
+    run.command_step("storage DEK rotated", 1, "rotate-dek --purpose storage", "new-data-encrypted").await?;
+    run.command_step("raft DEK rotated", 0, "rotate-dek --purpose raft", "new-data-encrypted").await?;
     let (old, new) = (run.cluster.kek_file(), run.cluster.scratch().join("new-kek.bin"));
     kek::create(&new)?;
     run.step("both KEKs", 0, async |run| run.restart_with_keks(&new, Some(&old)).await).await?;
-    run.command_step("DEKs rewrapped", 1, &format!("rewrap-deks {CONFIRM_FLAGS}"), "new-data-sealed").await?;
+    run.command_step("DEKs rewrapped", 1, &format!("rewrap-deks {CONFIRM_FLAGS}"), "new-data-encrypted")
+        .await?;
     run.step("old log purged", 0, async |run| run.purge_logs().await).await?;
     let kek_bytes = [read_kek(&old)?, read_kek(&new)?];
     fs::remove_file(&old)?;

@@ -151,7 +151,7 @@ async fn check_metrics(cluster: &Cluster) -> Result<()> {
             let failures = value(&format!("decrypt_failures_total{{reason=\"{reason}\"}}"))?;
             ensure!(failures == 0.0, "{}: {failures} failed decryptions: {reason}", node.name);
         }
-        ensure!(value("value_overhead_bytes")? > 0.0 && value("unopened_keys")? == 0.0, "{}", node.name);
+        ensure!(value("value_overhead_bytes")? > 0.0 && value("pending_keys")? == 0.0, "{}", node.name);
         value("cutover_pause_seconds_count")?;
     }
     Ok(())

@@ -71,8 +71,8 @@ impl EncryptionState {
 pub fn stage_after(before: Name, command: KeyCommand) -> Name {
     match command {
         KeyCommand::Bootstrap => Name::Bootstrapped,
-        KeyCommand::EnableStorage => Name::StorageSealed,
-        KeyCommand::EnableRaft => Name::FullySealed,
+        KeyCommand::EnableStorage => Name::StorageEncrypted,
+        KeyCommand::EnableRaft => Name::FullyEncrypted,
         _ => before,
     }
 }
@@ -87,7 +87,7 @@ pub async fn wait_for_same_state(cluster: &Cluster) -> Result<EncryptionState> {
             let facts = status.facts.clone().context("the node reports no facts")?;
             for key in &facts.keys {
                 let (id, epoch) = (key.key_id, key.local_epoch);
-                ensure!(key.open, "{} has not unwrapped key {id}", node.name);
+                ensure!(key.unwrapped, "{} has not unwrapped key {id}", node.name);
                 let registered = key.registered_epoch == Some(epoch);
                 ensure!(registered, "{} is not registered under key {id}, epoch {epoch}", node.name);
             }

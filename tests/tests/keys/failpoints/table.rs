@@ -113,7 +113,7 @@ pub const TABLE: &[FailpointRow] = &[
     on_apply(Failpoint::KeyringPublished, WRITE_ENTRIES),
     on_apply(Failpoint::EntriesAnswered, WRITE_ENTRIES),
     on_apply(Failpoint::KeyUnwrapped, ADD_KEYS),
-    on_apply(Failpoint::KeyOpened, ADD_KEYS),
+    on_apply(Failpoint::PendingKeyUnwrapped, ADD_KEYS),
     on_start(Failpoint::StartChecked),
     on_start_with_keys(Failpoint::StartRecorded),
     on_start(Failpoint::StoreTold),

@@ -60,8 +60,10 @@ async fn check_unknown_and_active_keys(test: &RetirementTest, active: u32) -> Re
             encryption(&test.cluster, &format!("retire-dek --key-id {unknown} {flags}"), 2).await?;
         }
     }
-    let in_use =
-        union([on_member("", "key-closed", "KeyInUse"), on_all_members("not-the-seal-key", "SealsUnderKey")]);
+    let in_use = union([
+        on_member("", "key-closed", "KeyInUse"),
+        on_all_members("not-the-encrypting-key", "EncryptsUnderKey"),
+    ]);
     let simulated = test.simulate(active).await?;
     ensure!(simulated.is_superset(&in_use), "{simulated:?}");
     // The command waits for a while before it refuses, because the members might switch to another key soon.

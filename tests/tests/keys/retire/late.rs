@@ -17,7 +17,7 @@ use crate::keys::admin::{CONFIRM_FLAGS, only_key};
 use crate::keys::common::{replace_flags, start_and_settle};
 
 /// At this failpoint, the leader has encrypted some writes but has not sent them to any other node.
-const WRITES_ENCRYPTED: &str = "writes-sealed";
+const WRITES_ENCRYPTED: &str = "writes-encrypted";
 const COMMITTED: &str = "entry-committed";
 const STEP_DUE: &str = "step-due";
 const WRONG_FORM: &str = "misfit-met";

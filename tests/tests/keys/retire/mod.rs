@@ -51,7 +51,7 @@ const REASONS: [&str; 15] = [
     "OlderReads",
     "RewriteAtWork",
     "RowsLeft",
-    "SealsUnderKey",
+    "EncryptsUnderKey",
     "SnapshotFromBefore",
     "SnapshotUnderWay",
     "Unreachable",

@@ -73,7 +73,7 @@ async fn measure_restart(test: &RetirementTest) -> Result<(usize, Duration)> {
     cluster.settle(TIMEOUT).await?;
     cluster.transfer_leadership(LEADER, TIMEOUT).await?;
     let facts = cluster.node(PAUSED).client().encryption_status().await?.facts.context("no facts")?;
-    let unwrapped = facts.keys.iter().filter(|key| key.open).count();
+    let unwrapped = facts.keys.iter().filter(|key| key.unwrapped).count();
     ensure!((keys, unwrapped) == (KEYS, KEYS), "{keys} keys are stored, and {unwrapped} are unwrapped");
     Ok((bytes, took))
 }

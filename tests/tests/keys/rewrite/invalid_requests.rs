@@ -21,7 +21,7 @@ async fn invalid_rewrite_requests_are_rejected() -> Result<()> {
     encryption(&cluster, &format!("enable-storage-envelope {CONFIRM_FLAGS}"), 0).await?;
     encryption(&cluster, "rewrite --rate 20MB/s", 2).await?;
     let report = encryption(&cluster, "rewrite", 0).await?;
-    ensure!(report["data"]["job"]["log_sealed"] == false, "the log must still be plaintext: {report}");
+    ensure!(report["data"]["job"]["log_encrypted"] == false, "the log must still be plaintext: {report}");
     encryption(&cluster, "rewrite resume", 11).await?;
     let id = report["op_id"].as_str().context("no id")?;
     let again = encryption(&cluster, &format!("rewrite --op-id {id}"), 0).await?;

@@ -182,7 +182,7 @@ impl RewriteTest {
         summary.require(&minimums)?;
         ensure!(halfway > self.size.keys / 10, "only {halfway} rows were rewritten before the last failure");
         let job = &end_report["data"]["job"];
-        ensure!(job["state"] == "finished" && job["log_sealed"] == true, "{end_report}");
+        ensure!(job["state"] == "finished" && job["log_encrypted"] == true, "{end_report}");
         Ok(())
     }
 

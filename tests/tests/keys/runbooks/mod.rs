@@ -89,7 +89,7 @@ async fn encrypt_with_killed_member(cluster: &Cluster, control: &NodeControl<'_>
     cluster.start(victim)?;
     wait_until_ready(cluster.node(victim)).await?;
     control.run("enable-encryption.sh", &[CLUSTER], 0).await?;
-    check_stage(cluster, "fully-sealed").await?;
+    check_stage(cluster, "fully-encrypted").await?;
     let members = RowCounts::all(cluster).await?;
     ensure!(members.len() == 3 && members.iter().all(|member| member.clear().ok() == Some(0)), "{members:?}");
     control.run("enable-encryption.sh", &[CLUSTER], 0).await.map(drop)

@@ -19,8 +19,8 @@ pub async fn run(gateway: &Gateway) -> Result<()> {
     conditions(gateway).await.context("conditions")?;
     read_sets(gateway).await.context("read sets")?;
     repeated_requests(gateway).await.context("repeated requests")?;
-    two_phase_commit(gateway).await.context("two-phase commit")?;
-    two_phase_rollback(gateway).await.context("two-phase rollback")?;
+    locking_commit(gateway).await.context("locking commit")?;
+    locking_rollback(gateway).await.context("locking rollback")?;
     delete_range(gateway).await.context("delete-range")
 }
 
@@ -133,7 +133,7 @@ async fn lock(gateway: &Gateway, start_ts: u64, keys: &[&'static str]) -> Result
     Ok(errors.into_iter().map(|error| error.reason).collect())
 }
 
-async fn two_phase_commit(gateway: &Gateway) -> Result<()> {
+async fn locking_commit(gateway: &Gateway) -> Result<()> {
     let client = &gateway.client;
     let (start_ts, _) = client.timestamps(1).await?;
     for keys in [&KEYS[1..], &KEYS[..1]] {
@@ -160,7 +160,7 @@ async fn two_phase_commit(gateway: &Gateway) -> Result<()> {
     Ok(())
 }
 
-async fn two_phase_rollback(gateway: &Gateway) -> Result<()> {
+async fn locking_rollback(gateway: &Gateway) -> Result<()> {
     let client = &gateway.client;
     let (first, _) = client.timestamps(2).await?;
     let second = first + 1;

@@ -40,7 +40,7 @@ async fn histories_are_serializable_while_ranges_change_and_leaders_fail() -> Re
 
     let nodes = cluster.nodes().iter().map(|node| node.new_client()).collect::<Result<_>>()?;
     let clients =
-        HistoryClients::start(nodes, HistoryConfig { clients: 16, seed, two_phase_clients: 3 }).await?;
+        HistoryClients::start(nodes, HistoryConfig { clients: 16, seed, locking_clients: 3 }).await?;
     let destinations = GROUPS.map(|nodes| nodes.map(String::from).to_vec()).to_vec();
     let churn = Churn::start(cluster.ranges(), ChurnConfig { seed, split_keys: split_keys(), destinations });
 
@@ -57,7 +57,7 @@ async fn histories_are_serializable_while_ranges_change_and_leaders_fail() -> Re
     let (summary, findings) = (RunSummary::of(&record.entries, &injected), record.check_across_groups());
     let across_groups = cluster.sum_of_metric("elastickv_cross_group_commits").await?;
     let parallel = cluster.sum_of_metric("elastickv_parallel_commits").await?;
-    println!("{summary}\n{}\n{counts:?}\n{:?}", record.describe(), record.two_phase);
+    println!("{summary}\n{}\n{counts:?}\n{:?}", record.describe(), record.locking);
     println!(
         "{across_groups} commits across groups since the last restarts, {parallel} of them parallel\n{findings}"
     );
@@ -70,7 +70,7 @@ async fn histories_are_serializable_while_ranges_change_and_leaders_fail() -> Re
         overlapping_share: 0.5,
     })?;
     ensure!(across_groups > 0, "no transaction wrote to several groups");
-    ensure!(record.two_phase.committed > 0 && record.two_phase.out_of_turn == 0, "{:?}", record.two_phase);
+    ensure!(record.locking.committed > 0 && record.locking.out_of_turn == 0, "{:?}", record.locking);
 
     wait::until("all locks to be removed", TIMEOUT, || async {
         let locked = cluster.sum_of_metric("elastickv_locked_keys").await?;

@@ -138,13 +138,13 @@ impl GroupHandle {
         let last_in_old_segment = log.last_id().unwrap_or(end);
         self.wait_applied_or_truncated(last_in_old_segment.index).await?;
         let taken = self.take_snapshot().await?;
-        let sealed = self.is_log_encrypted_from(end.index.next()).await?;
+        let encrypted = self.is_log_encrypted_from(end.index.next()).await?;
         if let Ok(purged) = tokio::time::timeout(PURGE_TIMEOUT, self.purge(taken.last, 0)).await {
             purged?;
         }
         match log.first_index_on_disk() {
             Some(first) if first <= end.index => Err(EraseError::NotPurged { first, end: end.index }),
-            _ => Ok(sealed),
+            _ => Ok(encrypted),
         }
     }
 
@@ -227,7 +227,7 @@ fn contains_plaintext(log: &Log, from: LogIndex) -> Result<bool, EraseError> {
 fn is_clear(payload: bytes::Bytes) -> Result<bool, EraseError> {
     let undecodable = |error: elastickv_fsm::CodecError| EraseError::Entry(error.to_string());
     Ok(match Payload::split(payload).map_err(undecodable)? {
-        Payload::Sealed(_) => false,
+        Payload::Encrypted(_) => false,
         Payload::Clear(command) => !is_always_clear(&decode_command(command).map_err(undecodable)?),
     })
 }

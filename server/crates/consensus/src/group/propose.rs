@@ -95,11 +95,12 @@ impl GroupHandle {
         done: ProposalCallback,
     ) {
         let state = self.inner.replica.applied().state;
-        let sealed = (after_cutover || state.raft.cutover.is_some()) && !is_always_clear(command);
-        let sealed = sealed && !misbehavior!(ProposeClear, if matches!(command, Command::WriteBatch(_)));
-        match self.inner.replica.keys.payload(self.inner.group, command, sealed) {
+        let encrypted = (after_cutover || state.raft.cutover.is_some()) && !is_always_clear(command);
+        let encrypted =
+            encrypted && !misbehavior!(ProposeClear, if matches!(command, Command::WriteBatch(_)));
+        match self.inner.replica.keys.payload(self.inner.group, command, encrypted) {
             Ok(payload) => {
-                pause_point!(WritesSealed, if sealed && matches!(command, Command::WriteBatch(_)));
+                pause_point!(WritesEncrypted, if encrypted && matches!(command, Command::WriteBatch(_)));
                 self.propose_payload(term, payload, done).await;
             }
             Err(error) => done(Err(ProposeError::NoKey(error.to_string()))),

@@ -45,7 +45,7 @@ impl GroupHandle {
     fn waits_for_a_key(&self) -> bool {
         let replica = self.replica();
         matches!(replica.waiting(), Some(GroupWaitReason::Key(_)))
-            || !replica.keys.can_seal(&replica.applied().state)
+            || !replica.keys.can_encrypt(&replica.applied().state)
     }
 
     /// Transfers the leadership if a member needs a snapshot and the store of this node is damaged. The stores of the

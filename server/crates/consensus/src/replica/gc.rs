@@ -33,7 +33,7 @@ pub struct GcStepResult {
     pub visited: usize,
     pub deleted: usize,
     /// The number of obsolete rows that were kept because they cannot be decrypted.
-    pub unopened: usize,
+    pub undecryptable: usize,
     /// Whether this step has reached the last row.
     pub ends_round: bool,
 }
@@ -119,10 +119,10 @@ impl Replica {
             let after = progress.after(cursor.watermark(), step.cursor.clone());
             batch.put(self.keyspaces.meta(), RECORD, after.encode());
         };
-        let step = gc::step(&latch, &*self.engine, &rows, &*self.sealer, &cursor, budget, add_progress)?;
+        let step = gc::step(&latch, &*self.engine, &rows, &*self.cipher, &cursor, budget, add_progress)?;
         let (deleted, ends_round) = (step.deletions.len(), step.cursor.is_none());
         *progress = progress.after(cursor.watermark(), step.cursor);
-        Ok(GcStepResult { visited: step.visited, deleted, unopened: step.unopened, ends_round })
+        Ok(GcStepResult { visited: step.visited, deleted, undecryptable: step.undecryptable, ends_round })
     }
 
     /// The number of rows that log entries have written since this replica was opened, including tombstones. A large

@@ -61,9 +61,9 @@ impl Replica {
     /// Fails while rows cannot be written, because the node lacks a key or has not reached the key version `required`.
     pub(crate) fn can_write_rows(&self, required: Option<LogIndex>) -> Result<(), NodeKeysError> {
         if self.is_behind_sidecar() || (self.is_data_group() && self.keys.version() < required) {
-            return Err(KeyLookupError::NoSealKey { purpose: Purpose::Storage }.into());
+            return Err(KeyLookupError::NoEncryptingKey { purpose: Purpose::Storage }.into());
         }
-        self.keys.can_seal_rows()
+        self.keys.can_encrypt_rows()
     }
 
     /// While the control group is rebuilt, it goes through old stages again. A data group must not follow them.
@@ -112,8 +112,8 @@ mod tests {
         adopt(&ahead, 100);
         let (leader, follower) = (data_replica(&ahead, "n1"), data_replica(&behind, "n2"));
         let payload = leader.keys.payload(leader.group, &Command::Ceiling(TimestampBounds::default()), true);
-        let Ok(Payload::Sealed(entry)) = Payload::split(payload.unwrap()) else { panic!("not encrypted") };
-        let open = |group| follower.keys.open(group, &entry);
+        let Ok(Payload::Encrypted(entry)) = Payload::split(payload.unwrap()) else { panic!("not encrypted") };
+        let open = |group| follower.keys.decrypt(group, &entry);
         let install = || follower.can_write_rows(leader.keys.version());
 
         assert!(open(follower.group).unwrap_err().waits_for().is_some());

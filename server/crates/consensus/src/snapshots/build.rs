@@ -8,8 +8,8 @@ use elastickv_crypto::Storage;
 use elastickv_engine::{Direction, KeyRange};
 use elastickv_fsm::{SnapshotHead, SnapshotWriter, StoredRequests, StoredTransactions};
 use elastickv_keyring::KeyState;
-use elastickv_mvcc::Sealer;
-use elastickv_mvcc::rewrite::sealing_key;
+use elastickv_mvcc::RowCipher;
+use elastickv_mvcc::rewrite::key_of_row;
 use elastickv_sys::{pause_point, task};
 use elastickv_types::KeyId;
 
@@ -120,12 +120,12 @@ impl Snapshots {
         let locks = keyspaces.locks(generation);
         for pair in read.view.range(&locks, KeyRange::ALL, Direction::Forward)? {
             let (key, value) = pair?;
-            writer.lock(&key, &row_for_snapshot(&*read.sealer, &key, value, is_known)?)?;
+            writer.lock(&key, &row_for_snapshot(&*read.cipher, &key, value, is_known)?)?;
         }
         let mut checked = 0;
         for pair in read.view.scan(&read.rows)? {
             let (key, value) = pair?;
-            writer.row(&key, &row_for_snapshot(&*read.sealer, &key, value, is_known)?)?;
+            writer.row(&key, &row_for_snapshot(&*read.cipher, &key, value, is_known)?)?;
             if writer.bytes() >= checked + STEP_BYTES {
                 checked = writer.bytes();
                 writer.sync()?;
@@ -140,13 +140,13 @@ impl Snapshots {
 /// Returns the bytes of a row for the snapshot. A plaintext row may have to be encrypted first, with the latest key.
 /// Fails if the receiver may not know that key.
 fn row_for_snapshot(
-    sealer: &dyn Sealer,
+    cipher: &dyn RowCipher,
     row_key: &[u8],
     value: Bytes,
     is_known: impl Fn(KeyId) -> bool,
 ) -> Result<Bytes, SnapshotsError> {
-    let value = sealer.prepare_outgoing(row_key, value)?;
-    match sealing_key(&value)? {
+    let value = cipher.prepare_outgoing(row_key, value)?;
+    match key_of_row(&value)? {
         Some(key) if !is_known(key) => Err(SnapshotsError::NewerKey { key }),
         _ => Ok(value),
     }

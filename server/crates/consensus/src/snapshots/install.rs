@@ -87,7 +87,7 @@ fn put_rows(
     batch: &mut Batch,
 ) -> Result<(), RowError> {
     for (key, value) in rows {
-        let value = wait_for_key(replica, || replica.sealer.prepare_incoming(&key, value.clone()))?;
+        let value = wait_for_key(replica, || replica.cipher.prepare_incoming(&key, value.clone()))?;
         batch.put(keyspace, key, value);
     }
     Ok(())

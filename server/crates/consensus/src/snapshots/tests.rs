@@ -38,16 +38,16 @@ fn replica(keys: NodeKeys) -> Replica {
 }
 
 fn put(replica: &Replica, key: &[u8], value: &[u8]) -> usize {
-    put_version(replica, &*replica.sealer, key, 1, value)
+    put_version(replica, &*replica.cipher, key, 1, value)
 }
 
 fn value_of(replica: &Replica, key: &[u8]) -> Option<Bytes> {
     let read = replica.read_view().unwrap();
     let key = RowKey::encode(key, Timestamp::from_u64(1));
-    read.view.get(&read.rows, &key).unwrap().map(|row| read.sealer.open(&key, row).unwrap().body)
+    read.view.get(&read.rows, &key).unwrap().map(|row| read.cipher.decrypt(&key, row).unwrap().body)
 }
 
-fn sealing_replica(node: &str) -> Replica {
+fn encrypting_replica(node: &str) -> Replica {
     let keys = test_keys::keystore(node);
     test_keys::adopt(&keys, &test_keys::table(keys.load_token(), Some(LogIndex::new(5))));
     replica(node_keys(keys, node))
@@ -138,7 +138,7 @@ fn a_transfer_continues_after_a_newer_snapshot_has_replaced_its_file() {
     let (dir, local) = temp_snapshots();
     let older = built(&local, 10);
     let bytes = local.bytes_of(older.id).unwrap().unwrap();
-    let newer = built_of(&sealing_replica("n1"), &local, 20);
+    let newer = built_of(&encrypting_replica("n1"), &local, 20);
     assert_eq!(single_file(dir.path()), newer.path);
     assert!(local.bytes_of(older.id).unwrap().is_none());
     let _others = local.bytes_of(newer.id).unwrap().unwrap();
@@ -151,7 +151,7 @@ fn a_transfer_continues_after_a_newer_snapshot_has_replaced_its_file() {
 #[test]
 fn a_snapshot_that_is_replaced_while_it_is_verified_can_still_be_sent() {
     let dir = tempfile::tempdir().unwrap();
-    let (local, sender) = (snapshots(dir.path()), sealing_replica("n1"));
+    let (local, sender) = (snapshots(dir.path()), encrypting_replica("n1"));
     put(&sender, b"k", b"value");
     let older = built_of(&sender, &local, 10);
     let content = std::fs::read(&older.path).unwrap();
@@ -193,7 +193,7 @@ fn a_snapshot_received_twice_is_kept_until_its_last_owner_is_dropped() {
 #[test]
 fn the_largest_value_fits_into_a_snapshot_when_encrypted() {
     let ((_remote_dir, remote), (_dir, local)) = (temp_snapshots(), temp_snapshots());
-    let (sender, receiver) = (sealing_replica("n1"), sealing_replica("n2"));
+    let (sender, receiver) = (encrypting_replica("n1"), encrypting_replica("n2"));
     // The value is random, so that compression cannot shrink it.
     let mut value = vec![0; MAX_VALUE_BYTES];
     SystemRandom.fill(&mut value);
@@ -263,7 +263,7 @@ fn flip_a_bit_of(replica: &Replica, key: &[u8]) {
 #[test]
 fn a_damaged_row_is_never_sent() {
     let (dir, local) = temp_snapshots();
-    let sender = sealing_replica("n1");
+    let sender = encrypting_replica("n1");
     put(&sender, b"sound", b"value");
     put(&sender, b"secret", b"value");
     flip_a_bit_of(&sender, b"secret");
@@ -288,7 +288,7 @@ fn cost_of_verifying_rows() {
     let bytes = if full { 256 << 20 } else { 4 << 20 };
     for len in [100, 1_000, 10_000] {
         let (_dir, local) = temp_snapshots();
-        let sender = sealing_replica("n1");
+        let sender = encrypting_replica("n1");
         let mut value = vec![0; len];
         for row in 0..bytes / len {
             SystemRandom.fill(&mut value);

@@ -16,17 +16,17 @@ impl Cipher for AwsLc {
         Self(Box::new(LessSafeKey::new(key)))
     }
 
-    fn seal(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8]) -> Result<Tag, MessageTooLong> {
+    fn encrypt(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8]) -> Result<Tag, MessageTooLong> {
         let nonce = aws_lc_rs::aead::Nonce::assume_unique_for_key(*nonce);
         let tag =
             self.0.seal_in_place_separate_tag(nonce, Aad::from(aad), text).map_err(|_| MessageTooLong)?;
         tag.as_ref().try_into().map_err(|_| MessageTooLong)
     }
 
-    fn open(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8], tag: &Tag) -> Result<(), TagMismatch> {
+    fn decrypt(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8], tag: &Tag) -> Result<(), TagMismatch> {
         let nonce = aws_lc_rs::aead::Nonce::assume_unique_for_key(*nonce);
-        let opened = self.0.open_in_place_separate_tag(nonce, Aad::from(aad), tag, text);
-        opened.map(|_| ()).map_err(|_| TagMismatch)
+        let decrypted = self.0.open_in_place_separate_tag(nonce, Aad::from(aad), tag, text);
+        decrypted.map(|_| ()).map_err(|_| TagMismatch)
     }
 
     fn clear_call_stack() {

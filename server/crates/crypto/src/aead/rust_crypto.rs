@@ -16,14 +16,14 @@ impl Cipher for RustCrypto {
         Self(Box::new(Aes256Gcm::new(key.into())))
     }
 
-    fn seal(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8]) -> Result<Tag, MessageTooLong> {
-        let sealed = self.0.encrypt_inout_detached(nonce.into(), aad, InOutBuf::from(text));
-        sealed.map(Into::into).map_err(|_| MessageTooLong)
+    fn encrypt(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8]) -> Result<Tag, MessageTooLong> {
+        let encrypted = self.0.encrypt_inout_detached(nonce.into(), aad, InOutBuf::from(text));
+        encrypted.map(Into::into).map_err(|_| MessageTooLong)
     }
 
-    fn open(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8], tag: &Tag) -> Result<(), TagMismatch> {
-        let opened = self.0.decrypt_inout_detached(nonce.into(), aad, InOutBuf::from(text), tag.into());
-        opened.map_err(|_| TagMismatch)
+    fn decrypt(&self, nonce: &Nonce, aad: &[u8], text: &mut [u8], tag: &Tag) -> Result<(), TagMismatch> {
+        let decrypted = self.0.decrypt_inout_detached(nonce.into(), aad, InOutBuf::from(text), tag.into());
+        decrypted.map_err(|_| TagMismatch)
     }
 
     fn clear_call_stack() {

@@ -15,17 +15,17 @@ fn values() {
     for (len, row_key) in [0, 16, 64, 1 << 10, 16 << 10, 200_000].into_iter().zip(keys.iter().cycle()) {
         let row = RowContext { header: &HEADER, row_key };
         for value in [random(len), vec![b'a'; len]] {
-            let (mut sealed, mut opened) = (BytesMut::new(), BytesMut::new());
-            let sealing = steady_allocations(|| {
-                sealed.clear();
-                dek.seal(nonces.next().unwrap(), row, &value, &mut sealed).unwrap();
+            let (mut encrypted, mut decrypted) = (BytesMut::new(), BytesMut::new());
+            let encrypting = steady_allocations(|| {
+                encrypted.clear();
+                dek.encrypt(nonces.next().unwrap(), row, &value, &mut encrypted).unwrap();
             });
-            let opening = steady_allocations(|| {
-                opened.clear();
-                dek.open(row, &sealed, &mut opened).unwrap();
+            let decrypting = steady_allocations(|| {
+                decrypted.clear();
+                dek.decrypt(row, &encrypted, &mut decrypted).unwrap();
             });
-            assert_eq!((sealing, opening), (0, 0), "{len} bytes");
-            assert!(opened == value);
+            assert_eq!((encrypting, decrypting), (0, 0), "{len} bytes");
+            assert!(decrypted == value);
         }
     }
 }
@@ -34,18 +34,18 @@ fn values() {
 fn commands() {
     let TestKey { dek, nonces } = TestKey::<Raft>::new(1);
     for len in [0, 16, 1 << 10, 1 << 20] {
-        let (command, mut sealed, mut opened) = (random(len), BytesMut::new(), BytesMut::new());
-        let sealing = steady_allocations(|| {
-            sealed.clear();
+        let (command, mut encrypted, mut decrypted) = (random(len), BytesMut::new(), BytesMut::new());
+        let encrypting = steady_allocations(|| {
+            encrypted.clear();
             let write = |out: &mut BytesMut| out.extend_from_slice(&command);
-            dek.seal(nonces.next().unwrap(), ENTRY, &mut sealed, write).unwrap();
+            dek.encrypt(nonces.next().unwrap(), ENTRY, &mut encrypted, write).unwrap();
         });
-        let opening = steady_allocations(|| {
-            opened.clear();
-            dek.open(ENTRY, &sealed, &mut opened).unwrap();
+        let decrypting = steady_allocations(|| {
+            decrypted.clear();
+            dek.decrypt(ENTRY, &encrypted, &mut decrypted).unwrap();
         });
-        assert_eq!((sealing, opening), (0, 0), "{len} bytes");
-        assert!(opened == command);
+        assert_eq!((encrypting, decrypting), (0, 0), "{len} bytes");
+        assert!(decrypted == command);
     }
 }
 
@@ -53,5 +53,5 @@ fn commands() {
 #[test]
 fn control_allocations_are_counted() {
     let key = TestKey::<Raft>::new(1);
-    assert!(steady_allocations(|| drop(key.sealed(b"command"))) > 0);
+    assert!(steady_allocations(|| drop(key.encrypted(b"command"))) > 0);
 }

@@ -8,12 +8,12 @@ use super::*;
 
 fn storage_seeds() -> Vec<Vec<u8>> {
     let key = TestKey::<Storage>::new(1);
-    [&b""[..], b"v", &[b'a'; 300]].iter().map(|value| key.sealed(value).to_vec()).collect()
+    [&b""[..], b"v", &[b'a'; 300]].iter().map(|value| key.encrypted(value).to_vec()).collect()
 }
 
 fn raft_seeds() -> Vec<Vec<u8>> {
     let key = TestKey::<Raft>::new(2);
-    [&b""[..], b"a command"].iter().map(|command| key.sealed(command).to_vec()).collect()
+    [&b""[..], b"a command"].iter().map(|command| key.encrypted(command).to_vec()).collect()
 }
 
 /// Valid compressed blocks.

@@ -29,33 +29,33 @@ fn check_row(name: &str, value: &[u8], skipped: u32) {
     let (header, envelope) = row.split_first_chunk::<ROW_HEADER_BYTES>().unwrap();
     let context = RowContext { header, row_key: &row_key };
     key.nonces.skip_to(1 + skipped);
-    let mut sealed = BytesMut::from(&header[..]);
-    key.dek.seal(key.nonces.next().unwrap(), context, value, &mut sealed).unwrap();
-    assert_eq!(hex::encode(&sealed), hex::encode(&row), "{name}");
-    let mut opened = BytesMut::new();
-    key.dek.open(context, envelope, &mut opened).unwrap();
-    assert_eq!(opened, value, "{name}");
+    let mut encrypted = BytesMut::from(&header[..]);
+    key.dek.encrypt(key.nonces.next().unwrap(), context, value, &mut encrypted).unwrap();
+    assert_eq!(hex::encode(&encrypted), hex::encode(&row), "{name}");
+    let mut decrypted = BytesMut::new();
+    key.dek.decrypt(context, envelope, &mut decrypted).unwrap();
+    assert_eq!(decrypted, value, "{name}");
 }
 
 #[test]
 fn rows_match_the_documented_bytes() {
-    check_row("sealed row", b"value", 0);
-    check_row("sealed row, empty value", b"", 1);
-    check_row("sealed tombstone", b"", 2);
-    check_row("sealed row, compressed", &[b'a'; 100], 3);
+    check_row("encrypted row", b"value", 0);
+    check_row("encrypted row, empty value", b"", 1);
+    check_row("encrypted tombstone", b"", 2);
+    check_row("encrypted row, compressed", &[b'a'; 100], 3);
 }
 
 #[test]
 fn entries_match_the_documented_bytes() {
     let key = documented_test_key::<Raft>(0x0a0b_0c0d);
     let context = EntryContext { group: GroupId::from_u64(2).unwrap() };
-    let mut sealed = BytesMut::new();
+    let mut encrypted = BytesMut::new();
     let write = |out: &mut BytesMut| out.extend_from_slice(b"command");
-    key.dek.seal(key.nonces.next().unwrap(), context, &mut sealed, write).unwrap();
-    assert_eq!(hex::encode(&sealed), hex::encode(documented_bytes(ENVELOPES, "sealed entry")));
-    let mut opened = BytesMut::new();
-    key.dek.open(context, &sealed, &mut opened).unwrap();
-    assert_eq!(opened, &b"command"[..]);
+    key.dek.encrypt(key.nonces.next().unwrap(), context, &mut encrypted, write).unwrap();
+    assert_eq!(hex::encode(&encrypted), hex::encode(documented_bytes(ENVELOPES, "encrypted entry")));
+    let mut decrypted = BytesMut::new();
+    key.dek.decrypt(context, &encrypted, &mut decrypted).unwrap();
+    assert_eq!(decrypted, &b"command"[..]);
 }
 
 #[test]

@@ -64,18 +64,18 @@ pub(crate) const ROW: RowContext<'static> =
 pub(crate) const ENTRY: EntryContext = EntryContext { group: GroupId::CONTROL };
 
 impl TestKey<Storage> {
-    pub fn sealed(&self, value: &[u8]) -> BytesMut {
+    pub fn encrypted(&self, value: &[u8]) -> BytesMut {
         let mut out = BytesMut::new();
-        self.dek.seal(self.nonces.next().unwrap(), ROW, value, &mut out).unwrap();
+        self.dek.encrypt(self.nonces.next().unwrap(), ROW, value, &mut out).unwrap();
         out
     }
 }
 
 impl TestKey<Raft> {
-    pub fn sealed(&self, command: &[u8]) -> BytesMut {
+    pub fn encrypted(&self, command: &[u8]) -> BytesMut {
         let mut out = BytesMut::new();
         let write = |out: &mut BytesMut| out.extend_from_slice(command);
-        self.dek.seal(self.nonces.next().unwrap(), ENTRY, &mut out, write).unwrap();
+        self.dek.encrypt(self.nonces.next().unwrap(), ENTRY, &mut out, write).unwrap();
         out
     }
 }

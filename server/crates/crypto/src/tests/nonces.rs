@@ -17,7 +17,7 @@ fn repeated_nonces(starts: &[(u16, u32)]) -> usize {
     let mut seen = HashSet::new();
     for (epoch, salt) in starts {
         let key = load(*epoch, *salt);
-        seen.extend((0..500).map(|_| nonce(&key.sealed(b"v"))));
+        seen.extend((0..500).map(|_| nonce(&key.encrypted(b"v"))));
     }
     starts.len() * 500 - seen.len()
 }
@@ -27,7 +27,7 @@ fn nonces_have_the_documented_layout() {
     let key = load(7, 0xa1b2_c3d4);
     for counter in 1..=3 {
         let expected = [0xd4, 0xc0, 0, 7, 0xa1, 0xb2, 0xc3, 0xd4, 0, 0, 0, counter];
-        assert_eq!(nonce(&key.sealed(b"v")), expected);
+        assert_eq!(nonce(&key.encrypted(b"v")), expected);
     }
     assert_eq!(key.nonces.used(), 3);
 }
@@ -36,7 +36,7 @@ fn nonces_have_the_documented_layout() {
 fn an_exhausted_nonce_counter_stays_exhausted() {
     let key = load(0, 1);
     key.nonces.skip_to(u32::MAX);
-    assert_eq!(nonce(&key.sealed(b"v"))[8..], [0xff; 4]);
+    assert_eq!(nonce(&key.encrypted(b"v"))[8..], [0xff; 4]);
     for _ in 0..1000 {
         let exhausted = key.nonces.next().map(|_| ());
         assert_eq!(exhausted, Err(CryptoError::NoncesExhausted { key: key.dek.id() }));
@@ -50,7 +50,7 @@ fn an_exhausted_nonce_counter_stays_exhausted() {
 fn a_nonce_is_refused_by_another_key() {
     let (one, other) = (TestKey::<Storage>::new(1), TestKey::<Storage>::new(2));
     let mut out = BytesMut::from(&b"before"[..]);
-    let refused = other.dek.seal(one.nonces.next().unwrap(), ROW, b"v", &mut out);
+    let refused = other.dek.encrypt(one.nonces.next().unwrap(), ROW, b"v", &mut out);
     assert_eq!(refused, Err(CryptoError::ForeignNonce { created_for: one.dek.id(), key: other.dek.id() }));
     assert_eq!(out, &b"before"[..]);
 }
@@ -60,8 +60,8 @@ fn a_nonce_is_refused_by_another_key() {
 fn threads_never_share_a_nonce() {
     let key = load(0, 1);
     let nonces: HashSet<_> = std::thread::scope(|scope| {
-        let seal = || (0..5000).map(|_| nonce(&key.sealed(b"v"))).collect::<Vec<_>>();
-        let threads: Vec<_> = (0..4).map(|_| scope.spawn(seal)).collect();
+        let encrypt = || (0..5000).map(|_| nonce(&key.encrypted(b"v"))).collect::<Vec<_>>();
+        let threads: Vec<_> = (0..4).map(|_| scope.spawn(encrypt)).collect();
         threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
     });
     assert_eq!(nonces.len(), 20_000);

@@ -6,21 +6,21 @@ use super::*;
 
 fn round_trip_value(value: &[u8]) {
     let key = TestKey::<Storage>::new(1);
-    let envelope = key.sealed(value);
+    let envelope = key.encrypted(value);
     assert!(envelope.len() <= value.len() + ENVELOPE_OVERHEAD_BYTES);
-    let mut opened = BytesMut::from(&b"before"[..]);
-    key.dek.open(ROW, &envelope, &mut opened).unwrap();
-    assert_eq!(&opened[..6], b"before");
-    assert!(&opened[6..] == value);
+    let mut decrypted = BytesMut::from(&b"before"[..]);
+    key.dek.decrypt(ROW, &envelope, &mut decrypted).unwrap();
+    assert_eq!(&decrypted[..6], b"before");
+    assert!(&decrypted[6..] == value);
 }
 
 fn round_trip_command(command: &[u8]) {
     let key = TestKey::<Raft>::new(2);
-    let envelope = key.sealed(command);
+    let envelope = key.encrypted(command);
     assert_eq!(envelope.len(), command.len() + ENVELOPE_OVERHEAD_BYTES);
-    let mut opened = BytesMut::from(&b"before"[..]);
-    key.dek.open(ENTRY, &envelope, &mut opened).unwrap();
-    assert!(&opened[6..] == command);
+    let mut decrypted = BytesMut::from(&b"before"[..]);
+    key.dek.decrypt(ENTRY, &envelope, &mut decrypted).unwrap();
+    assert!(&decrypted[6..] == command);
 }
 
 /// Generates random bytes, a repeating pattern, or random bytes followed by a pattern.
@@ -59,7 +59,7 @@ fn the_longest_value_round_trips_and_a_longer_one_is_refused() {
     round_trip_value(&value);
     value.push(7);
     let mut out = BytesMut::from(&b"before"[..]);
-    let refused = key.dek.seal(key.nonces.next().unwrap(), ROW, &value, &mut out);
+    let refused = key.dek.encrypt(key.nonces.next().unwrap(), ROW, &value, &mut out);
     assert_eq!(refused, Err(CryptoError::TooLong { len: MAX_VALUE_BYTES + 1, limit: MAX_VALUE_BYTES }));
     assert_eq!(out, &b"before"[..]);
 }
@@ -70,13 +70,13 @@ fn row_keys_of_every_length_are_authenticated() {
     for len in (0..300).chain(4000..4200).chain([65_535]) {
         let row_key = vec![7; len];
         let row = RowContext { header: &HEADER, row_key: &row_key };
-        let mut sealed = BytesMut::new();
-        key.dek.seal(key.nonces.next().unwrap(), row, b"v", &mut sealed).unwrap();
+        let mut encrypted = BytesMut::new();
+        key.dek.encrypt(key.nonces.next().unwrap(), row, b"v", &mut encrypted).unwrap();
         let longer = vec![7; len + 1];
         let moved = RowContext { header: &HEADER, row_key: &longer };
-        assert!(key.dek.open(moved, &sealed, &mut BytesMut::new()).is_err());
-        let mut opened = BytesMut::new();
-        key.dek.open(row, &sealed, &mut opened).unwrap();
-        assert_eq!(opened, &b"v"[..]);
+        assert!(key.dek.decrypt(moved, &encrypted, &mut BytesMut::new()).is_err());
+        let mut decrypted = BytesMut::new();
+        key.dek.decrypt(row, &encrypted, &mut decrypted).unwrap();
+        assert_eq!(decrypted, &b"v"[..]);
     }
 }

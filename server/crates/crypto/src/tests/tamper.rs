@@ -27,7 +27,7 @@ fn expected_error(at: usize, flipped: &[u8], key: KeyId, flags: u8) -> CryptoErr
 /// caused no error. If `bound` is false, decryption always gets the original header and key.
 fn undetected_flips(value: &[u8], bound: bool) -> Vec<usize> {
     let key = TestKey::<Storage>::new(1);
-    let intact = [&HEADER[..], ROW.row_key, &key.sealed(value)].concat();
+    let intact = [&HEADER[..], ROW.row_key, &key.encrypted(value)].concat();
     let mut undetected = Vec::new();
     for bit in 0..8 * intact.len() {
         let row = flip(&intact, bit);
@@ -35,7 +35,7 @@ fn undetected_flips(value: &[u8], bound: bool) -> Vec<usize> {
         let (header, row_key) = context.split_first_chunk().unwrap();
         let context = if bound { RowContext { header, row_key } } else { ROW };
         let mut out = BytesMut::from(&b"before"[..]);
-        let Err(error) = key.dek.open(context, envelope, &mut out) else {
+        let Err(error) = key.dek.decrypt(context, envelope, &mut out) else {
             undetected.push(bit);
             continue;
         };
@@ -66,17 +66,17 @@ fn control_without_the_row_binding_flips_are_undetected() {
 fn every_flipped_bit_of_an_entry_is_detected() {
     let key = TestKey::<Raft>::new(2);
     for command in [&b""[..], b"a command of some length"] {
-        let intact = key.sealed(command);
+        let intact = key.encrypted(command);
         for bit in 0..8 * intact.len() {
             let flipped = flip(&intact, bit);
             let expected = expected_error(bit / 8, &flipped, key.dek.id(), 0);
             let mut out = BytesMut::new();
-            assert_eq!(key.dek.open(ENTRY, &flipped, &mut out), Err(expected));
+            assert_eq!(key.dek.decrypt(ENTRY, &flipped, &mut out), Err(expected));
             assert!(out.is_empty());
         }
         for bit in 1..64 {
             let group = GroupId::from_u64(GroupId::CONTROL.get() ^ 1 << bit).unwrap();
-            let moved = key.dek.open(EntryContext { group }, &intact, &mut BytesMut::new());
+            let moved = key.dek.decrypt(EntryContext { group }, &intact, &mut BytesMut::new());
             assert_eq!(moved, Err(CryptoError::Integrity { key: key.dek.id() }));
         }
     }
@@ -85,16 +85,16 @@ fn every_flipped_bit_of_an_entry_is_detected() {
 #[test]
 fn truncated_and_extended_envelopes_are_refused() {
     let key = TestKey::<Storage>::new(1);
-    let intact = key.sealed(b"some value");
+    let intact = key.encrypted(b"some value");
     for len in 0..intact.len() {
         let expected = match len < ENVELOPE_OVERHEAD_BYTES {
             true => CryptoError::ShortEnvelope { len },
             false => CryptoError::Integrity { key: key.dek.id() },
         };
-        assert_eq!(key.dek.open(ROW, &intact[..len], &mut BytesMut::new()), Err(expected));
+        assert_eq!(key.dek.decrypt(ROW, &intact[..len], &mut BytesMut::new()), Err(expected));
     }
     let longer = [&intact[..], &[0]].concat();
-    let refused = key.dek.open(ROW, &longer, &mut BytesMut::new());
+    let refused = key.dek.decrypt(ROW, &longer, &mut BytesMut::new());
     assert_eq!(refused, Err(CryptoError::Integrity { key: key.dek.id() }));
 }
 
@@ -103,9 +103,9 @@ fn truncated_and_extended_envelopes_are_refused() {
 fn envelopes_are_refused_for_the_other_purpose() {
     let (storage, raft) = (TestKey::<Storage>::new(1), TestKey::<Raft>::new(1));
     let integrity = Err(CryptoError::Integrity { key: storage.dek.id() });
-    assert_eq!(raft.dek.open(ENTRY, &storage.sealed(b"value"), &mut BytesMut::new()), integrity);
-    assert_eq!(storage.dek.open(ROW, &raft.sealed(b"command"), &mut BytesMut::new()), integrity);
-    let compressed = raft.dek.open(ENTRY, &storage.sealed(&[b'a'; 200]), &mut BytesMut::new());
+    assert_eq!(raft.dek.decrypt(ENTRY, &storage.encrypted(b"value"), &mut BytesMut::new()), integrity);
+    assert_eq!(storage.dek.decrypt(ROW, &raft.encrypted(b"command"), &mut BytesMut::new()), integrity);
+    let compressed = raft.dek.decrypt(ENTRY, &storage.encrypted(&[b'a'; 200]), &mut BytesMut::new());
     assert_eq!(compressed, Err(CryptoError::EnvelopeFlags { found: 1 }));
 }
 

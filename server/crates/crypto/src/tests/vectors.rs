@@ -32,10 +32,10 @@ impl Case {
         let nonce: [u8; NONCE_BYTES] = self.nonce[..].try_into().unwrap();
         let tag: [u8; TAG_BYTES] = self.tag[..].try_into().unwrap();
         let mut buffer = self.ciphertext.clone();
-        assert_eq!(aead.open(&nonce, &self.aad, &mut buffer, &tag).is_err(), self.forged, "{self:?}");
+        assert_eq!(aead.decrypt(&nonce, &self.aad, &mut buffer, &tag).is_err(), self.forged, "{self:?}");
         if !self.forged {
             assert_eq!(buffer, self.text, "{self:?}");
-            assert_eq!(aead.seal(&nonce, &self.aad, &mut buffer).unwrap(), tag, "{self:?}");
+            assert_eq!(aead.encrypt(&nonce, &self.aad, &mut buffer).unwrap(), tag, "{self:?}");
             assert_eq!(buffer, self.ciphertext, "{self:?}");
         }
     }
@@ -70,12 +70,12 @@ fn case(block: &str) -> Case {
 
 #[test]
 fn nist_test_vectors_pass() {
-    let opening = published(include_str!("vectors/gcmDecrypt256.rsp"));
-    let sealing = published(include_str!("vectors/gcmEncryptExtIV256.rsp"));
-    let forged = opening.iter().filter(|case| case.forged).count();
-    assert_eq!((opening.len(), sealing.len()), (375, 375));
-    assert!(forged > 100 && sealing.iter().all(|case| !case.forged));
-    opening.iter().chain(&sealing).for_each(Case::check);
+    let decrypting = published(include_str!("vectors/gcmDecrypt256.rsp"));
+    let encrypting = published(include_str!("vectors/gcmEncryptExtIV256.rsp"));
+    let forged = decrypting.iter().filter(|case| case.forged).count();
+    assert_eq!((decrypting.len(), encrypting.len()), (375, 375));
+    assert!(forged > 100 && encrypting.iter().all(|case| !case.forged));
+    decrypting.iter().chain(&encrypting).for_each(Case::check);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::encoding::{self, DecodeError};
 
 const FORMAT: u8 = 0x01;
 const KIND_CLEAR: u8 = 0x00;
-const KIND_SEALED: u8 = 0x01;
+const KIND_ENCRYPTED: u8 = 0x01;
 /// Enough for everything in the payload of a write batch except its writes.
 const HEAD_BYTES: usize = 32;
 
@@ -26,7 +26,7 @@ pub enum CodecError {
     #[error("this build does not support payload kind {found:#04x}")]
     Kind { found: u8 },
     #[error("the payload is encrypted, and this build cannot decrypt it")]
-    Sealed,
+    Encrypted,
     #[error("the command is damaged, or this build does not support it: {0}")]
     Command(#[from] DecodeError),
 }
@@ -39,8 +39,8 @@ pub enum Payload {
     #[debug("Clear({} bytes)", _0.len())]
     Clear(Bytes),
     /// An envelope with an encrypted command.
-    #[debug("Sealed({} bytes)", _0.len())]
-    Sealed(Bytes),
+    #[debug("Encrypted({} bytes)", _0.len())]
+    Encrypted(Bytes),
 }
 
 impl Payload {
@@ -51,7 +51,7 @@ impl Payload {
         }
         match take(&mut payload, "kind")? {
             KIND_CLEAR => Ok(Payload::Clear(payload)),
-            KIND_SEALED => Ok(Payload::Sealed(payload)),
+            KIND_ENCRYPTED => Ok(Payload::Encrypted(payload)),
             found => Err(CodecError::Kind { found }),
         }
     }
@@ -78,16 +78,16 @@ pub fn encode_command(command: &Command) -> Bytes {
     encoding::encode(command)
 }
 
-/// Encodes a command as an encrypted payload. The callback `seal` receives the buffer and a function that produces the
+/// Encodes a command as an encrypted payload. `encrypt` receives the buffer and a function that produces the
 /// plaintext. It must append the ciphertext to the buffer. `overhead` is the size that encryption adds.
-pub fn encode_sealed<E>(
+pub fn encode_encrypted<E>(
     command: &Command,
     overhead: usize,
-    seal: impl FnOnce(&mut BytesMut, &mut dyn FnMut(&mut BytesMut)) -> Result<(), E>,
+    encrypt: impl FnOnce(&mut BytesMut, &mut dyn FnMut(&mut BytesMut)) -> Result<(), E>,
 ) -> Result<Bytes, E> {
     let mut out = BytesMut::with_capacity(overhead + capacity_for(command));
-    out.put_slice(&[FORMAT, KIND_SEALED]);
-    seal(&mut out, &mut |out| encoding::append(command, out))?;
+    out.put_slice(&[FORMAT, KIND_ENCRYPTED]);
+    encrypt(&mut out, &mut |out| encoding::append(command, out))?;
     Ok(out.freeze())
 }
 
@@ -95,7 +95,7 @@ pub fn encode_sealed<E>(
 pub fn decode_payload(payload: Bytes) -> Result<Command, CodecError> {
     match Payload::split(payload)? {
         Payload::Clear(command) => decode_command(command),
-        Payload::Sealed(_) => Err(CodecError::Sealed),
+        Payload::Encrypted(_) => Err(CodecError::Encrypted),
     }
 }
 

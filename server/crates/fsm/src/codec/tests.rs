@@ -71,7 +71,7 @@ pub(super) fn samples() -> Vec<(&'static str, Command)> {
         ("resume", job(JobChange::Resume)),
         ("set-rate", job(JobChange::SetRate { rate: None })),
         ("cancel", job(JobChange::Cancel)),
-        ("finish", job(JobChange::Finish { log_sealed: true, membership, under: key(3) })),
+        ("finish", job(JobChange::Finish { log_encrypted: true, membership, under: key(3) })),
         ("raise-version", Command::RaiseVersion { to: crate::ClusterVersion(2), membership }),
     ]
 }
@@ -92,7 +92,7 @@ fn unknown_header_bytes_are_rejected() {
         decode_payload(raw.into()).unwrap_err()
     };
     assert_eq!(with(0, 2), CodecError::Format { found: 2 });
-    assert_eq!(with(1, 1), CodecError::Sealed);
+    assert_eq!(with(1, 1), CodecError::Encrypted);
     assert_eq!(with(1, 2), CodecError::Kind { found: 2 });
 }
 

@@ -31,7 +31,7 @@ pub enum JobChange {
     /// Every member of `membership` has finished its part of the job.
     Finish {
         /// Whether all user data in the Raft logs is encrypted.
-        log_sealed: bool,
+        log_encrypted: bool,
         membership: LogId,
         /// The storage key with which all members have encrypted their rows. If this key has been replaced in
         /// the meantime, the command is rejected.

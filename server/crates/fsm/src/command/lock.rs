@@ -1,4 +1,4 @@
-//! Two-phase transactions. The first phase locks keys and stores their new values. The second phase commits
+//! Locking transactions. The first phase locks keys and stores their new values. The second phase commits
 //! or rolls back all these values.
 
 use bytes::{Bytes, BytesMut};

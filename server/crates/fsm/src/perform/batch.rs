@@ -7,7 +7,8 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use elastickv_engine::{Batch, BatchOp, Direction, Engine, KeyspaceName, View};
 use elastickv_mvcc::{
-    LockKey, OpenedRow, RecentChanges, RowDraft, RowError, RowKey, Sealer, first_newer_version, newer_version,
+    DecryptedRow, LockKey, RecentChanges, RowCipher, RowDraft, RowError, RowKey, first_newer_version,
+    newer_version,
 };
 use elastickv_sys::task;
 use elastickv_types::{LogId, RequestId, Span, Timestamp};
@@ -43,7 +44,7 @@ pub struct KeyringUpdates {
 pub struct GroupStore<'a> {
     pub keyspaces: &'a GroupKeyspaces,
     pub engine: &'a dyn Engine,
-    pub sealer: &'a dyn Sealer,
+    pub cipher: &'a dyn RowCipher,
 }
 
 #[derive(Debug)]
@@ -60,7 +61,7 @@ pub struct ApplyBatch<'a> {
     row_values: BytesMut,
     /// The values of the locks that this batch writes, indexed by lock key. They are not visible in the
     /// engine's view yet.
-    prewritten: BTreeMap<Bytes, OpenedRow>,
+    prewritten: BTreeMap<Bytes, DecryptedRow>,
     pending_view: OnceCell<PendingView>,
     recent_changes: Option<&'a RecentChanges>,
     touched: BTreeSet<StateRecordKey>,
@@ -189,7 +190,7 @@ impl<'a> ApplyBatch<'a> {
         reserve_exact(&mut self.row_keys, RowKey::encoded_len(key));
         reserve_exact(&mut self.row_values, draft.max_stored_len());
         RowKey::encode_into(key, commit_ts, &mut self.row_keys);
-        self.store.sealer.seal_into(&self.row_keys, draft, &mut self.row_values)?;
+        self.store.cipher.encrypt_into(&self.row_keys, draft, &mut self.row_values)?;
         self.batch.put(&self.rows, self.row_keys.split(), self.row_values.split());
         Ok(())
     }
@@ -201,11 +202,11 @@ impl<'a> ApplyBatch<'a> {
             if let Some(before) = self.tables.locks.put(key.clone(), lock) {
                 self.batch.delete(&self.locks, self::lock_key(&key, before));
             }
-            let value = self.store.sealer.seal(&lock_key, draft)?;
+            let value = self.store.cipher.encrypt(&lock_key, draft)?;
             self.batch.put(&self.locks, lock_key.clone(), value);
             let RowDraft { tombstone, expire_at, body } = draft;
             let body = Bytes::copy_from_slice(body);
-            self.prewritten.insert(lock_key, OpenedRow { tombstone, expire_at, body });
+            self.prewritten.insert(lock_key, DecryptedRow { tombstone, expire_at, body });
         }
         Ok(())
     }
@@ -283,10 +284,10 @@ impl<'a> ApplyBatch<'a> {
         Ok(())
     }
 
-    fn stored_lock(&self, lock_key: &Bytes) -> Result<OpenedRow, PerformError> {
+    fn stored_lock(&self, lock_key: &Bytes) -> Result<DecryptedRow, PerformError> {
         let value = self.pending_view()?.stored.get(&self.locks, lock_key)?;
         let missing = || PerformError::Record { record: "lock", reason: "it is missing".to_owned() };
-        Ok(self.store.sealer.open(lock_key, value.ok_or_else(missing)?)?)
+        Ok(self.store.cipher.decrypt(lock_key, value.ok_or_else(missing)?)?)
     }
 
     pub fn set_membership(&mut self, record: &MembershipRecord) {

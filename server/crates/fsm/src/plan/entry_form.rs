@@ -20,11 +20,11 @@ pub enum WrongEntryForm {
     #[error("the entry is plaintext, but entries after {cutover} must be encrypted")]
     ClearAboveCutover { cutover: LogIndex },
     #[error("the entry is encrypted, but the group has no cutover yet")]
-    SealedBeforeCutover,
+    EncryptedBeforeCutover,
     #[error("the entry is encrypted under key {key}, which the group has not accepted since {since}")]
     BelowFloor { key: KeyId, since: LogIndex },
     #[error("the entry is encrypted, but its command must be plaintext")]
-    SealedAlthoughExempt,
+    EncryptedAlthoughExempt,
 }
 
 /// Checks the header of an entry before it is decrypted.
@@ -36,10 +36,10 @@ pub fn check_entry_header(
     let floor = |key| raft.floor.get(key).filter(|_| rules.is_enabled(PlanningRule::KeyFloor));
     match header.form {
         EntryForm::Clear => Ok(()),
-        EntryForm::Sealed(key) => match floor(&key) {
+        EntryForm::Encrypted(key) => match floor(&key) {
             Some(since) => Err(WrongEntryForm::BelowFloor { key, since: *since }),
-            None if raft.seals(header.index) => Ok(()),
-            None => Err(WrongEntryForm::SealedBeforeCutover),
+            None if raft.encrypts(header.index) => Ok(()),
+            None => Err(WrongEntryForm::EncryptedBeforeCutover),
         },
     }
 }
@@ -56,10 +56,10 @@ pub(super) fn check(
         return Err(WrongEntryForm::ClearAboveCutover { cutover: header.index });
     }
     match (header.form, raft.cutover, is_always_clear(command)) {
-        (EntryForm::Clear, Some(cutover), false) if raft.seals(header.index) => {
+        (EntryForm::Clear, Some(cutover), false) if raft.encrypts(header.index) => {
             Err(WrongEntryForm::ClearAboveCutover { cutover })
         }
-        (EntryForm::Sealed(_), _, true) => Err(WrongEntryForm::SealedAlthoughExempt),
+        (EntryForm::Encrypted(_), _, true) => Err(WrongEntryForm::EncryptedAlthoughExempt),
         _ => Ok(()),
     }
 }
@@ -68,7 +68,7 @@ pub(super) fn check(
 pub(super) fn record_key(header: EntryHeader) -> Option<PlannedAction> {
     match header.form {
         EntryForm::Clear => None,
-        EntryForm::Sealed(key) => Some(PlannedAction::NoteSealed { key, at: header.index }),
+        EntryForm::Encrypted(key) => Some(PlannedAction::NoteEncrypted { key, at: header.index }),
     }
 }
 

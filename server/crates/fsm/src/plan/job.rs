@@ -29,10 +29,10 @@ pub fn plan(state: &GroupState, at: LogIndex, command: &JobCommand) -> Result<Pl
                 false => Ok(update(at, RewriteJob { rate, ..job.clone() })),
             }
         }
-        JobChange::Finish { log_sealed, membership, under } => {
+        JobChange::Finish { log_encrypted, membership, under } => {
             membership_in_effect(state, membership)?;
             must_have_purpose(under, must_be_active(control, under)?, Purpose::Storage)?;
-            set_phase(control, at, id, JobPhase::Finished { log_sealed, under })
+            set_phase(control, at, id, JobPhase::Finished { log_encrypted, under })
         }
     }
 }
@@ -48,7 +48,7 @@ fn start(control: &ControlState, at: LogIndex, job: RewriteJob) -> Result<Planne
     }
     operation_created_at(&operation).ok_or(Rejection::OperationIdUntimed { operation })?;
     if control.stage.storage().is_none() {
-        return Err(Rejection::RowsNotSealed);
+        return Err(Rejection::RowsNotEncrypted);
     }
     Ok(update(at, job))
 }

@@ -1,4 +1,4 @@
-//! Two-phase transactions.
+//! Locking transactions.
 //!
 //! The first phase (prewrite) locks the keys and stores their new values. This phase also checks that the keys have not
 //! changed since the transaction started. The second phase does not repeat the check, because no other write can change

@@ -56,7 +56,7 @@ pub use write_batch::check_request_age;
 pub enum EntryForm {
     Clear,
     /// The entry is encrypted with this raft key.
-    Sealed(KeyId),
+    Encrypted(KeyId),
 }
 
 /// The index and the form of an entry.
@@ -77,7 +77,7 @@ pub fn plan(
     if let Err(wrong_form) = entry_form::check(&state.raft, rules, header, &command) {
         let mut decision = Decision::wrong_form(wrong_form);
         // A replay of the log would decrypt this entry again. So record that its key is still in use.
-        if wrong_form == WrongEntryForm::SealedAlthoughExempt {
+        if wrong_form == WrongEntryForm::EncryptedAlthoughExempt {
             decision.actions.extend(entry_form::record_key(header));
         }
         return Ok(decision);

@@ -19,7 +19,7 @@ use crate::command::KeyIdSet;
 use crate::state::{ControlState, GroupState, KeyState, PlannedAction, Rejection, RequiredKeyState};
 
 pub fn plan(state: &GroupState, header: EntryHeader, keys: &KeyIdSet) -> Result<PlannedChange, Rejection> {
-    if let EntryForm::Sealed(own) = header.form
+    if let EntryForm::Encrypted(own) = header.form
         && keys.contains(own)
     {
         return Err(Rejection::FloorHoldsOwnKey { key: own });
@@ -27,7 +27,7 @@ pub fn plan(state: &GroupState, header: EntryHeader, keys: &KeyIdSet) -> Result<
     match (&state.control, header.form) {
         (Some(control), _) => keys.iter().try_for_each(|key| must_be_closed(control, key))?,
         (None, EntryForm::Clear) => return Err(Rejection::FloorBeforeCutover),
-        (None, EntryForm::Sealed(_)) => {}
+        (None, EntryForm::Encrypted(_)) => {}
     }
     let at = header.index;
     let (existing, new): (Vec<_>, Vec<_>) = keys.iter().partition(|key| state.raft.floor.contains_key(key));

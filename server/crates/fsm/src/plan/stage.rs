@@ -53,7 +53,7 @@ pub fn enable_storage(
     at: LogIndex,
     membership: LogId,
 ) -> Result<PlannedChange, Rejection> {
-    match control.stage.reach(EncryptionMilestone::SealStorage, at)? {
+    match control.stage.reach(EncryptionMilestone::EncryptStorage, at)? {
         MilestoneReached::Before(first) => Ok(PlannedChange::already_made(first)),
         MilestoneReached::Now(stage) => {
             membership_in_effect(state, membership)?;
@@ -77,7 +77,7 @@ pub fn enable_raft(
     }
     let mut actions = vec![PlannedAction::CutOver { at }];
     if let Some(control) = &state.control {
-        match control.stage.reach(EncryptionMilestone::SealRaft, at)? {
+        match control.stage.reach(EncryptionMilestone::EncryptRaft, at)? {
             MilestoneReached::Before(first) => return Ok(PlannedChange::already_made(first)),
             MilestoneReached::Now(stage) => {
                 must_be_running(control, operation)?;

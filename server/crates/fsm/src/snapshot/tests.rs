@@ -47,7 +47,7 @@ fn transactions() -> [(Timestamp, TransactionOutcome); 2] {
 }
 
 fn locks() -> [(Bytes, Bytes); 2] {
-    [b"a", b"b"].map(|key| (LockKey::encode(key, timestamp(6), 7), Bytes::from_static(b"sealed")))
+    [b"a", b"b"].map(|key| (LockKey::encode(key, timestamp(6), 7), Bytes::from_static(b"encrypted")))
 }
 
 /// Writes a snapshot and returns its bytes. `fill` adds the content.

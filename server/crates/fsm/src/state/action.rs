@@ -64,8 +64,8 @@ pub enum PlannedAction {
         to: Timestamp,
     },
 
-    #[debug("NoteSealed(key {key} at {at})")]
-    NoteSealed {
+    #[debug("NoteEncrypted(key {key} at {at})")]
+    NoteEncrypted {
         key: KeyId,
         at: LogIndex,
     },
@@ -178,9 +178,9 @@ impl GroupState {
             PlannedAction::AdvanceTimestamp { to } => self.last_commit_ts = *to,
             PlannedAction::RaiseCeiling { to } => self.ceiling = *to,
             PlannedAction::RaiseOldest { to } => self.oldest = *to,
-            PlannedAction::NoteSealed { key, at } => {
-                self.raft_mut().last_sealed.insert(*key, *at);
-                touched.insert(StateRecordKey::Sealed(*key));
+            PlannedAction::NoteEncrypted { key, at } => {
+                self.raft_mut().last_encrypted.insert(*key, *at);
+                touched.insert(StateRecordKey::Encrypted(*key));
             }
             PlannedAction::CutOver { at } => {
                 self.raft_mut().cutover = Some(*at);

@@ -42,14 +42,14 @@ impl ControlState {
     pub fn rewritten(&self) -> Option<LogIndex> {
         let cutover = self.stage.storage()?.max(self.stage.raft()?);
         let job = self.job.as_ref().filter(|job| job.changed > cutover)?;
-        matches!(job.phase, JobPhase::Finished { log_sealed: true, .. }).then_some(job.changed)
+        matches!(job.phase, JobPhase::Finished { log_encrypted: true, .. }).then_some(job.changed)
     }
 
-    /// The stage name for operators. A cluster is shown as `fully-sealed` only after a rewrite has encrypted
+    /// The stage name for operators. A cluster is shown as `fully-encrypted` only after a rewrite has encrypted
     /// all older plaintext.
     pub fn stage_name(&self) -> &'static str {
         match self.stage {
-            EncryptionStage::FullySealed { .. } if self.rewritten().is_none() => "new-data-sealed",
+            EncryptionStage::FullyEncrypted { .. } if self.rewritten().is_none() => "new-data-encrypted",
             stage => stage.as_str(),
         }
     }
@@ -68,14 +68,14 @@ impl ControlState {
     /// uses the previous key until it is registered for the new key.
     ///
     /// `local_epoch` returns the node's current epoch for a key, or `None` if the key is not loaded.
-    pub fn seal_key(
+    pub fn encrypting_key(
         &self,
         purpose: Purpose,
         node: FullNodeId,
         local_epoch: impl Fn(KeyId) -> Option<LocalEpoch>,
     ) -> Option<KeyId> {
-        let sealing = self.keys.iter().filter(|(_, row)| row.purpose == purpose && row.state.seals());
-        let covered = sealing.filter(|(key, _)| {
+        let encrypting = self.keys.iter().filter(|(_, row)| row.purpose == purpose && row.state.encrypts());
+        let covered = encrypting.filter(|(key, _)| {
             let registered = self.writers.of(*key, node).map(|row| row.epoch);
             registered.zip(local_epoch(*key)).is_some_and(|(registered, own)| registered <= own)
         });
@@ -106,25 +106,28 @@ mod tests {
     const CLOSED: KeyState = KeyState::Closed { at: LogIndex::new(9) };
 
     #[test]
-    fn a_cluster_is_fully_sealed_after_a_rewrite_that_ended_after_both_cutovers() {
-        let finished = |log_sealed| JobPhase::Finished { log_sealed, under: key(1) };
+    fn a_cluster_is_fully_encrypted_after_a_rewrite_that_ended_after_both_cutovers() {
+        let finished = |log_encrypted| JobPhase::Finished { log_encrypted, under: key(1) };
         let (storage, raft) = (at(5), at(9));
-        let sealed = EncryptionStage::FullySealed { bootstrap: at(2), storage, raft };
-        let storage_sealed = EncryptionStage::StorageSealed { bootstrap: at(2), storage };
+        let encrypted = EncryptionStage::FullyEncrypted { bootstrap: at(2), storage, raft };
+        let storage_encrypted = EncryptionStage::StorageEncrypted { bootstrap: at(2), storage };
         for (stage, phase, changed, name) in [
-            (sealed, finished(true), 12, "fully-sealed"),
-            (sealed, finished(true), 8, "new-data-sealed"),
-            (sealed, finished(false), 12, "new-data-sealed"),
-            (sealed, JobPhase::Running, 12, "new-data-sealed"),
-            (sealed, JobPhase::Cancelled, 12, "new-data-sealed"),
-            (storage_sealed, finished(true), 12, "storage-sealed"),
+            (encrypted, finished(true), 12, "fully-encrypted"),
+            (encrypted, finished(true), 8, "new-data-encrypted"),
+            (encrypted, finished(false), 12, "new-data-encrypted"),
+            (encrypted, JobPhase::Running, 12, "new-data-encrypted"),
+            (encrypted, JobPhase::Cancelled, 12, "new-data-encrypted"),
+            (storage_encrypted, finished(true), 12, "storage-encrypted"),
         ] {
             let job = RewriteJob { origin: origin(7), begun: at(6), rate: None, phase, changed: at(changed) };
             let control = ControlState { stage, job: Some(job), ..ControlState::default() };
             assert_eq!(control.stage_name(), name, "{control:?}");
-            assert_eq!(control.rewritten().is_some(), name == "fully-sealed");
+            assert_eq!(control.rewritten().is_some(), name == "fully-encrypted");
         }
-        assert_eq!(ControlState { stage: sealed, ..ControlState::default() }.stage_name(), "new-data-sealed");
+        assert_eq!(
+            ControlState { stage: encrypted, ..ControlState::default() }.stage_name(),
+            "new-data-encrypted"
+        );
     }
 
     #[test]
@@ -132,23 +135,23 @@ mod tests {
         let open = |_| Some(LocalEpoch::new(3));
         let states = [CLOSED, KeyState::Retiring, KeyState::Active, KeyState::Installed];
         let control = control(states);
-        assert_eq!(control.seal_key(Purpose::Storage, n1(), open), Some(key(3)));
+        assert_eq!(control.encrypting_key(Purpose::Storage, n1(), open), Some(key(3)));
         // The node falls back to key 2 if key 3 is not loaded, or if its epoch for key 3 is below the registered epoch.
         let closed_3 = |id| (id != key(3)).then_some(LocalEpoch::new(3));
-        assert_eq!(control.seal_key(Purpose::Storage, n1(), closed_3), Some(key(2)));
+        assert_eq!(control.encrypting_key(Purpose::Storage, n1(), closed_3), Some(key(2)));
         let late = |id| Some(LocalEpoch::new(if id == key(3) { 2 } else { 4 }));
-        assert_eq!(control.seal_key(Purpose::Storage, n1(), late), Some(key(2)));
+        assert_eq!(control.encrypting_key(Purpose::Storage, n1(), late), Some(key(2)));
     }
 
     #[test]
     fn a_node_never_encrypts_with_a_closed_or_unregistered_key() {
         let open = |_| Some(LocalEpoch::new(3));
         let without = control([CLOSED, CLOSED, KeyState::Installed, KeyState::Installed]);
-        assert_eq!(without.seal_key(Purpose::Storage, n1(), open), None);
+        assert_eq!(without.encrypting_key(Purpose::Storage, n1(), open), None);
         let with = control([KeyState::Retiring, KeyState::Active, CLOSED, CLOSED]);
-        assert_eq!(with.seal_key(Purpose::Raft, n1(), open), None);
+        assert_eq!(with.encrypting_key(Purpose::Raft, n1(), open), None);
         let same_short_id = FullNodeId::from_u64(0x1_0000 | u64::from(n1().short().get())).unwrap();
         assert_eq!(same_short_id.short(), n1().short());
-        assert_eq!(with.seal_key(Purpose::Storage, same_short_id, open), None);
+        assert_eq!(with.encrypting_key(Purpose::Storage, same_short_id, open), None);
     }
 }

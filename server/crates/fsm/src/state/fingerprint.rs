@@ -62,8 +62,8 @@ fn stage_number(stage: EncryptionStage) -> u8 {
     match stage {
         EncryptionStage::Cleartext => 0,
         EncryptionStage::Bootstrapped { .. } => 1,
-        EncryptionStage::StorageSealed { .. } => 2,
-        EncryptionStage::FullySealed { .. } => 3,
-        EncryptionStage::RaftSealed { .. } => 4,
+        EncryptionStage::StorageEncrypted { .. } => 2,
+        EncryptionStage::FullyEncrypted { .. } => 3,
+        EncryptionStage::RaftEncrypted { .. } => 4,
     }
 }

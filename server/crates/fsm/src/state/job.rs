@@ -13,7 +13,7 @@ pub enum JobPhase {
     /// Every member has done its part.
     Finished {
         /// Whether all user data in the Raft logs was encrypted when the job finished.
-        log_sealed: bool,
+        log_encrypted: bool,
         /// The active storage key when the job finished. All rows were encrypted with this key.
         under: KeyId,
     },

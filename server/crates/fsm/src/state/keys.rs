@@ -55,7 +55,7 @@ impl KeyState {
     }
 
     /// Whether nodes may encrypt with a key in this state.
-    pub fn seals(self) -> bool {
+    pub fn encrypts(self) -> bool {
         matches!(self, KeyState::Active | KeyState::Retiring)
     }
 

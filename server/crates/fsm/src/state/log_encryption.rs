@@ -13,12 +13,12 @@ pub struct LogEncryption {
     pub floor: BTreeMap<KeyId, LogIndex>,
     /// For each key, the index of the last entry that was encrypted with this key. The key is needed until
     /// the log has been truncated past that entry.
-    pub last_sealed: BTreeMap<KeyId, LogIndex>,
+    pub last_encrypted: BTreeMap<KeyId, LogIndex>,
 }
 
 impl LogEncryption {
     /// Whether an entry at this index has to be encrypted.
-    pub fn seals(&self, at: LogIndex) -> bool {
+    pub fn encrypts(&self, at: LogIndex) -> bool {
         self.cutover.is_some_and(|cutover| at > cutover)
     }
 }

@@ -110,7 +110,7 @@ impl GroupState {
     }
 
     /// Whether any user data is encrypted, in rows or in log entries.
-    pub fn is_sealed(&self) -> bool {
+    pub fn is_encrypted(&self) -> bool {
         self.raft.cutover.is_some()
             || self.control.as_deref().is_some_and(|control| control.stage.storage().is_some())
     }

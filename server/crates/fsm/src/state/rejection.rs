@@ -146,7 +146,7 @@ pub enum Rejection {
 
     // --- jobs
     #[error("rows are not encrypted yet, so they cannot be rewritten")]
-    RowsNotSealed,
+    RowsNotEncrypted,
     #[error("job {job} has been running since log index {begun}")]
     JobRunning { job: OperationId, begun: LogIndex },
     #[error("job {job} does not exist")]
@@ -207,7 +207,7 @@ rejection_codes! {
     27 TooManyKeys,
     28 CreatedTooLate,
     29 FloorBeforeCutover,
-    30 RowsNotSealed,
+    30 RowsNotEncrypted,
     31 JobRunning,
     32 UnknownJob,
     33 JobOver,

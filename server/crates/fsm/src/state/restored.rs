@@ -74,7 +74,7 @@ impl GroupState {
             (control.control_index, control.keyring_version) = (Some(last.index), Some(last.index));
         }
         let raft = Arc::make_mut(&mut self.raft);
-        raft.last_sealed.clear();
+        raft.last_encrypted.clear();
         let inherited = control
             .keys
             .iter()
@@ -144,7 +144,7 @@ mod tests {
         let mut state = GroupState::new(GroupId::CONTROL);
         let raft = Arc::make_mut(&mut state.raft);
         raft.cutover = Some(at(4));
-        raft.last_sealed.insert(key(4), at(8));
+        raft.last_encrypted.insert(key(4), at(8));
         state.control = Some(Arc::new(control));
         state
     }
@@ -165,16 +165,17 @@ mod tests {
     fn only_new_keys_encrypt_after_a_restore() {
         let state = source().restored(&restoring()).unwrap();
         let control = state.control.as_deref().unwrap();
-        let sealing: Vec<_> = control.keys.iter().filter(|(_, row)| row.state.seals()).collect();
-        assert_eq!(sealing.iter().map(|(id, _)| id.get()).collect::<Vec<_>>(), [6, 7]);
+        let encrypting: Vec<_> = control.keys.iter().filter(|(_, row)| row.state.encrypts()).collect();
+        assert_eq!(encrypting.iter().map(|(id, _)| id.get()).collect::<Vec<_>>(), [6, 7]);
         assert_eq!(control.keys.get(key(1)).unwrap().state, KeyState::Closed { at: at(9) });
         assert_eq!(control.keys.get(key(5)).unwrap().state, KeyState::Closed { at: at(6) });
         assert!(control.keys.get(key(3)).unwrap().state.is_retired(), "its id stays reserved");
-        let seal = |purpose| control.seal_key(purpose, writer("n1", 0).node, |_| Some(LocalEpoch::new(1)));
-        assert_eq!((seal(Purpose::Storage), seal(Purpose::Raft)), (Some(key(6)), Some(key(7))));
+        let encrypt =
+            |purpose| control.encrypting_key(purpose, writer("n1", 0).node, |_| Some(LocalEpoch::new(1)));
+        assert_eq!((encrypt(Purpose::Storage), encrypt(Purpose::Raft)), (Some(key(6)), Some(key(7))));
         assert_eq!(control.writers.iter().count(), 2, "only the new writer for the new keys");
         assert_eq!(state.raft.floor.keys().map(|id| id.get()).collect::<Vec<_>>(), [4, 5]);
-        assert!(state.raft.last_sealed.is_empty() && state.raft.cutover == Some(at(4)));
+        assert!(state.raft.last_encrypted.is_empty() && state.raft.cutover == Some(at(4)));
         assert_eq!(control.stage, source().control.unwrap().stage);
         assert_eq!(control.cluster_version, ClusterVersion(2));
         let records: Vec<_> = state.records().collect();
@@ -190,9 +191,9 @@ mod tests {
         let mut known = restoring();
         known.fresh[0].id = key(3);
         assert_eq!(source().restored(&known), Err(RestoreError::KeyKnown(key(3))));
-        let mut unsealed = restoring();
-        unsealed.fresh.pop();
-        assert_eq!(source().restored(&unsealed), Err(RestoreError::Fresh(Purpose::Raft)));
+        let mut unencrypted = restoring();
+        unencrypted.fresh.pop();
+        assert_eq!(source().restored(&unencrypted), Err(RestoreError::Fresh(Purpose::Raft)));
         let clear = GroupState::new(GroupId::CONTROL);
         assert_eq!(clear.clone().restored(&restoring()), Err(RestoreError::Fresh(Purpose::Storage)));
         let none = RestoreParameters { fresh: Vec::new(), ..restoring() };

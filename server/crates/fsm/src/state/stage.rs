@@ -1,11 +1,11 @@
 //! The stages of enabling encryption in a cluster.
 //!
 //! ```text
-//! Cleartext ── bootstrap ──▶ Bootstrapped ── seal storage ──▶ StorageSealed
-//!                                 │                                │
-//!                             seal raft                        seal raft
-//!                                 ▼                                ▼
-//!                             RaftSealed ──── seal storage ──▶ FullySealed
+//! Cleartext ── bootstrap ──▶ Bootstrapped ── encrypt storage ──▶ StorageEncrypted
+//!                                 │                                     │
+//!                           encrypt raft                          encrypt raft
+//!                                 ▼                                     ▼
+//!                           RaftEncrypted ── encrypt storage ──▶ FullyEncrypted
 //! ```
 //!
 //! Each transition is called a *milestone* and cannot be undone. Repeating a transition changes nothing and returns the
@@ -25,16 +25,16 @@ pub enum EncryptionStage {
         bootstrap: LogIndex,
     },
     /// Rows are encrypted, starting at index `storage`.
-    StorageSealed {
+    StorageEncrypted {
         bootstrap: LogIndex,
         storage: LogIndex,
     },
     /// Entries of the control group after index `raft` are encrypted. Other groups start to encrypt at their own index.
-    RaftSealed {
+    RaftEncrypted {
         bootstrap: LogIndex,
         raft: LogIndex,
     },
-    FullySealed {
+    FullyEncrypted {
         bootstrap: LogIndex,
         storage: LogIndex,
         raft: LogIndex,
@@ -44,8 +44,8 @@ pub enum EncryptionStage {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EncryptionMilestone {
     Bootstrap,
-    SealStorage,
-    SealRaft,
+    EncryptStorage,
+    EncryptRaft,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -59,8 +59,8 @@ impl EncryptionStage {
         let (bootstrap, storage, raft) = (self.bootstrap(), self.storage(), self.raft());
         let (before, next) = match milestone {
             EncryptionMilestone::Bootstrap => (bootstrap, Self::of(Some(at), storage, raft)),
-            EncryptionMilestone::SealStorage => (storage, Self::of(bootstrap, Some(at), raft)),
-            EncryptionMilestone::SealRaft => (raft, Self::of(bootstrap, storage, Some(at))),
+            EncryptionMilestone::EncryptStorage => (storage, Self::of(bootstrap, Some(at), raft)),
+            EncryptionMilestone::EncryptRaft => (raft, Self::of(bootstrap, storage, Some(at))),
         };
         match before {
             Some(first) => Ok(MilestoneReached::Before(first)),
@@ -72,16 +72,16 @@ impl EncryptionStage {
         match self {
             Self::Cleartext => None,
             Self::Bootstrapped { bootstrap }
-            | Self::StorageSealed { bootstrap, .. }
-            | Self::RaftSealed { bootstrap, .. }
-            | Self::FullySealed { bootstrap, .. } => Some(bootstrap),
+            | Self::StorageEncrypted { bootstrap, .. }
+            | Self::RaftEncrypted { bootstrap, .. }
+            | Self::FullyEncrypted { bootstrap, .. } => Some(bootstrap),
         }
     }
 
     /// The index from which rows are encrypted.
     pub fn storage(self) -> Option<LogIndex> {
         match self {
-            Self::StorageSealed { storage, .. } | Self::FullySealed { storage, .. } => Some(storage),
+            Self::StorageEncrypted { storage, .. } | Self::FullyEncrypted { storage, .. } => Some(storage),
             _ => None,
         }
     }
@@ -89,7 +89,7 @@ impl EncryptionStage {
     /// The index after which entries of the control group are encrypted.
     pub fn raft(self) -> Option<LogIndex> {
         match self {
-            Self::RaftSealed { raft, .. } | Self::FullySealed { raft, .. } => Some(raft),
+            Self::RaftEncrypted { raft, .. } | Self::FullyEncrypted { raft, .. } => Some(raft),
             _ => None,
         }
     }
@@ -98,9 +98,9 @@ impl EncryptionStage {
         match self {
             Self::Cleartext => "cleartext",
             Self::Bootstrapped { .. } => "bootstrapped",
-            Self::StorageSealed { .. } => "storage-sealed",
-            Self::RaftSealed { .. } => "raft-sealed",
-            Self::FullySealed { .. } => "fully-sealed",
+            Self::StorageEncrypted { .. } => "storage-encrypted",
+            Self::RaftEncrypted { .. } => "raft-encrypted",
+            Self::FullyEncrypted { .. } => "fully-encrypted",
         }
     }
 
@@ -114,10 +114,10 @@ impl EncryptionStage {
             (None, None, None) => Some(Self::Cleartext),
             (None, Some(_), _) | (None, None, Some(_)) => None,
             (Some(bootstrap), None, None) => Some(Self::Bootstrapped { bootstrap }),
-            (Some(bootstrap), Some(storage), None) => Some(Self::StorageSealed { bootstrap, storage }),
-            (Some(bootstrap), None, Some(raft)) => Some(Self::RaftSealed { bootstrap, raft }),
+            (Some(bootstrap), Some(storage), None) => Some(Self::StorageEncrypted { bootstrap, storage }),
+            (Some(bootstrap), None, Some(raft)) => Some(Self::RaftEncrypted { bootstrap, raft }),
             (Some(bootstrap), Some(storage), Some(raft)) => {
-                Some(Self::FullySealed { bootstrap, storage, raft })
+                Some(Self::FullyEncrypted { bootstrap, storage, raft })
             }
         }
     }
@@ -128,8 +128,11 @@ mod tests {
     use super::*;
     use crate::tests::fixtures::at;
 
-    const MILESTONES: [EncryptionMilestone; 3] =
-        [EncryptionMilestone::Bootstrap, EncryptionMilestone::SealStorage, EncryptionMilestone::SealRaft];
+    const MILESTONES: [EncryptionMilestone; 3] = [
+        EncryptionMilestone::Bootstrap,
+        EncryptionMilestone::EncryptStorage,
+        EncryptionMilestone::EncryptRaft,
+    ];
 
     #[test]
     fn all_sequences_of_milestones_are_valid() {
@@ -145,8 +148,8 @@ mod tests {
                 }
             }
         }
-        assert_eq!(ends.iter().filter(|end| **end == "fully-sealed").count(), 2);
-        for end in ["cleartext", "bootstrapped", "storage-sealed", "raft-sealed"] {
+        assert_eq!(ends.iter().filter(|end| **end == "fully-encrypted").count(), 2);
+        for end in ["cleartext", "bootstrapped", "storage-encrypted", "raft-encrypted"] {
             assert!(ends.contains(&end), "{end}");
         }
     }
@@ -154,8 +157,8 @@ mod tests {
     fn step(stage: EncryptionStage, milestone: EncryptionMilestone, index: LogIndex) -> EncryptionStage {
         let of = |stage: EncryptionStage| match milestone {
             EncryptionMilestone::Bootstrap => stage.bootstrap(),
-            EncryptionMilestone::SealStorage => stage.storage(),
-            EncryptionMilestone::SealRaft => stage.raft(),
+            EncryptionMilestone::EncryptStorage => stage.storage(),
+            EncryptionMilestone::EncryptRaft => stage.raft(),
         };
         assert_eq!(EncryptionStage::of(stage.bootstrap(), stage.storage(), stage.raft()), Some(stage));
         match stage.reach(milestone, index) {

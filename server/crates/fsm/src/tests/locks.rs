@@ -1,4 +1,4 @@
-//! Runs random two-phase transactions and plain writes, and compares the results with a simple model.
+//! Runs random locking transactions and plain writes, and compares the results with a simple model.
 //!
 //! The test runs on both storage engines, with restarts. The model keeps all versions of all keys, the locks
 //! and the ended transactions.
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use elastickv_engine::model::ModelEngine;
 use elastickv_engine::test_support::{TempLsmEngine, TestEngine};
-use elastickv_mvcc::{CleartextSealer, RowReader};
+use elastickv_mvcc::{CleartextCipher, RowReader};
 use elastickv_sys::random::SharedRandom;
 use elastickv_test_support::random::SeededRandom;
 use elastickv_types::*;
@@ -149,7 +149,7 @@ impl Model {
 
 fn stored_value_at(replica: &Replica<impl TestEngine>, key: Key, now: u64) -> Value {
     let view = replica.store.engine().view().unwrap();
-    let rows = RowReader { view: &*view, keyspace: &replica.rows, sealer: &CleartextSealer, oldest: at(0) };
+    let rows = RowReader { view: &*view, keyspace: &replica.rows, cipher: &CleartextCipher, oldest: at(0) };
     let found = rows.get(key.as_bytes(), at(now)).unwrap()?;
     Some(u64::from_be_bytes(found.value[..].try_into().unwrap()))
 }

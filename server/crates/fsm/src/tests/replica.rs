@@ -2,7 +2,7 @@
 
 use elastickv_engine::KeyspaceName;
 use elastickv_engine::test_support::TestEngine;
-use elastickv_mvcc::CleartextSealer;
+use elastickv_mvcc::CleartextCipher;
 use elastickv_types::*;
 
 use crate::*;
@@ -35,7 +35,7 @@ impl<S: TestEngine> Replica<S> {
 
     pub fn apply(&mut self, commands: &[Command]) -> Vec<CommandAnswer> {
         let engine = self.store.engine();
-        let store = GroupStore { keyspaces: &self.keyspaces, engine, sealer: &CleartextSealer };
+        let store = GroupStore { keyspaces: &self.keyspaces, engine, cipher: &CleartextCipher };
         let mut batch = ApplyBatch::new(store, self.applied.clone(), std::mem::take(&mut self.tables));
         let first = self.applied.last.map_or(0, |id| id.index.get() + 1);
         let mut answers = Vec::new();

@@ -12,7 +12,7 @@ use elastickv_engine::model::ModelEngine;
 use elastickv_engine::test_support::{TempLsmEngine, TestEngine};
 use elastickv_engine::{Direction, KeyRange};
 use elastickv_mvcc::gc::{self, GcBudget, GcCursor};
-use elastickv_mvcc::{CleartextSealer, ReadPins, RowLatch};
+use elastickv_mvcc::{CleartextCipher, ReadPins, RowLatch};
 use elastickv_sys::random::SharedRandom;
 use elastickv_test_support::random::SeededRandom;
 use elastickv_types::*;
@@ -86,7 +86,7 @@ fn collect(replica: &Replica<impl TestEngine>, next: &mut Option<GcCursor>, rows
     let budget = GcBudget { rows: NonZeroUsize::new(rows).unwrap(), bytes: usize::MAX };
     let (latch, engine) = (RowLatch::default(), replica.store.engine());
     let step =
-        gc::step(&latch.hold(), engine, &replica.rows, &CleartextSealer, &cursor, budget, |_, _| {}).unwrap();
+        gc::step(&latch.hold(), engine, &replica.rows, &CleartextCipher, &cursor, budget, |_, _| {}).unwrap();
     *next = step.cursor;
     step.deletions.len()
 }

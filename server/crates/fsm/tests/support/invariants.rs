@@ -13,7 +13,7 @@ pub struct Invariants {
     keys: BTreeMap<KeyId, (Purpose, Commitment, LogIndex, u8)>,
     writers: BTreeMap<(KeyId, ShortNodeId), EncryptionWriter>,
     floor: BTreeSet<KeyId>,
-    sealed: BTreeMap<KeyId, LogIndex>,
+    encrypted: BTreeMap<KeyId, LogIndex>,
     recorded: BTreeSet<OperationId>,
     running: Option<OperationId>,
     control_index: Option<LogIndex>,
@@ -37,8 +37,8 @@ impl Invariants {
         let refused = match &decision.answer {
             CommandAnswer::Registered(Err(_)) | CommandAnswer::Done(Err(_)) => true,
             CommandAnswer::WrongForm(wrong_form) => match (wrong_form, decision.actions.as_slice()) {
-                (WrongEntryForm::SealedAlthoughExempt, [PlannedAction::NoteSealed { .. }]) => true,
-                (WrongEntryForm::SealedAlthoughExempt, _) => {
+                (WrongEntryForm::EncryptedAlthoughExempt, [PlannedAction::NoteEncrypted { .. }]) => true,
+                (WrongEntryForm::EncryptedAlthoughExempt, _) => {
                     return Err("the key of a decrypted entry was not recorded".to_owned());
                 }
                 (_, []) => true,
@@ -48,7 +48,7 @@ impl Invariants {
         };
         let of_record = |action: &PlannedAction| {
             let ended = matches!(action, PlannedAction::SetRunning(None) | PlannedAction::Forget { .. });
-            ended || matches!(action, PlannedAction::Remember { .. } | PlannedAction::NoteSealed { .. })
+            ended || matches!(action, PlannedAction::Remember { .. } | PlannedAction::NoteEncrypted { .. })
         };
         if refused && !decision.actions.iter().all(of_record) {
             return Err("a rejected command changed more than the history".to_owned());
@@ -132,14 +132,15 @@ impl Invariants {
 
     fn log(&mut self, decision: &Decision, state: &GroupState) -> Result<(), String> {
         for action in &decision.actions {
-            if let PlannedAction::NoteSealed { key, at } = action
-                && (self.floor.contains(key) || self.sealed.insert(*key, *at).is_some_and(|last| last >= *at))
+            if let PlannedAction::NoteEncrypted { key, at } = action
+                && (self.floor.contains(key)
+                    || self.encrypted.insert(*key, *at).is_some_and(|last| last >= *at))
             {
                 return Err(format!("an entry under key {key} was accepted at {at}"));
             }
         }
         self.floor.extend(state.raft.floor.keys());
-        if self.floor.len() != state.raft.floor.len() || self.sealed != state.raft.last_sealed {
+        if self.floor.len() != state.raft.floor.len() || self.encrypted != state.raft.last_encrypted {
             return Err("keys left the floor, or encrypted entries were not recorded".to_owned());
         }
         Ok(())

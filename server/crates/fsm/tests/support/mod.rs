@@ -6,7 +6,7 @@ use bytes::Bytes;
 use elastickv_engine::model::ModelEngine;
 use elastickv_engine::{Batch, Direction, Engine, KeyRange, KeyspaceName};
 use elastickv_fsm::*;
-use elastickv_mvcc::CleartextSealer;
+use elastickv_mvcc::CleartextCipher;
 use elastickv_test_support::memory_files::MemoryFiles;
 use elastickv_types::*;
 
@@ -144,7 +144,7 @@ impl TestReplica {
     }
 
     fn store(&self) -> GroupStore<'_> {
-        GroupStore { keyspaces: &self.keyspaces, engine: &self.engine, sealer: &CleartextSealer }
+        GroupStore { keyspaces: &self.keyspaces, engine: &self.engine, cipher: &CleartextCipher }
     }
 
     pub fn append(&mut self, entry: Logged) {

@@ -49,12 +49,12 @@ impl CommandGenerator {
 
     fn form(&self, state: &GroupState, control: &ControlState, command: &Command) -> EntryForm {
         let right = match (is_always_clear(command), state.raft.cutover, control.keys.active(Purpose::Raft)) {
-            (false, Some(_), Some(key)) => EntryForm::Sealed(key),
+            (false, Some(_), Some(key)) => EntryForm::Encrypted(key),
             _ => EntryForm::Clear,
         };
         match self.below(20) {
             0 => EntryForm::Clear,
-            1 => self.any_key(control).map_or(right, EntryForm::Sealed),
+            1 => self.any_key(control).map_or(right, EntryForm::Encrypted),
             _ => right,
         }
     }
@@ -116,7 +116,7 @@ impl CommandGenerator {
             5 => JobChange::SetRate { rate },
             6 => JobChange::Cancel,
             _ => JobChange::Finish {
-                log_sealed: self.one_in(2),
+                log_encrypted: self.one_in(2),
                 membership: self.membership(state),
                 under: self.key_in(control, |state| state == KeyState::Active),
             },

@@ -3,7 +3,7 @@
 //! ```text
 //! group N                                       starts again with an empty group N
 //! membership                                    a membership entry
-//! begin KIND op=O                               any entry also accepts: at=MS membership=I sealed=KEY
+//! begin KIND op=O                               any entry also accepts: at=MS membership=I encrypted=KEY
 //! end op=O done|refused|deadline
 //! bootstrap op=O storage=K raft=K [last]        cohort=NODE.EPOCH.TOKEN/… created=MS
 //! install PURPOSE op=O key=K replaces=K [last]  cohort=… created=MS
@@ -15,7 +15,7 @@
 //! enable-raft op=O
 //! raise-floor op=O keys=K/…
 //! register key=K writer=NODE.EPOCH.TOKEN
-//! job start|pause|resume|set-rate|cancel|finish op=O   rate=N, or for finish: sealed
+//! job start|pause|resume|set-rate|cancel|finish op=O   rate=N, or for finish: encrypted
 //! write ts=T                                    one put, or put=K@V/… delete=K/… expire=MS many=N
 //!                                               id=R issued=MS, read=T keys=K/… spans=K..K/…
 //!                                               ceiling=T oldest=T, nothing
@@ -126,8 +126,8 @@ impl Script {
     }
 
     fn entry(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Result<(EntryForm, Command)> {
-        let form = match args.take_key("sealed") {
-            Some(raw) => EntryForm::Sealed(key(raw.parse()?)),
+        let form = match args.take_key("encrypted") {
+            Some(raw) => EntryForm::Encrypted(key(raw.parse()?)),
             None => EntryForm::Clear,
         };
         let command = match name {
@@ -318,7 +318,7 @@ fn job(membership: LogId, args: &mut ArgumentConsumer<'_>) -> Result<JobChange> 
         "cancel" => JobChange::Cancel,
         "finish" => {
             let under = take_key(args, "under")?;
-            JobChange::Finish { log_sealed: args.next_pos() == Some("sealed"), membership, under }
+            JobChange::Finish { log_encrypted: args.next_pos() == Some("encrypted"), membership, under }
         }
         other => return Err(other.into()),
     })

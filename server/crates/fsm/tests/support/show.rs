@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use elastickv_fsm::*;
-use elastickv_mvcc::{CleartextSealer, LockKey, OpenedRow, RowKey, Sealer as _};
+use elastickv_mvcc::{CleartextCipher, DecryptedRow, LockKey, RowCipher as _, RowKey};
 use elastickv_types::*;
 
 /// Formats a timestamp as MS or MS.COUNT.
@@ -20,19 +20,19 @@ fn or_none(value: Option<impl ToString>) -> String {
     value.map_or("none".to_owned(), |value| value.to_string())
 }
 
-fn body(row: &OpenedRow) -> String {
+fn body(row: &DecryptedRow) -> String {
     if row.tombstone { "deleted".to_owned() } else { String::from_utf8_lossy(&row.body).into() }
 }
 
 pub fn row((key, value): (Bytes, Bytes)) -> String {
-    let (row, key) = (CleartextSealer.open(&key, value).unwrap(), RowKey::decode(&key).unwrap());
+    let (row, key) = (CleartextCipher.decrypt(&key, value).unwrap(), RowKey::decode(&key).unwrap());
     let (name, at) = (String::from_utf8_lossy(&key.user_key), timestamp(key.commit_ts));
     let end = if row.expire_at == 0 { String::new() } else { format!(" until {}", row.expire_at) };
     format!("{name} at {at}: {}{end}\n", body(&row))
 }
 
 pub fn lock((key, value): (Bytes, Bytes)) -> String {
-    let (row, key) = (CleartextSealer.open(&key, value).unwrap(), LockKey::decode(&key).unwrap());
+    let (row, key) = (CleartextCipher.decrypt(&key, value).unwrap(), LockKey::decode(&key).unwrap());
     let (name, start) = (String::from_utf8_lossy(&key.user_key), timestamp(key.start_ts));
     format!("{name} by {start} until {}: {}\n", key.expires_at, body(&row))
 }
@@ -66,8 +66,8 @@ pub fn state(state: &GroupState, tables: &GroupTables) -> String {
         let pairs = of.iter().map(|(key, at)| format!(" {key}@{at}")).collect::<String>();
         if pairs.is_empty() { " none".to_owned() } else { pairs }
     };
-    let (floor, sealed) = (pairs(&raft.floor), pairs(&raft.last_sealed));
-    writeln!(out, "raft cutover {cutover}, floor{floor}, last sealed{sealed}").unwrap();
+    let (floor, encrypted) = (pairs(&raft.floor), pairs(&raft.last_encrypted));
+    writeln!(out, "raft cutover {cutover}, floor{floor}, last encrypted{encrypted}").unwrap();
     if let Some(control) = &state.control {
         show_control(control, &mut out);
     }

@@ -9,8 +9,8 @@ use elastickv_sys::task;
 
 use super::*;
 
-fn sealing_under(keystore: &Keystore) -> Option<u32> {
-    keystore.key_and_nonce::<Storage>().ok().map(|sealing| sealing.dek.id().get())
+fn encrypting_under(keystore: &Keystore) -> Option<u32> {
+    keystore.key_and_nonce::<Storage>().ok().map(|encrypting| encrypting.dek.id().get())
 }
 
 #[test]
@@ -20,7 +20,7 @@ fn a_new_node_has_no_keys_and_no_sidecar() {
     assert_eq!(keystore.keyring().active(Purpose::Raft), None);
     assert_eq!(keystore.registrations(), []);
     let refused = keystore.key_and_nonce::<Raft>().unwrap_err();
-    assert_eq!(refused, KeyLookupError::NoSealKey { purpose: Purpose::Raft }.into());
+    assert_eq!(refused, KeyLookupError::NoEncryptingKey { purpose: Purpose::Raft }.into());
     assert_eq!(keystore.record_cutover(GroupId::CONTROL, index(1)), Err(KeyringError::NotRecorded));
     let mut half = table(keystore.load_token());
     half.keys.remove(&key(2));
@@ -38,15 +38,15 @@ fn a_key_is_durable_before_readers_see_it() {
     let unknown = KeyLookupError::Unknown { key: key(1), purpose: Purpose::Storage };
     assert_eq!(keystore.keyring().key::<Storage>(key(1)).map(|dek| dek.id()).unwrap_err(), unknown);
     keystore.publish(change);
-    let not_open = KeyLookupError::NotOpen { key: key(1), purpose: Purpose::Storage };
-    assert_eq!(keystore.keyring().key::<Storage>(key(1)).map(|dek| dek.id()).unwrap_err(), not_open);
+    let not_unwrapped = KeyLookupError::NotUnwrapped { key: key(1), purpose: Purpose::Storage };
+    assert_eq!(keystore.keyring().key::<Storage>(key(1)).map(|dek| dek.id()).unwrap_err(), not_unwrapped);
     assert_eq!(keystore.keyring().active(Purpose::Storage), Some(key(1)));
-    let unopened: Vec<_> = keystore.unopened_keys().iter().map(|it| it.key).collect();
-    assert_eq!(unopened, [key(1), key(2)]);
-    keystore.open(material(key(1), Purpose::Storage)).unwrap();
-    keystore.open(material(key(1), Purpose::Storage)).unwrap();
+    let pending: Vec<_> = keystore.pending_keys().iter().map(|it| it.key).collect();
+    assert_eq!(pending, [key(1), key(2)]);
+    keystore.add_unwrapped(material(key(1), Purpose::Storage)).unwrap();
+    keystore.add_unwrapped(material(key(1), Purpose::Storage)).unwrap();
     assert_eq!(keystore.keyring().key::<Storage>(key(1)).unwrap().id(), key(1));
-    assert_eq!(keystore.unopened_keys().len(), 1);
+    assert_eq!(keystore.pending_keys().len(), 1);
 }
 
 /// A waker that requests an encryption key at the moment when it is woken.
@@ -57,7 +57,7 @@ struct KeyWaiter {
 
 impl Wake for KeyWaiter {
     fn wake(self: Arc<Self>) {
-        self.found.set(sealing_under(&self.keystore)).unwrap();
+        self.found.set(encrypting_under(&self.keystore)).unwrap();
     }
 }
 
@@ -70,8 +70,8 @@ fn a_key_is_available_when_its_waiter_is_woken() {
     let mut changes = keystore.changes();
     let mut changed = pin!(changes.changed());
     assert!(changed.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
-    assert_eq!(sealing_under(&keystore), None);
-    keystore.open(material(key(1), Purpose::Storage)).unwrap();
+    assert_eq!(encrypting_under(&keystore), None);
+    keystore.add_unwrapped(material(key(1), Purpose::Storage)).unwrap();
     assert_eq!(waiter.found.get(), Some(&Some(1)));
 }
 
@@ -95,12 +95,12 @@ fn a_wrong_unwrapped_key_is_refused() {
     let keystore = new_node().1.start().unwrap();
     keystore.publish(keystore.record(&table(keystore.load_token())).unwrap());
     let other = KeyMaterial::generate(key(1), Purpose::Storage, |bytes| bytes.fill(9));
-    assert_eq!(keystore.open(other), Err(KeyringError::KekMismatch { key: key(1) }));
-    let misused = keystore.open(material(key(1), Purpose::Raft)).unwrap_err();
+    assert_eq!(keystore.add_unwrapped(other), Err(KeyringError::KekMismatch { key: key(1) }));
+    let misused = keystore.add_unwrapped(material(key(1), Purpose::Raft)).unwrap_err();
     assert!(matches!(misused, KeyringError::Lookup(KeyLookupError::OtherPurpose { .. })), "{misused}");
-    let unknown = keystore.open(material(key(5), Purpose::Raft)).unwrap_err();
+    let unknown = keystore.add_unwrapped(material(key(5), Purpose::Raft)).unwrap_err();
     assert!(matches!(unknown, KeyringError::Lookup(KeyLookupError::Unknown { .. })));
-    assert_eq!(keystore.unopened_keys().len(), 2);
+    assert_eq!(keystore.pending_keys().len(), 2);
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn recording_a_table_is_idempotent_and_conflicting_keys_are_refused() {
     rewrapped.keys.get_mut(&key(1)).unwrap().wrapped = new_wrapping.clone();
     adopt(&keystore, &rewrapped);
     assert_eq!(node.sidecar().keys[&key(1)].wrapped, new_wrapping);
-    assert_eq!(sealing_under(&keystore), Some(1));
+    assert_eq!(encrypting_under(&keystore), Some(1));
 }
 
 /// The node crashes after it writes the sidecar and before it writes the store. The store then replays entries that the
@@ -142,7 +142,7 @@ fn replaying_old_entries_does_not_roll_back_the_sidecar() {
         adopt(&keystore, table);
         assert_eq!(keystore.keyring().active(Purpose::Storage).map(KeyId::get), expected);
         assert_eq!(node.sidecar(), recorded, "replayed at {}", table.index);
-        assert_eq!(sealing_under(&keystore), expected, "the store decides which key encrypts");
+        assert_eq!(encrypting_under(&keystore), expected, "the store decides which key encrypts");
     }
     assert_eq!(node.epochs(), [1, 1, 1]);
 }
@@ -182,7 +182,7 @@ fn the_local_epoch_of_a_new_key_continues_from_the_registered_epoch() {
     }
     // The key can decrypt, but it has no epoch left for encrypting.
     assert!(keystore.keyring().key::<Storage>(key(7)).is_ok());
-    assert_eq!(sealing_under(&keystore), Some(6));
+    assert_eq!(encrypting_under(&keystore), Some(6));
     assert!(keystore.registrations().iter().all(|it| it.key != key(7)));
 }
 
@@ -194,16 +194,20 @@ fn a_node_encrypts_with_the_newest_key_that_is_unwrapped_and_registered() {
     let activated = |writer| installed(writer).at(30).set(1, KeyState::Retiring).set(3, KeyState::Active);
 
     adopt(&keystore, &installed(registered(0, load)));
-    assert_eq!(sealing_under(&keystore), Some(1), "installed is not in use");
+    assert_eq!(encrypting_under(&keystore), Some(1), "installed is not in use");
 
     adopt(&keystore, &activated(None));
-    assert_eq!(sealing_under(&keystore), Some(1), "not registered under the new key: keep using the old one");
+    assert_eq!(
+        encrypting_under(&keystore),
+        Some(1),
+        "not registered under the new key: keep using the old one"
+    );
     keystore.publish_table(&activated(registered(1, load)));
-    assert_eq!(sealing_under(&keystore), Some(1), "a registration with a later epoch does not count");
+    assert_eq!(encrypting_under(&keystore), Some(1), "a registration with a later epoch does not count");
     keystore.publish_table(&activated(registered(0, load)));
-    assert_eq!(sealing_under(&keystore), Some(3), "registered");
+    assert_eq!(encrypting_under(&keystore), Some(3), "registered");
     keystore.publish_table(&activated(registered(0, load)).set(3, KeyState::Closed).set(1, KeyState::Closed));
-    let no_key = KeyLookupError::NoSealKey { purpose: Purpose::Storage };
+    let no_key = KeyLookupError::NoEncryptingKey { purpose: Purpose::Storage };
     assert_eq!(keystore.key_and_nonce::<Storage>().unwrap_err(), no_key.into(), "never under a closed key");
     assert!(keystore.keyring().key::<Storage>(key(3)).is_ok(), "a closed key still decrypts");
 
@@ -212,9 +216,9 @@ fn a_node_encrypts_with_the_newest_key_that_is_unwrapped_and_registered() {
     let keystore = node.start().unwrap();
     keystore.publish(keystore.record(&activated(registered(0, load))).unwrap());
     for expected in [None, Some(1), Some(3)] {
-        assert_eq!(sealing_under(&keystore), expected);
-        if let Some(next) = keystore.unopened_keys().iter().find(|it| it.purpose == Purpose::Storage) {
-            keystore.open(material(next.key, next.purpose)).unwrap();
+        assert_eq!(encrypting_under(&keystore), expected);
+        if let Some(next) = keystore.pending_keys().iter().find(|it| it.purpose == Purpose::Storage) {
+            keystore.add_unwrapped(material(next.key, next.purpose)).unwrap();
         }
     }
 }
@@ -283,12 +287,12 @@ fn a_failed_write_blocks_later_writes_until_a_restart() {
         // The disk works again, but its content is unknown until the next start.
         let again = keystore.record(&rotated).unwrap_err();
         assert!(matches!(again, KeyringError::ReadOnlyAfterFailure { .. }), "{call:?}: {again}");
-        assert_eq!(sealing_under(&keystore), Some(1), "open keys still encrypt");
+        assert_eq!(encrypting_under(&keystore), Some(1), "open keys still encrypt");
         assert!(keystore.keyring().key::<Storage>(key(3)).is_err());
         drop(keystore);
         let keystore = node.start().unwrap();
         adopt(&keystore, &rotated.register(&keystore));
-        assert_eq!(sealing_under(&keystore), Some(1));
+        assert_eq!(encrypting_under(&keystore), Some(1));
     }
 }
 
@@ -296,13 +300,13 @@ fn a_failed_write_blocks_later_writes_until_a_restart() {
 fn the_next_epoch_starts_when_the_nonces_are_exhausted() {
     let (_, node, keystore, _) = bootstrapped();
     keystore.skip_to(Purpose::Storage, u32::MAX);
-    let epoch = || keystore.keyring().seal_key(Purpose::Storage).unwrap().1.get();
+    let epoch = || keystore.keyring().encrypting_key(Purpose::Storage).unwrap().1.get();
     keystore.key_and_nonce::<Storage>().unwrap();
     assert_eq!((epoch(), node.epochs()), (0, vec![0, 0]));
     keystore.key_and_nonce::<Storage>().unwrap();
     assert_eq!((epoch(), node.epochs()), (1, vec![1, 0]), "used and durable; other keys keep their epoch");
     let status = keystore.status();
-    assert_eq!((status[0].epoch.get(), status[0].seals, status[1].seals), (1, 1, 0));
+    assert_eq!((status[0].epoch.get(), status[0].encryptions, status[1].encryptions), (1, 1, 0));
 }
 
 #[test]
@@ -354,8 +358,8 @@ fn concurrent_threads_advance_an_exhausted_epoch_once() {
     keystore.skip_to(Purpose::Raft, u32::MAX - 500);
     let spawn = |_| {
         let keystore = Arc::clone(&keystore);
-        let seal = move |_| super::nonces::sealed(keystore.key_and_nonce().unwrap());
-        task::thread("draw", move || (0..1000).map(seal).collect::<Vec<_>>()).unwrap()
+        let encrypt = move |_| super::nonces::encrypted(keystore.key_and_nonce().unwrap());
+        task::thread("draw", move || (0..1000).map(encrypt).collect::<Vec<_>>()).unwrap()
     };
     let threads: Vec<_> = (0..4).map(spawn).collect();
     let nonces: BTreeSet<_> = threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect();
@@ -371,15 +375,15 @@ fn rows_are_plaintext_while_a_rebuilt_store_has_no_keys_yet() {
     let cut_over = KeyTable { storage_cutover: Some(index(20)), ..table.at(20) };
     keystore.publish(keystore.record(&cut_over).unwrap());
     let restarted = node.start().unwrap();
-    assert!(restarted.seals_rows(), "the sidecar decides until the store has reported");
+    assert!(restarted.encrypts_rows(), "the sidecar decides until the store has reported");
     restarted.publish_no_keys();
-    assert!(!restarted.seals_rows() && restarted.is_behind_sidecar());
-    assert_eq!(sealing_under(&restarted), None);
+    assert!(!restarted.encrypts_rows() && restarted.is_behind_sidecar());
+    assert_eq!(encrypting_under(&restarted), None);
     assert_eq!(restarted.recorded().unwrap().sidecar().applied, index(20));
     adopt(&restarted, &cut_over);
-    assert!(restarted.seals_rows() && sealing_under(&restarted) == Some(1));
+    assert!(restarted.encrypts_rows() && encrypting_under(&restarted) == Some(1));
     restarted.publish_table(&KeyTable { storage_cutover: None, ..cut_over.at(10) });
-    assert!(restarted.seals_rows() && !restarted.is_behind_sidecar(), "an older table is ignored");
+    assert!(restarted.encrypts_rows() && !restarted.is_behind_sidecar(), "an older table is ignored");
 }
 
 #[test]

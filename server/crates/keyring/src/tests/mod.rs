@@ -212,8 +212,8 @@ fn bootstrapped() -> (Arc<MemoryFiles>, Node, Arc<Keystore>, KeyTable) {
 /// Records and publishes a key table, and adds its unwrapped keys.
 fn adopt(keystore: &Keystore, table: &KeyTable) {
     keystore.publish(keystore.record(table).unwrap());
-    for unopened in keystore.unopened_keys() {
-        keystore.open(material(unopened.key, unopened.purpose)).unwrap();
+    for pending in keystore.pending_keys() {
+        keystore.add_unwrapped(material(pending.key, pending.purpose)).unwrap();
     }
 }
 

@@ -26,17 +26,17 @@ use super::*;
 pub(super) type RecordedNonce = (u32, u64, u32);
 
 /// Encrypts an empty log entry, and returns the nonce from the envelope.
-pub(super) fn sealed(sealing: KeyAndNonce<Raft>) -> RecordedNonce {
+pub(super) fn encrypted(encrypting: KeyAndNonce<Raft>) -> RecordedNonce {
     let mut envelope = BytesMut::new();
     let context = EntryContext { group: GroupId::CONTROL };
-    sealing.dek.seal(sealing.nonce, context, &mut envelope, |_| ()).unwrap();
+    encrypting.dek.encrypt(encrypting.nonce, context, &mut envelope, |_| ()).unwrap();
     read::<Raft>(&envelope)
 }
 
-fn sealed_row(sealing: KeyAndNonce<Storage>) -> RecordedNonce {
+fn encrypted_row(encrypting: KeyAndNonce<Storage>) -> RecordedNonce {
     let mut envelope = BytesMut::new();
     let context = RowContext { header: &[0; ROW_HEADER_BYTES], row_key: b"row" };
-    sealing.dek.seal(sealing.nonce, context, b"", &mut envelope).unwrap();
+    encrypting.dek.encrypt(encrypting.nonce, context, b"", &mut envelope).unwrap();
     read::<Storage>(&envelope)
 }
 
@@ -51,13 +51,13 @@ fn read<U: Usage>(envelope: &[u8]) -> RecordedNonce {
 #[derive(Default)]
 pub(super) struct Recorder {
     seen: HashMap<(u32, u64), BTreeMap<u32, u32>>,
-    pub seals: u64,
+    pub encryptions: u64,
     pub repeated: u64,
 }
 
 impl Recorder {
     pub fn record(&mut self, (key, load, counter): RecordedNonce) {
-        self.seals += 1;
+        self.encryptions += 1;
         let intervals = self.seen.entry((key, load)).or_default();
         match intervals.range_mut(..=counter).next_back() {
             Some((_, end)) if *end >= counter => self.repeated += 1,
@@ -72,12 +72,12 @@ impl Recorder {
 #[test]
 fn control_the_recorder_finds_repetitions() {
     let mut recorder = Recorder::default();
-    let seals =
+    let encryptions =
         [(1, 1, 1), (1, 1, 2), (1, 1, 3), (2, 1, 2), (1, 2, 2), (1, 1, 9), (1, 1, 8), (1, 1, u32::MAX)];
-    seals.into_iter().for_each(|nonce| recorder.record(nonce));
-    assert_eq!((recorder.seals, recorder.repeated), (8, 0));
-    seals.into_iter().for_each(|nonce| recorder.record(nonce));
-    assert_eq!((recorder.seals, recorder.repeated), (16, 8));
+    encryptions.into_iter().for_each(|nonce| recorder.record(nonce));
+    assert_eq!((recorder.encryptions, recorder.repeated), (8, 0));
+    encryptions.into_iter().for_each(|nonce| recorder.record(nonce));
+    assert_eq!((recorder.encryptions, recorder.repeated), (16, 8));
 }
 
 /// The settings of a simulation. With `copies`, directories are cloned and restored. With `last_epochs`, a process may
@@ -179,7 +179,7 @@ impl Simulation {
     fn step(&mut self) {
         let dir = self.random_below(self.dirs.len() as u64) as usize;
         match self.random_below(100) {
-            0..55 => self.seal(dir),
+            0..55 => self.encrypt(dir),
             55..68 => self.restart(dir),
             68..76 => self.interrupted_start(dir),
             76..80 => self.lose_power(dir),
@@ -192,15 +192,15 @@ impl Simulation {
         }
     }
 
-    fn seal(&mut self, dir: usize) {
+    fn encrypt(&mut self, dir: usize) {
         let run = 1 + self.random_below(400);
         let Some(keystore) = &self.dirs[dir].keystore else { return };
         for number in 0..run {
-            let sealed = match number % 4 {
-                0 => keystore.key_and_nonce::<Storage>().map(sealed_row),
-                _ => keystore.key_and_nonce::<Raft>().map(sealed),
+            let encrypted = match number % 4 {
+                0 => keystore.key_and_nonce::<Storage>().map(encrypted_row),
+                _ => keystore.key_and_nonce::<Raft>().map(encrypted),
             };
-            match sealed {
+            match encrypted {
                 Ok(nonce) => self.recorder.record(nonce),
                 Err(KeyringError::LocalEpochExhausted { .. }) => {
                     self.counts.counters_exhausted += 1;
@@ -315,31 +315,31 @@ impl Simulation {
     }
 }
 
-/// Runs simulations with the seeds 1, 2, 3, … until `seals` encryptions are done. Each simulation does at
+/// Runs simulations with the seeds 1, 2, 3, … until enough encryptions are done. Each simulation does at
 /// most `per_seed` encryptions. Returns the number of repeated nonces.
-fn run(seals: u64, per_seed: u64, rules: Rules) -> (u64, EventCounts) {
+fn run(encryptions: u64, per_seed: u64, rules: Rules) -> (u64, EventCounts) {
     let (mut total, mut repeated, mut counts) = (0, 0, EventCounts::default());
     for seed in 1.. {
         let mut simulation = Simulation::new(seed, rules, counts);
-        while simulation.recorder.seals < per_seed {
+        while simulation.recorder.encryptions < per_seed {
             simulation.step();
         }
-        total += simulation.recorder.seals;
+        total += simulation.recorder.encryptions;
         repeated += simulation.recorder.repeated;
         assert!(!(rules.fresh_salt && simulation.recorder.repeated > 0), "seed {seed} repeats a nonce");
         counts = simulation.counts;
-        if total >= seals {
+        if total >= encryptions {
             break;
         }
     }
-    println!("{total} seals, {repeated} repeated; {counts:?}");
+    println!("{total} encryptions, {repeated} repeated; {counts:?}");
     (repeated, counts)
 }
 
 #[test]
 fn no_nonce_is_used_twice() {
-    let (seals, per_seed) = if full() { (100_000_000, 2_000_000) } else { (1_000_000, 50_000) };
-    let (repeated, counts) = run(seals, per_seed, ALL);
+    let (encryptions, per_seed) = if full() { (100_000_000, 2_000_000) } else { (1_000_000, 50_000) };
+    let (repeated, counts) = run(encryptions, per_seed, ALL);
     assert_eq!(repeated, 0);
     let minimums = [
         (counts.starts, 2000),
@@ -362,8 +362,8 @@ fn repeated(rules: Rules) -> u64 {
 /// unique.
 #[test]
 fn epochs_are_sufficient_without_copied_directories() {
-    let (seals, per_seed) = if full() { (100_000_000, 20_000) } else { (500_000, 10_000) };
-    assert_eq!(run(seals, per_seed, Rules { fresh_salt: false, ..PLAIN }).0, 0);
+    let (encryptions, per_seed) = if full() { (100_000_000, 20_000) } else { (500_000, 10_000) };
+    assert_eq!(run(encryptions, per_seed, Rules { fresh_salt: false, ..PLAIN }).0, 0);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use elastickv_sys::atomic_file;
 use proptest::prelude::*;
 
-use super::nonces::{FixedSaltRandom, Recorder, sealed};
+use super::nonces::{FixedSaltRandom, Recorder, encrypted};
 use super::*;
 
 /// A way in which a node loses its sidecar.
@@ -19,16 +19,16 @@ enum Loss {
 const LOSSES: [Loss; 4] = [Loss::Gone, Loss::Damaged, Loss::Older, Loss::Foreign];
 
 /// Gives the key table to the keystore, and encrypts three times.
-fn seal(keystore: &Keystore, table: &KeyTable, recorder: &mut Recorder) {
+fn encrypt(keystore: &Keystore, table: &KeyTable, recorder: &mut Recorder) {
     adopt(keystore, table);
-    (0..3).for_each(|_| recorder.record(sealed(keystore.key_and_nonce().unwrap())));
+    (0..3).for_each(|_| recorder.record(encrypted(keystore.key_and_nonce().unwrap())));
 }
 
 /// Starts the node, registers it and encrypts three times. Returns the key table with the registration.
-fn register_and_seal(node: &Node, recorder: &mut Recorder) -> KeyTable {
+fn register_and_encrypt(node: &Node, recorder: &mut Recorder) -> KeyTable {
     let keystore = node.start().unwrap();
     let table = table(token(1)).register(&keystore);
-    seal(&keystore, &table, recorder);
+    encrypt(&keystore, &table, recorder);
     table
 }
 
@@ -56,9 +56,9 @@ fn lost(loss: Loss) -> (DiskImage, KeyTable, Recorder) {
     let (files, call_log) = recording(&DiskImage::empty(ROOT));
     let node = Node::new(files, 3);
     let mut recorder = Recorder::default();
-    register_and_seal(&node, &mut recorder);
+    register_and_encrypt(&node, &mut recorder);
     let older = node.files.read(&node.sidecar_path(), 1 << 20).unwrap();
-    let table = register_and_seal(&node, &mut recorder);
+    let table = register_and_encrypt(&node, &mut recorder);
     lose(&node, loss, &older);
     let image = call_log.disk_after(call_log.len()).unwrap().states(MAX_STATES, 1).next().unwrap();
     (image, table, recorder)
@@ -103,8 +103,8 @@ fn after_any_loss_of_the_sidecar_a_resync_reuses_no_epoch() {
         assert_eq!(node.file().remove_asides().unwrap(), asides);
         assert_eq!(node.file().asides().unwrap(), Vec::<String>::new(), "{loss:?}");
         assert!(resync(&node, &table).unwrap().in_order, "{loss:?}: a resync is idempotent");
-        register_and_seal(&node, &mut recorder);
-        assert_eq!((recorder.seals, recorder.repeated), (9, 0), "{loss:?}");
+        register_and_encrypt(&node, &mut recorder);
+        assert_eq!((recorder.encryptions, recorder.repeated), (9, 0), "{loss:?}");
     }
 }
 
@@ -140,12 +140,12 @@ fn a_sidecar_lost_during_a_start_is_rebuilt() {
     for calls in 0.. {
         let (files, node) = new_node();
         let mut recorder = Recorder::default();
-        let table = register_and_seal(&node, &mut recorder);
+        let table = register_and_encrypt(&node, &mut recorder);
         let started = Node::new(crash_after(calls, files.clone()), 4).start();
         lose(&node, Loss::Gone, b"");
         resync(&node, &table).unwrap_or_else(|error| panic!("after {calls} calls: {error}"));
-        register_and_seal(&node, &mut recorder);
-        assert_eq!((recorder.seals, recorder.repeated), (6, 0), "after {calls} calls");
+        register_and_encrypt(&node, &mut recorder);
+        assert_eq!((recorder.encryptions, recorder.repeated), (6, 0), "after {calls} calls");
         if started.is_ok() {
             assert!(calls >= 10, "a start has only {calls} calls");
             break;
@@ -184,7 +184,7 @@ fn an_interrupted_rebuild_is_atomic_and_repeatable() {
 fn run_losses(losses: &[usize], copied: bool) -> Recorder {
     let (node, mut recorder) = (node_with_a_fixed_salt(), Recorder::default());
     for loss in losses {
-        let table = register_and_seal(&node, &mut recorder);
+        let table = register_and_encrypt(&node, &mut recorder);
         lose(&node, [Loss::Gone, Loss::Damaged][*loss], b"");
         resync(&node, &table).unwrap();
         if copied {
@@ -201,14 +201,14 @@ proptest! {
     #[test]
     fn nonces_stay_unique_after_repeated_losses(losses in prop::collection::vec(0..2_usize, 2..8)) {
         let recorder = run_losses(&losses, false);
-        prop_assert_eq!((recorder.seals, recorder.repeated), (3 * losses.len() as u64, 0));
+        prop_assert_eq!((recorder.encryptions, recorder.repeated), (3 * losses.len() as u64, 0));
     }
 }
 
 #[test]
 fn control_epochs_copied_from_another_node_repeat_nonces() {
     let recorder = run_losses(&[0, 1, 0, 1], true);
-    assert!(recorder.repeated > 0, "{} encryptions without a repeated nonce", recorder.seals);
+    assert!(recorder.repeated > 0, "{} encryptions without a repeated nonce", recorder.encryptions);
 }
 
 /// Which load marks (the records of the last startup) still exist when the sidecar is rebuilt.
@@ -228,7 +228,7 @@ fn run_unregistered(remaining: Remaining, loss: Loss) -> Recorder {
     let known_table = table(token(1));
     adopt(&node.start().unwrap(), &known_table);
     let older = node.files.read(&node.sidecar_path(), 1 << 20).unwrap();
-    (0..9).for_each(|_| seal(&node.start().unwrap(), &known_table, &mut recorder));
+    (0..9).for_each(|_| encrypt(&node.start().unwrap(), &known_table, &mut recorder));
     lose(&node, loss, &older);
     match remaining {
         Remaining::StoreAndLog => {}
@@ -240,7 +240,7 @@ fn run_unregistered(remaining: Remaining, loss: Loss) -> Recorder {
     }
     resync(&node, &known_table).unwrap();
     assert!(resync(&node, &known_table).unwrap().in_order, "{remaining:?}, {loss:?}: a resync is idempotent");
-    (0..9).for_each(|_| seal(&node.start().unwrap(), &known_table, &mut recorder));
+    (0..9).for_each(|_| encrypt(&node.start().unwrap(), &known_table, &mut recorder));
     recorder
 }
 
@@ -249,7 +249,7 @@ fn unregistered_epochs_are_not_reused() {
     for loss in LOSSES {
         for remaining in [Remaining::StoreAndLog, Remaining::LogOnly] {
             let recorder = run_unregistered(remaining, loss);
-            assert_eq!((recorder.seals, recorder.repeated), (54, 0), "{loss:?}, {remaining:?}");
+            assert_eq!((recorder.encryptions, recorder.repeated), (54, 0), "{loss:?}, {remaining:?}");
         }
         let recorder = run_unregistered(Remaining::WithoutEpochs, loss);
         assert!(recorder.repeated > 0, "{loss:?}: the control run must repeat nonces");
@@ -261,14 +261,14 @@ fn unregistered_epochs_are_not_reused() {
 fn nonces_stay_unique_for_a_key_that_arrived_after_the_last_start() {
     let (node, mut recorder) = (node_with_a_fixed_salt(), Recorder::default());
     let table = table(token(1)).register_all(6, token(99));
-    seal(&node.start().unwrap(), &table, &mut recorder);
+    encrypt(&node.start().unwrap(), &table, &mut recorder);
     assert_eq!(node.epochs(), [7, 7]);
     let mark = node.load_mark_file("log-load").read().unwrap().unwrap();
     assert_eq!(mark.reached, None, "the key arrived after the load mark was written");
     lose(&node, Loss::Gone, b"");
     resync(&node, &table).unwrap();
-    seal(&node.start().unwrap(), &table, &mut recorder);
-    assert_eq!((recorder.seals, recorder.repeated), (6, 0));
+    encrypt(&node.start().unwrap(), &table, &mut recorder);
+    assert_eq!((recorder.encryptions, recorder.repeated), (6, 0));
 }
 
 /// The rebuild may use a key table that lacks a newer key. This happens if the store is lost too, and the table comes
@@ -280,14 +280,14 @@ fn epochs_are_not_reused_for_a_key_that_is_missing_from_the_key_table() {
     let newer = newer.with(3, Purpose::Raft, KeyState::Active, registered(0, token(1)));
     for with_floor in [true, false] {
         let (node, mut recorder) = (node_with_a_fixed_salt(), Recorder::default());
-        (0..3).for_each(|_| seal(&node.start().unwrap(), &newer, &mut recorder));
+        (0..3).for_each(|_| encrypt(&node.start().unwrap(), &newer, &mut recorder));
         lose(&node, Loss::Gone, b"");
         resync_with(&node, &older, |resync| resync.until = index(20)).unwrap();
         if !with_floor {
             node.edit_sidecar(|sidecar| sidecar.epoch_floor = None);
         }
-        (0..3).for_each(|_| seal(&node.start().unwrap(), &newer, &mut recorder));
-        assert_eq!(recorder.seals, 18);
+        (0..3).for_each(|_| encrypt(&node.start().unwrap(), &newer, &mut recorder));
+        assert_eq!(recorder.encryptions, 18);
         assert_eq!(recorder.repeated == 0, with_floor, "{} repeated", recorder.repeated);
     }
 }

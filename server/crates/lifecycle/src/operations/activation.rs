@@ -43,7 +43,7 @@ pub fn members_without_key(
     unreachable: &UnreachableMembers,
     now: MonotonicTime,
 ) -> Vec<NodeName> {
-    let has_key = |report: &MemberReport| report.answer.as_ref().is_ok_and(|facts| facts.has_open(key));
+    let has_key = |report: &MemberReport| report.answer.as_ref().is_ok_and(|facts| facts.has_unwrapped(key));
     let voter_has_key =
         |id: &FullNodeId| reports.iter().any(|report| report.member.id() == *id && has_key(report));
     let quorum = view

@@ -197,7 +197,7 @@ impl Operations {
                 self.set_phase("install");
                 self.propose_step(steps::bootstrap(proof, origin(), last, storage, raft)).await
             }
-            NextStep::SealStorage => {
+            NextStep::EncryptStorage => {
                 let proof = self.pass_gate(Gate::EnableStorage, &mut gate).await?;
                 self.set_phase("apply");
                 // Placement may have been enabled during the preflight checks.
@@ -224,7 +224,7 @@ impl Operations {
                 self.propose_step(steps::install(proof, origin(), purpose, key, replaces)).await
             }
             NextStep::Activate { key, replaces } => {
-                self.set_phase("open");
+                self.set_phase("unwrap");
                 self.wait_for_key(view, key, memory).await?;
                 failpoint!(KeyHeld);
                 self.set_phase("activate");
@@ -355,7 +355,7 @@ impl Operations {
         }
         let now_ms = self.now_ms();
         let text = format!("it has not unwrapped key {key} yet");
-        let wait_for = |member| WaitReason::of_member(member, "KeyNotOpen", &text, now_ms);
+        let wait_for = |member| WaitReason::of_member(member, "KeyNotUnwrapped", &text, now_ms);
         Err(Halt::Retry(missing.into_iter().map(wait_for).collect()))
     }
 

@@ -9,7 +9,7 @@ use crate::member_report::MemberReport;
 use crate::ports::ClusterView;
 
 /// A key is rotated after this many encryptions in one epoch. This is 90% of the counter's range.
-const MAX_SEALS: u64 = (1 << 32) / 10 * 9;
+const MAX_ENCRYPTIONS: u64 = (1 << 32) / 10 * 9;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RotationDue {
@@ -30,12 +30,12 @@ pub fn rotation_due(view: &ClusterView, reports: &[MemberReport]) -> Option<Rota
         });
         let reported = reports.iter().filter_map(|report| {
             let held = report.answer.as_ref().ok()?.key(key)?;
-            Some((&report.member.name, held.epoch, held.seals))
+            Some((&report.member.name, held.epoch, held.encryptions))
         });
-        registered.chain(reported).find_map(|(member, epoch, seals)| {
-            let usage = match (epoch > LocalEpoch::WARN_ABOVE, seals >= MAX_SEALS) {
+        registered.chain(reported).find_map(|(member, epoch, encryptions)| {
+            let usage = match (epoch > LocalEpoch::WARN_ABOVE, encryptions >= MAX_ENCRYPTIONS) {
                 (true, _) => format!("is at local epoch {epoch}"),
-                (false, true) => format!("has encrypted {seals} times"),
+                (false, true) => format!("has encrypted {encryptions} times"),
                 (false, false) => return None,
             };
             Some(RotationDue { key, purpose, reason: format!("{member} {usage} under {purpose} key {key}") })

@@ -88,7 +88,7 @@ impl DekGenerator<'_> {
         let (id, commitment, wrapped) = match (supplied.id, &supplied.wrapped) {
             (None, Some(_)) => return Err(DekError::WithoutId),
             (Some(id), Some(wrapped)) => {
-                let key = self.open(id, purpose, wrapped).await?;
+                let key = self.unwrap_key(id, purpose, wrapped).await?;
                 let by = self.keks.current.label();
                 (id, key.commitment(), WrappedDataKey { key: wrapped.clone(), by })
             }
@@ -108,7 +108,7 @@ impl DekGenerator<'_> {
             match supplied.key(purpose) {
                 SuppliedKey { id: None, wrapped: Some(_) } => return Err(DekError::WithoutId),
                 SuppliedKey { id: Some(id), wrapped: Some(wrapped) } => {
-                    self.open(*id, purpose, wrapped).await?;
+                    self.unwrap_key(*id, purpose, wrapped).await?;
                 }
                 SuppliedKey { wrapped: None, .. } => {}
             }
@@ -120,7 +120,7 @@ impl DekGenerator<'_> {
     }
 
     /// Unwraps a key with the current KEK. The preflight checks have shown that the members have this KEK too.
-    async fn open(
+    async fn unwrap_key(
         &self,
         key: KeyId,
         purpose: Purpose,

@@ -17,7 +17,7 @@ pub enum NextStep {
     Bootstrap {
         last: bool,
     },
-    SealStorage,
+    EncryptStorage,
     /// Propose the raft cutover of the control group. All its later log entries are encrypted.
     CutOver,
     /// End the operation once the data groups have followed the control group.
@@ -85,13 +85,13 @@ fn enable_storage(view: &ClusterView, running: &RunningOperation) -> NextStep {
         (Some(_), Some(first)) if view.has_placement() => {
             NextStep::EndAfter(DataGroupGoal::KeyVersion(first), done(running, first))
         }
-        (Some(_), _) => NextStep::SealStorage,
+        (Some(_), _) => NextStep::EncryptStorage,
     }
 }
 
 /// The operation reports the cutover index of the control group.
 fn enable_raft(view: &ClusterView, running: &RunningOperation) -> NextStep {
-    match view.control.stage.reach(EncryptionMilestone::SealRaft, LogIndex::default()) {
+    match view.control.stage.reach(EncryptionMilestone::EncryptRaft, LogIndex::default()) {
         Ok(MilestoneReached::Before(first)) => {
             NextStep::EndAfter(DataGroupGoal::Cutover, done(running, first))
         }

@@ -56,7 +56,7 @@ fn needs_previous_kek(report: &MemberReport, at: LogIndex, now_ms: u64) -> Optio
         Err(no_answer) => return wait("Unreachable", &no_answer.0),
     };
     match &facts.probe {
-        KekProbeResult::OpenedByPrevious => wait("KekIsPrevious", "it unwraps keys with its previous KEK"),
+        KekProbeResult::UnwrappedByPrevious => wait("KekIsPrevious", "it unwraps keys with its previous KEK"),
         KekProbeResult::Unavailable(text) => wait("KekUnavailable", text),
         KekProbeResult::Refused(text) => wait("KekRefused", text),
         KekProbeResult::Mismatch | KekProbeResult::NotAsked => {
@@ -64,17 +64,17 @@ fn needs_previous_kek(report: &MemberReport, at: LogIndex, now_ms: u64) -> Optio
         }
         KekProbeResult::NoKek => wait("NoKek", "it has no KEK"),
         // The member may still store keys that are wrapped by the previous KEK.
-        KekProbeResult::Opened if facts.control_index < Some(at) => wait(
+        KekProbeResult::Unwrapped if facts.control_index < Some(at) => wait(
             "NotApplied",
             &format!("it has applied index {}, but must reach {at}", facts.control.applied),
         ),
-        KekProbeResult::Opened if facts.control.snapshot.is_some_and(|snapshot| snapshot < at) => {
+        KekProbeResult::Unwrapped if facts.control.snapshot.is_some_and(|snapshot| snapshot < at) => {
             wait("SnapshotBefore", &format!("its snapshot is older than index {at}"))
         }
-        KekProbeResult::Opened if facts.control.first_log <= at => wait(
+        KekProbeResult::Unwrapped if facts.control.first_log <= at => wait(
             "LogBefore",
             &format!("its log starts at index {}, but must start after {at}", facts.control.first_log),
         ),
-        KekProbeResult::Opened => None,
+        KekProbeResult::Unwrapped => None,
     }
 }

@@ -31,7 +31,7 @@ pub fn judge(gate: Gate, view: &ClusterView, reports: &[MemberReport], unix_ms: 
         gate,
         view,
         probed: has_probe(view, &reports),
-        last_sealed: gate.key().map(|key| retirement::last_sealed(&reports, key)).unwrap_or_default(),
+        last_encrypted: gate.key().map(|key| retirement::last_encrypted(&reports, key)).unwrap_or_default(),
     };
     let members: Vec<_> =
         reports.iter().map(|report| MemberChecks::judge(&context, report).with_groups(view)).collect();
@@ -55,7 +55,7 @@ pub fn check_candidate<'a>(
     view: &ClusterView,
     report: &'a MemberReport,
 ) -> Result<(&'a MemberCapabilities, LoadToken), Vec<GateFinding>> {
-    let context = CheckContext { gate: Gate::Bootstrap, view, probed: true, last_sealed: BTreeMap::new() };
+    let context = CheckContext { gate: Gate::Bootstrap, view, probed: true, last_encrypted: BTreeMap::new() };
     let checks = MemberChecks::judge(&context, report);
     let writer = checks.writer();
     let applies = |check| !matches!(check, GateCheck::State | GateCheck::Keys | GateCheck::Epochs);
@@ -117,7 +117,7 @@ struct CheckContext<'a> {
     /// The members were asked to unwrap a probe.
     probed: bool,
     /// If a key is being closed or retired: for each group, the last entry that any member has seen under that key.
-    last_sealed: BTreeMap<GroupId, LogIndex>,
+    last_encrypted: BTreeMap<GroupId, LogIndex>,
 }
 
 /// The findings about one member, in the order of the checks.
@@ -178,13 +178,13 @@ impl<'a> MemberChecks<'a> {
     }
 
     fn check_key(&mut self, context: &CheckContext<'_>, facts: &MemberCapabilities) {
-        let CheckContext { gate, view, last_sealed, .. } = context;
+        let CheckContext { gate, view, last_encrypted, .. } = context;
         let Some(key) = gate.key() else { return };
-        self.record(GateCheck::SealKey, retirement::seals_under(facts, key).and_then(blocks));
+        self.record(GateCheck::EncryptingKey, retirement::encrypts_under(facts, key).and_then(blocks));
         if matches!(gate, Gate::Close(_)) {
             return;
         }
-        for (check, found) in retirement::member_problems(view, facts, key, last_sealed) {
+        for (check, found) in retirement::member_problems(view, facts, key, last_encrypted) {
             let (group, problem) = found.unzip();
             self.record(check, problem.and_then(blocks));
             if let Some(finding) = self.findings.last_mut().filter(|_| view.has_placement()) {
@@ -200,7 +200,7 @@ impl<'a> MemberChecks<'a> {
         let groups = std::iter::once(GroupId::CONTROL).chain(hosted.map(|(group, _)| *group));
         let groups =
             groups.filter(|_| view.has_placement()).map(|group| GroupRanges::of(&view.catalog, group));
-        let concerns_member = |finding: &&mut GateFinding| finding.check <= GateCheck::SealKey;
+        let concerns_member = |finding: &&mut GateFinding| finding.check <= GateCheck::EncryptingKey;
         for finding in self.findings.iter_mut().filter(concerns_member).filter(|it| it.problem.is_some()) {
             finding.groups = groups.clone().filter(|group| !group.ranges.is_empty()).collect();
         }
@@ -301,12 +301,12 @@ fn encryption(facts: &MemberCapabilities) -> Outcome {
 
 fn kek(gate: Gate, facts: &MemberCapabilities) -> Outcome {
     match &facts.probe {
-        KekProbeResult::Opened => None,
+        KekProbeResult::Unwrapped => None,
         // A rewrap uses the KEK of the leader, which may be the one that the operator is about to destroy.
-        KekProbeResult::OpenedByPrevious if gate == Gate::Rewrap && !SafetyRule::SameKek.is_disabled() => {
+        KekProbeResult::UnwrappedByPrevious if gate == Gate::Rewrap && !SafetyRule::SameKek.is_disabled() => {
             blocks(GateProblem::KekDiffers)
         }
-        KekProbeResult::OpenedByPrevious => warns(GateProblem::KekIsPrevious),
+        KekProbeResult::UnwrappedByPrevious => warns(GateProblem::KekIsPrevious),
         // The leader sent a test key, so `NotAsked` is not a valid answer.
         KekProbeResult::Mismatch | KekProbeResult::NotAsked => blocks(GateProblem::KekMismatch),
         KekProbeResult::Unavailable(text) => blocks(GateProblem::KekUnavailable(text.clone())),
@@ -331,15 +331,17 @@ fn state(gate: Gate, view: &ClusterView, facts: &MemberCapabilities) -> Outcome 
 fn keys(gate: Gate, view: &ClusterView, facts: &MemberCapabilities) -> Outcome {
     let active = |purpose| Some((view.control.keys.active(purpose)?, purpose));
     let (key, purpose) =
-        Purpose::ALL.into_iter().filter_map(active).find(|(key, _)| !facts.has_open(*key))?;
-    let problem = GateProblem::KeyNotOpen { key, purpose };
-    if gate.requires_open_keys() { blocks(problem) } else { warns(problem) }
+        Purpose::ALL.into_iter().filter_map(active).find(|(key, _)| !facts.has_unwrapped(*key))?;
+    let problem = GateProblem::KeyNotUnwrapped { key, purpose };
+    if gate.requires_unwrapped_keys() { blocks(problem) } else { warns(problem) }
 }
 
 fn epochs(gate: Gate, view: &ClusterView, facts: &MemberCapabilities) -> Outcome {
-    let sealing =
-        facts.keys.iter().filter(|held| view.control.keys.get(held.key).is_some_and(|row| row.state.seals()));
-    let worst = sealing.max_by_key(|held| held.epoch)?;
+    let encrypting = facts
+        .keys
+        .iter()
+        .filter(|held| view.control.keys.get(held.key).is_some_and(|row| row.state.encrypts()));
+    let worst = encrypting.max_by_key(|held| held.epoch)?;
     match worst.epoch {
         LocalEpoch::EXHAUSTED if gate.requires_all_members() => {
             blocks(GateProblem::LocalEpochExhausted { key: worst.key })

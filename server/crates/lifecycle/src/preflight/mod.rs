@@ -36,7 +36,7 @@ impl Gate {
     }
 
     /// Whether all members must have unwrapped the active keys. After these steps, members encrypt with those keys.
-    pub fn requires_open_keys(self) -> bool {
+    pub fn requires_unwrapped_keys(self) -> bool {
         matches!(self, Gate::EnableStorage | Gate::EnableRaft | Gate::Close(_) | Gate::Retire(_))
     }
 

@@ -25,7 +25,7 @@ pub enum GateCheck {
     FileSystem,
     Disk,
     /// The remaining checks apply to each member before a key is closed or retired.
-    SealKey,
+    EncryptingKey,
     Rows,
     Reads,
     Rewrite,
@@ -38,7 +38,7 @@ impl GateCheck {
     /// The checks that only apply when a key is closed or retired.
     pub const KEY_CHECKS: [Self; 8] = [
         Self::Key,
-        Self::SealKey,
+        Self::EncryptingKey,
         Self::Rows,
         Self::Reads,
         Self::Rewrite,
@@ -83,15 +83,15 @@ impl GateCheck {
             Self::Identity => ("identity", "node matches the membership"),
             Self::Version => ("cluster-version", "build supports the cluster version"),
             Self::Encryption => ("encryption-enabled", "encryption enabled"),
-            Self::Kek => ("kek-opens-probe", "KEK unwraps the leader's test key"),
+            Self::Kek => ("kek-unwraps-probe", "KEK unwraps the leader's test key"),
             Self::State => ("state-in-sync", "encryption state in sync"),
-            Self::Keys => ("keys-open", "active keys are unwrapped"),
+            Self::Keys => ("keys-unwrapped", "active keys are unwrapped"),
             Self::Epochs => ("epoch-headroom", "local epochs are left"),
             Self::Clock => ("clock", "clock agrees with the leader"),
             Self::FileSystem => ("file-system", "file system can sync directories"),
             Self::Disk => ("disk", "enough free disk space"),
             Self::Key => ("key-closed", "key is closed"),
-            Self::SealKey => ("not-the-seal-key", "key is not used for encryption"),
+            Self::EncryptingKey => ("not-the-encrypting-key", "key is not used for encryption"),
             Self::Rows => ("no-row-under-it", "no values under the key since it was closed"),
             Self::Reads => ("no-older-read", "no reads from before the values were counted"),
             Self::Rewrite => ("no-rewrite-at-work", "no rewrite is running"),
@@ -144,7 +144,7 @@ pub enum GateProblem {
     #[error("its keys or its encryption stage differ from the leader's at index {at}")]
     StateDiffers { at: LogIndex },
     #[error("it has not unwrapped {purpose} key {key}")]
-    KeyNotOpen { key: KeyId, purpose: Purpose },
+    KeyNotUnwrapped { key: KeyId, purpose: Purpose },
     #[error("it has no local epochs left under key {key}")]
     LocalEpochExhausted { key: KeyId },
     #[error("it is at local epoch {epoch} of {} under key {key}", LocalEpoch::EXHAUSTED)]
@@ -164,7 +164,7 @@ pub enum GateProblem {
     #[error("group {group} still accepts entries under key {key}")]
     NotInFloor { key: KeyId, group: GroupId },
     #[error("it still encrypts under key {key}")]
-    SealsUnder { key: KeyId },
+    EncryptsUnder { key: KeyId },
     #[error("its values have not been counted since its last start or snapshot")]
     NotCounted,
     #[error("its values were counted at index {begun}, before the key was closed at {closed}")]
@@ -215,7 +215,7 @@ impl GateProblem {
             GateProblem::KekRefused(_) => "KekRefused",
             GateProblem::StateBehind { .. } | GateProblem::StateAhead => "StateBehind",
             GateProblem::StateDiffers { .. } => "StateDiffers",
-            GateProblem::KeyNotOpen { .. } => "KeyNotOpen",
+            GateProblem::KeyNotUnwrapped { .. } => "KeyNotUnwrapped",
             GateProblem::LocalEpochExhausted { .. } => "LocalEpochExhausted",
             GateProblem::LocalEpochNearEnd { .. } => "LocalEpochNearEnd",
             GateProblem::ClockSkew { .. } => "ClockSkew",
@@ -226,7 +226,7 @@ impl GateProblem {
             GateProblem::KeyInUse { .. } => "KeyInUse",
             GateProblem::NotClosed { .. } => "KeyNotClosed",
             GateProblem::NotInFloor { .. } => "NotInKeyFloor",
-            GateProblem::SealsUnder { .. } => "SealsUnderKey",
+            GateProblem::EncryptsUnder { .. } => "EncryptsUnderKey",
             GateProblem::NotCounted => "NotCounted",
             GateProblem::CountedBefore { .. } => "CountedBefore",
             GateProblem::RowsLeft { .. } => "RowsLeft",
@@ -251,11 +251,11 @@ impl GateProblem {
                 | GateProblem::KekUnavailable(_)
                 | GateProblem::StateBehind { .. }
                 | GateProblem::StateAhead
-                | GateProblem::KeyNotOpen { .. }
+                | GateProblem::KeyNotUnwrapped { .. }
                 | GateProblem::OlderReads { .. }
                 | GateProblem::SnapshotUnderWay { .. }
                 | GateProblem::BeforeFloor { .. }
-                | GateProblem::SealsUnder { .. }
+                | GateProblem::EncryptsUnder { .. }
                 | GateProblem::NotInFloor { .. }
                 | GateProblem::SnapshotKeyVersion { .. }
                 | GateProblem::ClosedReplicas { .. }

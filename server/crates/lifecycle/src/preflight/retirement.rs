@@ -48,10 +48,11 @@ pub(super) fn key_problem(view: &ClusterView, key: KeyId) -> Option<GateProblem>
 
 /// Returns for each group the index of the last entry that is encrypted with a raft key. A lagging member may not have
 /// seen that entry yet, so this function takes the maximum over all members.
-pub(super) fn last_sealed(reports: &[&MemberReport], key: KeyId) -> BTreeMap<GroupId, LogIndex> {
+pub(super) fn last_encrypted(reports: &[&MemberReport], key: KeyId) -> BTreeMap<GroupId, LogIndex> {
     let answers = reports.iter().filter_map(|report| report.answer.as_ref().ok());
     let replicas = answers.flat_map(MemberCapabilities::replicas);
-    let mut found: Vec<_> = replicas.filter_map(|it| Some((it.group, *it.last_sealed.get(&key)?))).collect();
+    let mut found: Vec<_> =
+        replicas.filter_map(|it| Some((it.group, *it.last_encrypted.get(&key)?))).collect();
     // The map keeps the last value of each group.
     found.sort_unstable();
     found.into_iter().collect()
@@ -61,7 +62,7 @@ pub(super) fn last_sealed(reports: &[&MemberReport], key: KeyId) -> BTreeMap<Gro
 type ReplicaProblem = (Option<GroupId>, GateProblem);
 
 /// Runs the checks for one member, and returns one problem per check. A lasting problem has priority, because it
-/// decides whether waiting makes sense. `last` is the result of [`last_sealed`].
+/// decides whether waiting makes sense. `last` is the result of [`last_encrypted`].
 pub(super) fn member_problems(
     view: &ClusterView,
     facts: &MemberCapabilities,
@@ -108,9 +109,9 @@ fn closed_at(control: &ControlState, key: KeyId) -> Option<LogIndex> {
     }
 }
 
-pub(super) fn seals_under(facts: &MemberCapabilities, key: KeyId) -> Option<GateProblem> {
-    let seals = facts.key(key).is_some_and(|held| held.seal_key);
-    seals.then_some(GateProblem::SealsUnder { key })
+pub(super) fn encrypts_under(facts: &MemberCapabilities, key: KeyId) -> Option<GateProblem> {
+    let encrypts = facts.key(key).is_some_and(|held| held.encrypting_key);
+    encrypts.then_some(GateProblem::EncryptsUnder { key })
 }
 
 fn rows(facts: &ReplicaReport, key: KeyId, closed: Option<LogIndex>) -> Option<GateProblem> {
@@ -251,29 +252,29 @@ mod tests {
     /// A member that lags behind has not seen all entries that are encrypted with the key.
     #[test]
     fn the_last_use_of_a_key_is_the_highest_index_that_any_member_reports() {
-        let report = |sealed: Option<u64>| {
+        let report = |encrypted: Option<u64>| {
             let mut facts = facts::sample();
-            facts.control.last_sealed = sealed.into_iter().map(|index| (key(7), at(index))).collect();
+            facts.control.last_encrypted = encrypted.into_iter().map(|index| (key(7), at(index))).collect();
             facts::report(facts)
         };
         let reports = [report(Some(12)), report(None), report(Some(30)), report(Some(29))];
         let reports: Vec<_> = reports.iter().collect();
-        assert_eq!(last_sealed(&reports, key(7)), [(GroupId::CONTROL, at(30))].into());
-        assert_eq!(last_sealed(&reports, key(8)), [].into());
+        assert_eq!(last_encrypted(&reports, key(7)), [(GroupId::CONTROL, at(30))].into());
+        assert_eq!(last_encrypted(&reports, key(8)), [].into());
     }
 
     #[test]
     fn retirement_is_blocked_by_old_reads_leftover_files_or_a_key_in_use() {
         let mut facts = facts::sample();
         assert_eq!(
-            (rewrite(&facts.control), leftovers(&facts.control), seals_under(&facts, key(7))),
+            (rewrite(&facts.control), leftovers(&facts.control), encrypts_under(&facts, key(7))),
             (None, None, None)
         );
         facts.control.leftovers = vec!["state.aside-1".to_owned()];
         facts.control.older_reads = 2;
         assert_eq!(reads(&facts.control), Some(GateProblem::OlderReads { reads: 2 }));
         facts.keys = vec![facts::held(key(7), true)];
-        assert!(leftovers(&facts.control).is_some() && seals_under(&facts, key(7)).is_some());
-        assert_eq!(seals_under(&facts, key(8)), None);
+        assert!(leftovers(&facts.control).is_some() && encrypts_under(&facts, key(7)).is_some());
+        assert_eq!(encrypts_under(&facts, key(8)), None);
     }
 }

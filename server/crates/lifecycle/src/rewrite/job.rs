@@ -49,17 +49,17 @@ impl Operations {
         let Some(membership) = view.membership_id.filter(|_| !view.changing) else { return };
         let reports = self.ask_members(&view).await;
         let Some(under) = view.control.keys.active(Purpose::Storage) else { return };
-        let Some(mut log_sealed) = all_done(job.id(), under, &reports) else { return };
+        let Some(mut log_encrypted) = all_done(job.id(), under, &reports) else { return };
         if view.has_placement() {
             let second = self.confirm_reports(&view, &CapabilityRequest::default(), &reports).await;
             let Some(confirmed) = second.and_then(|second| all_done(job.id(), under, &second)) else {
                 return;
             };
-            log_sealed &= confirmed;
+            log_encrypted &= confirmed;
         }
         let actor = ActorName::truncated("elastickv");
         let reason = ReasonText::truncated("all members have completed their part");
-        let change = JobChange::Finish { log_sealed, membership, under };
+        let change = JobChange::Finish { log_encrypted, membership, under };
         if let Err(error) = self.change_job(job.id(), (actor, reason), change).await {
             tracing::warn!(%error, "cannot record the end of the rewrite yet");
         }
@@ -69,10 +69,10 @@ impl Operations {
 /// Returns `None` until every member has rewritten its rows with the active key. After that, this function returns
 /// `Some(true)` if no log contains plaintext user entries, and `Some(false)` otherwise.
 fn all_done(job: OperationId, active: KeyId, reports: &[MemberReport]) -> Option<bool> {
-    reports.iter().try_fold(true, |all_sealed, report| {
+    reports.iter().try_fold(true, |all_encrypted, report| {
         let part = report.answer.as_ref().ok()?.rewrite.as_ref()?;
         let done = part.job == job && part.done && part.under == Some(active);
-        done.then_some(all_sealed && part.log_sealed)
+        done.then_some(all_encrypted && part.log_encrypted)
     })
 }
 
@@ -100,11 +100,11 @@ mod tests {
             job: job(),
             activity: "done".to_owned(),
             done: true,
-            log_sealed: true,
+            log_encrypted: true,
             under: KeyId::from_u32(under),
             total: amount,
             finished: amount,
-            unopened: 0,
+            undecryptable: 0,
             counted: 0,
             speed: 0,
             waiting: None,
@@ -116,7 +116,7 @@ mod tests {
         let over =
             |parts: [Option<JobPart>; 2]| all_done(job(), KeyId::from_u32(3).unwrap(), &parts.map(report));
         assert_eq!(over([Some(done(3)), Some(done(3))]), Some(true));
-        let clear = JobPart { log_sealed: false, ..done(3) };
+        let clear = JobPart { log_encrypted: false, ..done(3) };
         assert_eq!(over([Some(clear), Some(done(3))]), Some(false));
         assert_eq!(over([Some(done(3)), None]), None);
         assert_eq!(over([Some(done(3)), Some(done(1))]), None, "the key was rotated in the meantime");
@@ -132,7 +132,7 @@ mod tests {
             all_done(job(), KeyId::from_u32(3).unwrap(), &[report(Some(member))])
         };
         assert_eq!(over(done(3)), Some(true));
-        assert_eq!(over(JobPart { log_sealed: false, ..done(3) }), Some(false));
+        assert_eq!(over(JobPart { log_encrypted: false, ..done(3) }), Some(false));
         assert_eq!((over(JobPart { done: false, ..done(3) }), over(done(1))), (None, None));
     }
 }

@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The wait reason to report while the rewrite is throttled because of slow client calls.
 const THROTTLED: &str = "Foreground";
-const NO_SEAL_KEY: &str = "this node does not encrypt under the cluster's active storage key yet";
+const NO_ENCRYPTING_KEY: &str = "this node does not encrypt under the cluster's active storage key yet";
 /// The minimum time over which the speed is averaged.
 const SPEED_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -56,20 +56,20 @@ impl JobPart {
             JobPhase::Cancelled => RewriteStatus { activity: "cancelled", speed: 0, waiting: None, ..status },
         };
         let phase = at.as_ref().map(|at| &at.phase);
-        let log_sealed = matches!(phase, Some(RewritePhase::Done { log_sealed: true }));
+        let log_encrypted = matches!(phase, Some(RewritePhase::Done { log_encrypted: true }));
         let done = matches!(phase, Some(RewritePhase::Done { .. }));
         let under = at.as_ref().map(|at| at.under);
-        let (total, finished, unopened) =
-            at.map_or_else(Default::default, |at| (at.total, at.done, at.unopened));
+        let (total, finished, undecryptable) =
+            at.map_or_else(Default::default, |at| (at.total, at.done, at.undecryptable));
         Self {
             job: job.id(),
             activity: status.activity.to_owned(),
             done,
-            log_sealed,
+            log_encrypted,
             under,
             total,
             finished,
-            unopened,
+            undecryptable,
             counted: status.counted,
             speed: status.speed,
             waiting: status.waiting.map(|waiting| (waiting.name.to_owned(), waiting.text, waiting.since_ms)),
@@ -194,8 +194,8 @@ impl LocalRewriter {
             RewritePhase::Rows if memory.compacted.is_none() && self.uses_compaction(&job, &at) => {
                 self.compact(&job, at, memory).await
             }
-            RewritePhase::Rows => self.seal(&job, at, "rows").await,
-            RewritePhase::Locks => self.seal(&job, at, "locks").await,
+            RewritePhase::Rows => self.encrypt(&job, at, "rows").await,
+            RewritePhase::Locks => self.encrypt(&job, at, "locks").await,
             RewritePhase::Erasing => {
                 if memory.compacted.is_some_and(|compacted| compacted.rewrote_all(&at)) {
                     memory.erasing.store_is_erased((&at).into());
@@ -219,7 +219,7 @@ impl LocalRewriter {
         } else if own.state.raft.cutover.is_none() && control.state.raft.cutover.is_some() {
             Some(("NoCutover", "its log is not encrypted yet"))
         } else {
-            (!self.group.replica().follows_node_keys()).then_some(("NoSealKey", NO_SEAL_KEY))
+            (!self.group.replica().follows_node_keys()).then_some(("NoEncryptingKey", NO_ENCRYPTING_KEY))
         }
     }
 
@@ -233,7 +233,7 @@ impl LocalRewriter {
     /// Counts the rows, to know the total amount of work.
     async fn count(&self, job: &RewriteJob, memory: &mut RewriteMemory) -> Duration {
         if self.group.replica().rewrite_key().is_none() {
-            return self.wait(job, "NoSealKey", NO_SEAL_KEY);
+            return self.wait(job, "NoEncryptingKey", NO_ENCRYPTING_KEY);
         }
         let mut throughput = self.take_turn().await;
         let counting = memory.counting.take().filter(|(of, _)| *of == job.id());
@@ -265,9 +265,9 @@ impl LocalRewriter {
         }
     }
 
-    async fn seal(&self, job: &RewriteJob, at: RewriteProgress, activity: &'static str) -> Duration {
+    async fn encrypt(&self, job: &RewriteJob, at: RewriteProgress, activity: &'static str) -> Duration {
         if self.group.replica().rewrite_key().is_none() {
-            return self.wait(job, "NoSealKey", NO_SEAL_KEY);
+            return self.wait(job, "NoEncryptingKey", NO_ENCRYPTING_KEY);
         }
         let mut throughput = self.take_turn().await;
         let budget = RewriteBudget { rows: ROWS_PER_STEP, bytes: throughput.throttle.step_bytes() };
@@ -315,7 +315,7 @@ impl LocalRewriter {
             // The rows or the active key have changed. The next step starts again with the new state.
             RewriteError::GenerationChanged | RewriteError::KeyChanged => Duration::ZERO,
             error if error.is_full() => self.wait(job, "StorageFull", "no free disk space"),
-            error if error.waits_for().is_some() => self.wait(job, "KeyNotOpen", error),
+            error if error.waits_for().is_some() => self.wait(job, "KeyNotUnwrapped", error),
             error => {
                 tracing::warn!(%error, "cannot rewrite rows yet");
                 self.wait(job, "Fault", error)

@@ -23,7 +23,7 @@ pub struct RowCount {
     /// The index of the control group when the count began. For a data group, it is a key version.
     pub begun: LogIndex,
     /// Whether a rewrite had encrypted all plaintext rows before the count began.
-    pub sealed_only: bool,
+    pub encrypted_only: bool,
     pub tally: RowsByKey,
     pub rows: u64,
     pub took: Duration,
@@ -32,7 +32,7 @@ pub struct RowCount {
 impl RowCount {
     /// Adds the count of a data group to the count of the control group.
     pub fn merge(mut self, other: RowCount) -> Self {
-        self.sealed_only &= other.sealed_only;
+        self.encrypted_only &= other.encrypted_only;
         self.tally.clear.add(other.tally.clear);
         self.tally.malformed += other.tally.malformed;
         for (key, amount) in other.tally.keys {
@@ -99,7 +99,7 @@ impl RowCounter {
         let count = RowCount {
             generation: scan.generation.get(),
             begun: scan.begun,
-            sealed_only: scan.sealed_only,
+            encrypted_only: scan.encrypted_only,
             rows: rows_of(&scan.tally),
             tally: scan.tally,
             took: self.clock.now().since(began),

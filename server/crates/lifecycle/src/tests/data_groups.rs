@@ -76,7 +76,7 @@ async fn a_replica_blocks_a_storage_key_unless_it_is_newer_than_the_closing() {
 async fn each_group_is_compared_with_its_own_last_entry_under_a_raft_key() {
     let (sim, old) = replaced(Purpose::Raft).await;
     drop(refusal(&sim, old, 4).await);
-    let after_last = sim.state(0).raft.last_sealed[&old].next();
+    let after_last = sim.state(0).raft.last_encrypted[&old].next();
     sim.set_voters(|node| (node.first_log, node.snapshot) = (after_last, Some(after_last)));
     add_data_group(&sim);
     let request = retirement(&sim, old, 5);
@@ -88,7 +88,7 @@ async fn each_group_is_compared_with_its_own_last_entry_under_a_raft_key() {
         (node.data[0].first_log, node.data[0].snapshot) = (LogIndex::new(901), Some(LogIndex::new(901)));
     };
     sim.set_voters(|node| node.data[0].floor = [old].into());
-    sim.set(0, |node| node.data[0].last_sealed = [(old, LogIndex::new(900))].into());
+    sim.set(0, |node| node.data[0].last_encrypted = [(old, LogIndex::new(900))].into());
     (0..2).for_each(|position| sim.set(position, purge));
     let (_, text) = sim.refusal(request).await;
     assert!(text.starts_with("n3: its log starts at index 1, but must start after 900"), "{text}");

@@ -43,7 +43,7 @@ pub fn replica(group: u64) -> ReplicaReport {
         rewrite: None,
         counted: None,
         older_reads: 0,
-        last_sealed: Default::default(),
+        last_encrypted: Default::default(),
         leftovers: Vec::new(),
         building: None,
         is_empty: false,
@@ -61,7 +61,7 @@ pub fn count<const N: usize>(begun: LogIndex, keys: [(KeyId, u64); N]) -> Member
     MemberRowCount { begun, keys: keys.into(), malformed: 0 }
 }
 
-pub fn held(key: KeyId, seal_key: bool) -> MemberKey {
+pub fn held(key: KeyId, encrypting_key: bool) -> MemberKey {
     let (purpose, epoch) = (Purpose::Storage, LocalEpoch::ZERO);
-    MemberKey { key, purpose, open: true, epoch, seals: 0, seal_key }
+    MemberKey { key, purpose, unwrapped: true, epoch, encryptions: 0, encrypting_key }
 }

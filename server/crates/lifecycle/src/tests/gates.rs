@@ -27,7 +27,7 @@ impl Case {
         for report in &mut reports {
             (report.asked_ms, report.took) = (1_000_000, Duration::ZERO);
             let facts = report.answer.as_mut().unwrap();
-            (facts.unix_ms, facts.probe) = (1_000_000, KekProbeResult::Opened);
+            (facts.unix_ms, facts.probe) = (1_000_000, KekProbeResult::Unwrapped);
         }
         Self { view, reports }
     }
@@ -150,7 +150,7 @@ fn a_member_must_decrypt_a_probe_to_prove_that_it_has_the_kek() {
         (KekProbeResult::NoKek, Blocks),
         (KekProbeResult::Unavailable("out".into()), Blocks),
         (KekProbeResult::Refused("denied".into()), Blocks),
-        (KekProbeResult::OpenedByPrevious, Warns),
+        (KekProbeResult::UnwrappedByPrevious, Warns),
     ];
     for (probe, expected) in cases {
         for gate in GATES {
@@ -194,9 +194,9 @@ fn a_diverged_member_is_a_permanent_blocker_and_a_lagging_member_a_temporary_one
 
 #[test]
 fn a_cutover_requires_that_all_members_have_unwrapped_the_keys() {
-    let case = with(3, |facts| facts.keys.iter_mut().for_each(|held| held.open = false));
+    let case = with(3, |facts| facts.keys.iter_mut().for_each(|held| held.unwrapped = false));
     for gate in GATES {
-        let expected = if gate.requires_open_keys() { Blocks } else { Warns };
+        let expected = if gate.requires_unwrapped_keys() { Blocks } else { Warns };
         assert_eq!(case.found(gate, GateCheck::Keys, 3).0, expected, "{gate:?}");
     }
     assert!(case.judge(Gate::EnableStorage).may_pass_soon(false));
@@ -276,7 +276,7 @@ fn add_problem(case: &mut Case, position: usize, problem: u8) {
         3 => facts.encryption = false,
         4 => facts.probe = KekProbeResult::Mismatch,
         5 => facts.fingerprint = Fingerprint::new([1; 32]),
-        6 => facts.keys.iter_mut().for_each(|held| held.open = false),
+        6 => facts.keys.iter_mut().for_each(|held| held.unwrapped = false),
         7 => facts.keys.iter_mut().for_each(|held| held.epoch = LocalEpoch::EXHAUSTED),
         8 => facts.unix_ms = 0,
         9 => facts.syncs_directories = false,

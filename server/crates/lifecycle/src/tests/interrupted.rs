@@ -49,7 +49,7 @@ async fn enable_storage() {
     let ask = |sim: &Sim| sim.request(OperationKind::EnableStorage, 1);
     let check = |sim: &Sim, _: &OperationRecord| {
         assert_eq!(keys(sim), 2);
-        assert!(matches!(sim.control().stage, EncryptionStage::StorageSealed { .. }));
+        assert!(matches!(sim.control().stage, EncryptionStage::StorageEncrypted { .. }));
     };
     lose_each_proposal(&[], ask, check).await;
 }
@@ -60,7 +60,7 @@ async fn enable_raft() {
     let check = |sim: &Sim, record: &OperationRecord| {
         let cutover = sim.state(0).raft.cutover;
         assert_eq!(record.outcome.as_ref().map(|done| (done.changed, Some(done.first))), Ok((true, cutover)));
-        assert!(matches!(sim.control().stage, EncryptionStage::FullySealed { .. }));
+        assert!(matches!(sim.control().stage, EncryptionStage::FullyEncrypted { .. }));
     };
     lose_each_proposal(&[OperationKind::EnableStorage], ask, check).await;
 }

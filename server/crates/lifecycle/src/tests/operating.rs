@@ -24,14 +24,14 @@ async fn bootstrap_creates_both_keys_with_all_members_as_writers() {
 #[tokio::test(start_paused = true)]
 async fn an_operation_waits_until_the_members_have_unwrapped_their_keys() {
     let sim = Sim::start(3);
-    sim.set(2, |node| node.opens = false);
+    sim.set(2, |node| node.unwraps = false);
     let request = sim.request(OperationKind::EnableStorage, 1);
     sim.ops[0].begin(request.clone()).await.unwrap();
     sleep_secs(3).await;
     let progress = sim.ops[0].progress().borrow().clone();
-    assert_eq!((progress.phase, progress.waiting[0].name), ("gate", "KeyNotOpen"));
+    assert_eq!((progress.phase, progress.waiting[0].name), ("gate", "KeyNotUnwrapped"));
     assert_eq!(progress.waiting[0].member.as_ref().unwrap().as_str(), "n3");
-    sim.set(2, |node| node.opens = true);
+    sim.set(2, |node| node.unwraps = true);
     assert!(sim.ask(request).await.unwrap().outcome.is_ok());
 }
 
@@ -77,12 +77,12 @@ async fn operations_are_idempotent() {
 #[tokio::test(start_paused = true)]
 async fn one_operation_at_a_time() {
     let sim = Sim::after(OperationKind::Bootstrap, 3).await;
-    sim.set(2, |node| node.opens = false);
+    sim.set(2, |node| node.unwraps = false);
     let rotation = sim.rotation(Purpose::Raft, 2);
     assert_eq!(sim.ops[0].begin(rotation.clone()).await, Ok(BegunOperation::Running));
     let second = sim.ask(sim.request(OperationKind::Rewrap, 3)).await;
     assert!(matches!(second, Err(OperationRequestError::Rejected(Rejection::OperationRunning { .. }))));
-    sim.set(2, |node| node.opens = true);
+    sim.set(2, |node| node.unwraps = true);
     assert!(sim.ask(rotation).await.unwrap().outcome.is_ok());
 }
 

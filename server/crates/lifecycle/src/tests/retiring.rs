@@ -64,7 +64,7 @@ async fn a_raft_key_is_retired_once_no_log_has_entries_encrypted_with_it() {
     let text = refusal(&sim, old, 4).await;
     assert!(text.contains("its log starts at index 1"), "{text}");
     assert!(sim.state(0).raft.floor.contains_key(&old), "no further entries under the key are accepted");
-    let after_last = LogIndex::new(sim.state(0).raft.last_sealed[&old].get() + 1);
+    let after_last = LogIndex::new(sim.state(0).raft.last_encrypted[&old].get() + 1);
     sim.set_voters(|node| (node.first_log, node.snapshot) = (after_last, Some(after_last)));
     sim.ask(retirement(&sim, old, 5)).await.unwrap().outcome.unwrap();
     assert!(matches!(state(&sim, old), KeyState::Retired { .. }));
@@ -75,10 +75,10 @@ async fn a_raft_key_is_retired_once_no_log_has_entries_encrypted_with_it() {
 async fn unapplied_entries_in_the_log_of_a_lagging_member_block_a_retirement() {
     let (sim, old) = replaced(Purpose::Raft).await;
     drop(sim.ask(retirement(&sim, old, 4)).await.unwrap());
-    let after_last = LogIndex::new(sim.state(0).raft.last_sealed[&old].get() + 1);
+    let after_last = LogIndex::new(sim.state(0).raft.last_encrypted[&old].get() + 1);
     sim.set_voters(|node| (node.first_log, node.snapshot) = (after_last, Some(after_last)));
     sim.set(2, |node| {
-        Arc::make_mut(&mut node.state.raft).last_sealed.clear();
+        Arc::make_mut(&mut node.state.raft).last_encrypted.clear();
         (node.first_log, node.snapshot) = (LogIndex::new(1), None);
     });
     let text = refusal(&sim, old, 5).await;

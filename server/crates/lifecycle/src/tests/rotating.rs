@@ -8,13 +8,13 @@ use crate::operations::key_usage::rotation_due;
 async fn the_new_key_becomes_active_once_all_reachable_members_have_it() {
     let sim = Sim::after(OperationKind::Bootstrap, 4).await;
     let old = sim.active(Purpose::Storage);
-    sim.set(3, |node| node.opens = false);
+    sim.set(3, |node| node.unwraps = false);
     let rotation = sim.rotation(Purpose::Storage, 2);
     sim.ops[0].begin(rotation.clone()).await.unwrap();
     sleep_secs(5).await;
     let installed = sim.control().keys.installed(Purpose::Storage).unwrap();
     assert_eq!(sim.control().keys.active(Purpose::Storage), Some(old), "learners must have the key, too");
-    sim.set(3, |node| node.opens = true);
+    sim.set(3, |node| node.unwraps = true);
     let record = sim.ask(rotation).await.unwrap();
     assert_eq!(record.outcome.unwrap().key, Some(installed));
     assert_eq!(sim.active(Purpose::Storage), installed);
@@ -61,11 +61,11 @@ async fn concurrent_rotations_create_one_key() {
 #[tokio::test(start_paused = true)]
 async fn after_a_rotation_times_out_the_next_rotation_reuses_its_key() {
     let sim = Sim::after(OperationKind::Bootstrap, 3).await;
-    sim.set(1, |node| node.opens = false);
+    sim.set(1, |node| node.unwraps = false);
     let record = sim.ask(sim.rotation(Purpose::Storage, 2)).await.unwrap();
     assert!(matches!(record.outcome, Err(Rejection::DeadlinePassed { .. })), "{:?}", record.outcome);
     let installed = sim.control().keys.installed(Purpose::Storage).unwrap();
-    sim.set(1, |node| node.opens = true);
+    sim.set(1, |node| node.unwraps = true);
     sim.ask(sim.rotation(Purpose::Storage, 3)).await.unwrap().outcome.unwrap();
     assert_eq!(sim.control().keys.active(Purpose::Storage), Some(installed));
 }
@@ -132,8 +132,8 @@ async fn a_rotation_requested_at_startup_waits_until_the_node_is_the_leader() {
 #[tokio::test(start_paused = true)]
 async fn a_key_is_rotated_at_nine_tenths_of_its_capacity() {
     let sim = Sim::after(OperationKind::Bootstrap, 3).await;
-    let due_at = async |seals: u64| {
-        sim.set(1, |node| node.seals = seals);
+    let due_at = async |encryptions: u64| {
+        sim.set(1, |node| node.encryptions = encryptions);
         let (view, reports) = sim.ops[0].ask_all_members().await.unwrap();
         rotation_due(&view, &reports)
     };

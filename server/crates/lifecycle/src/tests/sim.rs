@@ -113,13 +113,13 @@ pub struct SimNode {
     pub stuck: bool,
     pub keks: Option<Keks>,
     /// The node unwraps new keys.
-    pub opens: bool,
+    pub unwraps: bool,
     pub open: BTreeSet<KeyId>,
     pub token: LoadToken,
     pub versions: SupportedVersions,
     pub skew_ms: i64,
     pub epoch: LocalEpoch,
-    pub seals: u64,
+    pub encryptions: u64,
     pub first_log: LogIndex,
     pub counted: Option<MemberRowCount>,
     pub data: Vec<ReplicaReport>,
@@ -191,13 +191,13 @@ impl Sim {
             requests: 0,
             stuck: false,
             keks: Some(Keks::new(TestKek::open(1, &kek_outage), None)),
-            opens: true,
+            unwraps: true,
             open: BTreeSet::new(),
             token: LoadToken::new(100 + position as u64),
             versions: SupportedVersions::THIS_BUILD,
             skew_ms: 0,
             epoch: LocalEpoch::ZERO,
-            seals: 0,
+            encryptions: 0,
             first_log: LogIndex::new(1),
             counted: None,
             data: Vec::new(),
@@ -330,7 +330,7 @@ impl SimState {
         let clear = elastickv_fsm::is_always_clear(&command);
         let key = state.control.as_ref().and_then(|control| control.keys.active(Purpose::Raft));
         let form = match (state.raft.cutover, key) {
-            (Some(_), Some(key)) if !clear => EntryForm::Sealed(key),
+            (Some(_), Some(key)) if !clear => EntryForm::Encrypted(key),
             _ => EntryForm::Clear,
         };
         self.log.push((form, decode_command(encode_command(&command)).unwrap()));
@@ -348,7 +348,7 @@ impl SimState {
                 decision.actions.iter().for_each(|action| node.state.perform(action, &mut BTreeSet::new()));
                 node.applied = index;
             }
-            if node.opens {
+            if node.unwraps {
                 let control = node.state.control.as_deref().unwrap();
                 node.open.extend(control.keys.unretired().map(|(key, _)| key));
             }
@@ -382,7 +382,7 @@ impl SimState {
         let (index, result) = match fault {
             None => self.append(command),
             Some(Fault::WrongForm) => {
-                (LogIndex::new(0), CommandAnswer::WrongForm(WrongEntryForm::SealedBeforeCutover))
+                (LogIndex::new(0), CommandAnswer::WrongForm(WrongEntryForm::EncryptedBeforeCutover))
             }
             Some(Fault::AnswerLost | Fault::Discarded) => {
                 if fault == Some(Fault::AnswerLost) {
@@ -452,8 +452,8 @@ async fn probe(keks: Option<&Keks>, request: &CapabilityRequest) -> KekProbeResu
     let Some(keks) = keks else { return KekProbeResult::NoKek };
     let context = WrapContext { cluster: cluster_id(), key: probe.key, purpose: probe.purpose };
     match keks.unwrap(context, &probe.wrapped.key, probe.commitment, KEK_TIMEOUT).await {
-        Ok((_, UsedKek::Current)) => KekProbeResult::Opened,
-        Ok((_, UsedKek::Previous)) => KekProbeResult::OpenedByPrevious,
+        Ok((_, UsedKek::Current)) => KekProbeResult::Unwrapped,
+        Ok((_, UsedKek::Previous)) => KekProbeResult::UnwrappedByPrevious,
         Err(error) if error.is_transient() => KekProbeResult::Unavailable(error.to_string()),
         Err(_) => KekProbeResult::Mismatch,
     }
@@ -464,10 +464,10 @@ fn capabilities(node: &SimNode, probe: KekProbeResult, now_ms: u64) -> MemberCap
     let keys = control.keys.unretired().map(|(key, row)| MemberKey {
         key,
         purpose: row.purpose,
-        open: node.open.contains(&key),
+        unwrapped: node.open.contains(&key),
         epoch: if row.state == KeyState::Active { node.epoch } else { LocalEpoch::ZERO },
-        seals: if row.state == KeyState::Active { node.seals } else { 0 },
-        seal_key: row.state == KeyState::Active,
+        encryptions: if row.state == KeyState::Active { node.encryptions } else { 0 },
+        encrypting_key: row.state == KeyState::Active,
     });
     MemberCapabilities {
         name: node.member.name.clone(),
@@ -490,7 +490,7 @@ fn capabilities(node: &SimNode, probe: KekProbeResult, now_ms: u64) -> MemberCap
             first_log: node.first_log,
             snapshot: node.snapshot,
             counted: node.counted.clone(),
-            last_sealed: node.state.raft.last_sealed.clone(),
+            last_encrypted: node.state.raft.last_encrypted.clone(),
             ..facts::replica(1)
         },
         data: node.data.clone(),

@@ -34,8 +34,8 @@ pub use cursor::GcCursor;
 use crate::key_iter::RawRow;
 use crate::latch::RowLatchGuard;
 use crate::row::RowHeader;
+use crate::row_cipher::RowCipher;
 use crate::row_reader::{RowReader, hides};
-use crate::sealer::Sealer;
 use crate::{Result, expiry};
 
 #[derive(Clone, Copy, Debug)]
@@ -47,7 +47,7 @@ pub struct GcBudget {
 }
 
 #[derive(Clone, PartialEq, Eq, Default, derive_more::Debug)]
-#[debug("GcStep({} of {visited} rows deleted, {unopened} not decrypted, then {cursor:?})", deletions.len())]
+#[debug("GcStep({} of {visited} rows deleted, {undecryptable} not decrypted, then {cursor:?})", deletions.len())]
 pub struct GcStep {
     /// Keys of the rows to delete, all in one batch.
     pub deletions: Vec<Bytes>,
@@ -55,7 +55,7 @@ pub struct GcStep {
     pub cursor: Option<GcCursor>,
     pub visited: usize,
     /// The number of rows that looked removable, but were kept because they could not be decrypted.
-    pub unopened: usize,
+    pub undecryptable: usize,
 }
 
 /// Runs one step and deletes its rows in one batch. `extend_batch` can add further writes to the batch.
@@ -66,13 +66,13 @@ pub fn step(
     _latch: &RowLatchGuard<'_>,
     engine: &dyn Engine,
     keyspace: &KeyspaceName,
-    sealer: &dyn Sealer,
+    cipher: &dyn RowCipher,
     cursor: &GcCursor,
     budget: GcBudget,
     extend_batch: impl FnOnce(&GcStep, &mut Batch),
 ) -> Result<GcStep> {
     let view = engine.view()?;
-    let rows = RowReader { view: &*view, keyspace, sealer, oldest: cursor.watermark().get() };
+    let rows = RowReader { view: &*view, keyspace, cipher, oldest: cursor.watermark().get() };
     let step = rows.collect(cursor, budget)?;
     let mut batch = Batch::default();
     step.deletions.iter().for_each(|raw_key| batch.delete(keyspace, raw_key.clone()));
@@ -201,10 +201,10 @@ impl StepBuilder<'_> {
         if !header_hides || !self.rules.authenticate_headers {
             return header_hides;
         }
-        match self.rows.sealer.open(&row.raw_key, row.value.clone()) {
-            Ok(opened) => hides(&opened, self.watermark),
+        match self.rows.cipher.decrypt(&row.raw_key, row.value.clone()) {
+            Ok(decrypted) => hides(&decrypted, self.watermark),
             Err(_) => {
-                self.step.unopened += 1;
+                self.step.undecryptable += 1;
                 false
             }
         }

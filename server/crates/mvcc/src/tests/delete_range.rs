@@ -8,23 +8,23 @@ use proptest::prelude::*;
 use super::support::*;
 use crate::*;
 
-/// A sealer that cannot decrypt anything because its key is missing.
+/// A cipher that cannot decrypt anything because its key is missing.
 #[derive(Debug)]
-struct KeylessSealer;
+struct KeylessCipher;
 
-impl Sealer for KeylessSealer {
-    fn seal_into(&self, _row_key: &[u8], _draft: RowDraft<'_>, _out: &mut bytes::BytesMut) -> Result<()> {
-        Err(RowError::Sealed)
+impl RowCipher for KeylessCipher {
+    fn encrypt_into(&self, _row_key: &[u8], _draft: RowDraft<'_>, _out: &mut bytes::BytesMut) -> Result<()> {
+        Err(RowError::Encrypted)
     }
 
-    fn open(&self, _row_key: &[u8], _value: Bytes) -> Result<OpenedRow> {
-        Err(RowError::Sealed)
+    fn decrypt(&self, _row_key: &[u8], _value: Bytes) -> Result<DecryptedRow> {
+        Err(RowError::Encrypted)
     }
 }
 
 fn deletable(engine: &dyn Engine, start: &[u8], end: &[u8], limit: DeleteRangeLimit) -> Vec<Vec<u8>> {
     let view = engine.view().unwrap();
-    let rows = RowReader { sealer: &KeylessSealer, oldest: Timestamp::MAX, ..reader(&*view) };
+    let rows = RowReader { cipher: &KeylessCipher, oldest: Timestamp::MAX, ..reader(&*view) };
     let (mut from, mut keys) = (Some(Bytes::copy_from_slice(start)), Vec::new());
     while let Some(start) = from {
         let page = rows.deletable_keys(&start, end, limit).unwrap();

@@ -45,10 +45,10 @@ proptest! {
         let engine = engine();
         for ((key, exists, expire_at), at) in versions.iter().zip(1..) {
             let draft = RowDraft { tombstone: !exists, expire_at: *expire_at, body: if *exists { key } else { &[] } };
-            put_raw(&engine, RowKey::encode(key, ts(at)), CleartextSealer.seal(&[], draft).unwrap());
+            put_raw(&engine, RowKey::encode(key, ts(at)), CleartextCipher.encrypt(&[], draft).unwrap());
         }
         let (view, now) = (engine.view().unwrap(), Timestamp::from_unix_ms(30));
-        let rows = RowReader { sealer: &CleartextSealer, ..reader(&*view) };
+        let rows = RowReader { cipher: &CleartextCipher, ..reader(&*view) };
         let (mut from, mut sizes) = (Some(Bytes::new()), Vec::new());
         while let Some(start) = from {
             let rest = Span { start, ..Span::ALL };

@@ -36,31 +36,31 @@ fn collect(engine: &ModelEngine, rules: SafetyRules) -> usize {
     let mut batch = Batch::default();
     step.deletions.iter().for_each(|key| batch.delete(&ROWS, key.clone()));
     engine.write(batch).unwrap();
-    step.unopened
+    step.undecryptable
 }
 
 #[test]
 fn every_read_fails_on_a_forged_header() {
     for forge in FORGERIES {
         let engine = forged(forge);
-        assert!(matches!(get(&engine), Err(RowError::Sealed)));
+        assert!(matches!(get(&engine), Err(RowError::Encrypted)));
         let view = engine.view().unwrap();
         let rows = reader(&*view);
         for (direction, keys_only) in [(Direction::Forward, false), (Direction::Backward, true)] {
             let request = ScanRequest { keys_only, ..request("", "", ts(9 << 16), direction) };
-            assert!(matches!(rows.scan(&request, None, UNLIMITED), Err(RowError::Sealed)));
+            assert!(matches!(rows.scan(&request, None, UNLIMITED), Err(RowError::Encrypted)));
         }
         let limit = crate::PageLimit { pairs: count(9), ..UNLIMITED };
-        assert!(matches!(rows.history(b"k", ts(9 << 16), limit), Err(RowError::Sealed)));
+        assert!(matches!(rows.history(b"k", ts(9 << 16), limit), Err(RowError::Encrypted)));
     }
 }
 
 #[test]
 fn garbage_collection_keeps_rows_with_forged_headers() {
-    for (forge, unopened) in FORGERIES.into_iter().zip([1, 1, 0]) {
+    for (forge, undecryptable) in FORGERIES.into_iter().zip([1, 1, 0]) {
         let engine = forged(forge);
-        assert_eq!(collect(&engine, SafetyRules::default()), unopened);
-        assert!(matches!(get(&engine), Err(RowError::Sealed)));
+        assert_eq!(collect(&engine, SafetyRules::default()), undecryptable);
+        assert!(matches!(get(&engine), Err(RowError::Encrypted)));
     }
 }
 

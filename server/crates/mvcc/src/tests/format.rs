@@ -50,5 +50,5 @@ fn rows_match_the_documented_bytes() {
     let header = |tombstone, state, expire_at| RowHeader { tombstone, state, expire_at };
     let clear = header(false, RowState::Clear, 0x0102).join(b"v");
     assert_documented(ROWS, "clear value `v`, expiring at 0x0102", &clear);
-    assert_documented(ROWS, "sealed tombstone header", &header(true, RowState::Sealed, 0).encode());
+    assert_documented(ROWS, "encrypted tombstone header", &header(true, RowState::Encrypted, 0).encode());
 }

@@ -37,7 +37,7 @@ fn the_cursor_and_the_deletions_are_written_atomically() {
         batch.put(&name("meta"), &b"cursor"[..], step.cursor.as_ref().unwrap().encode());
     };
     let latch = RowLatch::default();
-    gc::step(&latch.hold(), &engine, &ROWS, &TaggingSealer, &round, budget, write_cursor).unwrap();
+    gc::step(&latch.hold(), &engine, &ROWS, &TaggingCipher, &round, budget, write_cursor).unwrap();
     assert_eq!(engine.unpersisted(), 1);
     let engine = engine.crash(0);
     assert_eq!(versions(&engine).len(), 9);

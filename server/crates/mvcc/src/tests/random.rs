@@ -121,7 +121,7 @@ impl<S: TestEngine> TestStore<S> {
             None => batch.delete(&name("meta"), &b"cursor"[..]),
         }
         self.subject.engine().write(batch).unwrap();
-        assert!(step.visited <= rows && step.unopened == 0);
+        assert!(step.visited <= rows && step.undecryptable == 0);
         self.collected += step.deletions.len();
         self.cursor = step.cursor;
     }

@@ -21,12 +21,12 @@ fn draft(body: &[u8]) -> RowDraft<'_> {
     RowDraft { tombstone: body.is_empty(), expire_at: 7, body }
 }
 
-fn node() -> (Arc<Keystore>, EncryptingSealer) {
+fn node() -> (Arc<Keystore>, KeystoreCipher) {
     let keys = test_keys::keystore("n1");
-    (keys.clone(), EncryptingSealer::new(keys, SealedOnly::default()))
+    (keys.clone(), KeystoreCipher::new(keys, EncryptedOnly::default()))
 }
 
-fn sealing_node() -> (Arc<Keystore>, EncryptingSealer) {
+fn encrypting_node() -> (Arc<Keystore>, KeystoreCipher) {
     let (keys, rows) = node();
     test_keys::adopt(&keys, &test_keys::table(keys.load_token(), Some(LogIndex::new(10))));
     (keys, rows)
@@ -40,46 +40,49 @@ fn state_of(row: &Bytes) -> RowState {
 fn rows_are_encrypted_after_the_cutover_and_old_ones_stay_readable() {
     let (keys, rows) = node();
     let key = row_key(b"k", 1);
-    let clear = rows.seal(&key, draft(VALUE)).unwrap();
+    let clear = rows.encrypt(&key, draft(VALUE)).unwrap();
     test_keys::adopt(&keys, &test_keys::table(keys.load_token(), None));
-    assert_eq!(state_of(&rows.seal(&key, draft(VALUE)).unwrap()), RowState::Clear, "before the cutover");
+    assert_eq!(state_of(&rows.encrypt(&key, draft(VALUE)).unwrap()), RowState::Clear, "before the cutover");
     let mut table = test_keys::table(keys.load_token(), Some(LogIndex::new(11)));
     table.index = LogIndex::new(11);
     test_keys::adopt(&keys, &table);
-    let sealed = rows.seal(&key, draft(VALUE)).unwrap();
-    assert_eq!((state_of(&sealed), sealed.len()), (RowState::Sealed, OVERHEAD + VALUE.len()));
-    assert!(!sealed.windows(VALUE.len()).any(|part| part == VALUE));
-    let opened = OpenedRow { tombstone: false, expire_at: 7, body: Bytes::from_static(VALUE) };
-    for row in [clear, sealed] {
-        assert_eq!(rows.open(&key, row).unwrap(), opened);
+    let encrypted = rows.encrypt(&key, draft(VALUE)).unwrap();
+    assert_eq!((state_of(&encrypted), encrypted.len()), (RowState::Encrypted, OVERHEAD + VALUE.len()));
+    assert!(!encrypted.windows(VALUE.len()).any(|part| part == VALUE));
+    let decrypted = DecryptedRow { tombstone: false, expire_at: 7, body: Bytes::from_static(VALUE) };
+    for row in [clear, encrypted] {
+        assert_eq!(rows.decrypt(&key, row).unwrap(), decrypted);
     }
 }
 
 #[test]
 fn encrypted_tombstones_differ_from_encrypted_empty_values() {
-    let (_keys, rows) = sealing_node();
+    let (_keys, rows) = encrypting_node();
     let key = row_key(b"k", 1);
     for tombstone in [false, true] {
-        let row = rows.seal(&key, RowDraft { tombstone, expire_at: 0, body: &[] }).unwrap();
-        assert_eq!((state_of(&row), row.len()), (RowState::Sealed, OVERHEAD));
-        assert_eq!(rows.open(&key, row).unwrap(), OpenedRow { tombstone, expire_at: 0, body: Bytes::new() });
+        let row = rows.encrypt(&key, RowDraft { tombstone, expire_at: 0, body: &[] }).unwrap();
+        assert_eq!((state_of(&row), row.len()), (RowState::Encrypted, OVERHEAD));
+        assert_eq!(
+            rows.decrypt(&key, row).unwrap(),
+            DecryptedRow { tombstone, expire_at: 0, body: Bytes::new() }
+        );
     }
 }
 
 #[test]
 fn an_altered_or_moved_row_cannot_be_decrypted() {
-    let (_keys, rows) = sealing_node();
+    let (_keys, rows) = encrypting_node();
     let key = row_key(b"k", 1);
-    let row = rows.seal(&key, draft(VALUE)).unwrap();
+    let row = rows.encrypt(&key, draft(VALUE)).unwrap();
     for other in [row_key(b"k", 2), row_key(b"l", 1)] {
-        assert!(matches!(rows.open(&other, row.clone()), Err(RowError::Envelope(_))));
+        assert!(matches!(rows.decrypt(&other, row.clone()), Err(RowError::Envelope(_))));
     }
     // The test skips bit 1, which marks the row as encrypted. If this bit is cleared, the row looks like valid
     // plaintext. A reader rejects plaintext only when all rows are known to be encrypted.
     for bit in (0..row.len() * 8).filter(|bit| *bit != 1) {
         let mut altered = row.to_vec();
         altered[bit / 8] ^= 1 << (bit % 8);
-        assert!(rows.open(&key, altered.into()).is_err(), "bit {bit}");
+        assert!(rows.decrypt(&key, altered.into()).is_err(), "bit {bit}");
     }
 }
 
@@ -91,51 +94,55 @@ fn writes_and_reads_wait_until_the_keys_are_unwrapped() {
     let change = keys.record(&table).unwrap();
     keys.publish(change);
     let key = row_key(b"k", 1);
-    let error = rows.seal(&key, draft(VALUE)).unwrap_err();
-    assert!(matches!(error, RowError::Key(KeyLookupError::NoSealKey { .. })) && error.waits_for().is_some());
-    let (_other, sealing) = sealing_node();
-    let row = sealing.seal(&key, draft(VALUE)).unwrap();
-    let error = rows.open(&key, row.clone()).unwrap_err();
-    assert!(matches!(error, RowError::Key(KeyLookupError::NotOpen { .. })) && error.waits_for().is_some());
-    for unopened in keys.unopened_keys() {
-        keys.open(test_keys::material(unopened.key, unopened.purpose)).unwrap();
+    let error = rows.encrypt(&key, draft(VALUE)).unwrap_err();
+    assert!(
+        matches!(error, RowError::Key(KeyLookupError::NoEncryptingKey { .. })) && error.waits_for().is_some()
+    );
+    let (_other, encrypting) = encrypting_node();
+    let row = encrypting.encrypt(&key, draft(VALUE)).unwrap();
+    let error = rows.decrypt(&key, row.clone()).unwrap_err();
+    assert!(
+        matches!(error, RowError::Key(KeyLookupError::NotUnwrapped { .. })) && error.waits_for().is_some()
+    );
+    for pending in keys.pending_keys() {
+        keys.add_unwrapped(test_keys::material(pending.key, pending.purpose)).unwrap();
     }
-    assert_eq!(rows.open(&key, row).unwrap().body, VALUE);
-    assert_eq!(state_of(&rows.seal(&key, draft(VALUE)).unwrap()), RowState::Sealed);
+    assert_eq!(rows.decrypt(&key, row).unwrap().body, VALUE);
+    assert_eq!(state_of(&rows.encrypt(&key, draft(VALUE)).unwrap()), RowState::Encrypted);
 }
 
 #[test]
 fn a_plaintext_row_among_encrypted_rows_is_accepted_only_from_a_snapshot() {
     let (keys, _) = node();
-    let sealed_only = SealedOnly::default();
-    let rows = EncryptingSealer::new(keys.clone(), sealed_only.clone());
+    let encrypted_only = EncryptedOnly::default();
+    let rows = KeystoreCipher::new(keys.clone(), encrypted_only.clone());
     let key = row_key(b"k", 1);
-    let clear = rows.seal(&key, draft(VALUE)).unwrap();
+    let clear = rows.encrypt(&key, draft(VALUE)).unwrap();
     test_keys::adopt(&keys, &test_keys::table(keys.load_token(), Some(LogIndex::new(10))));
-    assert!(rows.needs_sealing(&clear).unwrap() && rows.open(&key, clear.clone()).is_ok());
-    sealed_only.set(true);
-    assert!(matches!(rows.open(&key, clear.clone()), Err(RowError::UnsealedRow)));
+    assert!(rows.needs_encryption(&clear).unwrap() && rows.decrypt(&key, clear.clone()).is_ok());
+    encrypted_only.set(true);
+    assert!(matches!(rows.decrypt(&key, clear.clone()), Err(RowError::PlaintextRow)));
     // The plaintext row may be forged. Encrypting it would make it look authentic.
-    assert!(matches!(rows.reseal(&key, clear.clone()), Err(RowError::UnsealedRow)));
-    assert!(matches!(rows.prepare_outgoing(&key, clear.clone()), Err(RowError::UnsealedRow)));
-    let sealed = rows.prepare_incoming(&key, clear).unwrap();
-    assert!(!rows.needs_sealing(&sealed).unwrap());
-    assert_eq!(&rows.open(&key, sealed).unwrap().body[..], VALUE);
+    assert!(matches!(rows.reencrypt(&key, clear.clone()), Err(RowError::PlaintextRow)));
+    assert!(matches!(rows.prepare_outgoing(&key, clear.clone()), Err(RowError::PlaintextRow)));
+    let encrypted = rows.prepare_incoming(&key, clear).unwrap();
+    assert!(!rows.needs_encryption(&encrypted).unwrap());
+    assert_eq!(&rows.decrypt(&key, encrypted).unwrap().body[..], VALUE);
 }
 
 /// Only the header tells whether a row is encrypted. A user's value may itself be a valid envelope.
 #[test]
 fn a_value_that_looks_like_an_envelope_is_returned_unchanged() {
     let key = row_key(b"k", 1);
-    let (_other, sealing) = sealing_node();
-    let (_, envelope) = RowHeader::split(sealing.seal(&key, draft(VALUE)).unwrap()).unwrap();
+    let (_other, encrypting) = encrypting_node();
+    let (_, envelope) = RowHeader::split(encrypting.encrypt(&key, draft(VALUE)).unwrap()).unwrap();
     let (keys, rows) = node();
-    let clear = rows.seal(&key, draft(&envelope)).unwrap();
-    assert_eq!(rows.open(&key, clear.clone()).unwrap().body, envelope);
+    let clear = rows.encrypt(&key, draft(&envelope)).unwrap();
+    assert_eq!(rows.decrypt(&key, clear.clone()).unwrap().body, envelope);
     test_keys::adopt(&keys, &test_keys::table(keys.load_token(), Some(LogIndex::new(10))));
-    assert_eq!(rows.open(&key, clear.clone()).unwrap().body, envelope, "after the cutover");
-    assert!(rows.needs_sealing(&clear).unwrap());
-    let sealed = rows.reseal(&key, clear).unwrap();
-    assert_eq!(state_of(&sealed), RowState::Sealed);
-    assert_eq!(rows.open(&key, sealed).unwrap().body, envelope, "re-encrypted");
+    assert_eq!(rows.decrypt(&key, clear.clone()).unwrap().body, envelope, "after the cutover");
+    assert!(rows.needs_encryption(&clear).unwrap());
+    let encrypted = rows.reencrypt(&key, clear).unwrap();
+    assert_eq!(state_of(&encrypted), RowState::Encrypted);
+    assert_eq!(rows.decrypt(&key, encrypted).unwrap().body, envelope, "re-encrypted");
 }

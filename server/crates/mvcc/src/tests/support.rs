@@ -1,4 +1,4 @@
-//! Test helpers: a [`Sealer`] that detects any modified row, and functions to write and read rows.
+//! Test helpers: a [`RowCipher`] that detects any modified row, and functions to write and read rows.
 
 use std::num::NonZeroUsize;
 use std::sync::LazyLock;
@@ -15,7 +15,7 @@ use crate::*;
 
 /// Authenticates the key, header and body of a row with a tag. It does not encrypt the row.
 #[derive(Debug)]
-pub(super) struct TaggingSealer;
+pub(super) struct TaggingCipher;
 
 const TAG: usize = 8;
 
@@ -28,23 +28,23 @@ fn tag(row_key: &[u8], header: RowHeader, body: &[u8]) -> [u8; TAG] {
     hash.finalize()[..TAG].try_into().unwrap()
 }
 
-impl Sealer for TaggingSealer {
-    fn seal_into(&self, row_key: &[u8], draft: RowDraft<'_>, out: &mut bytes::BytesMut) -> Result<()> {
+impl RowCipher for TaggingCipher {
+    fn encrypt_into(&self, row_key: &[u8], draft: RowDraft<'_>, out: &mut bytes::BytesMut) -> Result<()> {
         let header =
-            RowHeader { tombstone: draft.tombstone, state: RowState::Sealed, expire_at: draft.expire_at };
+            RowHeader { tombstone: draft.tombstone, state: RowState::Encrypted, expire_at: draft.expire_at };
         out.extend(header.join(&[&tag(row_key, header, draft.body)[..], draft.body].concat()));
         Ok(())
     }
 
-    fn open(&self, row_key: &[u8], value: Bytes) -> Result<OpenedRow> {
-        let (header, sealed) = RowHeader::split(value)?;
-        if header.state != RowState::Sealed || sealed.len() < TAG {
-            return Err(RowError::Sealed);
+    fn decrypt(&self, row_key: &[u8], value: Bytes) -> Result<DecryptedRow> {
+        let (header, encrypted) = RowHeader::split(value)?;
+        if header.state != RowState::Encrypted || encrypted.len() < TAG {
+            return Err(RowError::Encrypted);
         }
-        let body = sealed.slice(TAG..);
-        match tag(row_key, header, &body) == sealed[..TAG] {
-            true => Ok(OpenedRow { tombstone: header.tombstone, expire_at: header.expire_at, body }),
-            false => Err(RowError::Sealed),
+        let body = encrypted.slice(TAG..);
+        match tag(row_key, header, &body) == encrypted[..TAG] {
+            true => Ok(DecryptedRow { tombstone: header.tombstone, expire_at: header.expire_at, body }),
+            false => Err(RowError::Encrypted),
         }
     }
 }
@@ -87,7 +87,7 @@ pub(super) fn count(n: usize) -> NonZeroUsize {
 pub(super) fn put(engine: &dyn Engine, key: &[u8], at: Timestamp, value: Option<&[u8]>, expire_at: u64) {
     let raw_key = RowKey::encode(key, at);
     let draft = RowDraft { tombstone: value.is_none(), expire_at, body: value.unwrap_or_default() };
-    put_raw(engine, raw_key.clone(), TaggingSealer.seal(&raw_key, draft).unwrap());
+    put_raw(engine, raw_key.clone(), TaggingCipher.encrypt(&raw_key, draft).unwrap());
 }
 
 pub(super) fn put_raw(engine: &dyn Engine, raw_key: Bytes, value: Bytes) {
@@ -106,7 +106,7 @@ pub(super) fn stored_keys(engine: &dyn Engine) -> Vec<RowKey> {
 }
 
 pub(super) fn reader(view: &dyn View) -> RowReader<'_> {
-    RowReader { view, keyspace: &ROWS, sealer: &TaggingSealer, oldest: Timestamp::ZERO }
+    RowReader { view, keyspace: &ROWS, cipher: &TaggingCipher, oldest: Timestamp::ZERO }
 }
 
 pub(super) fn request(
@@ -132,5 +132,5 @@ pub(super) fn engine() -> ModelEngine {
 /// Runs a step of garbage collection that visits at most this many rows.
 pub(super) fn gc_step(engine: &dyn Engine, latch: &RowLatch, cursor: &GcCursor, rows: usize) -> GcStep {
     let budget = GcBudget { rows: count(rows), bytes: usize::MAX };
-    gc::step(&latch.hold(), engine, &ROWS, &TaggingSealer, cursor, budget, |_, _| {}).unwrap()
+    gc::step(&latch.hold(), engine, &ROWS, &TaggingCipher, cursor, budget, |_, _| {}).unwrap()
 }

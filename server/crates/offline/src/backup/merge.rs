@@ -42,7 +42,7 @@ impl<'a> MergedParts<'a> {
         let mut merged = Self { backup, read_ts, sources, parts, requests };
         (state.last_commit_ts, state.oldest) = (read_ts, Timestamp::ZERO);
         state.ceiling = state.ceiling.max(read_ts);
-        // The locks and outcomes of two-phase transactions are dropped, so no earlier transaction may continue.
+        // The locks and outcomes of locking transactions are dropped, so no earlier transaction may continue.
         state.transaction_horizon = Some(read_ts);
         for facts in &backup.manifest.groups {
             let group = facts.group_id;

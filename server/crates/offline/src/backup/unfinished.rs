@@ -199,7 +199,10 @@ impl UnfinishedBackup {
         let control = heads.iter().find(|head| head.group == GroupId::CONTROL);
         let state = &control.ok_or_else(|| unreadable(&self.dir, "it has no control group"))?.applied.state;
         let storage_cutover = self.write_keys(state, &counts, &mut files)?;
-        let keys = counts.sealed.iter().map(|(id, sealed)| KeyCount { key_id: id.get(), rows: sealed.rows });
+        let keys = counts
+            .encrypted
+            .iter()
+            .map(|(id, encrypted)| KeyCount { key_id: id.get(), rows: encrypted.rows });
         let manifest = Manifest {
             schema: read_ts.map_or(SINGLE_GROUP_SCHEMA, |_| DISTRIBUTED_SCHEMA).to_owned(),
             cluster_id: self.plan.cluster_id,

@@ -6,7 +6,7 @@ use std::path::Path;
 use bytes::Bytes;
 use elastickv_fsm::{SnapshotHead, SnapshotReader, SnapshotSection};
 use elastickv_mvcc::RowError;
-use elastickv_mvcc::rewrite::sealing_key;
+use elastickv_mvcc::rewrite::key_of_row;
 use elastickv_sys::files::Files;
 use elastickv_types::{GroupId, KeyId, LogIndex};
 
@@ -19,34 +19,37 @@ pub struct ValueCounts {
     pub rows: u64,
     pub locks: u64,
     pub clear: u64,
-    pub sealed: BTreeMap<KeyId, SealedValues>,
+    pub encrypted: BTreeMap<KeyId, EncryptedValues>,
 }
 
 /// The values that are encrypted with one key.
 #[derive(Clone, Debug)]
-pub struct SealedValues {
+pub struct EncryptedValues {
     pub rows: u64,
     /// One of these values, with its row key.
     pub sample: (Bytes, Bytes),
 }
 
 impl ValueCounts {
-    pub fn sealed_rows(&self) -> u64 {
-        self.sealed.values().map(|sealed| sealed.rows).sum()
+    pub fn encrypted_rows(&self) -> u64 {
+        self.encrypted.values().map(|encrypted| encrypted.rows).sum()
     }
 
     /// Fails if a value is encrypted with a key that is not available.
     pub(super) fn require_keys(&self, is_available: impl Fn(&KeyId) -> bool) -> Result<(), BackupError> {
-        let missing = self.sealed.iter().find(|(key, _)| !is_available(key));
-        missing.map_or(Ok(()), |(&key, sealed)| Err(BackupError::KeyMissing { key, rows: sealed.rows }))
+        let missing = self.encrypted.iter().find(|(key, _)| !is_available(key));
+        missing.map_or(Ok(()), |(&key, encrypted)| Err(BackupError::KeyMissing { key, rows: encrypted.rows }))
     }
 
     fn count_value(&mut self, key: Bytes, value: Bytes) -> Result<(), RowError> {
-        match sealing_key(&value)? {
+        match key_of_row(&value)? {
             None => self.clear += 1,
             Some(id) => {
                 let sample = || (Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value));
-                self.sealed.entry(id).or_insert_with(|| SealedValues { rows: 0, sample: sample() }).rows += 1;
+                self.encrypted
+                    .entry(id)
+                    .or_insert_with(|| EncryptedValues { rows: 0, sample: sample() })
+                    .rows += 1;
             }
         }
         Ok(())

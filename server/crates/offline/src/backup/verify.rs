@@ -142,7 +142,7 @@ impl Backup {
         let path = self.dir.join(keys::FILE);
         let foreign = |what: String| BackupError::OtherBackup { path: path.clone(), what };
         let Some(keys) = &self.keys else {
-            return match counts.sealed_rows() {
+            return match counts.encrypted_rows() {
                 0 => Ok(()),
                 rows => Err(BackupError::MissingSidecar { path, rows }),
             };
@@ -170,19 +170,23 @@ fn matches_manifest(files: &dyn elastickv_sys::files::Files, path: &Path, manife
 impl VerifiedBackup {
     /// The keys in the backup, each with its number of values.
     pub fn keys(&self) -> impl Iterator<Item = (KeyId, &BackupKey, u64)> {
-        let rows = |key| self.counts.sealed.get(&key).map_or(0, |sealed| sealed.rows);
+        let rows = |key| self.counts.encrypted.get(&key).map_or(0, |encrypted| encrypted.rows);
         let keys = self.backup.keys.iter().flat_map(|keys| &keys.keys);
         keys.map(move |(&id, key)| (id, key, rows(id)))
     }
 
     /// Decrypts one value to prove that the key is correct. Returns `false` if the key encrypts no value.
     pub fn prove_key(&self, material: KeyMaterial) -> Result<bool, BackupError> {
-        let Some(sealed) = self.counts.sealed.get(&material.id()) else { return Ok(false) };
-        let (row_key, value) = &sealed.sample;
+        let Some(encrypted) = self.counts.encrypted.get(&material.id()) else { return Ok(false) };
+        let (row_key, value) = &encrypted.sample;
         let (header, envelope) = RowHeader::split(value.clone())?;
         let header: [u8; ROW_HEADER_BYTES] = header.encode();
         let mut out = bytes::BytesMut::new();
-        Dek::<Storage>::new(material)?.open(RowContext { header: &header, row_key }, &envelope, &mut out)?;
+        Dek::<Storage>::new(material)?.decrypt(
+            RowContext { header: &header, row_key },
+            &envelope,
+            &mut out,
+        )?;
         Ok(true)
     }
 

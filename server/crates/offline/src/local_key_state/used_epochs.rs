@@ -61,7 +61,7 @@ impl UsedEpochs {
             }
             for pair in view.range(&keyspace, KeyRange::ALL, Direction::Forward)? {
                 let (header, body) = RowHeader::split(pair?.1)?;
-                if header.state == RowState::Sealed {
+                if header.state == RowState::Encrypted {
                     self.record::<Storage>(&body);
                 }
             }
@@ -81,7 +81,7 @@ impl UsedEpochs {
             let entries = log.read(next, end, READ_BYTES)?;
             let Some(last) = entries.last().map(|entry| entry.id.index) else { break };
             for entry in entries {
-                if let Ok(Payload::Sealed(envelope)) = Payload::split(entry.payload) {
+                if let Ok(Payload::Encrypted(envelope)) = Payload::split(entry.payload) {
                     self.record::<Raft>(&envelope);
                 }
             }
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
     use crate::data_dir_report::tests::StoppedNode;
 
-    fn sealed_by(node: &str, group: GroupId) -> LogEntry {
+    fn encrypted_by(node: &str, group: GroupId) -> LogEntry {
         let keystore = test_keys::keystore(node);
         test_keys::adopt(&keystore, &test_keys::table(keystore.load_token(), None));
         let keys =
@@ -134,10 +134,10 @@ mod tests {
                 let locked = stopped.lock();
                 let dir = elastickv_datadir::log_dir(&locked.group_dir(group));
                 let log = Log::open(SystemFiles::shared(), &dir, group, LogOptions::default()).unwrap();
-                log.append(vec![sealed_by(node, group)], Box::new(drop)).unwrap();
+                log.append(vec![encrypted_by(node, group)], Box::new(drop)).unwrap();
                 log.close().unwrap();
                 let found = locked.local_key_state().unwrap().used_epochs.epochs;
-                assert_eq!(found, epochs, "sealed by {node} in group {group}");
+                assert_eq!(found, epochs, "encrypted by {node} in group {group}");
             }
         }
     }

@@ -26,10 +26,10 @@ impl Procedure for ProposeOwnership {
                 // The keys may have left this group only a moment ago.
                 garbage::clear(group, span).await?;
                 group.check_admission(DiskUse::Grows).map_err(WriteError::from)?;
-                store.seal_new_group(group).await?;
+                store.encrypt_new_group(group).await?;
             }
             OwnershipCommand::Adopt { up_to, .. } => {
-                store.seal_new_group(group).await?;
+                store.encrypt_new_group(group).await?;
                 // The source may have served reads up to this timestamp, so new writes need higher timestamps.
                 group.clock().advance_to(*up_to);
             }

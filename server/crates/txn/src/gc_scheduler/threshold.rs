@@ -136,7 +136,7 @@ mod tests {
         }
 
         fn step(&mut self, visited: usize, deleted: usize, ends_round: bool) {
-            let step = GcStepResult { visited, deleted, unopened: 0, ends_round };
+            let step = GcStepResult { visited, deleted, undecryptable: 0, ends_round };
             self.threshold.record_step(&step, self.now());
         }
 

@@ -4,10 +4,10 @@
 
 mod expiry;
 mod leases;
+mod locking;
 mod parallel_commits;
 mod ranges;
 mod support;
-mod two_phase;
 
 use std::num::NonZeroU32;
 use std::time::Duration;

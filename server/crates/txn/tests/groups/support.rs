@@ -15,7 +15,7 @@ use elastickv_fsm::{
     ApplyBatch, GroupKeyspaces, GroupStore, GroupTables, Mutation, Mutations, UnixMillis, read_applied,
 };
 use elastickv_log::{Log, Vote};
-use elastickv_mvcc::{CleartextSealer, ReadValue};
+use elastickv_mvcc::{CleartextCipher, ReadValue};
 use elastickv_sys::clock::{Clock, SharedClock, SystemClock};
 use elastickv_sys::files::SystemFiles;
 use elastickv_sys::random::SystemRandom;
@@ -321,7 +321,7 @@ impl InProcessCluster {
         let keyspaces = GroupKeyspaces::new(GroupId::CONTROL);
         let mut applied = read_applied(&*engine.view().unwrap(), &keyspaces).unwrap();
         applied.state.horizon = Some(UnixMillis::new(horizon_ms));
-        let store = GroupStore { keyspaces: &keyspaces, engine: &*engine, sealer: &CleartextSealer };
+        let store = GroupStore { keyspaces: &keyspaces, engine: &*engine, cipher: &CleartextCipher };
         let ready = ApplyBatch::new(store, applied, GroupTables::default()).finish();
         engine.write(ready.batch).unwrap();
         self.restart_at(unix_ms).await;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use elastickv_engine::model::ModelEngine;
 use elastickv_engine::{Direction, KeyRange, SharedEngine};
 use elastickv_fsm::{AppliedState, GroupTables, MembershipRecord};
-use elastickv_mvcc::CleartextSealer;
+use elastickv_mvcc::CleartextCipher;
 use elastickv_types::GroupId;
 
 use super::*;
@@ -28,7 +28,7 @@ fn open(engine: &SharedEngine) -> Replica {
 }
 
 fn put(replica: &Replica, key: &[u8], at: u64) {
-    put_version(replica, &CleartextSealer, key, at, b"v");
+    put_version(replica, &CleartextCipher, key, at, b"v");
 }
 
 /// Raises the oldest readable timestamp, as a log entry does.
@@ -65,13 +65,13 @@ fn garbage_collection_resumes_after_a_restart_and_does_not_repeat_a_round() {
     raise(&replica, 6);
     assert!(replica.needs_gc(&pins));
     let step = replica.gc_step(&pins, budget(4)).unwrap();
-    assert_eq!(step, GcStepResult { visited: 4, deleted: 1, unopened: 0, ends_round: false });
+    assert_eq!(step, GcStepResult { visited: 4, deleted: 1, undecryptable: 0, ends_round: false });
     drop(replica);
 
     let replica = open(&engine);
     let pins = ReadPins::new(ts(0));
     let step = replica.gc_step(&pins, budget(99)).unwrap();
-    assert_eq!(step, GcStepResult { visited: 5, deleted: 2, unopened: 0, ends_round: true });
+    assert_eq!(step, GcStepResult { visited: 5, deleted: 2, undecryptable: 0, ends_round: true });
     assert_eq!((rows_left(&replica), replica.needs_gc(&pins)), (6, false));
     drop(replica);
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use elastickv_engine::{Cancellation, KeyspaceName, ValueRewriter};
 use elastickv_mvcc::rewrite::RowAmount;
-use elastickv_mvcc::{RowError, SharedSealer};
+use elastickv_mvcc::{RowError, SharedRowCipher};
 use elastickv_types::KeyId;
 use parking_lot::{Condvar, Mutex};
 
@@ -45,7 +45,7 @@ pub struct RunningCompaction {
 struct RowRewriter {
     under: KeyId,
     keyspaces: [KeyspaceName; 2],
-    sealer: SharedSealer,
+    cipher: SharedRowCipher,
     pacer: CompactionPacer,
     visited: AtomicU64,
     rows: AtomicU64,
@@ -54,18 +54,23 @@ struct RowRewriter {
 }
 
 impl RowRewriter {
-    fn new(under: KeyId, keyspaces: [KeyspaceName; 2], sealer: SharedSealer, pacer: CompactionPacer) -> Self {
+    fn new(
+        under: KeyId,
+        keyspaces: [KeyspaceName; 2],
+        cipher: SharedRowCipher,
+        pacer: CompactionPacer,
+    ) -> Self {
         let (visited, rows, bytes, failed) = Default::default();
-        Self { under, keyspaces, sealer, pacer, visited, rows, bytes, failed }
+        Self { under, keyspaces, cipher, pacer, visited, rows, bytes, failed }
     }
 
     fn done(&self) -> RowAmount {
         RowAmount { rows: self.rows.load(Ordering::Relaxed), bytes: self.bytes.load(Ordering::Relaxed) }
     }
 
-    fn sealed(&self, key: &[u8], value: &Bytes) -> Result<Option<Bytes>, RowError> {
-        match self.sealer.needs_sealing(value)? {
-            true => self.sealer.reseal(key, value.clone()).map(Some),
+    fn encrypted(&self, key: &[u8], value: &Bytes) -> Result<Option<Bytes>, RowError> {
+        match self.cipher.needs_encryption(value)? {
+            true => self.cipher.reencrypt(key, value.clone()).map(Some),
             false => Ok(None),
         }
     }
@@ -77,15 +82,15 @@ impl ValueRewriter for RowRewriter {
             return None;
         }
         self.visited.fetch_add(1, Ordering::Relaxed);
-        let sealed = self.sealed(key, value).unwrap_or_else(|_| {
+        let encrypted = self.encrypted(key, value).unwrap_or_else(|_| {
             self.failed.fetch_add(1, Ordering::Relaxed);
             None
         });
-        if sealed.is_some() {
+        if encrypted.is_some() {
             self.rows.fetch_add(1, Ordering::Relaxed);
             self.bytes.fetch_add(value.len() as u64, Ordering::Relaxed);
         }
-        sealed
+        encrypted
     }
 
     fn throttle_delay(&self) -> Duration {
@@ -133,7 +138,7 @@ impl Replica {
         self.check_progress_unchanged(&from)?;
         let under = self.rewrite_key().ok_or(RewriteError::KeyChanged)?;
         let keyspaces = [self.keyspaces.rows(from.generation), self.keyspaces.locks(from.generation)];
-        let rewriter = Arc::new(RowRewriter::new(under, keyspaces, self.sealer.clone(), pacer));
+        let rewriter = Arc::new(RowRewriter::new(under, keyspaces, self.cipher.clone(), pacer));
         let is_outdated =
             || self.rewrite_key() != Some(under) || self.applied().generation != from.generation;
         let cancellation = || match wanted() {
@@ -163,7 +168,7 @@ mod tests {
     use std::sync::atomic::AtomicBool;
     use std::sync::mpsc::channel;
 
-    use elastickv_mvcc::CleartextSealer;
+    use elastickv_mvcc::CleartextCipher;
 
     use super::*;
 
@@ -176,7 +181,7 @@ mod tests {
         let name = || KeyspaceName::new("rows").unwrap();
         let no_throttle = Box::new(|_, _| Duration::ZERO);
         let rewriter =
-            RowRewriter::new(key(1).unwrap(), [name(), name()], Arc::new(CleartextSealer), no_throttle);
+            RowRewriter::new(key(1).unwrap(), [name(), name()], Arc::new(CleartextCipher), no_throttle);
         let (compaction, ended) = (RunningCompaction::default(), AtomicBool::new(false));
         let (check_sender, checks) = channel();
         std::thread::scope(|scope| {

@@ -29,9 +29,9 @@ use elastickv_types::{KeyId, LogIndex, OperationId, Purpose};
 
 pub(super) use compaction::RunningCompaction;
 pub use compaction::{CompactionPacer, CompactionRewrite};
-pub(super) use progress::{RECORD, read_sealed_only};
+use progress::{ENCRYPTED_ONLY, encrypted_only};
+pub(super) use progress::{RECORD, read_encrypted_only};
 pub use progress::{RewritePhase, RewriteProgress};
-use progress::{SEALED_ONLY, sealed_only};
 
 use super::Replica;
 
@@ -85,7 +85,7 @@ pub struct KeyScan {
     /// The index of the control group when the scan began. Rows that were written later may be missing in the result.
     pub begun: LogIndex,
     /// Whether a rewrite had encrypted all rows before the scan began.
-    pub sealed_only: bool,
+    pub encrypted_only: bool,
     pub tally: RowsByKey,
     pub visited: u64,
     phase: KeyScanPhase,
@@ -121,7 +121,7 @@ pub struct RewriteStepResult {
 }
 
 /// A rewrite step that is not written yet.
-struct SealedStep {
+struct EncryptedStep {
     step: RewriteStep,
     keyspace: KeyspaceName,
     /// The key with which the new rows are encrypted.
@@ -144,7 +144,7 @@ impl Replica {
         KeyScan {
             generation: applied.generation,
             begun: self.control_position(),
-            sealed_only: self.sealed_only.get(),
+            encrypted_only: self.encrypted_only.get(),
             tally: RowsByKey::default(),
             visited: 0,
             phase: KeyScanPhase::Rows,
@@ -214,17 +214,17 @@ impl Replica {
         from: RewriteProgress,
         budget: RewriteBudget,
     ) -> Result<RewriteStepResult, RewriteError> {
-        match self.seal_step(&from, budget)? {
-            Some(sealed) => self.write_step(from, sealed),
+        match self.encrypt_step(&from, budget)? {
+            Some(encrypted) => self.write_step(from, encrypted),
             None => Ok(RewriteStepResult::default()),
         }
     }
 
-    fn seal_step(
+    fn encrypt_step(
         &self,
         from: &RewriteProgress,
         budget: RewriteBudget,
-    ) -> Result<Option<SealedStep>, RewriteError> {
+    ) -> Result<Option<EncryptedStep>, RewriteError> {
         let keyspace = match from.phase {
             RewritePhase::Rows => self.keyspaces.rows(from.generation),
             RewritePhase::Locks => self.keyspaces.locks(from.generation),
@@ -238,16 +238,16 @@ impl Replica {
         }
         let position =
             KeyspacePosition { view: &*read.view, keyspace: &keyspace, after: from.position.as_ref() };
-        let step = rewrite::step(position, &*self.sealer, budget)?;
-        Ok(Some(SealedStep { step, keyspace, under, read_after }))
+        let step = rewrite::step(position, &*self.cipher, budget)?;
+        Ok(Some(EncryptedStep { step, keyspace, under, read_after }))
     }
 
     fn write_step(
         &self,
         from: RewriteProgress,
-        sealed: SealedStep,
+        encrypted: EncryptedStep,
     ) -> Result<RewriteStepResult, RewriteError> {
-        let SealedStep { step, keyspace, under, read_after } = sealed;
+        let EncryptedStep { step, keyspace, under, read_after } = encrypted;
         let latch = self.latch.hold();
         // The latch also prevents a change of the generation.
         self.check_progress_unchanged(&from)?;
@@ -272,12 +272,12 @@ impl Replica {
 
     /// Records that a job is complete on this node: no file contains the old bytes of the rows any more. If the job has
     /// encrypted every row, later reads treat a plaintext row as an error.
-    pub fn finish_rewrite(&self, from: RewriteProgress, log_sealed: bool) -> Result<(), RewriteError> {
+    pub fn finish_rewrite(&self, from: RewriteProgress, log_encrypted: bool) -> Result<(), RewriteError> {
         let latch = self.latch.hold();
         self.check_progress_unchanged(&from)?;
-        let all_sealed = from.unopened == 0;
-        let done = RewriteProgress { phase: RewritePhase::Done { log_sealed }, position: None, ..from };
-        self.save_progress(&latch, done, all_sealed)
+        let all_encrypted = from.undecryptable == 0;
+        let done = RewriteProgress { phase: RewritePhase::Done { log_encrypted }, position: None, ..from };
+        self.save_progress(&latch, done, all_encrypted)
     }
 
     fn check_progress_unchanged(&self, from: &RewriteProgress) -> Result<(), RewriteError> {
@@ -291,16 +291,16 @@ impl Replica {
         &self,
         _: &RowLatchGuard<'_>,
         after: RewriteProgress,
-        all_sealed: bool,
+        all_encrypted: bool,
     ) -> Result<(), RewriteError> {
         let mut batch = Batch::default();
         batch.put(self.keyspaces.meta(), RECORD, after.encode());
-        if all_sealed {
-            batch.put(self.keyspaces.meta(), SEALED_ONLY, sealed_only(after.generation));
+        if all_encrypted {
+            batch.put(self.keyspaces.meta(), ENCRYPTED_ONLY, encrypted_only(after.generation));
         }
         self.engine.write(batch)?;
-        if all_sealed {
-            self.sealed_only.set(true);
+        if all_encrypted {
+            self.encrypted_only.set(true);
         }
         *self.rewrite_progress.lock() = Some(after);
         Ok(())
@@ -310,7 +310,7 @@ impl Replica {
     pub fn rewrite_key(&self) -> Option<KeyId> {
         let store = self.keys.store()?;
         let keyring = store.keyring();
-        let (key, _) = keyring.seal_key(Purpose::Storage)?;
+        let (key, _) = keyring.encrypting_key(Purpose::Storage)?;
         (keyring.active(Purpose::Storage) == Some(key)).then_some(key)
     }
 
@@ -336,7 +336,7 @@ impl RewriteProgress {
     fn after(&self, step: &RewriteStep, done: RowAmount) -> Self {
         let mut after = self.clone();
         after.done.add(done);
-        after.unopened += step.unopened;
+        after.undecryptable += step.undecryptable;
         after.position = step.place.clone();
         after.phase = match (&step.place, self.phase) {
             (None, RewritePhase::Rows) => RewritePhase::Locks,

@@ -10,7 +10,7 @@ use elastickv_mvcc::rewrite::RowAmount;
 use elastickv_types::{KeyId, OperationId};
 
 pub const RECORD: &[u8] = b"rewrite";
-pub const SEALED_ONLY: &[u8] = b"sealed-only";
+pub const ENCRYPTED_ONLY: &[u8] = b"sealed-only";
 const VERSION: u8 = 1;
 const FIXED_BYTES: usize = 70;
 
@@ -22,7 +22,7 @@ pub enum RewritePhase {
     Erasing,
     Done {
         /// Whether the log contains no plaintext command.
-        log_sealed: bool,
+        log_encrypted: bool,
     },
 }
 
@@ -32,13 +32,13 @@ impl RewritePhase {
             RewritePhase::Rows => 1,
             RewritePhase::Locks => 2,
             RewritePhase::Erasing => 3,
-            RewritePhase::Done { log_sealed: true } => 4,
-            RewritePhase::Done { log_sealed: false } => 5,
+            RewritePhase::Done { log_encrypted: true } => 4,
+            RewritePhase::Done { log_encrypted: false } => 5,
         }
     }
 
     fn from_u8(raw: u8) -> Option<Self> {
-        let done = |log_sealed| Self::Done { log_sealed };
+        let done = |log_encrypted| Self::Done { log_encrypted };
         [Self::Rows, Self::Locks, Self::Erasing, done(true), done(false)]
             .into_iter()
             .find(|phase| phase.as_u8() == raw)
@@ -57,14 +57,14 @@ pub struct RewriteProgress {
     pub total: RowAmount,
     pub done: RowAmount,
     /// The number of rows that were skipped because they cannot be decrypted.
-    pub unopened: u64,
+    pub undecryptable: u64,
     pub position: Option<Bytes>,
 }
 
 impl RewriteProgress {
     pub fn new(job: OperationId, generation: Generation, under: KeyId, total: RowAmount) -> Self {
         let (phase, done) = (RewritePhase::Rows, RowAmount::default());
-        Self { job, generation, under, phase, total, done, unopened: 0, position: None }
+        Self { job, generation, under, phase, total, done, undecryptable: 0, position: None }
     }
 
     pub fn encode(&self) -> Bytes {
@@ -79,7 +79,7 @@ impl RewriteProgress {
             out.put_u64(amount.rows);
             out.put_u64(amount.bytes);
         }
-        out.put_u64(self.unopened);
+        out.put_u64(self.undecryptable);
         out.put_slice(position);
         out.freeze()
     }
@@ -97,9 +97,9 @@ impl RewriteProgress {
         let phase = RewritePhase::from_u8(raw.get_u8()).ok_or("this build does not support its phase")?;
         let mut amount = || RowAmount { rows: raw.get_u64(), bytes: raw.get_u64() };
         let (total, done) = (amount(), amount());
-        let unopened = raw.get_u64();
+        let undecryptable = raw.get_u64();
         let position = (!raw.is_empty()).then_some(raw);
-        Ok(Self { job, generation, under, phase, total, done, unopened, position })
+        Ok(Self { job, generation, under, phase, total, done, undecryptable, position })
     }
 
     /// Reads the stored progress. `None` if it belongs to another generation.
@@ -115,7 +115,7 @@ impl RewriteProgress {
     }
 }
 
-pub fn sealed_only(generation: Generation) -> Bytes {
+pub fn encrypted_only(generation: Generation) -> Bytes {
     let mut out = BytesMut::with_capacity(9);
     out.put_u8(VERSION);
     out.put_u64(generation.get());
@@ -123,14 +123,14 @@ pub fn sealed_only(generation: Generation) -> Bytes {
 }
 
 /// Whether all rows of this generation are known to be encrypted.
-pub fn read_sealed_only(
+pub fn read_encrypted_only(
     view: &dyn View,
     keyspaces: &GroupKeyspaces,
     generation: Generation,
 ) -> Result<bool, PerformError> {
-    match view.get(keyspaces.meta(), SEALED_ONLY)? {
+    match view.get(keyspaces.meta(), ENCRYPTED_ONLY)? {
         None => Ok(false),
-        Some(raw) if raw.len() == 9 && raw.first() == Some(&VERSION) => Ok(raw == sealed_only(generation)),
+        Some(raw) if raw.len() == 9 && raw.first() == Some(&VERSION) => Ok(raw == encrypted_only(generation)),
         Some(_) => Err(PerformError::Record {
             record: "sealed-only",
             reason: "this build does not support it".to_owned(),
@@ -160,7 +160,7 @@ mod tests {
             phase: RewritePhase::Rows,
             total: RowAmount { rows: 300, bytes: 90_000 },
             done: RowAmount { rows: 200, bytes: 60_000 },
-            unopened: 1,
+            undecryptable: 1,
             position: Some(Bytes::from_static(b"user:17\x00\x01\xff\xff\xff\xff\xff\xff\xff\xf8")),
         }
     }
@@ -169,9 +169,12 @@ mod tests {
     fn the_records_match_their_documentation() {
         assert_eq!(hex::encode(sample().encode()), hex::encode(documented("rewrite")));
         assert_eq!(RewriteProgress::decode(documented("rewrite")), Ok(sample()));
-        assert_eq!(sealed_only(Generation::from_u64(3)), documented("sealed-only"));
-        let fresh =
-            RewriteProgress { position: None, phase: RewritePhase::Done { log_sealed: false }, ..sample() };
+        assert_eq!(encrypted_only(Generation::from_u64(3)), documented("sealed-only"));
+        let fresh = RewriteProgress {
+            position: None,
+            phase: RewritePhase::Done { log_encrypted: false },
+            ..sample()
+        };
         assert_eq!(RewriteProgress::decode(fresh.encode()), Ok(fresh));
     }
 

@@ -4,7 +4,7 @@ use elastickv_engine::Cancellation::NotRequested;
 use elastickv_engine::model::ModelEngine;
 use elastickv_fsm::{AppliedState, GroupTables, MembershipRecord};
 use elastickv_keyring::{KeyState, KeyTable, Keystore};
-use elastickv_mvcc::{CleartextSealer, RowKey, Sealer};
+use elastickv_mvcc::{CleartextCipher, RowCipher, RowKey};
 use elastickv_test_support::clock::ManualClock;
 use elastickv_test_support::test_keys;
 use elastickv_types::{GroupId, Purpose, Timestamp};
@@ -40,7 +40,7 @@ impl Node {
         let replica = open_replica(GroupId::CONTROL, engine, node_keys(keys.clone(), "n1"));
         let node = Self { keys, replica };
         test_keys::adopt(&node.keys, &node.table());
-        (1..=4).for_each(|at| node.put(&CleartextSealer, at));
+        (1..=4).for_each(|at| node.put(&CleartextCipher, at));
         node
     }
 
@@ -71,8 +71,8 @@ impl Node {
         self.replica.drop_other_generations().unwrap();
     }
 
-    fn put(&self, sealer: &dyn Sealer, at: u64) {
-        put_version(&self.replica, sealer, b"k", at, b"v");
+    fn put(&self, cipher: &dyn RowCipher, at: u64) {
+        put_version(&self.replica, cipher, b"k", at, b"v");
     }
 
     fn begin(&self) -> RewriteProgress {
@@ -122,11 +122,11 @@ impl Node {
 fn a_step_is_dropped_if_its_key_was_replaced_meanwhile() {
     let node = Node::new();
     let from = node.begin();
-    let sealed = node.replica.seal_step(&from, budget(99)).unwrap().unwrap();
-    assert_eq!(sealed.step.replacements.len(), 4);
+    let encrypted = node.replica.encrypt_step(&from, budget(99)).unwrap().unwrap();
+    assert_eq!(encrypted.step.replacements.len(), 4);
     node.rotate();
     let before = node.counted();
-    assert!(matches!(node.replica.write_step(from.clone(), sealed), Err(RewriteError::KeyChanged)));
+    assert!(matches!(node.replica.write_step(from.clone(), encrypted), Err(RewriteError::KeyChanged)));
     assert_eq!((node.counted(), node.at()), (before, from), "nothing was written");
     node.run_to_end();
     assert_eq!((node.rows_under(1), node.rows_under(3)), (0, 4));
@@ -136,13 +136,13 @@ fn a_step_is_dropped_if_its_key_was_replaced_meanwhile() {
 fn a_step_is_dropped_if_a_snapshot_replaced_its_rows_meanwhile() {
     let node = Node::new();
     let from = node.begin();
-    let sealed = node.replica.seal_step(&from, budget(99)).unwrap().unwrap();
-    assert_eq!(sealed.step.replacements.len(), 4);
+    let encrypted = node.replica.encrypt_step(&from, budget(99)).unwrap().unwrap();
+    assert_eq!(encrypted.step.replacements.len(), 4);
     node.switch();
     // The snapshot contains only one of the four rows, with the same bytes.
-    node.put(&CleartextSealer, 2);
+    node.put(&CleartextCipher, 2);
     let before = node.counted();
-    assert!(matches!(node.replica.write_step(from, sealed), Err(RewriteError::GenerationChanged)));
+    assert!(matches!(node.replica.write_step(from, encrypted), Err(RewriteError::GenerationChanged)));
     assert_eq!((node.counted(), node.replica.rewrite_progress(job())), (before, None), "nothing was written");
     node.begin();
     node.run_to_end();
@@ -157,7 +157,7 @@ fn after_a_rotation_a_second_pass_rewrites_the_rows_that_use_the_old_key() {
     let from = node.begin();
     assert_eq!(from.under, key(1));
     node.replica.rewrite_step(from, budget(2)).unwrap();
-    node.put(&*node.replica.sealer, 9);
+    node.put(&*node.replica.cipher, 9);
     node.rotate();
     let end = node.run_to_end();
     assert_eq!(end.phase, RewritePhase::Erasing);
@@ -198,9 +198,9 @@ fn an_invalid_row_stays_unchanged() {
     node.begin();
     let end = node.run_to_end();
     let counted = node.counted();
-    assert_eq!((end.unopened, counted.malformed, counted.clear.rows, node.rows_under(1)), (1, 1, 0, 4));
+    assert_eq!((end.undecryptable, counted.malformed, counted.clear.rows, node.rows_under(1)), (1, 1, 0, 4));
     node.replica.finish_rewrite(end, true).unwrap();
-    assert!(!node.replica.sealed_only.get());
+    assert!(!node.replica.encrypted_only.get());
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn missed_rows_are_searched_if_a_compaction_differs_from_the_count() {
     let node = Node::new();
     let from = node.count_and_begin();
     // One counted row no longer needs encryption, so the compaction encrypts fewer rows.
-    node.put(&*node.replica.sealer, 1);
+    node.put(&*node.replica.cipher, 1);
     let compaction = node.compact(from);
     assert_eq!((compaction.complete, compaction.progress.done.rows), (true, 3));
     let step = node.replica.rewrite_step(compaction.progress, budget(100)).unwrap();
@@ -245,7 +245,7 @@ fn a_row_that_a_compaction_cannot_read_is_reported() {
     put_raw(&node.replica, RowKey::encode(b"z", Timestamp::from_u64(1)), vec![0xff; 3]);
     let compaction = node.compact(node.count_and_begin());
     assert_eq!((compaction.complete, compaction.progress.done), (false, compaction.progress.total));
-    assert_eq!(node.run_to_end().unopened, 1);
+    assert_eq!(node.run_to_end().undecryptable, 1);
 }
 
 #[test]

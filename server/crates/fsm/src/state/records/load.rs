@@ -81,7 +81,9 @@ impl StateLoader {
         match key {
             StateRecordKey::Cutover => self.state.raft_mut().cutover = Some(decode(raw)?),
             StateRecordKey::Floor(key) => _ = self.state.raft_mut().floor.insert(key, decode(raw)?),
-            StateRecordKey::Sealed(key) => _ = self.state.raft_mut().last_sealed.insert(key, decode(raw)?),
+            StateRecordKey::Encrypted(key) => {
+                _ = self.state.raft_mut().last_encrypted.insert(key, decode(raw)?)
+            }
             StateRecordKey::Control => self.control = Some(decode(raw)?),
             StateRecordKey::Key(key) => control?.keys.put(key, decode(raw)?),
             StateRecordKey::Writer(key, short) => {

@@ -18,7 +18,7 @@ use crate::encoding::{self, encode};
 pub enum StateRecordKey {
     Cutover,
     Floor(KeyId),
-    Sealed(KeyId),
+    Encrypted(KeyId),
     Control,
     Key(KeyId),
     Writer(KeyId, ShortNodeId),
@@ -70,7 +70,7 @@ impl GroupState {
 
     /// The keys of all records. The state has no value for some of them.
     pub fn record_keys(&self) -> impl Iterator<Item = StateRecordKey> + '_ {
-        use StateRecordKey::{ClusterVersion, Control, Cutover, Floor, History, Job, Key, Sealed, Writer};
+        use StateRecordKey::{ClusterVersion, Control, Cutover, Encrypted, Floor, History, Job, Key, Writer};
         let control = self.control.iter().flat_map(|control| {
             [Control, Job, ClusterVersion]
                 .into_iter()
@@ -86,7 +86,7 @@ impl GroupState {
             .chain(self.transactions.records.keys().copied().map(RangeRecordKey::Transaction));
         std::iter::once(Cutover)
             .chain(self.raft.floor.keys().copied().map(Floor))
-            .chain(self.raft.last_sealed.keys().copied().map(Sealed))
+            .chain(self.raft.last_encrypted.keys().copied().map(Encrypted))
             .chain(control)
             .chain(ranges.map(StateRecordKey::Ranges))
     }
@@ -96,7 +96,7 @@ impl GroupState {
         match key {
             StateRecordKey::Cutover => self.raft.cutover.as_ref().map(encode),
             StateRecordKey::Floor(key) => self.raft.floor.get(&key).map(encode),
-            StateRecordKey::Sealed(key) => self.raft.last_sealed.get(&key).map(encode),
+            StateRecordKey::Encrypted(key) => self.raft.last_encrypted.get(&key).map(encode),
             StateRecordKey::Control => control.map(encode),
             StateRecordKey::Key(key) => control?.keys.get(key).map(encode),
             StateRecordKey::Writer(key, short) => control?.writers.at(key, short).map(encode),

@@ -29,7 +29,7 @@ fn refused(name: &str, text: &str) -> Rejection {
 /// A control group with a record of each kind.
 fn sample() -> GroupState {
     let mut control = ControlState {
-        stage: EncryptionStage::FullySealed { bootstrap: at(2), storage: at(5), raft: at(7) },
+        stage: EncryptionStage::FullyEncrypted { bootstrap: at(2), storage: at(5), raft: at(7) },
         cluster_version: ClusterVersion(2),
         control_index: Some(at(12)),
         keyring_version: Some(at(12)),
@@ -65,7 +65,7 @@ fn sample() -> GroupState {
     let raft = LogEncryption {
         cutover: Some(at(7)),
         floor: BTreeMap::from([(key(4), at(11))]),
-        last_sealed: BTreeMap::from([(key(2), at(14))]),
+        last_encrypted: BTreeMap::from([(key(2), at(14))]),
     };
     GroupState { raft: Arc::new(raft), control: Some(Arc::new(control)), ..GroupState::default() }
 }
@@ -267,7 +267,7 @@ fn rejections() -> Vec<Rejection> {
         Rejection::TooManyKeys { key: key(2) },
         Rejection::CreatedTooLate { key: key(2), created: late },
         Rejection::FloorBeforeCutover,
-        Rejection::RowsNotSealed,
+        Rejection::RowsNotEncrypted,
         Rejection::JobRunning { job: operation, begun: at(9) },
         Rejection::UnknownJob { job: operation },
         Rejection::JobOver { job: operation, since: at(9) },

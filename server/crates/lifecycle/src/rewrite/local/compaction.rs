@@ -29,7 +29,7 @@ pub(super) struct Compacted {
 impl Compacted {
     /// Whether the compaction encrypted every row. If so, the store contains no old copies of the rows.
     pub(super) fn rewrote_all(self, at: &RewriteProgress) -> bool {
-        self.rows == Some(at.done.rows) && at.unopened == 0
+        self.rows == Some(at.done.rows) && at.undecryptable == 0
     }
 }
 
@@ -49,12 +49,17 @@ impl LocalRewriter {
     ) -> Duration {
         self.set_activity(job, "rows");
         let turn = self.take_turn().await;
-        let (throughput, sealed) = (turn.clone(), RowAmount::default());
-        let throttle =
-            Mutex::new(CompactionThrottle { throughput, began: self.now(), visited: 0, sealed, until: None });
+        let (throughput, encrypted) = (turn.clone(), RowAmount::default());
+        let throttle = Mutex::new(CompactionThrottle {
+            throughput,
+            began: self.now(),
+            visited: 0,
+            encrypted,
+            until: None,
+        });
         let pacer: CompactionPacer = Box::new({
             let local = Arc::clone(self);
-            move |visited, sealed| throttle.lock().pause(&local, visited, sealed)
+            move |visited, encrypted| throttle.lock().pause(&local, visited, encrypted)
         });
         let (group, control, id) = (self.group.clone(), self.node.control.clone(), job.id());
         // If the job is paused, the compaction only waits. Stopping the compaction would lose its progress.
@@ -77,19 +82,19 @@ impl LocalRewriter {
     }
 }
 
-/// Limits the speed of a compaction. `visited` and `sealed` are the totals at the last pause.
+/// Limits the speed of a compaction. `visited` and `encrypted` are the totals at the last pause.
 struct CompactionThrottle {
     throughput: Throughput,
     began: MonotonicTime,
     visited: u64,
-    sealed: RowAmount,
+    encrypted: RowAmount,
     /// The end of the current pause.
     until: Option<MonotonicTime>,
 }
 
 impl CompactionThrottle {
     /// Returns how long to pause. Called for each row, and repeatedly during a pause.
-    fn pause(&mut self, local: &LocalRewriter, visited: u64, sealed: RowAmount) -> Duration {
+    fn pause(&mut self, local: &LocalRewriter, visited: u64, encrypted: RowAmount) -> Duration {
         if let Some(until) = self.until {
             if let Some(job) = local.job().filter(|job| job.phase == JobPhase::Paused) {
                 return self.suspend(local, &job);
@@ -100,7 +105,7 @@ impl CompactionThrottle {
             }
             (self.until, self.began) = (None, local.now());
         }
-        let bytes = sealed.bytes - self.sealed.bytes;
+        let bytes = encrypted.bytes - self.encrypted.bytes;
         if bytes < self.throughput.throttle.step_bytes()
             && visited - self.visited < ROWS_PER_STEP.get() as u64
         {
@@ -111,7 +116,7 @@ impl CompactionThrottle {
             return self.suspend(local, &job);
         }
         self.throughput.throttle.set_rate(job.rate);
-        (self.visited, self.sealed) = (visited, sealed);
+        (self.visited, self.encrypted) = (visited, encrypted);
         let pause = local.after_step(&job, "rows", &mut self.throughput, (bytes, self.began));
         self.until = Some(local.now().after(pause));
         pause

@@ -55,7 +55,7 @@ impl ErasableData for LocalRewriter {
 pub(super) enum Erased {
     Everything {
         /// The log contains no plaintext user entries.
-        log_sealed: bool,
+        log_encrypted: bool,
     },
     /// The job was paused or cancelled. The rest is erased when the job continues.
     NotYet,
@@ -107,13 +107,13 @@ impl Erasing {
             failpoint!(StoreErased);
         }
         set_activity("erasing the log");
-        let log_sealed = loop {
+        let log_encrypted = loop {
             if !data.should_continue(job) {
                 return Ok(Erased::NotYet);
             }
-            let log_sealed = data.erase_log().await?;
-            if log_sealed || !data.is_cut_over() {
-                break log_sealed;
+            let log_encrypted = data.erase_log().await?;
+            if log_encrypted || !data.is_cut_over() {
+                break log_encrypted;
             }
         };
         if !data.should_continue(job) {
@@ -124,7 +124,7 @@ impl Erasing {
         if !removed.is_empty() {
             tracing::info!(removed = removed.join(", "), "removed leftover files");
         }
-        Ok(Erased::Everything { log_sealed })
+        Ok(Erased::Everything { log_encrypted })
     }
 }
 
@@ -136,17 +136,17 @@ impl LocalRewriter {
         erasing: &mut Erasing,
     ) -> Duration {
         let erased = match SafetyRule::EraseAfterRewrite.is_disabled() {
-            true => Ok(Erased::Everything { log_sealed: true }),
+            true => Ok(Erased::Everything { log_encrypted: true }),
             false => erasing.erase(self, (&at).into(), |activity| self.set_activity(job, activity)).await,
         };
         let replica = self.group.replica();
         match erased {
-            Ok(Erased::Everything { log_sealed }) => {
-                match in_place(|| replica.finish_rewrite(at, log_sealed)) {
+            Ok(Erased::Everything { log_encrypted }) => {
+                match in_place(|| replica.finish_rewrite(at, log_encrypted)) {
                     Ok(()) => {
                         tracing::info!(
                             job = %job.id(),
-                            group = self.group.group().get(), log_sealed,
+                            group = self.group.group().get(), log_encrypted,
                             "this node has completed its part of the rewrite"
                         );
                         Duration::ZERO
@@ -240,7 +240,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_store_is_erased_only_once_while_the_job_waits_for_a_log_purge() {
-        let (mut erasing, done) = (Erasing::default(), Some(Erased::Everything { log_sealed: true }));
+        let (mut erasing, done) = (Erasing::default(), Some(Erased::Everything { log_encrypted: true }));
         let data = FakeData::with(vec![Ok(true), not_purged(), not_purged()]);
         assert_eq!(erase(&mut erasing, &data, pass(1, 4, 9)).await, None);
         assert_eq!(erase(&mut erasing, &data, pass(1, 4, 9)).await, None);
@@ -264,7 +264,7 @@ mod tests {
             assert_eq!(paused, Some(Erased::NotYet), "after {pauses_after}");
             assert!(data.calls.into_inner().len() <= pauses_after.max(1), "no stop after {pauses_after}");
             let data = FakeData::with(vec![Ok(true)]);
-            let done = Some(Erased::Everything { log_sealed: true });
+            let done = Some(Erased::Everything { log_encrypted: true });
             assert_eq!(erase(&mut erasing, &data, pass(1, 4, 9)).await, done);
             assert_eq!(data.calls.into_inner().contains(&"store"), pauses_after <= 1);
         }
@@ -274,6 +274,6 @@ mod tests {
     async fn erasing_finishes_with_a_plaintext_log_if_there_is_no_raft_cutover() {
         let data = FakeData { cut_over: false, ..FakeData::with(vec![Ok(false)]) };
         let ended = erase(&mut Erasing::default(), &data, pass(1, 4, 9)).await;
-        assert_eq!(ended, Some(Erased::Everything { log_sealed: false }));
+        assert_eq!(ended, Some(Erased::Everything { log_encrypted: false }));
     }
 }

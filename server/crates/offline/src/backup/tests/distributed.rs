@@ -1,7 +1,7 @@
 //! Backups with several parts.
 
 use elastickv_fsm::{CommitPosition, Ownership, SnapshotReader, SnapshotSection};
-use elastickv_mvcc::{CleartextSealer, LockKey};
+use elastickv_mvcc::{CleartextCipher, LockKey};
 use elastickv_types::{MoveId, RequestId, Span, SpanSet};
 
 use super::*;
@@ -35,7 +35,7 @@ impl Part {
         let mut writer = SnapshotWriter::create(&SystemFiles, &path, &head).unwrap();
         let body = [self.group as u8];
         let value =
-            CleartextSealer.seal(b"", RowDraft { tombstone: false, expire_at: 0, body: &body }).unwrap();
+            CleartextCipher.encrypt(b"", RowDraft { tombstone: false, expire_at: 0, body: &body }).unwrap();
         for commit_ts in [READ_TS, READ_TS + 1] {
             let first =
                 CommitPosition { commit_ts: Timestamp::from_u64(commit_ts), index: LogIndex::new(99) };

@@ -18,7 +18,7 @@ use elastickv_fsm::{
     SnapshotHead, SnapshotWriter, UnixMillis,
 };
 use elastickv_kek::{Kek, KekUri};
-use elastickv_mvcc::{EncryptingSealer, RowDraft, RowKey, SealedOnly, Sealer};
+use elastickv_mvcc::{EncryptedOnly, KeystoreCipher, RowCipher, RowDraft, RowKey};
 use elastickv_sys::files::{SharedFiles, SystemFiles};
 use elastickv_sys::random::SystemRandom;
 use elastickv_test_support::recording_files::{CallLog, RecordingFiles};
@@ -56,11 +56,11 @@ impl Source {
         let mut writer = SnapshotWriter::create(&SystemFiles, &path, &head).unwrap();
         let keystore = test_keys::keystore("n1");
         test_keys::adopt(&keystore, &test_keys::table(keystore.load_token(), Some(LogIndex::new(5))));
-        let sealer = EncryptingSealer::new(keystore, SealedOnly::default());
+        let cipher = KeystoreCipher::new(keystore, EncryptedOnly::default());
         for number in 0..ROWS {
             let key = RowKey::encode(format!("key-{number:03}").as_bytes(), Timestamp::from_u64(1 + number));
-            let draft = RowDraft { tombstone: false, expire_at: 0, body: b"a value that is sealed" };
-            writer.row(&key, &sealer.seal(&key, draft).unwrap()).unwrap();
+            let draft = RowDraft { tombstone: false, expire_at: 0, body: b"a value that is encrypted" };
+            writer.row(&key, &cipher.encrypt(&key, draft).unwrap()).unwrap();
         }
         writer.finish().unwrap();
         Self { kek, snapshot: fs::read(path).unwrap(), dir }

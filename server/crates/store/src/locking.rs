@@ -1,4 +1,4 @@
-//! The steps of two-phase transactions (ADR 26). Each step is idempotent.
+//! The steps of locking transactions (ADR 26). Each step is idempotent.
 //!
 //! The locks of a transaction can be in any group, and a client does not have to name them when it ends the
 //! transaction. So the leader of the control group ends it, and includes all data groups.

@@ -1,4 +1,4 @@
-//! Tests two-phase transactions, with real Raft groups in one process.
+//! Tests locking transactions, with real Raft groups in one process.
 
 use std::num::NonZeroU32;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Two-phase transactions.
+//! Locking transactions.
 
 use std::time::Duration;
 

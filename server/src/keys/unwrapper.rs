@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_crypto::WrapContext;
-use elastickv_keyring::{KeyringError, Keystore, UnopenedKey};
+use elastickv_keyring::{KeyringError, Keystore, PendingKey};
 use elastickv_lifecycle::Keks;
 use elastickv_sys::failpoint;
 use elastickv_sys::random::SharedRandom;
@@ -23,7 +23,7 @@ const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
-pub struct KeyOpener {
+pub struct KeyUnwrapper {
     store: Arc<Keystore>,
     keks: Keks,
     key_peers: Arc<KeyPeers>,
@@ -31,16 +31,16 @@ pub struct KeyOpener {
     failures: Mutex<BTreeMap<KeyId, String>>,
 }
 
-impl KeyOpener {
+impl KeyUnwrapper {
     pub fn new(store: Arc<Keystore>, keks: Keks, key_peers: Arc<KeyPeers>) -> Arc<Self> {
         Arc::new(Self { store, keks, key_peers, failures: Mutex::default() })
     }
 
     /// The keys that are still wrapped, and the last error for each key.
-    pub fn unopened_keys(&self) -> Vec<(UnopenedKey, String)> {
-        let unopened = self.store.unopened_keys().into_iter();
+    pub fn pending_keys(&self) -> Vec<(PendingKey, String)> {
+        let pending = self.store.pending_keys().into_iter();
         let reason = |key| self.last_error(key).unwrap_or_else(|| "unwrapping is in progress".to_owned());
-        unopened.map(|key| (key.clone(), reason(key.key))).collect()
+        pending.map(|key| (key.clone(), reason(key.key))).collect()
     }
 
     /// Why the last attempt to unwrap the key has failed.
@@ -53,8 +53,8 @@ impl KeyOpener {
         let mut backoff = MIN_RETRY_DELAY;
         loop {
             changes.mark_unchanged();
-            let all_open = self.open_missing_keys().await;
-            if all_open {
+            let all_unwrapped = self.unwrap_pending_keys().await;
+            if all_unwrapped {
                 backoff = MIN_RETRY_DELAY;
             }
             // Jitter keeps the nodes from calling a KMS at the same time after an outage.
@@ -63,35 +63,35 @@ impl KeyOpener {
                 changed = changes.changed() => if changed.is_err() {
                     return;
                 },
-                () = tokio::time::sleep(delay), if !all_open => backoff = (backoff * 2).min(MAX_RETRY_DELAY),
+                () = tokio::time::sleep(delay), if !all_unwrapped => backoff = (backoff * 2).min(MAX_RETRY_DELAY),
             }
         }
     }
 
     /// Tries to unwrap all missing keys. Returns whether it succeeded.
-    async fn open_missing_keys(&self) -> bool {
-        let mut all_open = true;
-        for key in &self.store.unopened_keys() {
-            if let Err(reason) = self.open(key).await {
-                all_open = false;
+    async fn unwrap_pending_keys(&self) -> bool {
+        let mut all_unwrapped = true;
+        for key in &self.store.pending_keys() {
+            if let Err(reason) = self.unwrap_key(key).await {
+                all_unwrapped = false;
                 self.record_failure(key, reason);
                 continue;
             }
             self.failures.lock().remove(&key.key);
-            failpoint!(KeyOpened);
+            failpoint!(PendingKeyUnwrapped);
             tracing::info!(key = %key.key, purpose = %key.purpose, "unwrapped a key");
         }
-        all_open
+        all_unwrapped
     }
 
-    async fn open(&self, key: &UnopenedKey) -> Result<(), String> {
+    async fn unwrap_key(&self, key: &PendingKey) -> Result<(), String> {
         let cluster =
             self.store.recorded().ok_or("the keys of this node are not recorded yet")?.sidecar().cluster;
         let context = WrapContext { cluster, key: key.key, purpose: key.purpose };
         let unwrapped = self.key_peers.unwrap(&self.keks, context, &key.wrapped, key.commitment).await;
         let material = unwrapped.map_err(|error| error.to_string())?;
         failpoint!(KeyUnwrapped);
-        match self.store.open(material) {
+        match self.store.add_unwrapped(material) {
             // The key was retired in the meantime.
             Ok(()) | Err(KeyringError::Lookup(_)) => Ok(()),
             Err(error) => Err(error.to_string()),
@@ -99,7 +99,7 @@ impl KeyOpener {
     }
 
     /// Records a failure. The failure is logged only if its reason has changed.
-    fn record_failure(&self, key: &UnopenedKey, reason: String) {
+    fn record_failure(&self, key: &PendingKey, reason: String) {
         let previous = self.failures.lock().insert(key.key, reason.clone());
         if previous.as_ref() != Some(&reason) {
             tracing::warn!(

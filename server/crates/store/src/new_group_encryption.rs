@@ -26,7 +26,7 @@ pub(crate) fn start(store: &Store, group: &Arc<Group>) {
         context,
         |(store, group)| async move {
             let follow = async {
-                store.seal_new_group(&group).await?;
+                store.encrypt_new_group(&group).await?;
                 store.raise_key_floor(&group).await
             };
             drop(tokio::time::timeout(store.request_timeout(), follow).await);
@@ -39,7 +39,7 @@ impl Store {
     ///
     /// If this node does not know of the cluster's cutover yet, the group is older than that cutover. The operation
     /// that enables the encryption then waits for the group.
-    pub async fn seal_new_group(&self, group: &Arc<Group>) -> Result<(), StoreError> {
+    pub async fn encrypt_new_group(&self, group: &Arc<Group>) -> Result<(), StoreError> {
         if self.groups().control().group().applied().state.raft.cutover.is_none() {
             return Ok(());
         }
