@@ -216,7 +216,7 @@ impl StateMachine {
                 {
                     return Ok(DecodedEntry::Decided(Decision::wrong_form(wrong_form)));
                 }
-                (form, self.wait_for_key(id, |keys| keys.open(self.replica.group, &envelope)).await?)
+                (form, self.wait_for_key(id, |keys| keys.decrypt(self.replica.group, &envelope)).await?)
             }
         };
         Ok(DecodedEntry::Command(form, decode_command(command).map_err(|error| fault(id, error))?))

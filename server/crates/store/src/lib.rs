@@ -129,7 +129,7 @@ impl Store {
         let (store, its_group) = (self.clone(), group.clone());
         let recover = move || across_groups::recover_transactions(store.clone(), its_group.clone());
         group.group().while_leading("transaction recovery", recover);
-        encrypting::start(self, group);
+        new_group_encryption::start(self, group);
     }
 
     pub fn supervisor(&self) -> &Supervisor {

@@ -164,7 +164,6 @@ async fn move_through(
 ) -> Result<()> {
     let mut control = NodeControl::on(cluster)?;
     control.environment.extend(servers.environment.clone());
-    if services.contains(&Pkcs11) {}
     let file = cluster.kek_file();
     let kek_uri =
         |service: Option<KmsService>| service.map_or(kek::uri(&file), |service| servers.uri(service, KEK));

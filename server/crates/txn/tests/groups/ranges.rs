@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use elastickv_engine::Direction;
 use elastickv_fsm::{Mutation, Mutations};
+use elastickv_mvcc::ReadPins;
 use elastickv_mvcc::gc::GcBudget;
-use elastickv_mvcc::{ReadPins, RowError};
 use elastickv_txn::*;
 use elastickv_types::Timestamp;
 

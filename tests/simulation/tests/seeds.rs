@@ -1,0 +1,87 @@
+//! Runs the simulation. Each control run disables one safety rule, and tries seeds until a checker notices.
+
+#![expect(clippy::print_stdout, reason = "the output shows what the simulation has done")]
+
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use parking_lot::Mutex;
+
+/// A control run normally needs only a few seeds.
+const MAX_CONTROL_SEEDS: u64 = 200;
+
+struct Output {
+    has_passed: bool,
+    text: String,
+}
+
+fn simulate(arguments: &[&str]) -> Result<Output> {
+    // One run can use all cores.
+    static CORES: Mutex<()> = Mutex::new(());
+    let _cores = CORES.lock();
+    let output = Command::new(env!("CARGO_BIN_EXE_simulate")).args(arguments).output()?;
+    let text = String::from_utf8(output.stdout)?;
+    ensure!(!text.is_empty(), "{}", String::from_utf8_lossy(&output.stderr));
+    println!("simulate {}\n{text}", arguments.join(" "));
+    Ok(Output { has_passed: output.status.success(), text })
+}
+
+fn control(rule: &str, faults: &str, any_of: &[&str]) -> Result<()> {
+    let flags =
+        [format!("--seeds={MAX_CONTROL_SEEDS}"), format!("--without={rule}"), format!("--faults={faults}")];
+    let until: Vec<_> = any_of.iter().map(|text| format!("--until={text}")).collect();
+    let arguments: Vec<_> =
+        ["many"].into_iter().chain(flags.iter().chain(&until).map(String::as_str)).collect();
+    ensure!(simulate(&arguments)?.text.contains("found by seed"), "no seed notices that the rule is missing");
+    Ok(())
+}
+
+#[test]
+fn the_first_seeds_find_no_problem() -> Result<()> {
+    ensure!(simulate(&["many", "--seeds=4"])?.has_passed);
+    Ok(())
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn a_hundred_seeds_find_no_problem() -> Result<()> {
+    ensure!(simulate(&["many", "--first=4", "--seeds=100"])?.has_passed);
+    Ok(())
+}
+
+#[test]
+fn a_seed_repeats_its_trace_with_and_without_logs() -> Result<()> {
+    let trace = |arguments: &[&str]| {
+        let text = simulate(arguments)?.text;
+        text.lines().find(|line| line.starts_with("trace:")).map(str::to_owned).context("no trace")
+    };
+    let first = trace(&["seed", "3"])?;
+    ensure!(trace(&["seed", "3", "--log"])? == first);
+    ensure!(trace(&["seed", "3", "--faults=crash"])? != first, "the trace does not depend on the run");
+    Ok(())
+}
+
+#[test]
+fn a_parallel_commit_is_faster_over_slow_links() -> Result<()> {
+    let ms =
+        |arguments: &[&str]| anyhow::Ok(simulate(arguments)?.text.trim_end_matches(" ms\n").parse::<u64>()?);
+    ensure!(ms(&["commit-latency"])? + 2 <= ms(&["commit-latency", "--without=parallel-commits"])?);
+    Ok(())
+}
+
+#[test]
+fn control_with_a_long_ceiling_values_expire_early() -> Result<()> {
+    control("short-ceiling", "crash,leadership-transfer", &["early expiry"])
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn control_a_node_that_trusts_its_fast_clock_expires_values_early() -> Result<()> {
+    control("majority-clock", "wrong-clock,leadership-transfer", &["early expiry"])
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn control_a_deposed_leader_with_a_lease_aborts_half_of_a_transaction() -> Result<()> {
+    control("status-without-lease", "slow-clock,crash", &["half of a transaction", "wrong total"])
+}
