@@ -65,10 +65,10 @@ fn all_documented_reasons_have_a_code() {
 /// The server uses the name of a rejection as the error reason.
 #[test]
 fn all_rejections_of_the_state_machine_have_a_code() {
-    let text = sources("../server/crates/fsm/src/state/records/rejection.rs");
-    let table = text.split("\nstored_rejections! {\n").nth(1).unwrap().split("\n}\n").next().unwrap();
-    // Lines like `    4 OperationRunning(running, kind, begun);`.
-    let names = table.lines().filter_map(|line| Some(line.trim().split_once(' ')?.1.split_once('(')?.0));
+    let text = sources("../server/crates/fsm/src/state/rejection.rs");
+    let variants = text.split("\npub enum Rejection {\n").nth(1).unwrap().split("\n}\n").next().unwrap();
+    let names = variants.lines().filter_map(|line| line.strip_prefix("    ")?.split([' ', ',', '(']).next());
+    let names = names.filter(|name| name.starts_with(char::is_uppercase));
     let names: Vec<&str> = names.chain(["Refused"]).collect();
     assert!(names.len() >= 29 && names.contains(&"OperationRunning"), "{names:?}");
     assert_known(names);

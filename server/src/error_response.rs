@@ -298,7 +298,7 @@ impl ErrorResponse {
             LeaderTransferError::NoCandidate => Self::precondition("NoCandidate", message),
             LeaderTransferError::TookTooLong { to } => {
                 let name = name(to);
-                let message = format!("{name} did not take over in time; this node remains the leader");
+                let message = format!("{name} did not take over in time");
                 Self::new(Code::Aborted, "TransferTimedOut", message).with("member", name)
             }
         }

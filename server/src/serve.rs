@@ -98,7 +98,7 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     let listener = Listener { socket, certificates: authorizer.certificates(), tls_config, limit };
     if let Some(socket) = http_socket {
         let pages = Listener { socket, tls_config: ReloadingCertificates::http_config, ..listener.clone() };
-        elastickv_sys::task::spawn(http::serve(pages, startup.clone()));
+        startup.supervisor.start("HTTP port", http::serve(pages, startup.clone()));
     }
     let gateway = Gateway::new(startup.clone());
     let (stop_serving, stopped) = watch::channel(false);

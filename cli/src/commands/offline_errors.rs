@@ -17,7 +17,8 @@ impl From<DataDirError> for CliError {
             DataDirError::Lock(LockError::Io { .. })
             | DataDirError::Identity(IdentityError::Io { .. })
             | DataDirError::Io { .. } => Code::LocalFile,
-            DataDirError::Identity(IdentityError::Damaged { .. } | IdentityError::Format { .. })
+            DataDirError::Identity(IdentityError::Format { .. }) => Code::OtherBuild,
+            DataDirError::Identity(IdentityError::Damaged { .. })
             | DataDirError::NotADataDir { .. }
             | DataDirError::NoCluster { .. } => Code::NoDataDir,
         };

@@ -56,7 +56,7 @@ reasons! {
         CommitmentWrong CreatedTooLate FloorBeforeCutover CountBroken CatalogChanged TermTooHigh;
     UnknownGroup: UnknownGroup;
     BadLogLevel: BadLogLevel;
-    NotReady: NotReady KeyNotUnwrapped UnknownProcedure;
+    NotReady: NotReady KeyNotUnwrapped;
     MembershipConflict: MembershipConflict ChangeRefused MembershipChanged;
     ChangeInProgress: ChangeInProgress;
     UnknownMember: UnknownMember;

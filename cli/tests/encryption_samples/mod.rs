@@ -143,7 +143,7 @@ pub fn troubled() -> MemberReply {
         may_go: false,
         waiting: vec![waiting("n1", "its log starts at index 180001, but must start after 180012")],
     });
-    let old = RpcFailure::Refused {
+    let refusal = RpcFailure::Refused {
         address: "10.0.0.14:50051".parse().unwrap(),
         reason: RejectionReason::UnknownCall,
         message: "unknown RPC".to_owned(),
@@ -152,7 +152,7 @@ pub fn troubled() -> MemberReply {
     BTreeMap::from([
         ("n1".to_owned(), Ok(status_response(faulty))),
         ("n2".to_owned(), Ok(leader)),
-        ("n4".to_owned(), Err(old)),
+        ("n4".to_owned(), Err(refusal)),
         ("n5".to_owned(), Ok(status_response(off))),
     ])
 }

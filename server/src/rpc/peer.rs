@@ -183,7 +183,8 @@ impl PeerService {
         if self.node.control_group().member(from.full_id()).is_none() {
             return Err(not_a_member(&caller.actor).into());
         }
-        let timer = (!request_id.is_empty()).then(|| {
+        // Reads and writes of keys count as requests of clients, also if an adapter has sent them.
+        let timer = procedure.starts_with("kv.").then(|| {
             let client = Caller { path: procedure.clone(), request_id, ..Caller::default() };
             RequestTimer::start(self.node.clone(), AccessClass::Read, Arc::new(client))
         });

@@ -34,8 +34,7 @@ async fn clients_need_tls_and_a_role() -> Result<()> {
     cluster.settle(TIMEOUT).await?;
 
     let mut owner = connect(&cluster, Some(authority.owner())).await?;
-    // With authentication, a client cannot pose as a member.
-    reserved_keys::check(&cluster.nodes()[0].client().as_internal(), &mut owner).await?;
+    reserved_keys::check(&cluster.nodes()[0].client(), &mut owner).await?;
     owner.run("SET colour blue").await?;
     owner.call(&["FUNCTION", "LOAD", LIBRARY]).await?.success()?;
     let plaintext = cluster.nodes()[0].redis().await?.run("GET colour").await;

@@ -265,7 +265,7 @@ impl<'a> Route<'a> {
                 Ok(done) => return Ok(done),
                 Err(TransportError::NotSent) => Failure::Unreachable,
                 Err(TransportError::Failed(error @ StoreError::Stopping)) => Failure::Refused(error),
-                Err(TransportError::Failed(error @ StoreError::ReadInterrupted(_))) => Failure::Unanswered(error),
+                Err(TransportError::Failed(error @ StoreError::ReadInterrupted(_))) if !self.kind.is_long() => Failure::Unanswered(error),
                 Err(TransportError::Failed(error)) => self.classify(error, CallOrigin::Forwarded),
                 Err(TransportError::NoMemory) if self.kind.is_read() => Failure::Final(MemoryExhausted.into()),
                 Err(TransportError::NoMemory) => unanswered("this node had no memory for the response"),

@@ -87,6 +87,7 @@ impl Proposer {
         let (steps, step_receiver) = mpsc::unbounded_channel();
         let renewing = Arc::new(AtomicBool::new(false));
         let me = group.me();
+        let supervisor = group.supervisor().clone();
         let task = ProposerTask {
             group,
             oracle,
@@ -99,7 +100,7 @@ impl Proposer {
             renewing: renewing.clone(),
             in_flight: Arc::new(Semaphore::new(MAX_IN_FLIGHT)),
         };
-        elastickv_sys::task::spawn(task.run(write_receiver, renewal_receiver, step_receiver));
+        supervisor.start("proposer", task.run(write_receiver, renewal_receiver, step_receiver));
         Self { queue, renewals, steps, renewing, limiter: WriteLimiter::new(), stopwatch }
     }
 

@@ -89,7 +89,7 @@ pub enum LeaderTransferError {
     NotAVoter(FullNodeId),
     #[error("no other voter answers and has caught up")]
     NoCandidate,
-    #[error("{to} did not take over in time; this node remains the leader")]
+    #[error("{to} did not take over in time")]
     TookTooLong { to: FullNodeId },
 }
 

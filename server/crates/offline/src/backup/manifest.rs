@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{BackupError, MAX_JSON_BYTES, io_at, unreadable};
 
-pub(super) const SINGLE_GROUP_SCHEMA: &str = "elastickv.backup/v1";
-pub(super) const DISTRIBUTED_SCHEMA: &str = "elastickv.backup/v2";
+pub(super) const SINGLE_GROUP_SCHEMA: &str = "elastickv.backup/v3";
+pub(super) const DISTRIBUTED_SCHEMA: &str = "elastickv.backup/v4";
 pub(super) const FILE: &str = "MANIFEST.json";
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -33,7 +33,7 @@ fn the_example_part_of_a_distributed_backup_is_decoded_and_encoded() {
 #[test]
 fn an_invalid_manifest_is_rejected_with_a_specific_error() {
     let text = example("manifest");
-    assert!(matches!(read(&text.replace("backup/v1", "backup/v3")), Err(BackupError::Schema { .. })));
+    assert!(matches!(read(&text.replace("backup/v3", "backup/v1")), Err(BackupError::Schema { .. })));
     let changed = text.replace("\"rows\": 41205", "\"rows\": 41206");
     assert!(matches!(read(&changed), Err(BackupError::ChecksumMismatch { .. })));
     assert!(matches!(read(&text.replace("clear_rows", "grey_rows")), Err(BackupError::Unreadable { .. })));
