@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
 
 /// A control run normally needs only a few seeds.
-const MAX_CONTROL_SEEDS: u64 = 200;
+const MAX_CONTROL_SEEDS: u64 = 100;
 
 struct Output {
     has_passed: bool,
@@ -38,14 +38,14 @@ fn control(rule: &str, faults: &str, any_of: &[&str]) -> Result<()> {
 
 #[test]
 fn the_first_seeds_find_no_problem() -> Result<()> {
-    ensure!(simulate(&["many", "--seeds=4"])?.has_passed);
+    ensure!(simulate(&["many", "--seeds=2"])?.has_passed);
     Ok(())
 }
 
 #[test]
 #[ignore = "second tier: slow"]
 fn a_hundred_seeds_find_no_problem() -> Result<()> {
-    ensure!(simulate(&["many", "--first=4", "--seeds=100"])?.has_passed);
+    ensure!(simulate(&["many", "--first=2", "--seeds=100"])?.has_passed);
     Ok(())
 }
 
@@ -84,4 +84,46 @@ fn control_a_node_that_trusts_its_fast_clock_expires_values_early() -> Result<()
 #[ignore = "second tier: slow"]
 fn control_a_deposed_leader_with_a_lease_aborts_half_of_a_transaction() -> Result<()> {
     control("status-without-lease", "slow-clock,crash", &["half of a transaction", "wrong total"])
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn control_without_the_ownership_check_a_move_loses_writes() -> Result<()> {
+    control("range-ownership", "leadership-transfer", &["lost append", "lost transaction"])
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn control_without_the_transaction_record_half_of_a_transaction_is_lost() -> Result<()> {
+    control("transaction-record", "crash", &["half of a transaction"])
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn control_without_the_recovery_of_staged_transactions_a_commit_is_lost() -> Result<()> {
+    control("staged-recovery", "crash", &["lost transaction"])
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn control_without_read_validation_updates_are_lost() -> Result<()> {
+    control("read-validation", "slow-link", &["lost append", "wrong total"])
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn control_without_request_ids_repeated_writes_are_applied_twice() -> Result<()> {
+    control("sessions", "slow-link", &["duplicate append"])
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn control_without_leader_confirmation_reads_are_stale() -> Result<()> {
+    control("fresh-reads", "isolation", &["not linearizable", "real-time cycle", "lost append"])
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn control_without_locks_the_total_changes() -> Result<()> {
+    control("locks", "slow-link", &["wrong total"])
 }

@@ -2,7 +2,6 @@
 //! change, and no lock may remain.
 
 use anyhow::{Context, Result, ensure};
-use elastickv_check::Anomaly;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::histories::HistoryConfig;
 use elastickv_tests::nemesis::{FaultKind, FaultRounds};
@@ -27,14 +26,6 @@ async fn locking_transfers_preserve_the_total_while_leaders_are_killed() -> Resu
     wait::until("all locks to be removed", TIMEOUT, || check_no_locks(&cluster)).await?;
     cluster.check_digests().await?;
     cluster.finish().await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
-async fn control_without_locks_the_total_changes() -> Result<()> {
-    let _slot = test_slots::acquire().await?;
-    let config = ClusterConfig::new("no-locks").setting("testing-without", "locks");
-    run_with_kills(config, 1).await?.require_any_of(&[Anomaly::WrongTotal])
 }
 
 async fn run_with_kills(config: ClusterConfig, rounds: usize) -> Result<HistoryRun> {

@@ -1,14 +1,10 @@
 //! During all kinds of faults, transactions must be strictly serializable, and single-key operations must be
 //! linearizable. The cluster is encrypted, and its DEKs are replaced meanwhile.
 //!
-//! Each control run is a short run in which the servers have one safety rule disabled. The checker must then find an
-//! error.
+//! The simulation has further control runs, with the same clients and checkers.
 
 use anyhow::{Result, ensure};
-use elastickv_check::Anomaly::{
-    self, AbortedRead, DecreasingTimestamp, DivergedLists, DuplicateAppend, LostAppend, NotLinearizable,
-    OwnEffectRead, ReadSkew, RealTimeCycle, WriteSkew, WrongTotal,
-};
+use elastickv_check::Anomaly::{DecreasingTimestamp, LostAppend, NotLinearizable, RealTimeCycle, WrongTotal};
 use elastickv_tests::cluster::ClusterConfig;
 use elastickv_tests::histories::HistoryConfig;
 use elastickv_tests::nemesis::{FaultKind, FaultRounds};
@@ -30,36 +26,11 @@ async fn histories_are_strictly_serializable_during_faults() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier: slow"]
-async fn control_without_read_validation_updates_are_lost() -> Result<()> {
-    let any_of = [DivergedLists, LostAppend, ReadSkew, WriteSkew, WrongTotal];
-    control("read-validation", 1, &FaultKind::ALL, &any_of).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
-async fn control_without_request_ids_repeated_writes_are_applied_twice() -> Result<()> {
-    let any_of = [DuplicateAppend, AbortedRead, OwnEffectRead, DivergedLists, NotLinearizable];
-    control("sessions", 4, &FaultKind::ALL, &any_of).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
-async fn control_without_leader_confirmation_reads_are_stale() -> Result<()> {
-    let any_of = [RealTimeCycle, NotLinearizable, LostAppend, DivergedLists];
-    control("fresh-reads", 2, &FaultKind::ALL, &any_of).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "second tier: slow"]
 async fn control_without_the_ceiling_a_clock_jump_hides_writes() -> Result<()> {
     let any_of = [DecreasingTimestamp, LostAppend, NotLinearizable, RealTimeCycle, WrongTotal];
-    control("ceiling", 1, &[FaultKind::JumpClock], &any_of).await
-}
-
-async fn control(rule: &str, rounds: usize, faults: &[FaultKind], any_of: &[Anomaly]) -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    let config = ClusterConfig::new(&format!("no-{rule}")).setting("testing-without", rule);
-    run_with_faults(config, rounds, faults).await?.require_any_of(any_of)
+    let config = ClusterConfig::new("no-ceiling").setting("testing-without", "ceiling");
+    run_with_faults(config, 1, &[FaultKind::JumpClock]).await?.require_any_of(&any_of)
 }
 
 async fn run_with_faults(config: ClusterConfig, rounds: usize, faults: &[FaultKind]) -> Result<HistoryRun> {

@@ -238,9 +238,7 @@ impl Store {
         group.coordinated.fetch_add(commit_ts.is_some().into(), Ordering::Relaxed);
         let (store, group) = (self.clone(), group.clone());
         task::spawn(async move {
-            pause_point!(CommittedInParallel, if is_staged && commit_ts.is_some());
             if !is_staged || store.settle(group.id(), transaction.id, commit_ts).await {
-                pause_point!(OutcomeRecorded, if commit_ts.is_some());
                 store.settle_all(&group, transaction.id, &participants, commit_ts).await;
             }
             drop(transaction);
@@ -267,7 +265,6 @@ impl Store {
             plan.others.keys().zip(&votes).filter(may_have_prepared).map(|(id, _)| *id).collect();
         let result = match count_votes(own, votes, plan.first_expiry.clone()) {
             Ok((own, prepared_at)) => {
-                pause_point!(ParticipantsPrepared);
                 group.decide(transaction, (participants.clone(), prepared_at), own).await.map_err(Into::into)
             }
             Err(error) => Err(error),

@@ -166,14 +166,6 @@ named_enum! {
     MemberAdmitted "member-admitted",
     /// The Redis writer has executed a command, but has not committed its writes yet.
     RedisCommandExecuted "redis-command-executed",
-    /// All participants of a transaction across groups have prepared. The coordinator has not decided yet.
-    ParticipantsPrepared "participants-prepared",
-    /// A participant has received its part of a parallel commit, and has not prepared it yet.
-    PartReceived "part-received",
-    /// All groups have prepared a parallel commit, so it is committed. No group has stored this outcome yet.
-    CommittedInParallel "committed-in-parallel",
-    /// A transaction across groups is committed. The participants do not know the outcome yet.
-    OutcomeRecorded "outcome-recorded",
     /// The leader of a group has received a write, and has not proposed it yet.
     WriteRouted "write-routed",
     /// The source of a range move has stopped serving the range. The target does not serve it yet.

@@ -13,7 +13,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use elastickv_fsm::{CommittedWrite, StagedTransaction};
-use elastickv_sys::pause_point;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::{TransactionStatus, WriteError};
 use elastickv_types::{GroupId, Timestamp, TransactionId, millis};
@@ -42,7 +41,6 @@ impl Procedure for PrepareBefore {
         Call { group, .. }: Call<'_>,
         (deadline, id, coordinator, share): &Self::Request,
     ) -> Result<Timestamp, StoreError> {
-        pause_point!(PartReceived);
         let part = validate(group, *id, share).await?;
         Ok(group.prepare_before(*deadline, *id, *coordinator, part).await?)
     }

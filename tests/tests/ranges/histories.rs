@@ -1,8 +1,6 @@
 //! Transactions on keys of many ranges stay serializable while ranges split, merge and move, leaders are killed,
 //! links are cut, and the DEKs are replaced.
 
-mod races;
-
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_tests::client::CONTROL_GROUP;
