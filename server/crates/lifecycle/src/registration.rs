@@ -55,7 +55,11 @@ impl Operations {
                 continue;
             }
             let writer = EncryptionWriter { node, epoch: row.epoch, token: row.token };
-            last = self.register_writer(&view, WriterRegistryRow { key: row.key, writer }).await??.or(last);
+            match self.register_writer(&view, WriterRegistryRow { key: row.key, writer }).await? {
+                // The retirement was committed after the view was read.
+                Err(Rejection::KeyStateWrong { found, .. }) if found.is_retired() => {}
+                result => last = result?.or(last),
+            }
         }
         Ok(RegistrationOutcome { at: last })
     }

@@ -118,3 +118,23 @@ async fn a_retirement_survives_the_loss_of_any_proposal() {
         }
     }
 }
+
+/// A rejected registration would make a restarting node refuse to start.
+#[tokio::test(start_paused = true)]
+async fn a_registration_succeeds_at_every_moment_of_a_retirement() {
+    for delay_ms in 0..20 {
+        let (sim, key) = replaced(Purpose::Storage).await;
+        refusal(&sim, key, 4).await;
+        counts(&sim, key, 0);
+        let register = async {
+            tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+            for epoch in 1..=3 {
+                let row =
+                    RequestedRegistration { key, epoch: LocalEpoch::new(epoch), token: LoadToken::new(7) };
+                sim.ops[0].register(node_id(1), &[row]).await.unwrap();
+            }
+        };
+        let (retired, ()) = tokio::join!(sim.ask(retirement(&sim, key, 5)), register);
+        assert!(retired.unwrap().outcome.unwrap().changed);
+    }
+}
