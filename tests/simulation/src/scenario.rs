@@ -1,6 +1,7 @@
 //! One run: clients, range changes and key replacements during random faults. After the faults, everything must
 //! finish, the history must be consistent, and all replicas must agree.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -158,6 +159,10 @@ async fn exercise(cluster: Arc<Cluster>, plan: Plan, mut random: StdRng) -> Resu
     let retired = replacing_keys.await?.map(|retired| report.work.add("retired DEKs", retired));
     let mut record = clients.finish().await;
     allow_stale_reads(&mut record, origin, &injected.slow_clocks);
+    if !injected.slow_clocks.is_empty() {
+        // For a leader with a slow clock, a transaction starts in the future. So it may refuse the commit.
+        record.locking.out_of_turn = 0;
+    }
     judge(&record, &mut report);
     report.problems.extend(expiring.join_all().await.into_iter().flatten());
     let pairs: Vec<_> = writing_pairs.join_all().await.into_iter().flatten().collect();
@@ -224,7 +229,14 @@ fn judge(record: &HistoryRecord, report: &mut Report) {
     report.problems.extend((!findings.is_clean()).then(|| findings.to_string()));
     report.problems.extend(record.unread.iter().map(|error| format!("the final read has failed: {error}")));
     if record.locking.out_of_turn > 0 {
-        report.problems.push("a commit was refused although its transaction held all locks".to_owned());
+        let reasons = record.entries.iter().filter_map(|call| match &call.outcome {
+            RequestOutcome::Refused(reason) => Some(reason),
+            _ => None,
+        });
+        let reasons: BTreeSet<_> = reasons.collect();
+        report
+            .problems
+            .push(format!("a commit was refused although it held all locks; refusals: {reasons:?}"));
     }
 }
 

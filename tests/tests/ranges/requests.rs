@@ -9,11 +9,6 @@ pub fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> v1::Mutation {
     v1::Mutation { key: key.into(), change, ..Default::default() }
 }
 
-pub fn delete(key: impl Into<Bytes>) -> v1::Mutation {
-    let change = Some(v1::mutation::Change::Delete(v1::Delete {}));
-    v1::Mutation { key: key.into(), change, ..Default::default() }
-}
-
 /// An idempotent write without reads.
 pub fn commit_of(mutations: impl IntoIterator<Item = v1::Mutation>) -> v1::CommitRequest {
     let mutations = mutations.into_iter().collect();

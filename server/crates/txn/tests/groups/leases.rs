@@ -139,7 +139,7 @@ async fn a_deposed_leader_with_a_lease_does_not_report_a_transaction_as_aborted(
         let (cluster, [old, new, voter]) = start::<3>(Duration::MAX).await;
         SafetyRule::StatusWithoutLease.set_disabled_in_thread(disabled);
         let status = old.status();
-        cluster.drop_calls_to(&old);
+        cluster.isolate_leader(&old);
         let call =
             TakeLeadershipCall { from: vote_of_leader(&status), to: new.me(), last_log: status.last_log };
         for group in [&voter, &new] {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -38,7 +38,8 @@ pub struct SimulatedNetwork {
     members: Mutex<BTreeMap<FullNodeId, GroupHandle>>,
     calls: AtomicUsize,
     drops_transfers: AtomicBool,
-    drops_appends: AtomicBool,
+    /// The appends of this term and of earlier terms are lost.
+    dropped_term: AtomicU64,
 }
 
 impl SimulatedNetwork {
@@ -66,7 +67,7 @@ impl PeerTransport for SimulatedNetwork {
         call: AppendCall,
         _: Duration,
     ) -> TransportFuture<'a, AppendAnswer> {
-        if self.drops_appends.load(Ordering::Relaxed) {
+        if call.vote.term.get() <= self.dropped_term.load(Ordering::Relaxed) {
             return Box::pin(std::future::pending());
         }
         Box::pin(self.to(to, move |group| async move { group.handle_append(call).await }))
@@ -290,7 +291,13 @@ impl InProcessCluster {
 
     /// From now on, appends and heartbeats are lost and get no answer.
     pub fn drop_appends(&self) {
-        self.network.drops_appends.store(true, Ordering::Relaxed);
+        self.network.dropped_term.store(u64::MAX, Ordering::Relaxed);
+    }
+
+    /// Cuts a leader off in both directions, so that it does not learn about later terms.
+    pub fn isolate_leader(&self, leader: &GroupHandle) {
+        self.drop_calls_to(leader);
+        self.network.dropped_term.store(leader.status().term.get(), Ordering::Relaxed);
     }
 
     pub fn advance(&self, by: Duration) {
