@@ -1,5 +1,6 @@
 //! Checks that values do not expire early (ADR 64).
 
+use std::fmt;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -15,6 +16,28 @@ const TOLERANCE: Duration = Duration::from_millis(500);
 const READ_INTERVAL: Duration = Duration::from_millis(200);
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
+#[derive(Debug)]
+pub struct EarlyExpiry {
+    key: Bytes,
+    age: Duration,
+    ttl: Duration,
+}
+
+impl EarlyExpiry {
+    /// A known limit (ADR 64): a node that starts while the voters disagree takes the earlier time. The values that it
+    /// then writes can expire early by the lag of that clock.
+    pub fn is_explained_by(&self, lag: Duration) -> bool {
+        self.age + TOLERANCE + lag >= self.ttl
+    }
+}
+
+impl fmt::Display for EarlyExpiry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { key, age, ttl } = self;
+        write!(f, "early expiry: {key:?} is missing after {} of {} ms", age.as_millis(), ttl.as_millis())
+    }
+}
+
 /// Writes values with a time to live, and reads each of them until it may expire. Returns the first value that was
 /// missing too early.
 pub async fn watch_values(
@@ -22,7 +45,7 @@ pub async fn watch_values(
     clients: Vec<Client>,
     mut random: StdRng,
     stopped: watch::Receiver<bool>,
-) -> Option<String> {
+) -> Option<EarlyExpiry> {
     for number in (0..).take_while(|_| !*stopped.borrow()) {
         let key = Bytes::from(format!("{prefix}/expiring/{number}"));
         let ttl_ms = random.random_range(1000..=6000);
@@ -37,9 +60,8 @@ pub async fn watch_values(
         while must_exist() {
             let client = clients.choose(&mut random)?.with_deadline(CALL_TIMEOUT);
             if matches!(client.get(key.clone(), Consistency::Linearizable).await, Ok(None)) && must_exist() {
-                let age = began.elapsed().as_millis();
                 tracing::error!("{key:?} has expired early");
-                return Some(format!("early expiry: {key:?} is missing after {age} of {ttl_ms} ms"));
+                return Some(EarlyExpiry { key, age: began.elapsed(), ttl: Duration::from_millis(ttl_ms) });
             }
             sleep(READ_INTERVAL).await;
         }
