@@ -4,7 +4,7 @@
 //! that clock, because the call takes time. A majority of the clocks is at or after the start of the *majority
 //! interval*, and a majority is at or before its end. So a minority of wrong clocks cannot move this interval away from
 //! the correct time. The node corrects its wall time only if it is outside of the interval. A slow or missing answer
-//! makes the interval wider, and is therefore harmless.
+//! makes the interval wider, so it does not move a clock that is already synchronized.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +27,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// A node that is not synchronized after this time hands over its leaderships.
 const STARTUP_LIMIT: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The first correction takes the earliest possible time. So a slow answer would set a correct clock back.
+const STARTUP_ANSWER_TIMEOUT: Duration = Duration::from_millis(200);
 /// A larger difference between the system clock and the majority is logged.
 const WARNING_SKEW_MS: i64 = 500;
 /// With a larger difference, the node hands over its leaderships.
@@ -109,7 +111,8 @@ async fn run(store: Store, hosting: Arc<Hosting>, procedure: Arc<ReadSystemClock
             began = Instant::now();
         }
         let is_starting = !clock.is_synchronized() && began.elapsed() < STARTUP_LIMIT;
-        let majority = measure(&store, &procedure, &voters).await;
+        let timeout = if is_starting { STARTUP_ANSWER_TIMEOUT } else { ANSWER_TIMEOUT };
+        let majority = measure(&store, &procedure, &voters, timeout).await;
         if let Some(majority) = majority {
             let system_ms = clock.skew_ms();
             let skew_ms = system_ms.saturating_sub(majority.nearest(system_ms));
@@ -125,13 +128,18 @@ async fn run(store: Store, hosting: Arc<Hosting>, procedure: Arc<ReadSystemClock
     }
 }
 
-async fn measure(store: &Store, procedure: &ReadSystemClock, voters: &[FullNodeId]) -> Option<Offset> {
+async fn measure(
+    store: &Store,
+    procedure: &ReadSystemClock,
+    voters: &[FullNodeId],
+    timeout: Duration,
+) -> Option<Offset> {
     let wall_ms = || store.groups().control().clock().wall_time().unix_ms();
     let read = |voter: &FullNodeId| {
         let voter = *voter;
         async move {
             let sent = wall_ms();
-            let reading = store.call_member(procedure, voter, &(), ANSWER_TIMEOUT).await.ok()?;
+            let reading = store.call_member(procedure, voter, &(), timeout).await.ok()?;
             // All times are rounded down to milliseconds.
             let min_ms = reading.checked_signed_diff(wall_ms() + 1)?;
             Some(Offset { min_ms, max_ms: reading.saturating_add(1).checked_signed_diff(sent)? })
