@@ -112,7 +112,10 @@ async fn uncommitted_change(operator: &mut Operator, cluster: &mut Cluster) -> R
     let others: Vec<_> = cluster.nodes().iter().filter(|node| node.index != leader.index).collect();
     others.iter().try_for_each(|node| node.process.suspend())?;
     let remove = format!("cluster remove {name} {YES}");
-    let mut removal = operator.command(&remove, &[]).spawn()?;
+    // The command would first wait for the suspended members. By then, the leader may no longer accept a change.
+    let request = elastickv_proto::RaftAdminRemoveServerRequest { id: name, previous_index: 0 };
+    let mut admin = leader.client().raft_admin();
+    let removal = tokio::spawn(async move { admin.remove_server(request).await });
     wait::until("the change to be in the leader's log", TIMEOUT, async || {
         ensure!(leader.client().status().await?.pending_conf_change, "the change is not pending");
         Ok(())
@@ -120,7 +123,7 @@ async fn uncommitted_change(operator: &mut Operator, cluster: &mut Cluster) -> R
     .await?;
     operator.expect_error_concurrently("EK-1223", "cluster status", 7)?;
     others.iter().try_for_each(|node| node.process.resume())?;
-    removal.wait()?;
+    drop(removal.await?);
     run_until_successful(operator, &remove).await?;
     cluster.kill(&[learner])?;
     cluster.transfer_leadership(voters[0], TIMEOUT).await
