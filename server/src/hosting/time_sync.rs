@@ -5,6 +5,9 @@
 //! interval*, and a majority is at or before its end. So a minority of wrong clocks cannot move this interval away from
 //! the correct time. The node corrects its wall time only if it is outside of the interval. A slow or missing answer
 //! makes the interval wider, so it does not move a clock that is already synchronized.
+//!
+//! A starting node takes an early time within the interval. Until a measurement shows more, its wall time may lag by the
+//! rest of the interval.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,6 +38,8 @@ const WARNING_SKEW_MS: i64 = 500;
 const MAX_SKEW_MS: i64 = 10_000;
 /// A starting node trusts its own clock if it is at most this far ahead of the time that a majority has reached.
 const TRUSTED_LEAD_MS: i64 = 50;
+/// Even the fastest measurement leaves a small doubt. It is part of the tolerance for early expiry.
+const IGNORED_LAG_MS: i64 = 10;
 
 /// Bounds for how far a clock is ahead of the wall time of this node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,6 +72,11 @@ impl Offset {
     fn first_correction(self) -> Option<i64> {
         (self.width_ms() <= MAX_SKEW_MS)
             .then(|| self.nearest(0).min(self.min_ms.saturating_add(TRUSTED_LEAD_MS)))
+    }
+
+    /// How far the wall time may lag after a correction. A wide interval does not undo what earlier ones have shown.
+    fn lag_after(self, correction_ms: i64, earlier_lag_ms: i64) -> i64 {
+        self.max_ms.min(earlier_lag_ms).saturating_sub(correction_ms).max(0)
     }
 }
 
@@ -104,7 +114,7 @@ pub fn start(hosting: &Arc<Hosting>) {
 
 async fn run(store: Store, hosting: Arc<Hosting>, procedure: Arc<ReadSystemClock>) {
     let clock = store.groups().control().clock();
-    let (mut began, mut has_warned) = (Instant::now(), false);
+    let (mut began, mut has_warned, mut lag_ms) = (Instant::now(), false, i64::MAX);
     loop {
         let voters = voters(&store);
         if voters.is_empty() {
@@ -118,7 +128,14 @@ async fn run(store: Store, hosting: Arc<Hosting>, procedure: Arc<ReadSystemClock
             let skew_ms = system_ms.saturating_sub(majority.nearest(system_ms));
             let correction =
                 if clock.is_synchronized() { Some(majority.nearest(0)) } else { majority.first_correction() };
-            correction.into_iter().for_each(|ms| clock.synchronize(ms));
+            if let Some(ms) = correction {
+                lag_ms =
+                    if SafetyRule::PossibleLag.is_disabled() { 0 } else { majority.lag_after(ms, lag_ms) };
+                clock.synchronize(
+                    ms,
+                    Duration::from_millis((lag_ms - IGNORED_LAG_MS).try_into().unwrap_or(0)),
+                );
+            }
             hosting.set_obstacle(LeadershipObstacle::WrongClock, skew_ms.saturating_abs() > MAX_SKEW_MS);
             log_skew(clock.skew_ms(), &mut has_warned);
         }
@@ -207,5 +224,15 @@ mod tests {
         assert_eq!(correction(&[0, -2_000]), Some(-2_002 + TRUSTED_LEAD_MS));
         assert_eq!(correction(&[0, 2_000]), Some(0));
         assert_eq!(correction(&[0, HOUR]), None);
+    }
+
+    #[test]
+    fn the_possible_lag_only_shrinks() {
+        let lag =
+            |offsets: &[i64], correction, earlier| Some(majority(offsets, 3)?.lag_after(correction, earlier));
+        assert_eq!(lag(&[0, 2_000], 0, i64::MAX), Some(2_002));
+        assert_eq!(lag(&[0, -2_000], -1_952, i64::MAX), Some(1_954));
+        assert_eq!(lag(&[0, 2_000, 2_000], 1_998, 2_002), Some(4));
+        assert_eq!(lag(&[0, HOUR], 0, 4), Some(4));
     }
 }

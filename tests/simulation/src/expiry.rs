@@ -23,14 +23,6 @@ pub struct EarlyExpiry {
     ttl: Duration,
 }
 
-impl EarlyExpiry {
-    /// A known limit (ADR 64): a node that starts while the voters disagree takes the earlier time. The values that it
-    /// then writes can expire early by the lag of that clock.
-    pub fn is_explained_by(&self, lag: Duration) -> bool {
-        self.age + TOLERANCE + lag >= self.ttl
-    }
-}
-
 impl fmt::Display for EarlyExpiry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { key, age, ttl } = self;

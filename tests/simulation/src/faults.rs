@@ -21,7 +21,6 @@ use crate::network::{Host, Link};
 const INTERVAL_MS: RangeInclusive<u64> = 100..=2000;
 const DURATION_MS: RangeInclusive<u64> = 100..=5000;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-const MAX_ACCEPTED_LAG_MS: i64 = 10_000;
 const WALL_OFFSETS_MS: [i64; 5] = [300, 2_000, 8_000, 3_600_000, 365 * 86_400_000];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -53,8 +52,6 @@ impl Fault {
 pub struct InjectedFaults {
     pub counts: BTreeMap<String, u64>,
     pub slow_clocks: Vec<Range<Instant>>,
-    /// The largest lag of a system clock that a starting node would accept.
-    pub accepted_lag: Duration,
 }
 
 /// Begins faults for `duration`, and returns when the last one has ended.
@@ -81,8 +78,7 @@ pub async fn inject(
     }
     let mut injected = InjectedFaults::default();
     for result in running.join_all().await {
-        let (fault, period, lag) = result?;
-        injected.accepted_lag = injected.accepted_lag.max(lag);
+        let (fault, period) = result?;
         *injected.counts.entry(fault.name()).or_default() += 1;
         injected.slow_clocks.extend((fault == Fault::SlowClock).then_some(period));
     }
@@ -98,12 +94,11 @@ struct Injection {
 }
 
 impl Injection {
-    async fn run(mut self) -> Result<(Fault, Range<Instant>, Duration)> {
+    async fn run(mut self) -> Result<(Fault, Range<Instant>)> {
         let cluster = self.cluster.clone();
         let node = cluster.nodes.get(self.victim).context("no such node")?;
         let duration = Duration::from_millis(self.random.random_range(DURATION_MS));
         let began = Instant::now();
-        let mut accepted_lag = Duration::ZERO;
         tracing::info!("{:?} of {} for {duration:?}", self.fault, node.host);
         match self.fault {
             Fault::Crash => self.crash(std::slice::from_ref(node), duration).await?,
@@ -132,9 +127,6 @@ impl Injection {
                 let ms = if self.random.random() { ms } else { -ms };
                 tracing::info!("the clock of {} is wrong by {ms} ms", node.host);
                 node.set_wall_offset(ms);
-                if (-MAX_ACCEPTED_LAG_MS..0).contains(&ms) {
-                    accepted_lag = Duration::from_millis(ms.unsigned_abs());
-                }
                 // A node that starts with a wrong clock has seen no jump.
                 if self.random.random() {
                     self.crash(std::slice::from_ref(node), Duration::ZERO).await?;
@@ -155,7 +147,7 @@ impl Injection {
                 }
             }
         }
-        Ok((self.fault, began..Instant::now(), accepted_lag))
+        Ok((self.fault, began..Instant::now()))
     }
 
     async fn crash(&self, nodes: &[Node], duration: Duration) -> Result<()> {

@@ -164,13 +164,7 @@ async fn exercise(cluster: Arc<Cluster>, plan: Plan, mut random: StdRng) -> Resu
         record.locking.out_of_turn = 0;
     }
     judge(&record, &mut report);
-    for early in expiring.join_all().await.into_iter().flatten() {
-        if early.is_explained_by(injected.accepted_lag) {
-            report.work.add("early expiries after a start with a lagging clock", 1);
-        } else {
-            report.problems.push(early.to_string());
-        }
-    }
+    report.problems.extend(expiring.join_all().await.iter().flatten().map(ToString::to_string));
     let pairs: Vec<_> = writing_pairs.join_all().await.into_iter().flatten().collect();
     report.work.add("operations", pairs.len() as u64);
     report

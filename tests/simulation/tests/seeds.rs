@@ -82,6 +82,12 @@ fn control_a_node_that_trusts_its_fast_clock_expires_values_early() -> Result<()
 
 #[test]
 #[ignore = "second tier: slow"]
+fn control_a_node_that_ignores_its_possible_lag_writes_values_that_expire_early() -> Result<()> {
+    control("possible-lag", "wrong-clock,crash,crash-of-all", &["early expiry"])
+}
+
+#[test]
+#[ignore = "second tier: slow"]
 fn control_a_deposed_leader_with_a_lease_aborts_half_of_a_transaction() -> Result<()> {
     control("status-without-lease", "slow-clock,crash", &["half of a transaction", "wrong total"])
 }

@@ -48,6 +48,10 @@ impl<'t> Context<'t> {
         self.storage.rows.now_ms()
     }
 
+    pub fn ttl_start_ms(&self) -> u64 {
+        self.storage.rows.ttl_start_ms()
+    }
+
     /// Runs a command. If it returns an error, its writes are undone.
     pub fn run(&self, words: &[Bytes]) -> Result<Reply> {
         let (command, mut args) = Command::find(words)?;

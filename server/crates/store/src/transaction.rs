@@ -106,6 +106,7 @@ struct RecordedReads {
 pub struct Transaction {
     view: Snapshot,
     now_ms: u64,
+    ttl_start_ms: u64,
     limits: Limits,
     /// If false, the transaction does not record the keys that it reads.
     may_commit: bool,
@@ -120,6 +121,7 @@ pub struct PendingTransaction {
     source: Source,
     /// If the ceiling cannot be raised, the snapshot is older than this time. A TTL must not start in the past then.
     wall_time: Timestamp,
+    latest_wall_time: Timestamp,
     limits: Limits,
     pub(crate) meter: Meter,
 }
@@ -146,6 +148,7 @@ impl PendingTransaction {
         Ok(Transaction {
             view,
             now_ms,
+            ttl_start_ms: now_ms.max(self.latest_wall_time.unix_ms()),
             limits,
             may_commit: true,
             layers,
@@ -171,7 +174,8 @@ impl Store {
             // Before this, the clock may not be synchronized.
             coordinator.wait_for_leadership().await?;
         }
-        let wall_time = coordinator.clock().wall_time();
+        let (wall_time, latest_wall_time) =
+            (coordinator.clock().wall_time(), coordinator.clock().latest_wall_time());
         let cluster = |at| Source::Cluster(self.clone(), at);
         let source = match freshness {
             Freshness::Stale if self.is_distributed() => cluster(coordinator.clock().now()),
@@ -183,7 +187,7 @@ impl Store {
             Freshness::Settled => Source::Local(coordinator.settled_read_point().await?),
         };
         let meter = Meter::new(&self.memory().new_account());
-        Ok(PendingTransaction { source, wall_time, limits: *coordinator.limits(), meter })
+        Ok(PendingTransaction { source, wall_time, latest_wall_time, limits: *coordinator.limits(), meter })
     }
 
     /// Commits a transaction, and waits until a majority has stored it. A transaction without writes needs no commit.
@@ -217,6 +221,11 @@ impl Transaction {
     /// The leader's time at the start of the transaction, in Unix milliseconds.
     pub fn now_ms(&self) -> u64 {
         self.now_ms
+    }
+
+    /// The time from which a time to live counts. It is after [`Self::now_ms`] if the clock of this node may lag.
+    pub fn ttl_start_ms(&self) -> u64 {
+        self.ttl_start_ms
     }
 
     /// The timestamp of the snapshot.

@@ -56,6 +56,8 @@ pub enum SafetyRule {
     ShortCeiling,
     /// Every node uses the time of the majority, and hands over its leaderships if its own clock is far from that time.
     MajorityClock,
+    /// If the wall time of a node may lag, new times to live are longer by that lag.
+    PossibleLag,
     /// A coordinator's group reports a transaction as aborted only after a majority has confirmed its leader.
     StatusWithoutLease,
     /// A node accepts Raft messages only from members.

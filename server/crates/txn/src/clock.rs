@@ -43,6 +43,8 @@ struct ClockState {
     lead: Lead,
     /// The wall time at `started`.
     unix_at_start: Duration,
+    /// How far the correct time may be ahead of wall time.
+    possible_lag: Duration,
 }
 
 /// How far the hybrid clock was ahead of wall time (`by`), and when this was measured (`since`).
@@ -97,7 +99,12 @@ impl HybridClock {
         Self(Arc::new(ClockInner {
             started,
             clock,
-            state: Mutex::new(ClockState { last: Timestamp::ZERO, lead, unix_at_start }),
+            state: Mutex::new(ClockState {
+                last: Timestamp::ZERO,
+                lead,
+                unix_at_start,
+                possible_lag: Duration::ZERO,
+            }),
             is_synchronized: watch::Sender::new(true),
             follows_wall_clock,
         }))
@@ -118,8 +125,9 @@ impl HybridClock {
     }
 
     /// Adds a correction to the wall time. Timestamps keep increasing, even if the correction is negative.
-    pub fn synchronize(&self, correction_ms: i64) {
+    pub fn synchronize(&self, correction_ms: i64, possible_lag: Duration) {
         let mut state = self.0.state.lock();
+        state.possible_lag = possible_lag;
         if correction_ms != 0 {
             let by = Duration::from_millis(correction_ms.unsigned_abs());
             let start = state.unix_at_start;
@@ -171,6 +179,12 @@ impl HybridClock {
     /// The wall time. Raising the hybrid clock does not affect it.
     pub fn wall_time(&self) -> Timestamp {
         Timestamp::from_unix_ms(millis(self.wall(&self.0.state.lock(), self.0.clock.now())))
+    }
+
+    /// The latest time that may be correct. A time to live starts no earlier, so a later correction cannot shorten it.
+    pub fn latest_wall_time(&self) -> Timestamp {
+        let state = self.0.state.lock();
+        Timestamp::from_unix_ms(millis(self.wall(&state, self.0.clock.now()) + state.possible_lag))
     }
 
     /// Moves the clock forward to at least `to`. All timestamps assigned later are above `to`.

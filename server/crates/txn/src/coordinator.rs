@@ -215,7 +215,8 @@ impl Coordinator {
 
     /// The expiry time of a value that is written now, based on the leader's clock.
     pub fn expire_at(&self, ttl: Duration) -> u64 {
-        expiry::expire_at(self.oracle.clock().now(), ttl)
+        let clock = self.oracle.clock();
+        expiry::expire_at(clock.now().max(clock.latest_wall_time()), ttl)
     }
 
     /// Returns a timestamp for repeatable reads. All up-to-date replicas return the same data for this timestamp. The

@@ -49,7 +49,7 @@ fn a_wrong_system_clock_leaves_no_trace_after_the_first_synchronization() {
     let clock = HybridClock::unsynchronized(ManualClock::at_unix_ms(START + 3_600_000));
     clock.now();
     clock.advance_to(ms(START + 100));
-    clock.synchronize(-3_600_000);
+    clock.synchronize(-3_600_000, Duration::ZERO);
     assert_eq!((clock.wall_time(), clock.now(), clock.skew_ms()), (ms(START), ms(START + 100), 3_600_000));
 }
 
@@ -57,7 +57,7 @@ fn a_wrong_system_clock_leaves_no_trace_after_the_first_synchronization() {
 fn after_a_negative_correction_the_clock_continues_at_half_speed() {
     let (manual, clock) = clocks();
     next_timestamp(&clock);
-    clock.synchronize(-1_000);
+    clock.synchronize(-1_000, Duration::ZERO);
     manual.advance(Duration::from_millis(100));
     assert_eq!((clock.wall_time(), clock.now()), (ms(START - 900), ms(START + 50)));
 }

@@ -37,7 +37,7 @@ fn restore(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
         Err(_) => return Err(CommandError::fixed("ERR Invalid TTL value, must be >= 0")),
         Ok(0) => None,
         Ok(time) if options.is_absolute => Some(time),
-        Ok(ttl) => Some(context.now_ms().saturating_add(ttl).min(i64::MAX as u64)),
+        Ok(ttl) => Some(context.ttl_start_ms().saturating_add(ttl).min(i64::MAX as u64)),
     };
     let value = Value::from_payload(payload)?;
     db.delete(key)?;

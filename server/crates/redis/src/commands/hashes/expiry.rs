@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::hash::{Hash, HashWriter};
 use crate::args::Args;
+use crate::commands::keys::{TimeFormat, invalid_expire_time};
 use crate::context::Context;
 use crate::error::{CommandError, Result};
 use crate::reply::Reply;
@@ -19,47 +20,14 @@ const CONDITION_FAILED: i64 = 0;
 const CHANGED: i64 = 1;
 const REMOVED: i64 = 2;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum TimeFormat {
-    Seconds,
-    Millis,
-    UnixSeconds,
-    UnixMillis,
-}
-
-impl TimeFormat {
-    const KEYWORDS: &[(&str, Self)] = &[
-        ("ex", Self::Seconds),
-        ("px", Self::Millis),
-        ("exat", Self::UnixSeconds),
-        ("pxat", Self::UnixMillis),
-    ];
-
-    /// The Unix time that the number zero stands for, and the length of one unit. Both are in milliseconds.
-    fn origin_and_unit(self, now_ms: u64) -> (u64, u64) {
-        match self {
-            Self::Seconds => (now_ms, 1000),
-            Self::Millis => (now_ms, 1),
-            Self::UnixSeconds => (0, 1000),
-            Self::UnixMillis => (0, 1),
-        }
+/// Returns Unix time in milliseconds.
+fn parse_time(context: &Context<'_>, args: &mut Args<'_>, format: TimeFormat) -> Result<u64> {
+    let time = args.integer()?;
+    if time < 0 {
+        return Err(CommandError::fixed("ERR invalid expire time, must be >= 0"));
     }
-
-    /// Returns Unix time in milliseconds.
-    fn parse(self, args: &mut Args<'_>, now_ms: u64) -> Result<u64> {
-        let negative = CommandError::fixed("ERR invalid expire time, must be >= 0");
-        let (number, (origin, unit)) =
-            (u64::try_from(args.integer()?).or(Err(negative))?, self.origin_and_unit(now_ms));
-        match number.saturating_mul(unit).saturating_add(origin) {
-            time @ ..=MAX_EXPIRY_MS => Ok(time),
-            _ => Err(CommandError::new(format!("ERR invalid expire time in '{}' command", args.name))),
-        }
-    }
-
-    fn format(self, time: u64, now_ms: u64) -> u64 {
-        let (origin, unit) = self.origin_and_unit(now_ms);
-        time.saturating_sub(origin).div_ceil(unit)
-    }
+    let unix_ms = format.to_unix_ms(time, context).map(i64::unsigned_abs);
+    unix_ms.filter(|ms| *ms <= MAX_EXPIRY_MS).ok_or_else(|| invalid_expire_time(args.name))
 }
 
 /// Decides whether the second expiry time may replace the first one. `None` is later than any time.
@@ -80,9 +48,9 @@ enum ExpiryChange {
 
 impl ExpiryChange {
     /// Parses a time option such as `EX 10`, or the keyword in `other`.
-    fn parse(args: &mut Args<'_>, other: (&str, Self), now_ms: u64) -> Result<Option<Self>> {
+    fn parse(context: &Context<'_>, args: &mut Args<'_>, other: (&str, Self)) -> Result<Option<Self>> {
         match args.one_of(TimeFormat::KEYWORDS) {
-            Some(format) => Ok(Some(Self::Set(Some(format.parse(args, now_ms)?)))),
+            Some(format) => Ok(Some(Self::Set(Some(parse_time(context, args, format)?)))),
             None => Ok(args.one_of(&[other])),
         }
     }
@@ -111,7 +79,7 @@ fn parse_fields<'a, const N: usize>(
 }
 
 pub fn expire(context: &Context<'_>, args: &mut Args<'_>, format: TimeFormat) -> Result<Reply> {
-    let (hash, time) = (Hash::open(context, args.bytes()?)?, format.parse(args, context.now_ms())?);
+    let (hash, time) = (Hash::open(context, args.bytes()?)?, parse_time(context, args, format)?);
     let condition = args.one_of(CONDITIONS).unwrap_or(|_, _| true);
     let names = parse_fields(args, "ERR Parameter `numFields` should be greater than 0")?;
     let expire_field = |hash: &HashWriter<'_>, name: &Bytes| match hash.get(name)? {
@@ -140,13 +108,13 @@ pub fn show_expiry(context: &Context<'_>, args: &mut Args<'_>, format: TimeForma
     Reply::try_array(names.iter().map(|name| match hash.get(name)?.map(|field| field.expire_at) {
         None => Ok(Reply::Integer(NO_FIELD)),
         Some(None) => Ok(Reply::Integer(NO_EXPIRY)),
-        Some(Some(time)) => Ok(format.format(time, context.now_ms()).into()),
+        Some(Some(time)) => Ok(format.express_rounded_up(time, context).into()),
     }))
 }
 
 pub fn hgetex(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let hash = Hash::open(context, args.bytes()?)?;
-    let change = ExpiryChange::parse(args, ("persist", ExpiryChange::Set(None)), context.now_ms())?;
+    let change = ExpiryChange::parse(context, args, ("persist", ExpiryChange::Set(None)))?;
     let names = parse_names(args)?;
     let read_field = |hash: &HashWriter<'_>, name: &Bytes| {
         let Some(field) = hash.get(name)? else { return Ok(None) };
@@ -164,7 +132,7 @@ pub fn hsetex(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     const EXISTENCE: &[(&str, bool)] = &[("fnx", false), ("fxx", true)];
     let hash = Hash::open(context, args.bytes()?)?;
     let must_exist = args.one_of(EXISTENCE);
-    let change = ExpiryChange::parse(args, ("keepttl", ExpiryChange::Keep), context.now_ms())?;
+    let change = ExpiryChange::parse(context, args, ("keepttl", ExpiryChange::Keep))?;
     // The two options may come in either order.
     let must_exist = must_exist.or_else(|| args.one_of(EXISTENCE));
     let pairs = parse_fields(args, BAD_FIELD_COUNT)?;

@@ -5,9 +5,10 @@ mod hash;
 
 use bytes::Bytes;
 
-use self::expiry::{TimeFormat, expire, show_expiry};
+use self::expiry::{expire, show_expiry};
 use self::hash::{Field, Hash};
 use super::Command;
+use super::keys::TimeFormat;
 use super::sampling::SampleSize;
 use super::scan::{ScanOptions, scan_reply, scan_tree};
 use crate::args::Args;
@@ -51,25 +52,25 @@ pub const COMMANDS: &[Command] = &[
     Command::write(
         "hpexpire",
         -6,
-        |c, a| expire(c, a, TimeFormat::Millis),
+        |c, a| expire(c, a, TimeFormat::Milliseconds),
         "Expire fields after a number of milliseconds",
     ),
     Command::write(
         "hpexpireat",
         -6,
-        |c, a| expire(c, a, TimeFormat::UnixMillis),
+        |c, a| expire(c, a, TimeFormat::UnixMilliseconds),
         "Expire fields at a Unix time in milliseconds",
     ),
     Command::read(
         "hpexpiretime",
         -5,
-        |c, a| show_expiry(c, a, TimeFormat::UnixMillis),
+        |c, a| show_expiry(c, a, TimeFormat::UnixMilliseconds),
         "Get the expiry times of fields in milliseconds",
     ),
     Command::read(
         "hpttl",
         -5,
-        |c, a| show_expiry(c, a, TimeFormat::Millis),
+        |c, a| show_expiry(c, a, TimeFormat::Milliseconds),
         "Get the milliseconds until fields expire",
     ),
     Command::read("hrandfield", -2, hrandfield, "Get random fields"),

@@ -16,16 +16,30 @@ pub enum TimeFormat {
 }
 
 impl TimeFormat {
+    pub const KEYWORDS: &[(&str, Self)] = &[
+        ("ex", Self::Seconds),
+        ("px", Self::Milliseconds),
+        ("exat", Self::UnixSeconds),
+        ("pxat", Self::UnixMilliseconds),
+    ];
+
     /// Returns `None` after an overflow.
-    pub fn to_unix_ms(self, time: i64, now_ms: u64) -> Option<i64> {
-        let (origin_ms, unit_ms) = self.origin_and_unit(now_ms);
+    pub fn to_unix_ms(self, time: i64, context: &Context<'_>) -> Option<i64> {
+        // A time to live of zero must end at once.
+        let (origin_ms, unit_ms) =
+            self.origin_and_unit(if time > 0 { context.ttl_start_ms() } else { context.now_ms() });
         time.checked_mul(unit_ms.into())?.checked_add_unsigned(origin_ms)
     }
 
     /// Rounds to the nearest unit.
-    fn express(self, unix_ms: u64, now_ms: u64) -> u64 {
-        let (origin_ms, unit_ms) = self.origin_and_unit(now_ms);
+    fn express(self, unix_ms: u64, context: &Context<'_>) -> u64 {
+        let (origin_ms, unit_ms) = self.origin_and_unit(context.ttl_start_ms());
         unix_ms.saturating_sub(origin_ms).saturating_add(u64::from(unit_ms / 2)) / u64::from(unit_ms)
+    }
+
+    pub fn express_rounded_up(self, unix_ms: u64, context: &Context<'_>) -> u64 {
+        let (origin_ms, unit_ms) = self.origin_and_unit(context.ttl_start_ms());
+        unix_ms.saturating_sub(origin_ms).div_ceil(unit_ms.into())
     }
 
     fn origin_and_unit(self, now_ms: u64) -> (u64, u32) {
@@ -83,8 +97,7 @@ impl ExpiryConditions {
 pub fn expire(context: &Context<'_>, args: &mut Args<'_>, format: TimeFormat) -> Result<Reply> {
     let (db, key, time) = (context.db(), args.bytes()?, args.integer()?);
     let conditions = ExpiryConditions::parse(args)?;
-    let expire_at =
-        format.to_unix_ms(time, context.now_ms()).ok_or_else(|| invalid_expire_time(args.name))?;
+    let expire_at = format.to_unix_ms(time, context).ok_or_else(|| invalid_expire_time(args.name))?;
     let expire_at = u64::try_from(expire_at).unwrap_or(0);
     let is_allowed = db.info(key)?.is_some_and(|info| conditions.allow(info.expire_at, expire_at));
     if is_allowed {
@@ -106,6 +119,6 @@ pub fn ttl(context: &Context<'_>, args: &mut Args<'_>, format: TimeFormat) -> Re
     Ok(match context.db().info(args.bytes()?)?.map(|info| info.expire_at) {
         None => Reply::Integer(-2),
         Some(None) => Reply::Integer(-1),
-        Some(Some(expire_at)) => format.express(expire_at, context.now_ms()).into(),
+        Some(Some(expire_at)) => format.express(expire_at, context).into(),
     })
 }

@@ -10,13 +10,6 @@ use crate::error::{NOT_AN_INTEGER, Result, SYNTAX};
 use crate::number::parse_integer;
 use crate::reply::Reply;
 
-const TIME_OPTIONS: &[(&str, TimeFormat)] = &[
-    ("ex", TimeFormat::Seconds),
-    ("px", TimeFormat::Milliseconds),
-    ("exat", TimeFormat::UnixSeconds),
-    ("pxat", TimeFormat::UnixMilliseconds),
-];
-
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ExpiryOption {
     Time(TimeFormat),
@@ -34,7 +27,8 @@ struct Expiry<'a> {
 impl<'a> Expiry<'a> {
     /// Parses a time option such as `EX 10`, or the keyword in `other`.
     fn parse(&mut self, args: &mut Args<'a>, other: (&str, ExpiryOption)) -> Result<()> {
-        let option = args.one_of(TIME_OPTIONS).map(ExpiryOption::Time).or_else(|| args.one_of(&[other]));
+        let option =
+            args.one_of(TimeFormat::KEYWORDS).map(ExpiryOption::Time).or_else(|| args.one_of(&[other]));
         if let Some(ExpiryOption::Time(_)) = option {
             self.time = Some(args.bytes()?);
         }
@@ -55,7 +49,7 @@ fn choose<T: Copy + PartialEq>(chosen: &mut Option<T>, option: T) -> Result<()> 
 }
 
 fn expire_at(context: &Context<'_>, command: &str, format: TimeFormat, time: i64) -> Result<u64> {
-    let expire_at = format.to_unix_ms(time, context.now_ms()).filter(|_| time > 0);
+    let expire_at = format.to_unix_ms(time, context).filter(|_| time > 0);
     expire_at.map(i64::unsigned_abs).ok_or_else(|| invalid_expire_time(command))
 }
 
