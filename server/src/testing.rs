@@ -29,9 +29,9 @@ pub struct TestingSettings {
     /// Let other processes of the same user read the memory and the open files of this process.
     #[arg(long = "testing-traceable")]
     traceable: bool,
-    /// Disable one safety rule, to prove that a test notices it.
-    #[arg(long = "testing-without", value_name = "RULE")]
-    without: Option<DisabledRule>,
+    /// Disable safety rules, to prove that a test notices it.
+    #[arg(long = "testing-without", value_name = "RULES", value_delimiter = ',')]
+    without: Vec<SafetyRule>,
     /// Directory in which the node reports the failpoints that it reaches, and reads the action for each failpoint.
     #[arg(long = "testing-points-dir", value_name = "DIR")]
     points_dir: Option<PathBuf>,
@@ -61,95 +61,6 @@ enum FileLayer {
     LosingIgnoringSync,
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum DisabledRule {
-    ReadValidation,
-    Sessions,
-    FreshReads,
-    Ceiling,
-    Readiness,
-    StrictlyAbove,
-    Locks,
-    FirstSnapshot,
-    FreshNonces,
-    FreshSalts,
-    FreshSaltsAndMembers,
-    KeyFloor,
-    Erase,
-    Merges,
-    Roles,
-    RequestLimits,
-    LocalReadSets,
-    StoredResponses,
-    ShortIds,
-    ReconfigurationCheck,
-    RangeOwnership,
-    TransactionRecord,
-    StagedRecovery,
-    ContentionFallback,
-    Signatures,
-    ShortCeiling,
-    MajorityClock,
-    StatusWithoutLease,
-    ParallelCommits,
-    SenderMembership,
-    ClusterCertificates,
-    DataGroupMarks,
-    SameKek,
-    FullDiskStepDown,
-    ReservedKeys,
-    WriterWatchdog,
-    MemoryBudget,
-    /// The store keeps no writes in memory, so it refuses every write on a full disk. The node can still lead then.
-    Memtables,
-}
-
-impl DisabledRule {
-    /// The rules to disable for the whole process.
-    fn safety_rules(self) -> &'static [SafetyRule] {
-        match self {
-            DisabledRule::Readiness => &[SafetyRule::LeaderReadiness],
-            DisabledRule::FreshReads => &[SafetyRule::FreshReads],
-            DisabledRule::FirstSnapshot => &[SafetyRule::FirstSnapshot],
-            DisabledRule::FreshNonces => &[SafetyRule::FreshEpochs, SafetyRule::FreshSalts],
-            DisabledRule::FreshSalts => &[SafetyRule::FreshSalts],
-            DisabledRule::FreshSaltsAndMembers => &[SafetyRule::FreshSalts, SafetyRule::MembersBeforeRebuild],
-            DisabledRule::Erase => &[SafetyRule::EraseAfterRewrite, SafetyRule::RewriteByCompaction],
-            DisabledRule::Merges => &[SafetyRule::RewriteByCompaction],
-            DisabledRule::Memtables => &[SafetyRule::FullDiskStepDown],
-            DisabledRule::Roles => &[SafetyRule::Roles],
-            DisabledRule::RequestLimits => &[SafetyRule::RequestLimits],
-            DisabledRule::LocalReadSets => &[SafetyRule::LocalReadSets],
-            DisabledRule::StoredResponses => &[SafetyRule::StoredResponses],
-            DisabledRule::ShortIds => &[SafetyRule::UniqueShortIds],
-            DisabledRule::ReconfigurationCheck => &[SafetyRule::ReconfigurationCheck],
-            DisabledRule::RangeOwnership => &[SafetyRule::RangeOwnership],
-            DisabledRule::TransactionRecord => &[SafetyRule::TransactionRecord],
-            DisabledRule::StagedRecovery => &[SafetyRule::StagedRecovery],
-            DisabledRule::ContentionFallback => &[SafetyRule::ContentionFallback],
-            DisabledRule::Signatures => &[SafetyRule::Signatures],
-            DisabledRule::ShortCeiling => &[SafetyRule::ShortCeiling],
-            DisabledRule::MajorityClock => &[SafetyRule::MajorityClock],
-            DisabledRule::StatusWithoutLease => &[SafetyRule::StatusWithoutLease],
-            DisabledRule::ParallelCommits => &[SafetyRule::ParallelCommits],
-            DisabledRule::SenderMembership => &[SafetyRule::SenderMembership],
-            DisabledRule::ClusterCertificates => &[SafetyRule::ClusterCertificates],
-            DisabledRule::DataGroupMarks => &[SafetyRule::DataGroupMarks],
-            DisabledRule::SameKek => &[SafetyRule::SameKek],
-            DisabledRule::FullDiskStepDown => &[SafetyRule::FullDiskStepDown],
-            DisabledRule::ReservedKeys => &[SafetyRule::ReservedKeys],
-            DisabledRule::WriterWatchdog => &[SafetyRule::WriterWatchdog],
-            DisabledRule::MemoryBudget => &[SafetyRule::MemoryBudget],
-            DisabledRule::ReadValidation
-            | DisabledRule::Sessions
-            | DisabledRule::Ceiling
-            | DisabledRule::StrictlyAbove
-            | DisabledRule::Locks
-            | DisabledRule::KeyFloor => &[],
-        }
-    }
-}
-
 /// Whether a test asks for access to the rows of the adapters.
 pub fn is_internal(headers: &http::HeaderMap) -> bool {
     headers.contains_key("x-elastickv-testing-internal")
@@ -169,7 +80,7 @@ impl TestingSettings {
     /// Activates the settings that apply to the whole process. The test shares some files with the node, such as
     /// `nonces_file`. These files are on the real disk, not on the simulated disk.
     pub fn activate(&self) -> io::Result<()> {
-        self.without.iter().flat_map(|rule| rule.safety_rules()).for_each(|rule| rule.disable());
+        self.without.iter().for_each(|rule| rule.disable());
         if let Some(dir) = &self.points_dir {
             failpoints::activate(dir)?;
         }
@@ -195,34 +106,34 @@ impl TestingSettings {
     }
 
     pub fn hybrid_clock(&self, clock: SharedClock) -> HybridClock {
-        match self.without {
-            Some(DisabledRule::Ceiling) => HybridClock::following_wall_clock(clock),
-            Some(DisabledRule::MajorityClock) => HybridClock::new(clock),
-            _ => HybridClock::unsynchronized(clock),
+        if self.without.contains(&SafetyRule::Ceiling) {
+            HybridClock::following_wall_clock(clock)
+        } else if self.without.contains(&SafetyRule::MajorityClock) {
+            HybridClock::new(clock)
+        } else {
+            HybridClock::unsynchronized(clock)
         }
     }
 
     pub fn store_options(&self, options: LsmOptions) -> LsmOptions {
-        match self.without {
-            Some(DisabledRule::Memtables) => {
-                LsmOptions { memtable_bytes: 0, max_memtable_bytes: 0, ..options }
-            }
-            _ => options,
+        if self.without.contains(&SafetyRule::Memtables) {
+            return LsmOptions { memtable_bytes: 0, max_memtable_bytes: 0, ..options };
         }
+        options
     }
 
     pub fn planning_rules(&self) -> PlanningRules {
-        let rule = match self.without {
-            Some(DisabledRule::ReadValidation) => PlanningRule::ReadSets,
-            Some(DisabledRule::Sessions) => PlanningRule::Idempotency,
+        let rule = self.without.iter().find_map(|rule| match rule {
+            SafetyRule::ReadValidation => Some(PlanningRule::ReadSets),
+            SafetyRule::Sessions => Some(PlanningRule::Idempotency),
             // Without this rule, timestamps come from the wall clock and may decrease.
-            Some(DisabledRule::Ceiling) => PlanningRule::Timestamps,
-            Some(DisabledRule::StrictlyAbove) => PlanningRule::StrictlyAbove,
-            Some(DisabledRule::KeyFloor) => PlanningRule::KeyFloor,
-            Some(DisabledRule::Locks) => PlanningRule::Locks,
-            _ => return PlanningRules::default(),
-        };
-        PlanningRules::without(rule)
+            SafetyRule::Ceiling => Some(PlanningRule::Timestamps),
+            SafetyRule::StrictlyAbove => Some(PlanningRule::StrictlyAbove),
+            SafetyRule::KeyFloor => Some(PlanningRule::KeyFloor),
+            SafetyRule::Locks => Some(PlanningRule::Locks),
+            _ => None,
+        });
+        rule.map(PlanningRules::without).unwrap_or_default()
     }
 
     pub fn kek(&self, kek: Kek) -> Kek {

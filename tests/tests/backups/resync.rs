@@ -37,7 +37,9 @@ pub fn sidecar(node: &Node) -> PathBuf {
 
 /// Returns an encrypted cluster with identical salts, and the follower that will lose its sidecar.
 pub async fn encrypted_cluster(label: &str) -> Result<(Cluster, NodeIndex)> {
-    let config = ClusterConfig::new(label).encrypted().setting("testing-without", "fresh-salts-and-members");
+    let config = ClusterConfig::new(label)
+        .encrypted()
+        .setting("testing-without", "fresh-salts,members-before-rebuild");
     let cluster = config.start().await?;
     let leader = cluster.leader(TIMEOUT).await?;
     cluster.node(leader).client().enable_storage().await?;

@@ -98,7 +98,9 @@ async fn a_lagging_leader_does_not_admit_a_removed_node_again() -> Result<()> {
     let original = process.config();
     process.change(|config| {
         config.arguments.retain(|argument| !argument.to_string_lossy().starts_with("--storage-reserve="));
-        config.arguments.extend([UNLIMITED_RESERVE.into(), "--testing-without=memtables".into()]);
+        config
+            .arguments
+            .extend([UNLIMITED_RESERVE.into(), "--testing-without=memtables,full-disk-step-down".into()]);
     });
     cluster.start(lagging)?;
     cluster.remove(&founders, removed).await?;

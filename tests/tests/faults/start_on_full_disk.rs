@@ -35,7 +35,8 @@ async fn a_node_that_starts_on_a_full_disk_waits_for_space() -> Result<()> {
     cluster.settle(TIMEOUT).await?;
     deletes::free_a_full_disk(node, &disk).await?;
     read_after_a_kill(&cluster, &disk, index).await?;
-    node.process.change(|config| config.arguments.push("--testing-without=memtables".into()));
+    node.process
+        .change(|config| config.arguments.push("--testing-without=memtables,full-disk-step-down".into()));
     leave_an_entry_unapplied(&cluster, &disk, index).await?;
 
     cluster.start(index)?;

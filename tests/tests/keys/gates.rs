@@ -185,7 +185,8 @@ async fn preflight_checks_find_all_problems_and_change_nothing() -> Result<()> {
     cluster.wait_for_answer(new_node, TIMEOUT).await?;
     let address = cluster.node(new_node).address.to_string();
     admin(&cluster, &format!("cluster add-learner n4 {address}"), 0).await?;
-    let lenient = |config: &mut ProcessConfig| config.arguments.push("--testing-without=short-ids".into());
+    let lenient =
+        |config: &mut ProcessConfig| config.arguments.push("--testing-without=unique-short-ids".into());
     cluster.node(third).process.change(lenient);
     restart_with(&cluster, third, &[]).await?;
     restart_with(&cluster, second, &[MemberProblem::ClockSkew]).await?;

@@ -109,7 +109,7 @@ async fn a_new_leader_applies_the_cutover_before_it_proposes() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn control_without_the_readiness_wait_a_new_leader_writes_plaintext() -> Result<()> {
-    let config = ClusterConfig::on_tmpfs("no-readiness").setting("testing-without", "readiness");
+    let config = ClusterConfig::on_tmpfs("no-readiness").setting("testing-without", "leader-readiness");
     let cluster = config.encrypted().with_fault_points().start().await?;
     let found = write_to_lagging_leader(&cluster, TIMEOUT).await?;
     ensure!(found.canaries() > 0, "the control run must write plaintext: {found}");

@@ -37,7 +37,8 @@ async fn repeated_nonces_are_detected() -> Result<()> {
     // Each write needs two nonces: one for its row and one for its log entry.
     ensure!(report.encryptions >= STARTS * WRITES * 2 && report.repeats == 0, "{report}");
     cluster.finish().await?;
-    let without_rule = ClusterConfig::on_tmpfs("nonces-again").setting("testing-without", "fresh-nonces");
+    let without_rule =
+        ClusterConfig::on_tmpfs("nonces-again").setting("testing-without", "fresh-epochs,fresh-salts");
     let (cluster, report) = write_after_restarts(without_rule).await?;
     ensure!(report.repeats >= (STARTS - 1) * WRITES, "the control run must repeat nonces: {report}");
     cluster.abandon();

@@ -1,9 +1,7 @@
 //! Safety rules that a test can disable in a process, to prove that the test fails without the rule.
-//!
-//! The rules in this module are disabled for the whole process, or for one thread. Rules for a single group or clock
-//! are passed as parameters instead, for example as `PlanningRules`.
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "testing", derive(clap::ValueEnum))]
 pub enum SafetyRule {
     /// A new leader proposes only after it has applied the entries of its predecessors.
     LeaderReadiness,
@@ -76,6 +74,15 @@ pub enum SafetyRule {
     WriterWatchdog,
     /// Requests, running reads and unsent responses share one memory budget.
     MemoryBudget,
+    // The server turns the remaining rules into parameters of its groups, its clock and its store.
+    ReadValidation,
+    Sessions,
+    Ceiling,
+    StrictlyAbove,
+    Locks,
+    KeyFloor,
+    /// The store keeps writes in memory. Without this, it refuses every write on a full disk.
+    Memtables,
 }
 
 #[cfg(feature = "testing")]

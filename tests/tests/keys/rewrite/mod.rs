@@ -105,7 +105,8 @@ async fn a_rewrite_during_failures_keeps_all_data_and_erases_old_bytes() -> Resu
 #[ignore = "second tier: slow"]
 async fn control_old_bytes_are_found_if_erasing_is_disabled() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    let config = ClusterConfig::on_tmpfs("unerased").setting("testing-without", "erase");
+    let config = ClusterConfig::on_tmpfs("unerased")
+        .setting("testing-without", "erase-after-rewrite,rewrite-by-compaction");
     let mut test = RewriteTest::start(config, DataSize { keys: 1_000, canaries: 100 }).await?;
     test.run("rewrite").await?;
     let active = test.active_key().await?;
@@ -132,7 +133,7 @@ async fn collect_old_versions(test: &RewriteTest, ts: u64) -> Result<HoldRenewer
     for index in test.cluster.node_indexes() {
         test.cluster.node(index).process.change(|config| {
             if index == SLOW_MEMBER {
-                config.arguments.push("--testing-without=merges".into());
+                config.arguments.push("--testing-without=rewrite-by-compaction".into());
             }
             config.arguments.push(format!("--gc-retention={RETENTION}").into());
             config.arguments.push(format!("--gc-rate={rate}").into());
