@@ -1,16 +1,16 @@
-//! Tells the binary which commit it was built from.
+//! Adds the git commit to the binary.
 
 use std::process::Command;
 
 fn main() {
     println!("cargo:rerun-if-env-changed=ELASTICKV_BUILD_SHA");
-    // Grows with every commit and checkout, also where HEAD goes on naming the same branch.
+    // Git's reflog changes with every commit and checkout, even if HEAD keeps naming the same branch.
     if let Some(log) = git(&["rev-parse", "--git-path", "logs/HEAD"]) {
         println!("cargo:rerun-if-changed={log}");
     }
-    let given = std::env::var("ELASTICKV_BUILD_SHA").ok();
-    let asked = || git(&["rev-parse", "--short=12", "HEAD"]);
-    let sha = given.or_else(asked).unwrap_or_else(|| "unknown".to_owned());
+    let from_env = std::env::var("ELASTICKV_BUILD_SHA").ok();
+    let from_git = || git(&["rev-parse", "--short=12", "HEAD"]);
+    let sha = from_env.or_else(from_git).unwrap_or_else(|| "unknown".to_owned());
     println!("cargo:rustc-env=ELASTICKV_BUILD_SHA={sha}");
 }
 

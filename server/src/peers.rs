@@ -129,7 +129,7 @@ impl Peers {
             match client.register_writers(request).await {
                 Err(status) if reason(&status).as_deref() == Some("ForeignStore") => {
                     let (reason, message) = ("ForeignStore".to_owned(), status.message().to_owned());
-                    let rejected = v1::WritersRejected { reason, message, ..v1::WritersRejected::default() };
+                    let rejected = v1::WritersRejected { reason, message };
                     let result = Some(RegistrationAnswer::Rejected(rejected));
                     Ok(Response::new(v1::RegisterWritersResponse { result }))
                 }

@@ -135,13 +135,12 @@ fn key_index_from_wire(message: &v1::KeyIndex) -> Option<(KeyId, LogIndex)> {
 }
 
 fn probe_from_wire(probe: &v1::KekProbeResult) -> KekProbeResult {
-    let cause = || probe.reason.clone().unwrap_or_default().message;
     match probe.outcome() {
         ProbeOutcome::Unspecified | ProbeOutcome::Mismatch => KekProbeResult::Mismatch,
         ProbeOutcome::Unwrapped => KekProbeResult::Unwrapped,
         ProbeOutcome::UnwrappedByPrevious => KekProbeResult::UnwrappedByPrevious,
-        ProbeOutcome::Unavailable => KekProbeResult::Unavailable(cause()),
-        ProbeOutcome::Refused => KekProbeResult::Refused(cause()),
+        ProbeOutcome::Unavailable => KekProbeResult::Unavailable(probe.error.clone()),
+        ProbeOutcome::Refused => KekProbeResult::Refused(probe.error.clone()),
         ProbeOutcome::NoKek => KekProbeResult::NoKek,
     }
 }

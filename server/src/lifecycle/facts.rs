@@ -15,7 +15,7 @@ use elastickv_types::{Commitment, KeyId, LogIndex, Purpose, WrappedKey};
 
 use super::replicas::ReplicaFacts;
 use crate::build;
-use crate::convert::{self, encryption, index, millis};
+use crate::convert::{self, encryption};
 use crate::keys::KeyManager;
 use crate::node::Node;
 
@@ -23,35 +23,28 @@ use crate::node::Node;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn capability(node: &Node, probe: Option<v1::KekProbe>) -> v1::CapabilityResponse {
-    let start = node.clock.now();
-    let (outcome, reason) = match &probe {
-        None => (Outcome::Unspecified, None),
-        Some(probe) => run_probe(node, probe).await,
+    let probe = match &probe {
+        None => None,
+        Some(probe) => Some(run_probe(node, probe).await),
     };
-    let took_ms = millis(node.clock.now().since(start));
     v1::CapabilityResponse {
         facts: Some(member_facts(node)),
-        probe: probe.map(|_| v1::KekProbeResult { outcome: outcome.into(), reason, took_ms }),
+        probe: probe.map(|(outcome, error)| v1::KekProbeResult { outcome: outcome.into(), error }),
         load_token: node.keys.as_ref().map_or(0, |keys| keys.store.load_token().get()),
     }
 }
 
-async fn run_probe(node: &Node, probe: &v1::KekProbe) -> (Outcome, Option<v1::Reason>) {
-    let reason = |name: &str, message: String| Some(v1::Reason { name: name.to_owned(), message });
-    let Some(keys) = &node.keys else { return (Outcome::NoKek, None) };
+async fn run_probe(node: &Node, probe: &v1::KekProbe) -> (Outcome, String) {
+    let Some(keys) = &node.keys else { return (Outcome::NoKek, String::new()) };
     let Some((context, wrapped, commitment)) = decode_probe(node, probe) else {
-        return (Outcome::Mismatch, reason("Malformed", "cannot decode the KEK probe".to_owned()));
+        return (Outcome::Mismatch, "cannot decode the KEK probe".to_owned());
     };
     match keys.keks.unwrap(context, &wrapped, commitment, PROBE_TIMEOUT).await {
-        Ok((_, UsedKek::Current)) => (Outcome::Unwrapped, None),
-        Ok((_, UsedKek::Previous)) => (Outcome::UnwrappedByPrevious, None),
-        Err(error @ KekError::Mismatch { .. }) => {
-            (Outcome::Mismatch, reason("KekMismatch", error.to_string()))
-        }
-        Err(error) if error.is_transient() => {
-            (Outcome::Unavailable, reason("KekUnavailable", error.to_string()))
-        }
-        Err(error) => (Outcome::Refused, reason("KekRefused", error.to_string())),
+        Ok((_, UsedKek::Current)) => (Outcome::Unwrapped, String::new()),
+        Ok((_, UsedKek::Previous)) => (Outcome::UnwrappedByPrevious, String::new()),
+        Err(error @ KekError::Mismatch { .. }) => (Outcome::Mismatch, error.to_string()),
+        Err(error) if error.is_transient() => (Outcome::Unavailable, error.to_string()),
+        Err(error) => (Outcome::Refused, error.to_string()),
     }
 }
 
@@ -122,18 +115,14 @@ fn keys(node: &Node, own: &KeyManager, control: &ControlState) -> Vec<v1::Member
 
 /// The requested keys in wrapped form, from this node's applied state. Returns all keys if `key_ids` is empty.
 pub fn key_wraps(node: &Node, key_ids: &[u32]) -> v1::KeyWrapsResponse {
-    let applied = node.control_group().applied();
-    let control = applied.state.control.clone().unwrap_or_default();
+    let control = node.control_group().applied().state.control.clone().unwrap_or_default();
     let is_requested = |key: &KeyId| key_ids.is_empty() || key_ids.contains(&key.get());
     let keys = control.keys.unretired().filter(|(key, _)| is_requested(key)).filter_map(|(key, row)| {
-        let wrapping = row.wrapping.as_ref()?;
         Some(v1::KeyWrap {
             key_id: key.get(),
             purpose: encryption::purpose(row.purpose).into(),
-            wrapped: wrapping.wrapped().as_bytes().clone(),
-            commitment: Bytes::copy_from_slice(row.commitment.as_bytes()),
-            kek: Some(encryption::kek(wrapping.kek())),
+            wrapped: row.wrapping.as_ref()?.wrapped().as_bytes().clone(),
         })
     });
-    v1::KeyWrapsResponse { keys: keys.collect(), applied_index: index(applied.last) }
+    v1::KeyWrapsResponse { keys: keys.collect() }
 }

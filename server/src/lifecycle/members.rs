@@ -53,6 +53,5 @@ fn probe_to_wire(probe: &KekProbe) -> v1::KekProbe {
         commitment: bytes::Bytes::copy_from_slice(probe.commitment.as_bytes()),
         key_id: probe.key.get(),
         purpose: encryption::purpose(probe.purpose).into(),
-        kek: Some(encryption::kek(&probe.wrapped.by)),
     }
 }

@@ -348,7 +348,6 @@ impl Peer for PeerService {
     ) -> RpcResult<v1::SendSnapshotResponse> {
         let (caller, mut chunks) = Caller::with_message(request);
         let mut envelope = None;
-        let mut durable_bytes = 0;
         while let Some(chunk) = chunks.next().await {
             let chunk = chunk?;
             // Check each chunk, because the sender may be removed during the transfer.
@@ -359,10 +358,9 @@ impl Peer for PeerService {
                 return Err(ErrorResponse::new(Code::Aborted, "DamagedChunk", text).into());
             }
             let id = elastickv_consensus::SnapshotId::from_slice(&chunk.snapshot_id).ok_or_else(malformed)?;
-            let received = group.handle_snapshot_chunk(id, chunk.offset, chunk.data).await;
-            durable_bytes = received.map_err(ErrorResponse::from)?;
+            group.handle_snapshot_chunk(id, chunk.offset, chunk.data).await.map_err(ErrorResponse::from)?;
         }
-        Ok(Response::new(v1::SendSnapshotResponse { durable_bytes }))
+        Ok(Response::new(v1::SendSnapshotResponse {}))
     }
 
     async fn install_snapshot(

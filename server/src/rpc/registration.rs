@@ -37,22 +37,19 @@ pub async fn register(
         Err(error) => return not_leader(node, error),
     };
     let Some(member) = view.membership.members.get(&id) else {
-        return Ok(rejected("UnknownMember", 0, format!("{from} is not a member")));
+        return Ok(rejected("UnknownMember", format!("{from} is not a member")));
     };
     if let Some(text) = find_lost_entries(node, id, &request.logs) {
-        return Ok(rejected("DataDirRolledBack", 0, text));
+        return Ok(rejected("DataDirRolledBack", text));
     }
     if let Some(text) = find_other_process(node, member, &rows).await {
-        return Ok(rejected("OtherLoadRuns", 0, text));
+        return Ok(rejected("OtherLoadRuns", text));
     }
     if request.ask_only {
-        return Ok(RegistrationAnswer::Accepted(v1::WritersAccepted { applied_index: 0 }));
+        return Ok(RegistrationAnswer::Accepted(v1::WritersAccepted {}));
     }
     match operations.register(id, &rows).await {
-        Ok(registered) => {
-            let applied_index = registered.at.map_or(0, LogIndex::get);
-            Ok(RegistrationAnswer::Accepted(v1::WritersAccepted { applied_index }))
-        }
+        Ok(_) => Ok(RegistrationAnswer::Accepted(v1::WritersAccepted {})),
         Err(RegisterError::Rejected(rejection)) => Ok(rejected_by(&rejection)),
         Err(RegisterError::Propose(error)) => not_leader(node, error),
         Err(error) => Err(ErrorResponse::new(Code::Internal, "Fault", error)),
@@ -60,7 +57,7 @@ pub async fn register(
 }
 
 pub fn rejected_by(rejection: &Rejection) -> RegistrationAnswer {
-    rejected(rejection.name(), rejection.code(), rejection.to_string())
+    rejected(rejection.name(), rejection.to_string())
 }
 
 /// Checks whether another process answers at the address of this member. If so, one of the two processes runs on a copy
@@ -80,24 +77,19 @@ pub fn registration_from_wire(raw: &v1::WriterRow) -> Result<RequestedRegistrati
     Ok(RequestedRegistration { key, epoch, token: LoadToken::new(raw.load_token) })
 }
 
-fn rejected(reason: &str, code: u32, message: String) -> RegistrationAnswer {
-    let reason = reason.to_owned();
-    RegistrationAnswer::Rejected(v1::WritersRejected { code, reason, message, metadata: Default::default() })
+fn rejected(reason: &str, message: String) -> RegistrationAnswer {
+    RegistrationAnswer::Rejected(v1::WritersRejected { reason: reason.to_owned(), message })
 }
 
 /// Builds the answer "not the leader". A leader without a quorum also gives this answer. It may need the caller for its
 /// quorum, so the caller must not wait for this leader.
 fn not_leader(node: &Node, error: ProposeError) -> Result<RegistrationAnswer, ErrorResponse> {
-    let leader = match error {
-        ProposeError::Group(GroupError::NotLeader { leader }) => {
-            leader.and_then(|leader| node.control_group().member(leader))
+    match error {
+        ProposeError::Group(GroupError::NotLeader { .. } | GroupError::NoQuorum) => {
+            Ok(RegistrationAnswer::NotLeader(v1::OtherLeader {}))
         }
-        ProposeError::Group(GroupError::NoQuorum) => None,
-        other => return Err(ErrorResponse::proposal(node.control_group(), other)),
-    };
-    let (leader, leader_address) =
-        leader.map(|leader| (leader.name.to_string(), leader.address.to_string())).unwrap_or_default();
-    Ok(RegistrationAnswer::NotLeader(v1::OtherLeader { leader, leader_address }))
+        other => Err(ErrorResponse::proposal(node.control_group(), other)),
+    }
 }
 
 /// Checks whether the node has lost log entries that it acknowledged. The leader relied on these acknowledgements when

@@ -82,7 +82,7 @@ async fn answer_member(
         // state and can check the registration.
         "/elastickv.v1.Peer/RegisterWriters" if node.start_info.is_some() => {
             let respond = move |request: v1::RegisterWritersRequest| {
-                let not_leader = RegistrationAnswer::NotLeader(v1::OtherLeader::default());
+                let not_leader = RegistrationAnswer::NotLeader(v1::OtherLeader {});
                 let result = node.objection(&actor, &request).unwrap_or(not_leader);
                 v1::RegisterWritersResponse { result: Some(result) }
             };

@@ -323,7 +323,7 @@ mod tests {
     }
 
     fn judged(passed: bool, findings: Vec<v1::Finding>) -> JudgementView {
-        let checks = vec![v1::Check { name: "kek".to_owned(), title: "KEK opens the probe".to_owned() }];
+        let checks = vec![v1::Check { name: "kek".to_owned(), title: "KEK unwraps the probe".to_owned() }];
         let gate = v1::OperationKind::EnableStorage.into();
         JudgementView::from(&v1::Judgement { gate, passed, checks, findings, ..v1::Judgement::default() })
     }

@@ -144,7 +144,7 @@ macro_rules! number_id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, derive_more::Display)]
-        #[derive(Serialize, Deserialize)]
+        #[derive(serde::Serialize, serde::Deserialize)]
         pub struct $name(u64);
 
         impl $name {
@@ -158,6 +158,7 @@ macro_rules! number_id {
         }
     };
 }
+pub(crate) use number_id;
 
 number_id!(
     /// The id of a range in the catalog. It is never used again.

@@ -33,10 +33,6 @@ pub enum Purpose {
 impl Purpose {
     pub const ALL: [Purpose; 2] = [Purpose::Storage, Purpose::Raft];
 
-    pub fn from_u8(raw: u8) -> Option<Self> {
-        Self::ALL.into_iter().find(|purpose| purpose.as_u8() == raw)
-    }
-
     pub fn as_u8(self) -> u8 {
         self as u8
     }
@@ -201,7 +197,5 @@ mod tests {
     #[test]
     fn purposes_match_the_documented_values() {
         assert_eq!(Purpose::ALL.map(Purpose::as_u8), [1, 2]);
-        assert_eq!(Purpose::from_u8(0), None);
-        assert_eq!(Purpose::from_u8(3), None);
     }
 }

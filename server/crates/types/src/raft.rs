@@ -1,58 +1,19 @@
 //! Positions in a replicated log.
 
-/// A Raft term. Each term has at most one leader.
-#[derive(
-    Clone,
-    Copy,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Debug,
-    Default,
-    derive_more::Display,
-    serde::Serialize,
-    serde::Deserialize,
-)]
-pub struct Term(u64);
+use crate::ids::number_id;
 
-impl Term {
-    pub const fn new(raw: u64) -> Self {
-        Self(raw)
-    }
-
-    pub const fn get(self) -> u64 {
-        self.0
-    }
-}
-
-/// The position of an entry in its group's log. The first entry, the initial membership, has index 0.
-#[derive(
-    Clone,
-    Copy,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Debug,
-    Default,
-    derive_more::Display,
-    serde::Serialize,
-    serde::Deserialize,
-)]
-pub struct LogIndex(u64);
+number_id!(
+    /// A Raft term. Each term has at most one leader.
+    #[derive(Default)]
+    Term
+);
+number_id!(
+    /// The position of an entry in its group's log. The first entry, the initial membership, has index 0.
+    #[derive(Default)]
+    LogIndex
+);
 
 impl LogIndex {
-    pub const fn new(raw: u64) -> Self {
-        Self(raw)
-    }
-
-    pub const fn get(self) -> u64 {
-        self.0
-    }
-
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
     }

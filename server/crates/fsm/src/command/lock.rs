@@ -1,5 +1,5 @@
-//! Locking transactions. The first phase locks keys and stores their new values. The second phase commits
-//! or rolls back all these values.
+//! Locking transactions. A first command locks keys and stores their new values. A second one commits or rolls back
+//! all these values.
 
 use bytes::{Bytes, BytesMut};
 use elastickv_types::Timestamp;

@@ -287,7 +287,7 @@ fn a_failed_write_blocks_later_writes_until_a_restart() {
         // The disk works again, but its content is unknown until the next start.
         let again = keystore.record(&rotated).unwrap_err();
         assert!(matches!(again, KeyringError::ReadOnlyAfterFailure { .. }), "{call:?}: {again}");
-        assert_eq!(encrypting_under(&keystore), Some(1), "open keys still encrypt");
+        assert_eq!(encrypting_under(&keystore), Some(1), "unwrapped keys still encrypt");
         assert!(keystore.keyring().key::<Storage>(key(3)).is_err());
         drop(keystore);
         let keystore = node.start().unwrap();

@@ -10,7 +10,7 @@ use elastickv_mvcc::rewrite::RowAmount;
 use elastickv_types::{KeyId, OperationId};
 
 pub const RECORD: &[u8] = b"rewrite";
-pub const ENCRYPTED_ONLY: &[u8] = b"sealed-only";
+pub const ENCRYPTED_ONLY: &[u8] = b"encrypted-only";
 const VERSION: u8 = 1;
 const FIXED_BYTES: usize = 70;
 
@@ -132,7 +132,7 @@ pub fn read_encrypted_only(
         None => Ok(false),
         Some(raw) if raw.len() == 9 && raw.first() == Some(&VERSION) => Ok(raw == encrypted_only(generation)),
         Some(_) => Err(PerformError::Record {
-            record: "sealed-only",
+            record: "encrypted-only",
             reason: "this build does not support it".to_owned(),
         }),
     }
@@ -169,7 +169,7 @@ mod tests {
     fn the_records_match_their_documentation() {
         assert_eq!(hex::encode(sample().encode()), hex::encode(documented("rewrite")));
         assert_eq!(RewriteProgress::decode(documented("rewrite")), Ok(sample()));
-        assert_eq!(encrypted_only(Generation::from_u64(3)), documented("sealed-only"));
+        assert_eq!(encrypted_only(Generation::from_u64(3)), documented("encrypted-only"));
         let fresh = RewriteProgress {
             position: None,
             phase: RewritePhase::Done { log_encrypted: false },
