@@ -124,7 +124,7 @@ async fn a_range_is_deleted_page_by_page() {
     assert_eq!((page.keys, page.next, page.done), (0, None, None));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn versions_older_than_the_retention_are_unreadable_and_collected() {
     let cluster = InProcessCluster::start(1, retaining(1)).await;
     let coordinator = cluster.coordinator();
@@ -142,9 +142,11 @@ async fn versions_older_than_the_retention_are_unreadable_and_collected() {
     let ReadFailure::Compacted { asked, oldest } = refused else { panic!("{refused}") };
     assert_eq!((asked, oldest), (timestamps[0], coordinator.group().timestamps().oldest));
     assert_eq!(newest(coordinator, "k").await.as_deref(), Some("4"));
+    // The read has begun to renew the ceiling in the background.
+    tokio::time::sleep(Duration::from_secs(1)).await;
     let settled = cluster.last_index();
     cluster.advance(Duration::from_secs(100));
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(cluster.last_index(), settled, "nothing is left to collect");
 }
 
