@@ -63,11 +63,11 @@ enum Benchmark {
     Targets(targets::TargetsOptions),
     /// Compare throughput and latency with etcd
     Compare(compare::CompareOptions),
-    /// Check the performance targets of the Redis protocol, which takes about 3 minutes
+    /// Check the performance targets of the Redis protocol, which takes about 4 minutes
     Redis(redis::RedisOptions),
     /// Compare the DynamoDB protocol with dynalite and dynoxide, which takes about 4 minutes
     Dynamodb(dynamodb::DynamoOptions),
-    /// Check the performance targets of many ranges, which takes about 5 minutes
+    /// Check the performance targets of many ranges, which takes about 6 minutes
     Ranges(ranges::RangesOptions),
     /// Compare encrypted operations with plaintext ones, in short turns
     EncryptionCost(encryption_cost::EncryptionCostOptions),
