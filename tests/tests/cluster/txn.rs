@@ -152,7 +152,8 @@ async fn an_expired_value_is_readable_only_at_earlier_timestamps(client: &Client
     ensure!(read(client, 0, &["short", "long"]).await? == ["life", "life"], "a value expired too early");
     let seen = client.read(committed.commit_ts, vec!["short".into(), "long".into()]).await?.results;
     let (written_at, expire_at) = (committed.commit_ts >> 16, seen[0].expire_at);
-    ensure!(seen[1].expire_at == 0 && (written_at..=written_at + 1_500).contains(&expire_at));
+    // A leader that has measured the time slowly adds its possible lag, which is below two seconds (ADR 64).
+    ensure!(seen[1].expire_at == 0 && (written_at..=written_at + 1_500 + 2_000).contains(&expire_at));
     let has_expired =
         async || read(client, 0, &["short", "long"]).await.is_ok_and(|now| now == ["-", "life"]);
     wait::until_true("the value to expire", TIMEOUT, has_expired).await?;
