@@ -26,7 +26,8 @@ async fn a_membership_change_is_completed_without_its_client() -> Result<()> {
 async fn a_membership_change_is_completed_by_the_next_leader() -> Result<()> {
     let (cluster, leader, removed, remaining) = start_removal("leader-gone").await?;
     cluster.kill(&[leader])?;
-    cluster.links()?.heal();
+    // The followers stay apart. Together, they could elect a leader that lacks the entry and discards it.
+    cluster.links()?.set_between(&[remaining], &[leader], LinkState::Open);
     cluster.start(leader)?;
     check_finished(&cluster, &[leader, remaining], removed).await?;
     cluster.finish().await
