@@ -1,10 +1,11 @@
 //! The time from SIGKILL of the leader to the first acknowledged write.
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use elastickv_tests::cluster::Node;
+use elastickv_tests::cluster::{ClusterConfig, Node};
 use elastickv_tests::wait::{self, TIMEOUT};
 use futures_util::future::select_ok;
 
@@ -17,8 +18,8 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 const WRITE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Returns one duration per kill, in election timeouts.
-pub async fn measure(kills: usize) -> Result<Vec<f64>> {
-    let config = elastickv::cluster_config(Medium::Disk)?.encrypted();
+pub async fn measure(server: PathBuf, kills: usize) -> Result<Vec<f64>> {
+    let config = ClusterConfig::with_server_defaults("bench", server).below(Medium::Disk.dir()?).encrypted();
     let cluster =
         config.setting("election-timeout", format!("{}ms", ELECTION_TIMEOUT.as_millis())).start().await?;
     elastickv::enable_encryption(&cluster).await?;

@@ -69,6 +69,8 @@ enum Benchmark {
     Dynamodb(dynamodb::DynamoOptions),
     /// Check the performance targets of many ranges, which takes about 6 minutes
     Ranges(ranges::RangesOptions),
+    /// Compare this build with another one, which takes about 5 minutes
+    Builds(ranges::builds::BuildsOptions),
     /// Compare encrypted operations with plaintext ones, in short turns
     EncryptionCost(encryption_cost::EncryptionCostOptions),
     /// Measure the speed of rewrites and backups, and their effect on clients
@@ -84,6 +86,7 @@ impl Arguments {
             Benchmark::Redis(options) => redis::run(options, &file("redis")).await,
             Benchmark::Dynamodb(options) => dynamodb::run(options, &file("dynamodb")).await,
             Benchmark::Ranges(options) => ranges::run(options, &file("ranges")).await,
+            Benchmark::Builds(options) => ranges::builds::run(options, &file("builds")).await,
             Benchmark::EncryptionCost(options) => {
                 encryption_cost::run(options, &file("encryption-cost")).await
             }

@@ -126,7 +126,9 @@ impl TargetResults {
                 self.rewrite_under_load = self.record_error("rewrite under load", under_load);
             }
             TargetPart::Failover => {
-                let failovers = failover::measure(KILLS_PER_ROUND * rounds).await;
+                let failovers =
+                    async { failover::measure(workspace::plain_server()?, KILLS_PER_ROUND * rounds).await }
+                        .await;
                 self.failovers = self.record_error("failover", failovers).unwrap_or_default();
             }
             TargetPart::Keys => {

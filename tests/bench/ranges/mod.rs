@@ -3,6 +3,7 @@
 //! Both clusters run at the same time, and the load alternates between them ([`turns`]). A missed target does not
 //! change the exit code.
 
+pub mod builds;
 mod layout;
 mod transactions;
 
@@ -77,6 +78,8 @@ enum Part {
 enum Entry {
     /// The leader of the control group. It forwards the requests for the groups that it does not lead.
     Leader,
+    /// The other members of the control group. They forward all requests for that group.
+    Followers,
     AllNodes,
 }
 
@@ -150,32 +153,22 @@ impl Results {
 
     async fn compare(
         &mut self,
-        [cluster, baseline]: [&Cluster; 2],
+        clusters: [&Cluster; 2],
         layout: Layout,
         entry: Entry,
         options: &RangesOptions,
     ) -> Result<()> {
         for &workload in &options.workloads {
-            let turn = workload.turns(cluster, entry, options.keys).await?;
-            let baseline_turn = workload.turns(baseline, entry, options.keys).await?;
-            let pairs = turns::alternate_with(turn, baseline_turn, options.pairs).await?;
-            let throughput = Ratio::of(pairs.iter().map(|(new, old)| new.per_second / old.per_second))?;
-            let (turns, baseline_turns): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
+            let cell =
+                ThroughputCell::measure(clusters, layout, entry, workload, options.keys, options.pairs)
+                    .await?;
             if let Some((_, limit)) =
                 [(1, 0.98), (64, 0.95)].into_iter().find(|(ranges, _)| *ranges == layout.ranges)
             {
                 let target = format!("{workload:?} via {entry:?}, {} / baseline", layout.name());
-                self.verdicts.push(AtLeast(limit).check_median(target, throughput));
+                self.verdicts.push(AtLeast(limit).check_median(target, cell.throughput));
             }
-            self.throughput.push(ThroughputCell {
-                layout,
-                entry,
-                workload,
-                per_second: report::median(turns.iter().map(|turn| turn.per_second)),
-                baseline_per_second: report::median(baseline_turns.iter().map(|turn| turn.per_second)),
-                throughput,
-                servers_cpu: cpu_per_operation(&turns) / cpu_per_operation(&baseline_turns),
-            });
+            self.throughput.push(cell);
         }
         Ok(())
     }
@@ -250,6 +243,10 @@ impl Entry {
     async fn addresses(self, cluster: &Cluster) -> Result<Vec<String>> {
         let nodes: Vec<&Node> = match self {
             Self::Leader => vec![elastickv::leader(cluster).await?],
+            Self::Followers => {
+                let leader = elastickv::leader(cluster).await?.index;
+                cluster.nodes().iter().filter(|node| node.index != leader).collect()
+            }
             Self::AllNodes => cluster.nodes().iter().collect(),
         };
         Ok(nodes.iter().map(|node| node.address.to_string()).collect())
@@ -295,6 +292,30 @@ impl Workload {
 }
 
 impl ThroughputCell {
+    async fn measure(
+        [cluster, baseline]: [&Cluster; 2],
+        layout: Layout,
+        entry: Entry,
+        workload: Workload,
+        keys: u64,
+        pairs: usize,
+    ) -> Result<Self> {
+        let turn = workload.turns(cluster, entry, keys).await?;
+        let baseline_turn = workload.turns(baseline, entry, keys).await?;
+        let pairs = turns::alternate_with(turn, baseline_turn, pairs).await?;
+        let throughput = Ratio::of(pairs.iter().map(|(new, old)| new.per_second / old.per_second))?;
+        let (turns, baseline_turns): (Vec<_>, Vec<_>) = pairs.into_iter().unzip();
+        Ok(Self {
+            layout,
+            entry,
+            workload,
+            per_second: report::median(turns.iter().map(|turn| turn.per_second)),
+            baseline_per_second: report::median(baseline_turns.iter().map(|turn| turn.per_second)),
+            throughput,
+            servers_cpu: cpu_per_operation(&turns) / cpu_per_operation(&baseline_turns),
+        })
+    }
+
     fn columns(&self) -> report::Row {
         vec![
             ("LAYOUT", self.layout.name()),
