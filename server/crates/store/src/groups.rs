@@ -8,11 +8,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use elastickv_consensus::GroupHandle;
 use elastickv_fsm::{Catalog, Mutations};
-use elastickv_sys::random;
+use elastickv_sys::{periodic, random};
 use elastickv_txn::Coordinator;
 use elastickv_types::{GroupId, ReplicaId, StoreId, TransactionId};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// On average, one of this many served keys becomes a [`Sample`].
 pub const SAMPLE_EVERY: u64 = 64;
@@ -156,16 +157,22 @@ impl Group {
     }
 }
 
+/// A leader that has just voted for its successor hears from no leader. That is not a loss of the quorum, unless it lasts
+/// for an election timeout.
 fn watch_quorum(group: &GroupHandle) -> watch::Receiver<bool> {
     let (sender, receiver) = watch::channel(group.has_quorum());
-    group.supervisor().repeat(
-        "quorum",
-        group.config().heartbeat,
-        (group.clone(), sender),
-        |(group, sender)| async move {
-            let has_quorum = group.has_quorum();
+    let its_group = group.clone();
+    group.supervisor().start("quorum", async move {
+        let (config, mut last_led) = (its_group.config(), None::<Instant>);
+        loop {
+            periodic::sleep(config.heartbeat).await;
+            let mut has_quorum = its_group.has_quorum();
+            match its_group.is_leader() {
+                true => last_led = has_quorum.then(Instant::now),
+                false => has_quorum |= last_led.is_some_and(|at| at.elapsed() < config.election_timeout),
+            }
             sender.send_if_modified(|current| std::mem::replace(current, has_quorum) != has_quorum);
-        },
-    );
+        }
+    });
     receiver
 }
