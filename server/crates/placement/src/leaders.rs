@@ -1,6 +1,6 @@
 //! Spreads the leaders of the groups over the nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use elastickv_types::{FullNodeId, GroupId};
 
@@ -21,11 +21,15 @@ impl Projection<'_> {
         counts
     }
 
-    pub fn best_leader(&self, id: GroupId, counts: &LeaderCounts) -> Option<FullNodeId> {
-        let replicas = &self.cluster.groups.get(&id)?.replicas;
+    fn possible_leaders(&self, id: GroupId) -> impl Iterator<Item = FullNodeId> {
+        let state = move |node: &FullNodeId| self.cluster.groups.get(&id)?.replicas.get(node);
         let can_lead =
-            |node: &FullNodeId| self.is_live(*node) && replicas.get(node) == Some(&ReplicaState::Active);
-        self.nodes_of(id).iter().copied().filter(can_lead).min_by_key(|node| counts.get(node))
+            move |node: &FullNodeId| self.is_live(*node) && state(node) == Some(&ReplicaState::Active);
+        self.nodes_of(id).iter().copied().filter(can_lead)
+    }
+
+    pub fn best_leader(&self, id: GroupId, counts: &LeaderCounts) -> Option<FullNodeId> {
+        self.possible_leaders(id).min_by_key(|node| counts.get(node))
     }
 
     pub fn transfer_leaders(&mut self) {
@@ -46,6 +50,40 @@ impl Projection<'_> {
             counts.entry(from).and_modify(|count| *count = count.saturating_sub(1));
             counts.entry(to).and_modify(|count| *count += 1);
         }
+        if may_balance && self.actions.is_empty() && self.data_groups().all(|(id, _)| self.is_settled(id)) {
+            let chain = counts.keys().find_map(|from| self.chain_of_transfers(*from, &counts));
+            for (group, to) in chain.unwrap_or_default() {
+                self.act(Change::TransferLeader { group, to }, Reason::UnevenLeaders);
+            }
+        }
+    }
+
+    /// A busy node may have no group in common with an idle one. Then the nodes between them each pass a leadership on.
+    fn chain_of_transfers(
+        &self,
+        from: FullNodeId,
+        counts: &LeaderCounts,
+    ) -> Option<Vec<(GroupId, FullNodeId)>> {
+        let is_idle = |count: &usize| Some(&(count + 2)) <= counts.get(&from);
+        counts.values().find(|count| is_idle(count))?;
+        let (mut open, mut seen) = (VecDeque::from([(from, Vec::new())]), BTreeSet::from([from]));
+        while let Some((node, chain)) = open.pop_front() {
+            let led = self
+                .cluster
+                .groups
+                .iter()
+                .filter(|(id, it)| it.leader == Some(node) && self.has_ranges(**id));
+            for (id, to) in led.flat_map(|(&id, _)| self.possible_leaders(id).map(move |to| (id, to))) {
+                if seen.insert(to) {
+                    let chain = [&chain[..], &[(id, to)]].concat();
+                    if counts.get(&to).is_some_and(is_idle) {
+                        return Some(chain);
+                    }
+                    open.push_back((to, chain));
+                }
+            }
+        }
+        None
     }
 
     fn has_action_for(&self, id: GroupId) -> bool {
