@@ -88,6 +88,8 @@ pub struct Config {
     pub redis: Option<PortConfig>,
     /// `None` means the host at which members reach this node, with the port of the Redis listener.
     pub redis_advertise: Option<PeerAddress>,
+    pub redis_cluster: Option<PortConfig>,
+    pub redis_cluster_advertise: Option<PeerAddress>,
     pub redis_scripts: bool,
     pub dynamodb: Option<PortConfig>,
     /// `None` if TLS and authentication are disabled.
@@ -142,6 +144,8 @@ impl Config {
             http_listen,
             redis: port(settings, SettingName::RedisListen)?,
             redis_advertise: settings.optional(SettingName::RedisAdvertise)?,
+            redis_cluster: port(settings, SettingName::RedisClusterListen)?,
+            redis_cluster_advertise: settings.optional(SettingName::RedisClusterAdvertise)?,
             redis_scripts: settings.parse_as(SettingName::RedisScripts, |text| match text {
                 "on" => Ok(true),
                 "off" => Ok(false),
@@ -212,9 +216,10 @@ impl Config {
         let (cert, allow) = (SettingName::TlsCert, SettingName::AllowInsecure);
         let http = self.http_listen.map(|address| (SettingName::HttpListen, address));
         let redis = self.redis.as_ref().map(|redis| (SettingName::RedisListen, redis.listen));
+        let cluster = self.redis_cluster.as_ref().map(|port| (SettingName::RedisClusterListen, port.listen));
         let dynamodb = self.dynamodb.as_ref().map(|port| (SettingName::DynamodbListen, port.listen));
         let mut listeners =
-            [Some((SettingName::Listen, self.listen)), http, redis, dynamodb].into_iter().flatten();
+            [Some((SettingName::Listen, self.listen)), http, redis, cluster, dynamodb].into_iter().flatten();
         let exposed = listeners.find(|(_, address)| !address.ip().is_loopback());
         exposed.map_or(Ok(()), |(name, address)| Err(ConfigError::Exposed { name, address, cert, allow }))
     }

@@ -238,8 +238,8 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             load(dir.path(), "n1").unwrap_err().name
         };
-        assert_eq!(refusal(&good.replace("\"format\": 2", "\"format\": 1")), "DataDirFormat");
-        assert_eq!(refusal(r#"{"format": 3, "other_field": 1}"#), "DataDirFormat");
+        assert_eq!(refusal(&good.replace("\"format\": 3", "\"format\": 2")), "DataDirFormat");
+        assert_eq!(refusal(r#"{"format": 4, "other_field": 1}"#), "DataDirFormat");
         assert_eq!(refusal(&good.replace("store_id", "stored_id")), "IdentityDamaged");
         assert_eq!(refusal(&good.replace("0101-", "0102-")), "IdentityDamaged");
         assert_eq!(refusal(""), "IdentityDamaged");

@@ -122,6 +122,18 @@ impl Page {
         self.gauge("clock_skew_ms", help, node.store.groups().control().clock().skew_ms());
         let help = "1 while writes are rejected because the disk is nearly full";
         self.gauge("disk_full", help, node.space.is_full());
+        self.gauge(
+            "sent_calls",
+            "Calls to other members since the start, without Raft",
+            node.store.sent_calls(),
+        );
+        let unreachable = node.store.unreachable_members().into_iter().map(|name| (name, 1));
+        self.family(
+            "member_unreachable",
+            "1 while this node's calls to a member fail",
+            "member",
+            unreachable,
+        );
         let help = "Replicas of this node that are missing or cannot be opened";
         self.gauge("unusable_replicas", help, node.hosting.problems().len());
     }
@@ -166,6 +178,8 @@ impl Page {
         self.group_gauge("cross_group_commits", help, coordinator.cross_group_commits());
         let help = "Commits across groups that needed only one round of replication, since the start";
         self.group_gauge("parallel_commits", help, coordinator.parallel_commits());
+        let help = "Requests of clients and calls of other members that this node has executed for the group";
+        self.group_gauge("executed_calls", help, coordinator.executed_calls());
         let help = "Rows examined by garbage collection since the start";
         self.group_gauge("gc_visited_rows", help, gc.visited);
         let help = "Old versions removed by garbage collection since the start";

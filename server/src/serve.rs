@@ -83,7 +83,8 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
         Some(address) => Some(net::listen(address).await?),
         None => None,
     };
-    let redis_socket = ports::bind(&mut config.redis).await?;
+    let redis_sockets =
+        [ports::bind(&mut config.redis).await?, ports::bind(&mut config.redis_cluster).await?];
     let dynamodb_socket = ports::bind(&mut config.dynamodb).await?;
     let authorizer = Arc::new(Authorizer::new(&config, SystemClock::shared())?);
     let environment = boot::lock_data_dir(&config)?;
@@ -110,8 +111,8 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
             return Ok(());
         }
     };
-    let redis = RedisServer::start(&node, redis_socket, max_clients)?;
-    let dynamodb = DynamodbServer::start(&node, dynamodb_socket, max_clients)?;
+    let redis = RedisServer::start(&node, redis_sockets, max_clients);
+    let dynamodb = DynamodbServer::start(&node, dynamodb_socket, max_clients);
     let tables = dynamodb_server::DynamodbServer::new(TableService(dynamodb.service.clone()));
     gateway.open(&node, rpc::start_services(&node, logs, started_ms, stopped)?.with(tables));
     systemd::started(&node);

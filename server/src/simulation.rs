@@ -1,9 +1,12 @@
-//! Runs a node without sockets and signals, for the simulated cluster (ADR 73). The node has no Redis and no DynamoDB.
+//! Runs a node without sockets and signals, for the simulated cluster (ADR 73).
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
+use elastickv_redis::ClientOrigin;
 use elastickv_sys::task::{self, JoinHandle};
-use tokio::sync::watch;
+use tokio::io::DuplexStream;
+use tokio::sync::{mpsc, watch};
 
 use crate::boot::{self, Startup};
 use crate::config::args::{self, ServerCommand};
@@ -11,13 +14,24 @@ pub use crate::environment::{Environment, Machine};
 use crate::listener::Authorizer;
 use crate::logging::Logs;
 pub use crate::net::Channel;
+use crate::ports::{DynamodbServer, RedisServer};
 pub use crate::rpc::Gateway;
 use crate::{rpc, serve};
+
+const MAX_CLIENTS: usize = 1000;
+
+/// The server's end of a new connection.
+#[derive(Debug)]
+pub enum ClientConnection {
+    Redis(DuplexStream),
+    Dynamodb(DuplexStream),
+}
 
 /// Starts a node with a command line. Returns the service for its RPCs, and a task that ends if the node fails.
 pub fn start(
     args: &[String],
     environment: Environment,
+    mut connections: mpsc::UnboundedReceiver<ClientConnection>,
 ) -> anyhow::Result<(Gateway, JoinHandle<anyhow::Result<()>>)> {
     let ServerCommand::Run(config) = args::parse(args.iter())? else {
         anyhow::bail!("this command runs no node")
@@ -30,6 +44,25 @@ pub fn start(
     let running = task::spawn(async move {
         let started_ms = environment.clock.unix_ms();
         let node = boot::assemble(environment, startup).await?;
+        let redis = RedisServer::start(&node, [None, None], MAX_CLIENTS).service;
+        let dynamodb = DynamodbServer::start(&node, None, MAX_CLIENTS).service;
+        task::spawn(async move {
+            let address = SocketAddr::from(([127, 0, 0, 1], 0));
+            while let Some(connection) = connections.recv().await {
+                let origin = ClientOrigin {
+                    address,
+                    local_address: address,
+                    is_cluster_port: false,
+                    certificate: None,
+                };
+                match connection {
+                    ClientConnection::Redis(stream) => task::spawn(redis.clone().serve(stream, origin)),
+                    ClientConnection::Dynamodb(stream) => {
+                        task::spawn(dynamodb.clone().serve(Box::new(stream), address))
+                    }
+                };
+            }
+        });
         let (_stop, stopped) = watch::channel(false);
         its_gateway
             .open(&node, rpc::start_services(&node, Logs::unchangeable(&config), started_ms, stopped)?);

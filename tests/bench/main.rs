@@ -34,6 +34,7 @@ mod redis;
 mod report;
 mod resource_usage;
 mod rewrite;
+mod scale_out;
 mod store;
 mod targets;
 #[cfg(test)]
@@ -69,6 +70,8 @@ enum Benchmark {
     Dynamodb(dynamodb::DynamoOptions),
     /// Check the performance targets of many ranges, which takes about 6 minutes
     Ranges(ranges::RangesOptions),
+    /// Compare nine nodes with three, for Redis and DynamoDB clients
+    ScaleOut(scale_out::ScaleOutOptions),
     /// Compare this build with another one, which takes about 5 minutes
     Builds(ranges::builds::BuildsOptions),
     /// Compare encrypted operations with plaintext ones, in short turns
@@ -86,6 +89,7 @@ impl Arguments {
             Benchmark::Redis(options) => redis::run(options, &file("redis")).await,
             Benchmark::Dynamodb(options) => dynamodb::run(options, &file("dynamodb")).await,
             Benchmark::Ranges(options) => ranges::run(options, &file("ranges")).await,
+            Benchmark::ScaleOut(options) => scale_out::run(options, &file("scale-out")).await,
             Benchmark::Builds(options) => ranges::builds::run(options, &file("builds")).await,
             Benchmark::EncryptionCost(options) => {
                 encryption_cost::run(options, &file("encryption-cost")).await

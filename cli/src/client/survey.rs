@@ -31,6 +31,8 @@ pub struct NodeDescription {
     pub unix_ms: u64,
     /// The cluster's time when the node answered, if the node knows it.
     pub cluster_time_ms: Option<u64>,
+    /// The members that do not answer the calls of this node.
+    pub unreachable_members: Vec<String>,
     /// When the node's certificate expires. `None` if the node has no certificate.
     pub certificate_ends_ms: Option<u64>,
     /// Configuration files that the node could not reload. The node still uses their previous content.

@@ -110,7 +110,7 @@ codes! {
         KeyTooLarge ValueTooLarge EmptyKey ReservedKey UnknownGroup KeyNotFound ScanLimited Conflict ConditionFailed
         ReadTimestampCompacted ReadInFuture RequestExpired WriteTooLarge BadExpiry BadScript BadExport
         ExportThere ExportCutShort ImportUnfinished RequestAhead KeyLocked WrittenInPart LockBusy LockLost
-        TargetNotEmpty ExportLacksData
+        TargetNotEmpty
     }
     findings {
         DigestsDiffer LeakFound BadCanaries StageFailed PatientIll ClocksApart CertificateEnds JobStands
@@ -118,6 +118,6 @@ codes! {
     }
     ranges {
         UnknownRange NotAdjacent InvalidPlacement RangeBusy MoveFailed MovesGoOn
-        RangesUnavailable RangesUnderReplicated ReplicaBroken PlacementStands
+        RangesUnavailable RangesUnderReplicated ReplicaBroken PlacementStands LinkCut
     }
 }

@@ -40,7 +40,7 @@ impl Report for KeyHistoryReport {
             .left("COMMITTED", IfRoom(1), |version| &version.committed)
             .left("EXPIRES", IfRoom(2), |version| Cell::maybe(version.expires.as_ref()))
             .left("VALUE", Always, |version| match &version.value {
-                Some(value) => Cell::from(value.shown_as_value()),
+                Some(value) => Cell::from(value.shown()),
                 None => Cell::new(Tone::Dim, "(deleted)"),
             })
             .may_be_cut(24);
@@ -51,7 +51,7 @@ impl Report for KeyHistoryReport {
     /// Timestamp and value are separated by a tab. Displayed values never contain a tab.
     fn short(&self) -> String {
         let lines = self.versions.iter().map(|version| match &version.value {
-            Some(value) => format!("{}\t{}\n", version.commit_ts, value.shown_as_value()),
+            Some(value) => format!("{}\t{}\n", version.commit_ts, value.shown()),
             None => format!("{}\n", version.commit_ts),
         });
         lines.collect()

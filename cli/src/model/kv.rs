@@ -5,7 +5,6 @@ use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use elastickv_types::redis_layout::KeyType;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::ser::SerializeStruct;
 use serde::{Serialize, Serializer};
@@ -30,20 +29,6 @@ impl DisplayBytes {
 
     pub fn shown(&self) -> String {
         self.notation.show(&self.bytes)
-    }
-
-    /// In the notation `text`, a Redis collection is described instead of shown. The other notations are exact.
-    pub fn shown_as_value(&self) -> String {
-        let (name, command) = match KeyType::of_value(&self.bytes).filter(|_| self.notation == Notation::Text)
-        {
-            None | Some(KeyType::String) => return self.shown(),
-            Some(KeyType::List) => ("list", "LRANGE"),
-            Some(KeyType::Set) => ("set", "SMEMBERS"),
-            Some(KeyType::SortedSet) => ("sorted set", "ZRANGE"),
-            Some(KeyType::Hash) => ("hash", "HGETALL"),
-            Some(KeyType::Stream) => ("stream", "XRANGE"),
-        };
-        format!("(Redis {name}; read it with {command} in redis-cli)")
     }
 }
 
@@ -105,9 +90,7 @@ impl Report for GetReport {
         Table::new().grid(
             Grid::of([self])
                 .left("KEY", Always, |read| read.key.shown())
-                .left("VALUE", Always, |read| {
-                    Cell::maybe(read.value.as_ref().map(DisplayBytes::shown_as_value))
-                })
+                .left("VALUE", Always, |read| Cell::maybe(read.value.as_ref().map(DisplayBytes::shown)))
                 .right("INDEX", Wide, |read| read.read_at_index)
                 .right("COMMITTED", Wide, |read| Cell::maybe(read.commit_ts))
                 .left("EXPIRES", Wide, |read| Cell::maybe(read.expires.as_ref())),
@@ -115,7 +98,7 @@ impl Report for GetReport {
     }
 
     fn short(&self) -> String {
-        self.value.as_ref().map(|value| value.shown_as_value() + "\n").unwrap_or_default()
+        self.value.as_ref().map(|value| value.shown() + "\n").unwrap_or_default()
     }
 
     /// Prints only the value, except with `-o wide`.
@@ -223,8 +206,7 @@ impl Report for ScanReport {
             return Table::new().line(Cell::new(Tone::Dim, "no keys"));
         }
         let grid = Grid::of(&self.pairs).left("KEY", Always, |pair| pair.key.shown());
-        let value =
-            |pair: &KeyValuePair| pair.value.as_ref().map(DisplayBytes::shown_as_value).unwrap_or_default();
+        let value = |pair: &KeyValuePair| pair.value.as_ref().map(DisplayBytes::shown).unwrap_or_default();
         Table::new().grid(match self.keys_only {
             true => grid,
             false => grid.left("VALUE", Always, value).may_be_cut(24),
@@ -234,7 +216,7 @@ impl Report for ScanReport {
     /// Key and value are separated by a tab. Displayed texts never contain a tab.
     fn short(&self) -> String {
         let lines = self.pairs.iter().map(|pair| match &pair.value {
-            Some(value) => format!("{}\t{}\n", pair.key.shown(), value.shown_as_value()),
+            Some(value) => format!("{}\t{}\n", pair.key.shown(), value.shown()),
             None => pair.key.shown() + "\n",
         });
         lines.collect()
@@ -256,14 +238,6 @@ mod tests {
     fn debug_output_contains_no_data() {
         let text = format!("{:?}", pair(b"secret-key", b"secret-value"));
         assert!(!text.contains("secret"), "{text}");
-    }
-
-    #[test]
-    fn only_the_text_notation_describes_a_redis_collection() {
-        let hash = [elastickv_types::redis_layout::TYPE_MARKER, &[KeyType::Hash as u8]].concat();
-        let shown = |notation| DisplayBytes::new(hash.clone(), notation).shown_as_value();
-        assert_eq!(shown(Notation::Text), "(Redis hash; read it with HGETALL in redis-cli)");
-        assert_eq!(shown(Notation::Hex), hex::encode(&hash));
     }
 
     #[test]

@@ -23,7 +23,7 @@ impl WatchedChange {
     pub fn line(&self) -> String {
         let (commit_ts, key) = (self.version.commit_ts, self.key.shown());
         match &self.version.value {
-            Some(value) => format!("{commit_ts}\tput\t{key}\t{}\n", value.shown_as_value()),
+            Some(value) => format!("{commit_ts}\tput\t{key}\t{}\n", value.shown()),
             None => format!("{commit_ts}\tdelete\t{key}\n"),
         }
     }

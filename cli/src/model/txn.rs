@@ -87,7 +87,7 @@ impl Report for TxnReport {
     fn short(&self) -> String {
         let gets = self.rows.iter().filter(|row| row.verb == TxnVerb::Get);
         let lines = gets.map(|row| match &row.value {
-            Some(value) => format!("{}\t{}\n", row.key.shown(), value.shown_as_value()),
+            Some(value) => format!("{}\t{}\n", row.key.shown(), value.shown()),
             None => format!("{}\n", row.key.shown()),
         });
         lines.collect()
@@ -96,7 +96,7 @@ impl Report for TxnReport {
 
 fn result(row: &TxnRow) -> Cell {
     match (row.verb, &row.value) {
-        (TxnVerb::Get, Some(value)) => value.shown_as_value().into(),
+        (TxnVerb::Get, Some(value)) => value.shown().into(),
         (TxnVerb::Get, None) => Cell::new(Tone::Dim, "(absent)"),
         (TxnVerb::Check, _) => Cell::new(Tone::Dim, "(true)"),
         (TxnVerb::Put, _) => Cell::new(Tone::Dim, "(written)"),

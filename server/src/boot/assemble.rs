@@ -196,6 +196,7 @@ pub async fn assemble(environment: Environment, startup: Arc<Startup>) -> Result
         node: Arc::new(StoreHost { identity: identity.clone(), serving_state: serving_state.clone() }),
         transport: peers.clone(),
         authenticator: startup.authorizer.clone(),
+        random: random.clone(),
         request_timeout: config.request_timeout,
         retention: config.gc_retention,
     });

@@ -147,6 +147,14 @@ pub struct Flags {
     /// of --redis-listen].
     #[arg(long, env = "ELASTICKV_REDIS_ADVERTISE", value_name = "HOST:PORT")]
     pub redis_advertise: Option<String>,
+    /// Address for Redis Cluster clients, or "off". On this port, a node redirects each command to the leader of its
+    /// key [default: off].
+    #[arg(long, env = "ELASTICKV_REDIS_CLUSTER_LISTEN", value_name = "HOST:PORT")]
+    pub redis_cluster_listen: Option<String>,
+    /// Address that clients get for that port [default: the host of --advertise and the port of
+    /// --redis-cluster-listen].
+    #[arg(long, env = "ELASTICKV_REDIS_CLUSTER_ADVERTISE", value_name = "HOST:PORT")]
+    pub redis_cluster_advertise: Option<String>,
     /// Whether this node runs Lua scripts and functions while it is the leader. Use the same value on all nodes
     /// [default: on].
     #[arg(long, env = "ELASTICKV_REDIS_SCRIPTS", value_name = "on|off")]

@@ -72,7 +72,7 @@ In another terminal:
   {admin} kv put greeting hello
   {admin} kv get greeting
   {admin} encryption status
-  redis-cli -u redis://{redis} get greeting
+  redis-cli -u redis://{redis} incr visits
 
 Press Ctrl-C to stop.
 "

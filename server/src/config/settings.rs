@@ -46,6 +46,8 @@ names! {
     HttpListen "http-listen" Some("off"),
     RedisListen "redis-listen" Some("off"),
     RedisAdvertise "redis-advertise" None,
+    RedisClusterListen "redis-cluster-listen" Some("off"),
+    RedisClusterAdvertise "redis-cluster-advertise" None,
     RedisScripts "redis-scripts" Some("on"),
     DynamodbListen "dynamodb-listen" Some("off"),
     TlsCert "tls-cert" None,

@@ -17,6 +17,7 @@ use elastickv_sys::files::{DiskSpace, SharedFiles};
 use elastickv_sys::periodic;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::DiskUse;
+use elastickv_types::key_spaces;
 
 use crate::hosting::{Hosting, LeadershipObstacle};
 
@@ -45,7 +46,7 @@ fn adds_no_data(mutation: Mutation<'_>) -> bool {
     match mutation {
         Mutation::Delete { .. } => true,
         Mutation::Put { key, .. } => {
-            elastickv_redis::is_bookkeeping(key) || elastickv_dynamodb::is_bookkeeping(key)
+            key_spaces::is_bookkeeping(key) || elastickv_dynamodb::is_bookkeeping(key)
         }
     }
 }

@@ -69,7 +69,6 @@ impl ReplicaServices {
         let rewriter = Arc::new(LocalRewriter::new(handle.clone(), self.rewrite.clone()));
         handle.supervisor().start("rewrite", rewriter.clone().run());
         store.start_tasks(&group);
-        elastickv_ranges::mover::start_clearing(&group);
         let row_counter = RowCounter::new(handle.clone(), self.clock.clone());
         Arc::new(HostedReplica { id, group, rewriter, row_counter })
     }

@@ -7,7 +7,6 @@ use elastickv_sys::task::JoinHandle;
 use elastickv_tls::ReloadingCertificates;
 use tokio::net::TcpListener;
 
-use crate::exit::StopReason;
 use crate::node::Node;
 use crate::ports::{self, CLOSE_TIMEOUT};
 
@@ -19,26 +18,21 @@ pub struct DynamodbServer {
 
 impl DynamodbServer {
     /// The service also runs without a socket, because this node may have to execute operations for other nodes.
-    pub fn start(
-        node: &Node,
-        socket: Option<Arc<TcpListener>>,
-        max_clients: usize,
-    ) -> Result<Self, StopReason> {
+    pub fn start(node: &Node, socket: Option<Arc<TcpListener>>, max_clients: usize) -> Self {
         let settings = DynamodbSettings {
             clock: node.clock.clone(),
             random: node.random.clone(),
             gc_retention: node.config.gc_retention,
             statistics: node.metrics.clone(),
         };
-        let service = DynamodbService::start(node.store.clone(), settings)
-            .map_err(|error| StopReason::refused("NoRuntime", error, "raise the limit for threads"))?;
+        let service = DynamodbService::start(node.store.clone(), settings);
         let acceptor = socket.map(|socket| {
             let (service, tls_config) = (service.clone(), ReloadingCertificates::http_config);
             ports::accept(node, socket, tls_config, max_clients, move |stream, info| {
                 service.clone().serve(Box::new(stream), info.address)
             })
         });
-        Ok(Self { service, acceptor })
+        Self { service, acceptor }
     }
 
     /// Closes the port, and then each connection after its running request.

@@ -8,8 +8,7 @@ use elastickv_tls::ReloadingCertificates;
 use elastickv_types::PeerAddress;
 use tokio::net::TcpListener;
 
-use crate::config::Config;
-use crate::exit::StopReason;
+use crate::config::{Config, PortConfig};
 use crate::node::Node;
 use crate::ports::{self, CLOSE_TIMEOUT};
 
@@ -18,26 +17,31 @@ const SPARE_CONNECTIONS: usize = 32;
 
 #[derive(Debug)]
 pub struct RedisServer {
-    service: Arc<RedisService>,
-    acceptor: Option<JoinHandle<()>>,
+    pub service: Arc<RedisService>,
+    acceptors: Vec<JoinHandle<()>>,
 }
 
-fn advertised_address(config: &Config) -> Option<PeerAddress> {
-    let redis = config.redis.as_ref()?;
-    let (host, _) = config.advertise.as_str().rsplit_once(':')?;
-    config.redis_advertise.clone().or_else(|| format!("{host}:{}", redis.listen.port()).parse().ok())
+fn advertised_address(
+    config: &Config,
+    port: &Option<PortConfig>,
+    given: &Option<PeerAddress>,
+) -> Option<PeerAddress> {
+    let (port, (host, _)) = (port.as_ref()?, config.advertise.as_str().rsplit_once(':')?);
+    given.clone().or_else(|| format!("{host}:{}", port.listen.port()).parse().ok())
 }
 
 impl RedisServer {
-    /// The service also runs without a socket, because this node may have to execute commands for other nodes.
-    pub fn start(
-        node: &Node,
-        socket: Option<Arc<TcpListener>>,
-        max_clients: usize,
-    ) -> Result<Self, StopReason> {
-        let metrics = node.metrics.clone();
+    /// The service also runs without a socket, because this node may have to execute commands for other nodes. The
+    /// second socket is for Redis Cluster clients.
+    pub fn start(node: &Node, sockets: [Option<Arc<TcpListener>>; 2], max_clients: usize) -> Self {
+        let (config, metrics) = (&node.config, node.metrics.clone());
         let settings = RedisSettings {
-            advertise: advertised_address(&node.config),
+            advertise: advertised_address(config, &config.redis, &config.redis_advertise),
+            advertise_cluster: advertised_address(
+                config,
+                &config.redis_cluster,
+                &config.redis_cluster_advertise,
+            ),
             max_clients,
             allows_scripts: node.config.redis_scripts,
             clock: node.clock.clone(),
@@ -45,23 +49,30 @@ impl RedisServer {
             statistics: metrics.redis.clone(),
             record_latency: Box::new(move |took| metrics.record_redis_request(took)),
         };
-        let service = RedisService::start(node.store.clone(), settings)
-            .map_err(|error| StopReason::refused("NoRuntime", error, "raise the limit for threads"))?;
-        let acceptor = socket.zip(node.config.redis.as_ref()).map(|(socket, config)| {
-            let (service, local_address) = (service.clone(), config.listen);
+        let service = RedisService::start(node.store.clone(), settings);
+        let ports = sockets.into_iter().zip([(&config.redis, false), (&config.redis_cluster, true)]);
+        let acceptors = ports.filter_map(|(socket, (port, is_cluster_port))| {
+            let (service, local_address) = (service.clone(), port.as_ref()?.listen);
             let limit = max_clients + SPARE_CONNECTIONS;
-            ports::accept(node, socket, ReloadingCertificates::redis_config, limit, move |stream, info| {
-                let origin =
-                    ClientOrigin { address: info.address, local_address, certificate: info.certificate };
-                service.clone().serve(stream, origin)
-            })
+            Some(ports::accept(
+                node,
+                socket?,
+                ReloadingCertificates::redis_config,
+                limit,
+                move |stream, info| {
+                    let (address, certificate) = (info.address, info.certificate);
+                    service
+                        .clone()
+                        .serve(stream, ClientOrigin { address, local_address, is_cluster_port, certificate })
+                },
+            ))
         });
-        Ok(Self { service, acceptor })
+        Self { acceptors: acceptors.collect(), service }
     }
 
     /// Closes the port, and then each connection after its running request.
     pub async fn stop(self) {
-        self.acceptor.iter().for_each(JoinHandle::abort);
+        self.acceptors.iter().for_each(JoinHandle::abort);
         drop(tokio::time::timeout(CLOSE_TIMEOUT, self.service.close_connections()).await);
     }
 }

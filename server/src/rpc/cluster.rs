@@ -120,6 +120,7 @@ impl Cluster for ClusterService {
             access_file_rejected,
             certificates_rejected,
             catalog_version: node.store.groups().catalog().version.get(),
+            unreachable_members: node.store.unreachable_members().iter().map(ToString::to_string).collect(),
             cluster_time_ms: cluster_time(node).unix_ms(),
             cluster_version: node.control_group().applied().state.cluster_version().0,
         }))

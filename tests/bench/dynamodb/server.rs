@@ -42,11 +42,11 @@ impl DynamoServer {
             .await
     }
 
-    /// Items are in a data group, and the definitions of tables are in the control group. So each commit has two phases.
+    /// Items are in a data group, and the definitions of tables are in the control group.
     pub async fn two_groups(medium: Medium) -> Result<Self> {
         let server = Self { name: "elastickv, 3 nodes, 2 groups", ..Self::three_nodes(medium).await? };
         if let Processes::Elastickv(cluster) = &server.processes {
-            let (admin, item_rows) = (cluster.ranges(), [b"\xff\xffdi", b"\xff\xffdj"]);
+            let (admin, item_rows) = (cluster.ranges(), [b"\xff\xffi", b"\xff\xffj"]);
             admin.pause().await?;
             admin.split(&item_rows).await?;
             admin.move_key(item_rows[0], &["n1", "n2", "n3"]).await?;

@@ -73,7 +73,13 @@ impl Campaign {
     fn arguments(&self, seed: u64) -> Vec<String> {
         let without = self.run.without.iter().map(|rule| format!("--without={rule}"));
         let faults = self.run.faults.iter().map(|fault| format!("--faults={}", fault.name()));
-        ["seed".to_owned(), seed.to_string()].into_iter().chain(without).chain(faults).collect()
+        let clients = self.run.clients.map(|clients| format!("--clients={clients:?}").to_lowercase());
+        ["seed".to_owned(), seed.to_string()]
+            .into_iter()
+            .chain(without)
+            .chain(faults)
+            .chain(clients)
+            .collect()
     }
 
     async fn report_of(&self, seed: u64) -> (u64, Report) {

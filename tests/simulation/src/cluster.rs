@@ -11,12 +11,13 @@ use std::time::Duration;
 use std::{io, mem};
 
 use anyhow::{Context, Result, anyhow, bail};
-use elastickv::simulation::{self, Channel, Environment, Machine};
+use elastickv::simulation::{self, Channel, ClientConnection, Environment, Machine};
 use elastickv_engine::{EngineError, LsmOptions, SharedEngine};
 use elastickv_proto as pb;
 use elastickv_sys::clock::{Clock, MonotonicTime};
 use elastickv_test_support::random::SeededRandom;
 use elastickv_tests::client::{CallError, CallResult, Client, RangeAdmin};
+use elastickv_tests::endpoint::Endpoint;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tls::NodeDialer;
 use elastickv_types::PeerAddress;
@@ -25,8 +26,10 @@ use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
+use tokio::io::{DuplexStream, copy_bidirectional, duplex};
 use tokio::runtime::{Builder, Runtime};
-use tokio::task::JoinHandle;
+use tokio::sync::mpsc;
+use tokio::task::{JoinHandle, JoinSet};
 
 use crate::disk::Disk;
 use crate::network::{Host, Link, Network, Quality};
@@ -34,6 +37,7 @@ use crate::process;
 
 /// The first nodes are the voters of the control group. The others are learners.
 pub const VOTERS: usize = 3;
+const SOCKET_BYTES: usize = 64 << 10;
 const STEP: Duration = Duration::from_millis(1);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// In a step without time, a runtime gets this many turns to run its tasks.
@@ -72,6 +76,9 @@ struct Process {
     clock: Arc<NodeClock>,
     failure: JoinHandle<Result<()>>,
     paused_ms: u64,
+    listener: mpsc::UnboundedSender<ClientConnection>,
+    /// These tasks run on the runtime of the clients, so a crash can end them.
+    connections: JoinSet<()>,
 }
 
 impl Cluster {
@@ -141,19 +148,22 @@ impl Cluster {
             }),
         };
         let runtime = new_runtime()?;
+        let (listener, accepted) = mpsc::unbounded_channel();
         let (gateway, failure) = {
             let _entered = runtime.enter();
-            simulation::start(&self.command_line(node.host), environment)?
+            simulation::start(&self.command_line(node.host), environment, accepted)?
         };
         self.network.listen(node.host, runtime.handle().clone(), gateway);
-        state.process = Some(Process { runtime, clock, failure, paused_ms: 0 });
+        state.process =
+            Some(Process { runtime, clock, failure, paused_ms: 0, listener, connections: JoinSet::new() });
         Ok(())
     }
 
     /// Returns false if the node was not running.
     pub fn crash(&self, node: &Node) -> Result<bool> {
         let mut state = node.state();
-        let Some(process) = state.process.take() else { return Ok(false) };
+        let Some(mut process) = state.process.take() else { return Ok(false) };
+        process.connections.abort_all();
         // A crash runs no destructors.
         mem::forget(process);
         self.network.close(node.host);
@@ -177,6 +187,16 @@ impl Cluster {
 
     pub fn clients(&self) -> Vec<Client> {
         self.nodes.iter().map(|node| self.client(node.host)).collect()
+    }
+
+    /// The Redis or DynamoDB port of each node. These connections have no faults, except that a crash closes them.
+    pub fn endpoints(self: &Arc<Self>, protocol: fn(DuplexStream) -> ClientConnection) -> Vec<Endpoint> {
+        let endpoint = |index: usize| {
+            let cluster = self.clone();
+            let connect = move || cluster.nodes.get(index).context("no such node")?.connect(protocol);
+            Endpoint::in_memory(([127, 0, 0, 1], index as u16 + 1).into(), connect)
+        };
+        (0..self.nodes.len()).map(endpoint).collect()
     }
 
     pub fn ranges(&self) -> RangeAdmin {
@@ -233,6 +253,15 @@ impl Node {
 
     pub fn state(&self) -> MutexGuard<'_, NodeState> {
         self.state.lock()
+    }
+
+    fn connect(&self, protocol: fn(DuplexStream) -> ClientConnection) -> Result<DuplexStream> {
+        let mut state = self.state();
+        let process = state.process.as_mut().context("connection refused")?;
+        let ((client, mut near), (mut far, server)) = (duplex(SOCKET_BYTES), duplex(SOCKET_BYTES));
+        process.listener.send(protocol(server)).ok().context("connection refused")?;
+        process.connections.spawn(async move { drop(copy_bidirectional(&mut near, &mut far).await) });
+        Ok(client)
     }
 
     pub fn set_wall_offset(&self, ms: i64) {

@@ -9,6 +9,7 @@
     reason = "this program replaces elastickv-sys, and reports to the terminal"
 )]
 
+mod adapters;
 mod atomicity;
 mod campaign;
 mod cluster;
@@ -19,13 +20,14 @@ mod faults;
 mod keys;
 mod network;
 mod process;
+mod read_order;
 mod report;
 mod scenario;
 
 use std::process::ExitCode;
 
 use anyhow::Result;
-use clap::{Args, Parser};
+use clap::{Args, Parser, ValueEnum};
 
 use campaign::Campaign;
 use faults::Fault;
@@ -39,6 +41,8 @@ enum Command {
     Seed(SeedOptions),
     /// Measure commits across two groups, over links with 2 ms of delay.
     CommitLatency(RunOptions),
+    /// Read two hot Redis keys of different groups, over a slow link.
+    ReadOrder(RunOptions),
 }
 
 #[derive(Debug, Args)]
@@ -62,6 +66,16 @@ struct RunOptions {
     /// Inject only these kinds of faults, instead of kinds that the seed chooses.
     #[arg(long, value_name = "KIND", value_delimiter = ',')]
     faults: Vec<Fault>,
+    /// Use these clients, instead of those that the seed chooses.
+    #[arg(long)]
+    clients: Option<Clients>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+enum Clients {
+    Grpc,
+    /// Redis and DynamoDB.
+    Adapters,
 }
 
 impl RunOptions {
@@ -77,6 +91,14 @@ fn main() -> Result<ExitCode> {
             let report = process::simulate(seed, log.as_deref(), || scenario::run(seed, &run))?;
             println!("{}", if json { serde_json::to_string(&report)? } else { report.to_string() });
             report.problems.is_empty()
+        }
+        Command::ReadOrder(run) => {
+            let result = process::simulate(0, None, || read_order::run(&run));
+            println!(
+                "{}",
+                result.as_ref().map_or_else(|error| format!("{error:#}"), |()| "in order".to_owned())
+            );
+            result.is_ok()
         }
         Command::CommitLatency(run) => {
             let latency = process::simulate(0, None, || commit_latency::measure(&run))?;

@@ -205,6 +205,13 @@ impl Network {
         let link = state.links.entry(link).or_default();
         link.cuts -= 1;
         for packet in mem::take(&mut link.held) {
+            if delivers_held && matches!(packet.content, Content::Reset) {
+                // The caller has given up meanwhile. Its request still gets the time to have an effect.
+                state.counts.sent += 1;
+                let arrival = (now_ms() + LONG_DELAY_MS.start(), state.counts.sent);
+                state.in_flight.insert(arrival, packet);
+                continue;
+            }
             let content = if delivers_held { packet.content } else { Content::Reset };
             self.deliver(&mut state, Packet { content, ..packet });
         }

@@ -28,9 +28,9 @@ use crate::cluster::Cluster;
 use crate::faults::{self, Fault};
 use crate::network::Quality;
 use crate::report::{Counts, Report};
-use crate::{RunOptions, atomicity, expiry, keys, process};
+use crate::{Clients, RunOptions, adapters, atomicity, expiry, keys, process};
 
-const FAULT_PERIOD: Duration = Duration::from_secs(10);
+pub const FAULT_PERIOD: Duration = Duration::from_secs(10);
 /// A read lease is shorter than this.
 const MAX_LEASE: Duration = Duration::from_secs(2);
 /// The first ranges. Each of them, except for the one before the first key, moves to a data group.
@@ -41,17 +41,17 @@ const PAIR_WRITERS: usize = 4;
 
 /// The choices of a seed.
 #[derive(Debug)]
-struct Plan {
+pub struct Plan {
     nodes: usize,
     /// The nodes of each data group.
-    groups: Vec<Vec<String>>,
-    quality: Quality,
-    faults: Vec<Fault>,
+    pub groups: Vec<Vec<String>>,
+    pub quality: Quality,
+    pub faults: Vec<Fault>,
     clients: HistoryConfig,
-    runs_balancer: bool,
-    changes_ranges: bool,
+    pub runs_balancer: bool,
+    pub changes_ranges: bool,
     /// Otherwise, encryption is enabled during the faults.
-    starts_encrypted: bool,
+    pub starts_encrypted: bool,
     /// The clients conflict so often that few commits would be parallel otherwise.
     forces_parallel_commits: bool,
     /// With a short log, members need snapshots to catch up.
@@ -106,7 +106,11 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Report> {
     }
     let quality = Quality::reliable(plan.quality.delay_ms.clone());
     let cluster = Cluster::new(random.random(), plan.nodes, quality, plan.settings(options))?;
-    let result = cluster.run(exercise(cluster.clone(), plan, random));
+    let result =
+        match options.clients.unwrap_or(if seed % 4 == 1 { Clients::Adapters } else { Clients::Grpc }) {
+            Clients::Grpc => cluster.run(exercise(cluster.clone(), plan, random)),
+            Clients::Adapters => cluster.run(adapters::exercise(cluster.clone(), plan, random)),
+        };
     let mut report =
         result.unwrap_or_else(|error| Report { problems: vec![format!("{error:#}")], ..Report::default() });
     let packets = cluster.network.counts();
@@ -241,7 +245,7 @@ fn judge(record: &HistoryRecord, report: &mut Report) {
 }
 
 /// Checks that all replicas of each group have the same data.
-async fn check_replicas(cluster: &Cluster) -> Result<()> {
+pub async fn check_replicas(cluster: &Cluster) -> Result<()> {
     cluster.ranges().pause().await?;
     for group in cluster.ranges().wait_until_idle(TIMEOUT).await?.groups {
         let nodes = group.replicas.iter().filter_map(|replica| cluster.named(&replica.node));

@@ -27,11 +27,15 @@ fn simulate(arguments: &[&str]) -> Result<Output> {
 }
 
 fn control(rule: &str, faults: &str, any_of: &[&str]) -> Result<()> {
+    control_with("--clients=grpc", rule, faults, any_of)
+}
+
+fn control_with(clients: &str, rule: &str, faults: &str, any_of: &[&str]) -> Result<()> {
     let flags =
         [format!("--seeds={MAX_CONTROL_SEEDS}"), format!("--without={rule}"), format!("--faults={faults}")];
     let until: Vec<_> = any_of.iter().map(|text| format!("--until={text}")).collect();
     let arguments: Vec<_> =
-        ["many"].into_iter().chain(flags.iter().chain(&until).map(String::as_str)).collect();
+        ["many", clients].into_iter().chain(flags.iter().chain(&until).map(String::as_str)).collect();
     ensure!(simulate(&arguments)?.text.contains("found by seed"), "no seed notices that the rule is missing");
     Ok(())
 }
@@ -132,4 +136,30 @@ fn control_without_leader_confirmation_reads_are_stale() -> Result<()> {
 #[ignore = "second tier: slow"]
 fn control_without_locks_the_total_changes() -> Result<()> {
     control("locks", "slow-link", &["wrong total"])
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn control_without_the_fence_a_delayed_pop_loses_a_push() -> Result<()> {
+    control_with("--clients=adapters", "repeat-fence", "cut-link", &["lost RPUSH"])
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn control_without_stored_responses_adapters_repeat_writes() -> Result<()> {
+    control_with("--clients=adapters", "stored-responses", "crash,cut-link", &["duplicate"])
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn control_an_executor_that_ignores_prepared_keys_reads_stale_data() -> Result<()> {
+    control_with("--clients=adapters", "prepared-keys", "slow-link", &["cycle", "lost append"])
+}
+
+#[test]
+fn reads_across_groups_need_validation_and_turns() -> Result<()> {
+    ensure!(simulate(&["read-order"])?.has_passed);
+    ensure!(simulate(&["read-order", "--without=validated-reads"])?.text.contains("only the later write"));
+    ensure!(simulate(&["read-order", "--without=turns"])?.text.contains("TRYAGAIN"));
+    Ok(())
 }

@@ -149,6 +149,7 @@ impl ClusterConfig {
     /// Set a flag of every server. Give its name without the leading dashes. If this type has a method for the flag,
     /// use that method instead.
     pub fn setting(mut self, name: &str, value: impl ToString) -> Self {
+        self.settings.retain(|(other, _)| other != name || name == "testing-without");
         self.settings.push((name.to_owned(), value.to_string()));
         self
     }

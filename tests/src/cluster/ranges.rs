@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
 use elastickv_proto::v1;
+use elastickv_types::key_spaces::DYNAMODB_DATASETS;
 
 use super::{Cluster, ClusterConfig, Node, ReplicaDigest};
 use crate::client::{CONTROL_GROUP, RangeAdmin};
 use crate::links::NodeIndex;
+use crate::partitions;
 use crate::wait::{self, TIMEOUT};
 
 const VOTERS: usize = 3;
@@ -75,6 +78,21 @@ impl Cluster {
             v1::ConfigurePlacementRequest { replicas: Some(1), paused: Some(true), ..Default::default() };
         self.ranges().configure(settings).await?;
         self.ranges().move_key("", &[&node.name]).await.map(drop)
+    }
+
+    /// Gives about half of the Redis slots and of the DynamoDB tables to a data group on all nodes. So many requests
+    /// with several keys cross groups. With `ELASTICKV_ONE_GROUP` in the environment, this does nothing.
+    pub async fn divide_adapters(&self) -> Result<()> {
+        if std::env::var_os("ELASTICKV_ONE_GROUP").is_some() {
+            return Ok(());
+        }
+        let nodes: Vec<_> = self.nodes().iter().map(|node| node.name.as_str()).collect();
+        let replicas = Some(nodes.len().try_into()?);
+        let settings = v1::ConfigurePlacementRequest { replicas, paused: Some(true), ..Default::default() };
+        self.ranges().configure(settings).await?;
+        let halves = [0, 0x80].map(|byte| Bytes::from([DYNAMODB_DATASETS, &[byte]].concat()));
+        let starts = [&halves[..], &partitions::redis_parts(2)].concat();
+        self.ranges().spread(&starts, &[nodes, Vec::new()]).await.map(drop)
     }
 
     /// The sum over all nodes and labels.

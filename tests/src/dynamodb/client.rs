@@ -1,7 +1,6 @@
 //! A client of one server. It keeps its connection open and never retries a request.
 
 use std::fmt;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
@@ -9,25 +8,21 @@ use jiff::Timestamp;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use serde_json::{Value as Json, json};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::time::{Duration, Instant};
 use tokio_rustls::TlsConnector;
 
 use super::{Credentials, Response};
+use crate::endpoint::{Endpoint, Stream};
 use crate::wait::{self, TIMEOUT};
 
 /// Servers close idle connections, Node.js after five seconds. A request must not race with that.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(2);
 
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Stream for T {}
-
 type Connection = BufReader<Box<dyn Stream>>;
 
 pub struct DynamoClient {
-    address: SocketAddr,
+    endpoint: Endpoint,
     credentials: Credentials,
     tls: Option<Arc<ClientConfig>>,
     /// The connection and the time of its last use. After a failed or cancelled request, the client connects again.
@@ -36,8 +31,8 @@ pub struct DynamoClient {
 
 impl DynamoClient {
     /// The client connects when it sends its first request.
-    pub fn new(address: SocketAddr) -> Self {
-        Self { address, credentials: Credentials::default(), tls: None, idle: None }
+    pub fn new(endpoint: impl Into<Endpoint>) -> Self {
+        Self { endpoint: endpoint.into(), credentials: Credentials::default(), tls: None, idle: None }
     }
 
     pub fn with_credentials(self, credentials: Credentials) -> Self {
@@ -61,7 +56,7 @@ impl DynamoClient {
 
     /// Like [`Self::call`], with a body that need not be JSON.
     pub async fn call_raw(&mut self, operation: &str, body: &[u8]) -> Result<Response> {
-        let host = self.address.to_string();
+        let host = self.endpoint.address.to_string();
         self.send(&self.credentials.signed_request(&host, operation, body, Timestamp::now())).await
     }
 
@@ -106,7 +101,7 @@ impl DynamoClient {
     async fn exchange(&mut self, request: &[u8]) -> Result<Response> {
         let mut connection = match self.idle.take() {
             Some((connection, last_use)) if last_use.elapsed() < MAX_IDLE_TIME => connection,
-            _ => self.connect().await.with_context(|| format!("cannot connect to {}", self.address))?,
+            _ => self.connect().await?,
         };
         // A server may reject a request and close the connection before it has read the whole body.
         let sent = async { connection.write_all(request).await.and(connection.flush().await) }.await;
@@ -118,16 +113,25 @@ impl DynamoClient {
     }
 
     async fn connect(&self) -> Result<Connection> {
-        let stream = TcpStream::connect(self.address).await?;
-        stream.set_nodelay(true)?;
-        let Some(config) = self.tls.clone() else { return Ok(BufReader::new(Box::new(stream))) };
-        let name = ServerName::IpAddress(self.address.ip().into());
+        let stream = self.endpoint.connect().await?;
+        let Some(config) = self.tls.clone() else { return Ok(BufReader::new(stream)) };
+        let name = ServerName::IpAddress(self.endpoint.address.ip().into());
         Ok(BufReader::new(Box::new(TlsConnector::from(config).connect(name, stream).await?)))
     }
 }
 
 impl fmt::Debug for DynamoClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "DynamoClient({})", self.address)
+        write!(f, "DynamoClient({})", self.endpoint.address)
     }
+}
+
+/// A `CreateTable` request. The only key of the table is the string `pk`.
+pub fn simple_table(name: &str) -> Json {
+    json!({
+        "TableName": name,
+        "BillingMode": "PAY_PER_REQUEST",
+        "KeySchema": [{"AttributeName": "pk", "KeyType": "HASH"}],
+        "AttributeDefinitions": [{"AttributeName": "pk", "AttributeType": "S"}],
+    })
 }

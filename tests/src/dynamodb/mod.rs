@@ -2,10 +2,11 @@
 
 mod client;
 mod dynoxide;
+pub mod histories;
 mod response;
 mod signature;
 
-pub use client::DynamoClient;
+pub use client::{DynamoClient, simple_table};
 pub use dynoxide::Dynoxide;
 pub use response::Response;
 pub use signature::Credentials;

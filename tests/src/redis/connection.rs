@@ -9,10 +9,10 @@ use bytes::BytesMut;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::Reply;
+use crate::endpoint::Endpoint;
 use crate::wait::TIMEOUT;
 
 type Input = BufReader<Box<dyn AsyncRead + Unpin + Send>>;
@@ -25,13 +25,17 @@ pub struct Connection {
 }
 
 impl Connection {
-    pub async fn open(address: SocketAddr) -> Result<Self> {
-        Ok(Self::over(connect(address).await?, address))
+    pub async fn open(endpoint: impl Into<Endpoint>) -> Result<Self> {
+        let endpoint = endpoint.into();
+        Ok(Self::over(endpoint.connect().await?, endpoint.address))
     }
 
     pub async fn open_with_tls(address: SocketAddr, config: Arc<ClientConfig>) -> Result<Self> {
         let name = ServerName::IpAddress(address.ip().into());
-        Ok(Self::over(TlsConnector::from(config).connect(name, connect(address).await?).await?, address))
+        Ok(Self::over(
+            TlsConnector::from(config).connect(name, Endpoint::from(address).connect().await?).await?,
+            address,
+        ))
     }
 
     fn over(stream: impl AsyncRead + AsyncWrite + Send + 'static, address: SocketAddr) -> Self {
@@ -85,12 +89,6 @@ impl fmt::Debug for Connection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Connection({})", self.address)
     }
-}
-
-async fn connect(address: SocketAddr) -> Result<TcpStream> {
-    let stream = TcpStream::connect(address).await.with_context(|| format!("cannot connect to {address}"))?;
-    stream.set_nodelay(true)?;
-    Ok(stream)
 }
 
 async fn write(output: &mut Output, bytes: &[u8]) -> Result<()> {

@@ -1,6 +1,7 @@
 //! A client for the Redis protocol, and a real Redis server to compare with.
 
 mod connection;
+pub mod histories;
 mod reference;
 mod reply;
 

@@ -30,7 +30,12 @@ impl ReferenceServer {
 
     /// Like [`Self::start`], with further flags such as `["--appendonly", "yes"]`.
     pub async fn start_with(flags: &[&str]) -> Result<Self> {
-        let programs = conda::install(PACKAGE)?;
+        Self::start_package(PACKAGE, flags).await
+    }
+
+    /// Another version, such as `redis-server=8.8.0`.
+    pub async fn start_package(package: &str, flags: &[&str]) -> Result<Self> {
+        let programs = conda::install(package)?;
         let (scratch, address) = (Scratch::new("reference")?, ports::free()?);
         let (port, dir) = (address.port().to_string(), format!("{}/", scratch.path().display()));
         // The guardian of the scratch directory finds the process by its command line, so Redis must not change it.

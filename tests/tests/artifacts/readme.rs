@@ -32,7 +32,7 @@ async fn the_demo_command_in_the_readme_works_and_cleans_up() -> Result<()> {
     operator.record_json_output("demo walk --assert", &run_demo(scratch.path(), " -o json")?, 0);
     for expected in [
         "Redis port: 127.0.0.1:",
-        "read by kv get; try redis-cli -p ",
+        "GET on n2; try redis-cli -p ",
         "canaries FOUND",
         " killed, ",
         "closed and removed",

@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
-use elastickv_tests::cluster::ClusterConfig;
-use serde_json::{Value as Json, json};
+use anyhow::{Context, Result};
+use bytes::Bytes;
+use elastickv_tests::client::Consistency::Linearizable;
+use elastickv_tests::cluster::{ClusterConfig, Node};
+pub use elastickv_tests::dynamodb::simple_table;
+use elastickv_types::key_spaces::{DYNAMODB_DATASETS, tag_of};
 
 /// Three nodes that serve the DynamoDB protocol. Their data is on a tmpfs if possible, because many clients here wait
 /// for each write.
@@ -21,12 +25,8 @@ pub fn steady_config(label: &str) -> ClusterConfig {
     patient_config(label).election_timeout(Duration::from_secs(3))
 }
 
-/// A `CreateTable` request. The only key of the table is the string `pk`.
-pub fn simple_table(name: &str) -> Json {
-    json!({
-        "TableName": name,
-        "BillingMode": "PAY_PER_REQUEST",
-        "KeySchema": [{"AttributeName": "pk", "KeyType": "HASH"}],
-        "AttributeDefinitions": [{"AttributeName": "pk", "AttributeType": "S"}],
-    })
+/// The key and the value of some item. The node must lead the only group.
+pub async fn item_row(leader: &Node) -> Result<(Bytes, Bytes)> {
+    let mut rows = leader.client().as_internal().scan_all(Linearizable).await?.into_iter();
+    rows.find(|(key, _)| key.starts_with(DYNAMODB_DATASETS) && tag_of(key) == Some(b'i')).context("no item")
 }

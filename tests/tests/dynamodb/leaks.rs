@@ -1,4 +1,4 @@
-//! After the cutovers and a rewrite, no file contains an attribute value, except for sort keys.
+//! After the cutovers and a rewrite, no file contains the name of a table or an attribute value, except for sort keys.
 
 use std::path::Path;
 
@@ -14,12 +14,13 @@ use elastickv_tests::wait::TIMEOUT;
 use serde_json::{Value as Json, json};
 
 use crate::dynamodb::common::steady_config;
+use crate::ranges::back_up_with_small_ranges;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_sort_keys_stay_readable_after_encryption_is_enabled() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = steady_config("dynamodb-leaks").encrypted().start().await?;
-    let before = Secrets::write(&cluster, "before").await?;
+    let before = Secrets::write(&cluster).await?;
     stop_all(&cluster).await?;
     for node in cluster.nodes() {
         let (found, all) = (before.found_below(&node.data_dir)?, before.canaries.len());
@@ -32,22 +33,19 @@ async fn only_sort_keys_stay_readable_after_encryption_is_enabled() -> Result<()
     cluster.encrypt().await?;
     admin_on_cluster(&cluster, "encryption rewrite").await?.expect_status(0)?;
     // The rewrite would also erase plaintext that newer writes have leaked, so these come after it.
-    let after = Secrets::write(&cluster, "after").await?;
+    let after = Secrets::write(&cluster).await?;
     for secrets in [&before, &after] {
         secrets.check_readable(&mut cluster.nodes()[0].dynamodb()).await?;
     }
     for node in cluster.nodes() {
         node.client().snapshot(false).await?;
     }
+    back_up_with_small_ranges(&cluster).await?;
     stop_all(&cluster).await?;
-    for secrets in [&before, &after] {
+    for (time, secrets) in [("before", &before), ("after", &after)] {
         // This directory also contains the logs.
         let found = secrets.found_below(cluster.scratch())?;
-        println!(
-            "all nodes, written {} the cutovers: {found:?} of {} canaries",
-            secrets.table,
-            secrets.canaries.len()
-        );
+        println!("all nodes, written {time} the cutovers: {found:?} of {} canaries", secrets.canaries.len());
         ensure!(found == ["sort key", "sort key of an index"], "the files contain {found:?}");
     }
     cluster.finish().await
@@ -64,7 +62,7 @@ async fn stop_all(cluster: &Cluster) -> Result<()> {
 /// Random data in one table, and in its indexes, stream, backup and tags.
 #[derive(Debug, Default)]
 struct Secrets {
-    table: &'static str,
+    table: String,
     /// Each canary with the place where it was written.
     canaries: Vec<(&'static str, Canary)>,
     item: Json,
@@ -75,8 +73,10 @@ struct Secrets {
 }
 
 impl Secrets {
-    async fn write(cluster: &Cluster, table: &'static str) -> Result<Self> {
-        let (mut secrets, mut client) = (Self { table, ..Self::default() }, cluster.nodes()[0].dynamodb());
+    async fn write(cluster: &Cluster) -> Result<Self> {
+        let (mut secrets, mut client) = (Self::default(), cluster.nodes()[0].dynamodb());
+        secrets.table = secrets.text("table name");
+        let table = &secrets.table.clone();
         let created = client.run("CreateTable", secrets.table_definition()).await?;
         secrets.stream_arn = created["TableDescription"]["LatestStreamArn"].clone();
         client.wait_until_active(table).await?;
@@ -89,7 +89,9 @@ impl Secrets {
         let put = json!({"TableName": table, "Item": secrets.item});
         // The leader stores its responses to writes that the other nodes forward.
         for node in cluster.nodes() {
-            node.dynamodb().run("PutItem", put.clone()).await?;
+            let mut changed = put.clone();
+            changed["Item"]["changed"] = json!({"BOOL": true});
+            node.dynamodb().run("PutItem", changed).await?;
             node.dynamodb()
                 .run("PutItem", json!({"TableName": table, "Item": secrets.item, "ReturnValues": "ALL_OLD"}))
                 .await?;

@@ -8,16 +8,14 @@ use elastickv_tests::client::Consistency::Stale;
 use elastickv_tests::cluster::Node;
 use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
+use elastickv_types::key_spaces::is_bookkeeping;
 use jiff::Timestamp;
 use serde_json::{Value as Json, json};
 
-use crate::dynamodb::common::{simple_table, steady_config};
+use crate::dynamodb::common::{item_row, simple_table, steady_config};
 
 /// The server handles 200 items per step.
 const ITEMS: usize = 2_000;
-const PREFIX: &[u8] = b"\xff\xffd";
-/// The stored responses to forwarded requests expire by themselves.
-const RESPONSE_PREFIX: &[u8] = b"\xff\xffdr";
 const SECONDS_PER_YEAR: i64 = 365 * 24 * 3600;
 
 /// Items by their key.
@@ -202,10 +200,9 @@ async fn check_expiry_skips_junk_rows(leader: &Node) -> Result<()> {
     client.create_table(simple_table("junk")).await?;
     let expired = json!({"pk": {"S": "1"}, "expiry": {"N": (Timestamp::now().as_second() - 60).to_string()}});
     client.run("PutItem", json!({"TableName": "junk", "Item": expired})).await?;
-    let rows = grpc.scan_all(Stale).await?;
-    let (item_row, _) = rows.iter().find(|(key, _)| key.starts_with(b"\xff\xffdi")).context("no item")?;
+    let (item_row, _) = item_row(leader).await?;
     // Both keys sort before the valid rows of their kind.
-    let junk_table = Bytes::from_static(b"\xff\xffdta");
+    let junk_table = Bytes::from_static(b"\xff\xffdt\0");
     for key in [junk_table.clone(), item_row.slice(..item_row.len() - 1)] {
         grpc.put(key, "junk".into(), Bytes::new()).await?;
     }
@@ -223,7 +220,8 @@ async fn check_expiry_skips_junk_rows(leader: &Node) -> Result<()> {
     client.run("DeleteTable", json!({"TableName": "junk"})).await.map(drop)
 }
 
+/// The stored responses to forwarded requests expire by themselves.
 async fn count_rows(node: &Node) -> Result<usize> {
     let rows = node.client().as_internal().scan_all(Stale).await?;
-    Ok(rows.iter().filter(|(key, _)| key.starts_with(PREFIX) && !key.starts_with(RESPONSE_PREFIX)).count())
+    Ok(rows.iter().filter(|(key, _)| !is_bookkeeping(key)).count())
 }

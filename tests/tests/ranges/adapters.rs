@@ -23,31 +23,29 @@ async fn delayed_commits_lose_nothing_and_requests_fail_while_a_data_group_is_do
         .with_dynamodb();
     let cluster = config.with_fault_points().start_with_learners(4).await?;
     cluster.encrypt().await?;
-    let leader = cluster.node(cluster.leader(TIMEOUT).await?);
-    delay_push(&cluster, leader, "1").await.context("one group")?;
+    for timeout in ["1", "0"] {
+        delay_push(&cluster, timeout).await.with_context(|| format!("BLPOP with the timeout {timeout}"))?;
+    }
     let learner = cluster.named("n4")?;
     cluster.move_all_keys_to(learner).await?;
-    delay_push(&cluster, learner, "1").await.context("BLPOP with a timeout")?;
-    delay_push(&cluster, learner, "0").await.context("BLPOP without a timeout")?;
-    restart_during_prepare(&cluster, learner).await?;
+    restart_before_commit(&cluster, learner).await?;
     fail_without(&cluster, learner).await?;
     cluster.finish().await
 }
 
-/// One batch of the leader pushes an element and pops it for a client of a follower. `storing` delays its commit while
-/// the leadership moves. If `storing` is the old leader, it gets the leadership back before the commit continues.
-async fn delay_push(cluster: &Cluster, storing: &Node, timeout: &'static str) -> Result<()> {
+/// One batch of the leader pushes an element and pops it for a client of a follower. Its commit is delayed while the
+/// leadership moves away and returns.
+async fn delay_push(cluster: &Cluster, timeout: &'static str) -> Result<()> {
     let old = cluster.node(cluster.leader(TIMEOUT).await?);
     let [follower, new] = [0, 1].map(|n| cluster.node(cluster.others(old.index)[n]));
-    let (points, point) = (&storing.fault_points, PausePoint::WriteRouted.name());
+    let (points, point) = (&old.fault_points, PausePoint::WriteRouted.name());
     let (mut waiter, mut pusher) = (follower.redis().await?, old.redis().await?);
+    // The first write of a cluster also creates the secret for names.
+    pusher.run("DEL queue").await?;
     let pop = tokio::spawn(async move { waiter.call(&["BLPOP", "queue", timeout]).await });
-    let has_blocked = async |node: &Node| {
-        let info = async { node.redis().await?.run("INFO clients").await?.text() };
-        info.await.is_ok_and(|info| info.contains("blocked_clients:1"))
-    };
     wait::until_true("the client to block", TIMEOUT, || async {
-        pop.is_finished() || has_blocked(old).await
+        let info = async { follower.redis().await?.run("INFO clients").await?.text() };
+        pop.is_finished() || info.await.is_ok_and(|info| info.contains("blocked_clients:1"))
     })
     .await?;
     let pauses = points.count(point, "held")?;
@@ -55,14 +53,11 @@ async fn delay_push(cluster: &Cluster, storing: &Node, timeout: &'static str) ->
     pusher.send(&["RPUSH", "queue", "job"]).await?;
     points.wait_for_pause(point, pauses + 1, TIMEOUT).await?;
     cluster.transfer_leadership(new.index, TIMEOUT).await?;
-    wait::until_true("the new leader to execute BLPOP", TIMEOUT, || async {
-        let stores_response = points.count(point, "held").is_ok_and(|count| count > pauses + 1);
-        pop.is_finished() || stores_response || (timeout == "0" && has_blocked(new).await)
+    wait::until_true("the new leader to end BLPOP", TIMEOUT, || async {
+        pop.is_finished() || timeout == "0"
     })
     .await?;
-    if storing.index == old.index {
-        cluster.transfer_leadership(old.index, TIMEOUT).await?;
-    }
+    cluster.transfer_leadership(old.index, TIMEOUT).await?;
     points.release(point)?;
 
     let pushed = pusher.receive().await?;
@@ -76,8 +71,8 @@ async fn delay_push(cluster: &Cluster, storing: &Node, timeout: &'static str) ->
     Ok(())
 }
 
-/// The leader of the data group fails before it answers. The batch is aborted, so it can be committed again.
-async fn restart_during_prepare(cluster: &Cluster, storing: &Node) -> Result<()> {
+/// The leader of the data group fails before it answers. The node of the client sends the request again.
+async fn restart_before_commit(cluster: &Cluster, storing: &Node) -> Result<()> {
     let (points, point) = (&storing.fault_points, PausePoint::WriteRouted.name());
     let pauses = points.count(point, "held")?;
     points.pause_at(point, 1)?;

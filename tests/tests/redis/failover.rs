@@ -18,10 +18,9 @@ async fn clients_of_a_follower_continue_after_a_failover() -> Result<()> {
     let [leader, follower, other] = cluster.leader_and_followers().await?;
     let mut waiting = follower.redis().await?;
     waiting.send(&["BLPOP", "jobs", "0"]).await?;
-    wait_for_blocked_client(leader).await?;
+    wait_for_blocked_client(follower).await?;
     for next in [other, leader] {
         cluster.transfer_leadership(next.index, TIMEOUT).await?;
-        wait_for_blocked_client(next).await?;
     }
     let list = push_and_lose_the_response(&cluster, leader, follower).await?;
     ensure!(list == ["first", "second"], "a forwarded write must take effect once: {list:?}");

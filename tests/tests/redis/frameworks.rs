@@ -29,6 +29,7 @@ async fn no_job_is_lost_when_the_leader_is_killed() -> Result<()> {
     let _slots = test_slots::acquire_all().await?;
     let cluster = patient_config("frameworks").encrypted().start().await?;
     cluster.encrypt().await?;
+    cluster.divide_adapters().await?;
     let [victim, follower, _] = cluster.leader_and_followers().await?;
     let (jobs, port) = (scale::pick(20, 1_000), follower.redis_address.port().to_string());
 
@@ -64,14 +65,14 @@ async fn no_job_is_lost_when_the_leader_is_killed() -> Result<()> {
 
 /// A process that submits and runs jobs.
 #[derive(Debug)]
-struct Framework {
+pub struct Framework {
     name: &'static str,
     process: Process,
     event_file: PathBuf,
 }
 
 impl Framework {
-    fn start(
+    pub fn start(
         cluster: &Cluster,
         name: &'static str,
         binary: &Path,
@@ -89,7 +90,7 @@ impl Framework {
     }
 
     /// The numbers of all events of one kind.
-    fn events(&self, kind: &str) -> Result<BTreeSet<u64>> {
+    pub fn events(&self, kind: &str) -> Result<BTreeSet<u64>> {
         if let Some(status) = self.process.ended() {
             return Err(PermanentError(format!("{} ended with {}", self.name, describe_exit(status))).into());
         }
@@ -99,7 +100,7 @@ impl Framework {
     }
 
     /// Wait until `before + more` jobs are acknowledged, and until all of them have run. Returns their number.
-    async fn wait_for_more_jobs(&self, before: usize, more: usize) -> Result<usize> {
+    pub async fn wait_for_more_jobs(&self, before: usize, more: usize) -> Result<usize> {
         let limit = scale::pick(TIMEOUT, TIMEOUT * 5);
         let acknowledged = wait::until("acknowledged jobs", limit, || async {
             let acknowledged = self.events("acknowledged")?;

@@ -150,3 +150,25 @@ async fn compare(source: &mut Connection, target: &mut Connection) -> Result<()>
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: needs Redis"]
+async fn an_import_copies_the_streams_of_redis_8() -> Result<()> {
+    let cluster = config("redis-8-import").nodes(1).start().await?;
+    let node = &cluster.nodes()[0];
+    for (package, releases) in [("redis-server=8.6.2", false), ("redis-server=8.8.0", true)] {
+        let redis = ReferenceServer::start_package(package, &[]).await?;
+        let (mut source, mut target) = (redis.connect().await?, node.redis().await?);
+        let release = releases.then_some(&"XNACK stream group FAIL IDS 1 1-1");
+        for line in SETUP.iter().chain([&"XADD stream IDMP producer first * c 3"]).chain(release) {
+            source.run(line).await?;
+        }
+        target.run("FLUSHALL").await?;
+        let import = format!("redis import --from redis://{} --to {}", redis.address, node.redis_address);
+        elastickv_tests::operator::admin_on_cluster(&cluster, &import).await?.expect_status(0)?;
+        for line in ["XRANGE stream - +", "XAUTOCLAIM stream group other 0 0", "XPENDING stream group"] {
+            expect(&mut target, line, source.run(line).await?).await.context(package)?;
+        }
+    }
+    cluster.finish().await
+}

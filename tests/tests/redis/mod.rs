@@ -1,6 +1,7 @@
 //! Tests of the Redis protocol, with real clients and with the test suites of other projects.
 
 mod access;
+mod cluster_clients;
 mod common;
 mod conformance;
 mod expiry;
@@ -9,6 +10,7 @@ mod frameworks;
 mod histories;
 mod hostile;
 mod import;
+mod notifications;
 mod reserved_keys;
 mod storage;
 mod writers;

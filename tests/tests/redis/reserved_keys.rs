@@ -10,8 +10,8 @@ use elastickv_tests::redis::{Connection, Reply};
 
 use crate::redis::common::{config, expect};
 
-/// The row of the Redis key `secret` in database 1.
-const ROW: Bytes = Bytes::from_static(b"\xff\xff\x01secret");
+/// A key among the rows of Redis.
+const ROW: Bytes = Bytes::from_static(b"\xff\xffr\x01");
 /// Sorts directly before the reserved keys.
 const LAST: Bytes = Bytes::from_static(b"\xff\xfe\xff");
 
@@ -26,7 +26,7 @@ async fn control_without_reserved_keys_a_scan_returns_the_rows_of_an_adapter() -
     cluster.finish().await
 }
 
-/// Deletes all keys of database 0.
+/// Deletes all gRPC keys.
 pub async fn check(grpc: &Client, redis: &mut Connection) -> Result<()> {
     let start_ts = grpc.begin().await?;
     redis.run("SELECT 1").await?;
@@ -56,7 +56,7 @@ async fn check_ranges_end_early(grpc: &Client, start_ts: u64) -> Result<()> {
         let batch = watch.message().await?.context("the watch has ended")?;
         changes.extend(batch.changes.into_iter().map(|change| change.key));
     }
-    ensure!(!changes.contains(&ROW), "a watch has returned {changes:?}");
+    ensure!(changes.iter().max() == Some(&LAST), "a watch has returned {changes:?}");
 
     // The Redis key was written after the start, but it is no conflict.
     let read_ranges = vec![v1::KeyRange { start: [&LAST[..], b"\0"].concat().into(), end: Bytes::new() }];

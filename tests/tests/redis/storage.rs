@@ -11,12 +11,12 @@ use elastickv_tests::cluster::Node;
 use elastickv_tests::redis::{Connection, Reply};
 use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
+use elastickv_types::key_spaces::{REDIS_KEYS, tag_of};
 
+use crate::ranges::back_up_with_small_ranges;
 use crate::redis::common::{expect, steady_config};
 use crate::redis::reserved_keys;
 
-/// The keys of the pages of large collections start with these bytes.
-const PAGE_PREFIX: &[u8] = b"\xff\xffp";
 /// A collection with this many canaries needs several pages.
 const LARGE: usize = 200;
 
@@ -27,7 +27,7 @@ async fn collections_are_encrypted_and_leave_nothing_behind() -> Result<()> {
     // A follower is used because the leader also stores the responses to forwarded commands.
     let [leader, follower, _] = cluster.leader_and_followers().await?;
     reserved_keys::check(&follower.client(), &mut follower.redis().await?).await?;
-    check_strings_are_shared(follower).await?;
+    check_key_spaces_are_separate(follower).await?;
     check_pages_are_deleted(leader, follower).await?;
 
     let before = Secrets::write(&mut follower.redis().await?).await?;
@@ -39,6 +39,7 @@ async fn collections_are_encrypted_and_leave_nothing_behind() -> Result<()> {
     for node in cluster.nodes() {
         node.client().snapshot(false).await?;
     }
+    back_up_with_small_ranges(&cluster).await?;
     for index in cluster.node_indexes() {
         ensure!(cluster.terminate(index).await?.success(), "a node has failed");
     }
@@ -49,7 +50,7 @@ async fn collections_are_encrypted_and_leave_nothing_behind() -> Result<()> {
         ensure!(found.canaries() == before.canaries.len(), "the search must find all plaintext: {found}");
         ensure!(before.has_score_below(&node.data_dir)?, "the search must find plaintext scores");
     }
-    // This directory also contains the logs.
+    // This directory also contains the logs and the backup.
     let found = CanarySearch::of(&after.canaries)?.below(cluster.scratch())?;
     println!("all nodes, written after the cutovers: {found}");
     ensure!(found.canaries() == 0, "{found}");
@@ -65,13 +66,14 @@ struct Secrets {
 }
 
 impl Secrets {
-    /// Put secrets into every part of every type. A second call adds to the same keys.
+    /// Put secrets into names, and into every part of every type. A second call adds to the same keys.
     async fn write(connection: &mut Connection) -> Result<Self> {
         let mut secrets = Self::default();
         let mut lines = Vec::new();
         for size in [1, LARGE] {
             for _ in 0..size {
                 lines.extend([
+                    "SET CANARY value".to_owned(),
                     format!("HSET hash:{size} CANARY CANARY"),
                     format!("RPUSH list:{size} CANARY"),
                     format!("SADD set:{size} CANARY"),
@@ -89,6 +91,9 @@ impl Secrets {
         lines.extend(
             [
                 "SET string CANARY",
+"RPUSH CANARY element",
+"COPY set:200 CANARY",
+"SET {CANARY}:tagged value EX 3600",
                 "GEOADD places 13.4 52.5 CANARY",
                 "SCRIPT LOAD return'CANARY'",
                 "EVAL return(redis.call('SADD','by-script','CANARY')) 0",
@@ -140,34 +145,30 @@ fn is_in_files(patterns: &aho_corasick::AhoCorasick, path: &Path) -> Result<bool
     fs::read_dir(path)?.try_fold(false, |found, entry| Ok(found || is_in_files(patterns, &entry?.path())?))
 }
 
-async fn check_strings_are_shared(node: &Node) -> Result<()> {
+async fn check_key_spaces_are_separate(node: &Node) -> Result<()> {
     let (mut redis, grpc) = (node.redis().await?, node.client());
     grpc.put("counter".into(), "41".into(), Bytes::new()).await?;
-    expect(&mut redis, "INCR counter", Reply::Integer(42)).await?;
+    expect(&mut redis, "INCR counter", Reply::Integer(1)).await?;
+    redis.run("FLUSHALL").await?;
     let value = grpc.get("counter".into(), Linearizable).await?;
-    ensure!(value == Some("42".into()), "gRPC has read {value:?}");
-
-    redis.run("WATCH counter").await?;
-    grpc.delete("counter".into(), Bytes::new()).await?;
-    redis.run("MULTI").await?;
-    redis.run("SET counter 43").await?;
-    expect(&mut redis, "EXEC", Reply::Nil).await?;
-    expect(&mut redis, "EXISTS counter", Reply::Integer(0)).await
+    ensure!(value == Some("41".into()), "gRPC has read {value:?}");
+    Ok(())
 }
 
 async fn check_pages_are_deleted(leader: &Node, node: &Node) -> Result<()> {
-    let (mut redis, grpc) = (node.redis().await?, node.client());
+    let mut redis = node.redis().await?;
     let elements: String = (0..LARGE).map(|number| format!(" {number:064}")).collect();
     let mut pages = 0;
-    for key in ["deleted", "overwritten", "expired", "overwritten-by-grpc"] {
+    for key in ["deleted", "overwritten", "expired", "renamed"] {
         redis.run(&format!("SADD {key}{elements}")).await?;
         let before = std::mem::replace(&mut pages, count_pages(leader).await?);
         ensure!(pages > before, "the set {key} has no pages");
     }
-    for line in ["DEL deleted", "SET overwritten string", "PEXPIRE expired 50"] {
+    for line in
+        ["DEL deleted", "SET overwritten string", "PEXPIRE expired 50", "RENAME renamed other", "DEL other"]
+    {
         redis.run(line).await?;
     }
-    grpc.put("overwritten-by-grpc".into(), "string".into(), Bytes::new()).await?;
     wait::until("all pages to be deleted", TIMEOUT, || async {
         let left = count_pages(leader).await?;
         ensure!(left == 0, "{left} of {pages} pages are left");
@@ -178,5 +179,5 @@ async fn check_pages_are_deleted(leader: &Node, node: &Node) -> Result<()> {
 
 async fn count_pages(leader: &Node) -> Result<usize> {
     let rows = leader.client().as_internal().scan_all(Linearizable).await?;
-    Ok(rows.iter().filter(|(key, _)| key.starts_with(PAGE_PREFIX)).count())
+    Ok(rows.iter().filter(|(key, _)| key.starts_with(REDIS_KEYS) && tag_of(key) == Some(b'p')).count())
 }

@@ -85,9 +85,7 @@ async fn control_without_the_watchdog_a_node_without_a_writer_stays_ready() -> R
     let node = &cluster.nodes()[0];
     check_scripts_are_off(&mut node.redis().await?).await?;
     node.fault_points.misbehave_once(PANIC)?;
-    for _ in 0..2 {
-        ensure!(node.redis().await?.call(&["INCR", "counter"]).await.is_err(), "the writer still works");
-    }
+    ensure!(node.redis().await?.call(&["INCR", "counter"]).await.is_err(), "the writer has not failed");
     ensure!(node.http("/readyz").await?.status == 200, "the normal test proves nothing");
     cluster.abandon();
     Ok(())

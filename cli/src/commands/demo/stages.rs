@@ -42,7 +42,7 @@ macro_rules! stages {
 
 stages! {
     CreateCluster create_cluster "create cluster": "three nodes create a cluster without encryption, and a client starts to write";
-    Redis redis "redis": "a value is written through the Redis port, and read with `kv get`";
+    Redis redis "redis": "a value is written through the Redis port of one node, and read on another";
     Join join "join": "a fourth node joins as a learner";
     FirstLeakScan first_leak_scan "first leak scan":
         "a node is stopped, and the written values are found in its files";

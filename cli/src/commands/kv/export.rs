@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use elastickv_proto::v1;
-use elastickv_types::redis_layout::KeyType;
 
 use super::super::{CommandResult, CommandRunner};
 use super::exchange::{
@@ -14,7 +13,7 @@ use super::range::KeyBounds;
 use crate::args::kv::ExportArgs;
 use crate::client::{CallPlan, CallTarget, Session, rpc};
 use crate::commands::leader::find_leader;
-use crate::error::{CliError, Code, Warning};
+use crate::error::{CliError, Code};
 use crate::local_files;
 use crate::model::{CommandOutput, Decimal, ExportReport};
 
@@ -159,12 +158,6 @@ impl<'a> Pages<'a> {
             ..v1::ScanRequest::default()
         };
         let told = self.session.call(CallPlan::read(CallTarget::Anyone), &request, rpc::scan).await?.message;
-        let is_collection =
-            |pair: &v1::Pair| KeyType::of_value(&pair.value).is_some_and(|it| it != KeyType::String);
-        if told.pairs.iter().any(is_collection) {
-            let text = "the export contains Redis collections, but lacks the elements of large ones";
-            self.session.warn(Warning::new(Code::ExportLacksData, text));
-        }
         self.ts = told.ts;
         self.is_over = told.next_token.is_empty();
         self.token = told.next_token;

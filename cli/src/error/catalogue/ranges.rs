@@ -44,7 +44,7 @@ super::entries! {
     }
     RangesUnavailable 2108 NotConnected {
         title: "ranges are unavailable, because their group has no leader",
-        state: "requests for these ranges fail, and so do new transactions and Redis commands",
+        state: "requests for these ranges fail, and so do new gRPC transactions",
         hint: "start the members that are down; for the affected keys, see: {cli} range list --unhealthy",
         story: "A group needs a majority of its replicas. Without a majority, the cluster cannot rebuild the missing \
                 replicas either. Start the members that are down, and do not remove them. If their disks are lost, \
@@ -73,5 +73,13 @@ super::entries! {
         hint: "{cli} cluster status   # shows the moves and their errors",
         story: "While placement is paused, the cluster only rebuilds lost replicas and drains nodes. A move is stuck \
                 if it has made no progress for a minute. Typical causes are a member that is down, or a full disk.",
+    }
+    LinkCut 2112 Warnings {
+        title: "a member cannot reach another member that is running",
+        state: "requests take a detour through other replicas; one more failure can stop a group",
+        hint: "check the firewall and the routes between these machines, and the address in --advertise",
+        story: "In a cluster with data groups, each member regularly calls the others. If it cannot reach the leader \
+                of a data group, it sends its requests through another replica. A member that cannot reach the \
+                leader of the control group also misses changes of ranges and keys.",
     }
 }

@@ -180,14 +180,6 @@ super::entries! {
         state: "nothing was changed",
         hint: "select other keys with --db or --match, or allow overwriting with --replace",
         story: "By default, `redis import` requires that the cluster has no keys in the selected databases. With \
-                --match, only matching keys count. Database 0 also contains the keys that were written through gRPC. \
-                To repeat an interrupted import, use --replace.",
-    }
-    ExportLacksData 1929 Warnings {
-        title: "the export is not a complete copy of the Redis data",
-        state: "strings and all pairs of gRPC clients are complete",
-        hint: "to copy all data, use `{cli} backup create`",
-        story: "The range contains Redis collections. Large collections store their elements under reserved keys, \
-                which an export cannot read. The same applies to the Redis databases 1 to 15 and to DynamoDB tables.",
+                --match, only matching keys count. To repeat an interrupted import, use --replace.",
     }
 }

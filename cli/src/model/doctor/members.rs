@@ -13,6 +13,7 @@ const WARNING_SKEW_MS: u64 = 500;
 const WARNING_CLUSTER_SKEW_MS: u64 = 2_000;
 /// Beyond this difference, the preflight checks fail.
 const FAULT_SKEW_MS: u64 = 10_000;
+const RECONNECT_MS: u64 = 10_000;
 /// Certificates that expire within this time should be replaced.
 const CERTIFICATE_WARNING_PERIOD: Duration = Duration::from_secs(14 * 86_400);
 
@@ -23,9 +24,23 @@ pub fn of_survey(survey: &Survey, now_ms: u64) -> Vec<Finding> {
         suggest_restart(survey, finding);
     }
     found.extend(clocks(survey));
+    found.extend(survey.members.iter().filter_map(|member| cut_links(survey, member)));
     found.extend(survey.members.iter().filter_map(|member| certificate(member, now_ms)));
     found.extend(spare_voters(survey));
     found
+}
+
+/// A member that is down has its own finding. One that has just started may not have been called again yet.
+fn cut_links(survey: &Survey, member: &SurveyedMember) -> Option<Finding> {
+    let is_up = |name: &&String| {
+        survey
+            .member(name)
+            .and_then(SurveyedMember::facts)
+            .is_some_and(|facts| facts.uptime_ms > RECONNECT_MS)
+    };
+    let others: Vec<_> = member.facts()?.unreachable_members.iter().filter(is_up).cloned().collect();
+    let text = format!("{} cannot reach {}, although this command can", member.entry.name, others.join(", "));
+    (!others.is_empty()).then(|| Finding::new(Code::LinkCut, &member.entry.name, text))
 }
 
 /// A drained member is expected to report "not ready", so this finding is only a note.

@@ -16,6 +16,16 @@ use crate::error::{CliError, Code};
 use crate::model::{Decimal, Report};
 use crate::output::Table;
 
+const VISIBLE: &[&str] = &[
+    "All protocols: the number, sizes, write times and expiry times of values, and how well they compress.",
+    "gRPC: the whole keys, including those that are range boundaries.",
+    "Redis: the database number and the 14-bit hash slot of each key, and the SHA-1 hashes of scripts, function names \
+     and library names. Key names are not visible.",
+    "DynamoDB: the sort keys of tables and indexes, and which items share a table or a partition key. Table names and \
+     partition keys are not visible.",
+    "The cluster: its name, the names and addresses of its members, and the wrapped DEKs.",
+];
+
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
 pub struct EvidenceReport {
     pub cluster_name: String,
@@ -42,6 +52,8 @@ pub struct EvidenceReport {
     /// True if older operations were omitted from `operations`.
     pub operations_cut: bool,
     pub leak_scans: Vec<LeakEvidence>,
+    /// What a stolen disk or backup reveals even if all data is encrypted.
+    pub visible: &'static [&'static str],
 }
 
 /// What one member reports about itself.
@@ -142,6 +154,7 @@ impl EvidenceReport {
             operations,
             operations_cut,
             leak_scans,
+            visible: VISIBLE,
         }
     }
 

@@ -43,7 +43,8 @@ impl EvidenceReport {
              ## Members\n\n{attested} of {} members reported their state. {agreement}\n\n{}\n\
              ## Data encryption keys (DEKs)\n\n{}\n\
              ## Operations\n\n{cut}{}\n\
-             ## Leak scans\n\n{}",
+             ## Leak scans\n\n{}\n\
+             ## What stays visible on disks and in backups\n\n{}",
             escaped(&self.cluster_name),
             self.facts(),
             self.members.len(),
@@ -51,6 +52,7 @@ impl EvidenceReport {
             table_or_none(&keys(&self.keys)),
             table_or_none(&operations(&self.operations)),
             table_or_none(&leak_scans(&self.leak_scans)),
+            self.visible.iter().map(|fact| format!("- {fact}\n")).collect::<String>(),
         )
     }
 

@@ -247,7 +247,7 @@ impl GroupHandle {
         mut condition: impl FnMut(&GroupState) -> bool,
     ) -> Result<(), GroupError> {
         loop {
-            let next = *self.inner.replica.applied_end().borrow();
+            let next = self.applied_end();
             if self.with_state(&mut condition) {
                 return Ok(());
             }
@@ -330,6 +330,11 @@ impl GroupHandle {
     /// Like [`Self::stale_view`], but may block the calling thread while the store writes a batch.
     pub fn view(&self) -> Result<ReadView, GroupError> {
         self.inner.replica.read_view().map_err(|error| GroupError::Stopped(error.to_string()))
+    }
+
+    /// The index of the next entry that this node will apply.
+    pub fn applied_end(&self) -> LogIndex {
+        *self.inner.replica.applied_end().borrow()
     }
 
     /// Waits until the entry at `index` is applied on this node.

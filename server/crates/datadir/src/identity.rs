@@ -1,7 +1,7 @@
 //! `identity.json`: the node and the cluster that a data directory belongs to.
 //!
 //! ```json
-//! { "format": 2, "node_name": "n1", "store_id": "…", "cluster_id": "…", "cluster_name": "demo",
+//! { "format": 3, "node_name": "n1", "store_id": "…", "cluster_id": "…", "cluster_name": "demo",
 //!   "crc32c": "…" }
 //! ```
 //!
@@ -24,7 +24,7 @@ const FILE: &str = "identity.json";
 /// The name of the file during a restore.
 const RESTORING: &str = "identity.json.restoring";
 /// The format of the whole data directory. Within one format, the cluster version decides what a build may write.
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 3;
 const MAX_BYTES: u64 = 64 << 10;
 
 #[derive(Clone, PartialEq, Eq, Debug)]

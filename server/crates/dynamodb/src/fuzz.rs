@@ -2,12 +2,12 @@
 
 use std::sync::LazyLock;
 
+use elastickv_aws::Signature;
 use serde_json::json;
 
 use crate::Json;
 use crate::expression::{ExpressionUse, Expressions};
 use crate::partiql::{self, StatementKind};
-use crate::signature::Signature;
 use crate::table::{KeyAttribute, KeySchema, KeyType};
 use crate::value::{Item, decode_item, encode_item, item_from_json, item_to_json};
 
@@ -110,7 +110,7 @@ pub fn signature(input: &[u8]) {
     else {
         return;
     };
-    if let Ok(signature) = Signature::parse(&request.into_parts().0) {
+    if let Ok(signature) = Signature::parse(crate::http::SERVICE, &request.into_parts().0) {
         drop(signature.region());
         assert!(signature.verify(Some(b"secret"), b"{}", NOW_MS).is_err());
     }

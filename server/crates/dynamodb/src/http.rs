@@ -1,15 +1,11 @@
 //! Turns an HTTP request into a call on the leader (the protocol "JSON 1.0" of AWS).
-//!
-//! A web page must not be able to use a node on the machine of its visitor. So the node sends no CORS headers. DNS
-//! rebinding avoids CORS, so a node without authentication also refuses the header `Origin`, which browsers add to a
-//! POST.
 
 use std::fmt;
 
 use bytes::Bytes;
-use elastickv_store::{AuthenticationError, Identity, Role};
+use elastickv_aws::{self as aws, Connection, Handler, Refusal, RefusalKind, Service, Signature};
+use elastickv_store::{Identity, Role};
 use elastickv_sys::random;
-use elastickv_sys::safety_rules::SafetyRule;
 use http::request::Parts;
 use http::{Method, Request, StatusCode, header};
 use http_body_util::Full;
@@ -17,14 +13,14 @@ use hyper::body::Incoming;
 use serde::Deserialize;
 use serde::de::{self, Deserializer, IgnoredAny, SeqAccess, Visitor};
 
-use crate::connection::Connection;
 use crate::error::{Error, Exception, Result};
 use crate::executor::{Call, Response};
 use crate::operations::settings::DESCRIBE_ENDPOINTS;
 use crate::operations::{self, Access, Operation};
-use crate::service::FinishedRequest;
-use crate::signature::{self, Signature};
+use crate::service::{DynamodbService, FinishedRequest};
 
+/// Without a signed target, an attacker could turn a GetItem into a DeleteItem.
+pub const SERVICE: Service = Service { name: "dynamodb", signed_headers: &["Host", "X-Amz-Target"] };
 const TARGET_PREFIXES: [&str; 2] = ["DynamoDB_20120810.", "DynamoDBStreams_20120810."];
 const AMZ_JSON: &str = "application/x-amz-json-1.0";
 const PLAIN_JSON: &str = "application/json";
@@ -34,35 +30,54 @@ const REQUEST_ID_LENGTH: usize = 52;
 const MAX_INSPECTED_STATEMENTS: usize = 1000;
 
 struct Exchange<'a> {
+    service: &'a DynamodbService,
     connection: &'a Connection,
     request: &'a Parts,
     request_id: &'a str,
     operation: Option<&'static Operation>,
 }
 
-pub async fn respond(
-    connection: &Connection,
-    request: Request<Incoming>,
-) -> http::Result<http::Response<Full<Bytes>>> {
-    let ((request, body), request_id) = (request.into_parts(), new_request_id());
-    let response = http::Response::builder().header("x-amzn-requestid", &request_id);
-    let target = signature::header(&request, "x-amz-target").unwrap_or_default();
-    let operation = TARGET_PREFIXES.iter().find_map(|prefix| operations::find(target.strip_prefix(prefix)?));
-    let exchange = Exchange { connection, request: &request, request_id: &request_id, operation };
-    let Response { status, body, .. } = match request.method == Method::GET && request.uri.path() == "/" {
-        true => plain_response(StatusCode::OK, HEALTHY, ""),
-        false => exchange.run(body).await,
-    };
-    response
-        .status(u16::try_from(status).unwrap_or(500))
-        .header(header::CONTENT_TYPE, json_type(&request).unwrap_or(PLAIN_JSON))
-        .header("x-amz-crc32", crc32fast::hash(&body))
-        .body(Full::new(connection.charge_response(body)))
+impl From<Refusal> for Error {
+    fn from(Refusal { kind, message }: Refusal) -> Self {
+        let exception = match kind {
+            RefusalKind::MissingAuthenticationToken => Exception::MissingAuthenticationToken,
+            RefusalKind::IncompleteSignature => Exception::IncompleteSignature,
+            RefusalKind::InvalidSignature => Exception::InvalidSignature,
+            RefusalKind::UnrecognizedClient => Exception::UnrecognizedClient,
+            RefusalKind::AccessDenied => Exception::AccessDenied,
+        };
+        Self::new(exception, message)
+    }
+}
+
+impl Handler for DynamodbService {
+    async fn respond(
+        &self,
+        connection: &Connection,
+        request: Request<Incoming>,
+    ) -> http::Result<http::Response<Full<Bytes>>> {
+        let ((request, body), request_id) = (request.into_parts(), new_request_id());
+        let response = http::Response::builder().header("x-amzn-requestid", &request_id);
+        let target = aws::header(&request, "x-amz-target").unwrap_or_default();
+        let operation =
+            TARGET_PREFIXES.iter().find_map(|prefix| operations::find(target.strip_prefix(prefix)?));
+        let exchange =
+            Exchange { service: self, connection, request: &request, request_id: &request_id, operation };
+        let Response { status, body, .. } = match request.method == Method::GET && request.uri.path() == "/" {
+            true => plain_response(StatusCode::OK, HEALTHY, ""),
+            false => exchange.run(body).await,
+        };
+        response
+            .status(u16::try_from(status).unwrap_or(500))
+            .header(header::CONTENT_TYPE, json_type(&request).unwrap_or(PLAIN_JSON))
+            .header("x-amz-crc32", crc32fast::hash(&body))
+            .body(Full::new(connection.charge_response(body)))
+    }
 }
 
 impl Exchange<'_> {
     async fn run(&self, body: Incoming) -> Response {
-        let settings = &self.connection.service.settings;
+        let settings = &self.service.settings;
         let body = self.connection.read_body(body).await;
         let started = settings.clock.now();
         let response = match &body {
@@ -90,7 +105,7 @@ impl Exchange<'_> {
             return plain_response(StatusCode::NOT_FOUND, "<UnknownOperationException/>\n", &exception);
         }
         match self.admit(body) {
-            Ok((call, access)) => self.connection.service.executor.call(call, access).await,
+            Ok((call, access)) => self.service.executor.call(call, access).await,
             // AWS reports invalid JSON first. For an admitted call, the leader finds this error.
             Err(_) if !body.is_empty() && serde_json::from_slice::<IgnoredAny>(body).is_err() => {
                 Error::serialization("").into()
@@ -101,59 +116,28 @@ impl Exchange<'_> {
 
     fn admit(&self, body: &Bytes) -> Result<(Call, Access)> {
         let operation = self.operation.ok_or_else(|| Error::new(Exception::UnknownOperation, ""))?;
-        let signature = Signature::parse(self.request)?;
+        let signature = Signature::parse(SERVICE, self.request)?;
         let region = signature.region()?.to_owned();
-        let identity = self.authenticate(&signature, body, operation.name)?;
+        let identity = self.connection.authenticate(&signature, body, operation.name)?;
         let access =
             if operation.access == Access::Statements { statement_access(body) } else { operation.access };
         self.authorize(identity, operation.name, access)?;
         let body = match operation.name {
-            DESCRIBE_ENDPOINTS => {
-                serde_json::json!(signature::header(self.request, "host")).to_string().into()
-            }
+            DESCRIBE_ENDPOINTS => serde_json::json!(aws::header(self.request, "host")).to_string().into(),
             _ => body.clone(),
         };
         let call = Call {
             operation: operation.name.to_owned(),
             body,
             region,
-            session: self.connection.session.clone(),
-            sequence: self.connection.next_sequence(),
-            ..Call::default()
+            number: self.connection.next_number(),
         };
         Ok((call, access))
     }
 
-    fn authenticate(&self, signature: &Signature<'_>, body: &[u8], call: &str) -> Result<Identity> {
-        let Connection { service, address, .. } = self.connection;
-        if !service.store.requires_authentication() {
-            return match self.request.headers.contains_key(header::ORIGIN) {
-                true => {
-                    Err(Error::new(Exception::AccessDenied, "A node without authentication refuses browsers"))
-                }
-                false => Ok(Identity::Anonymous),
-            };
-        }
-        let key = service.store.access_key(&signature.key_id);
-        let secret = key.as_ref().map(|key| key.secret.as_slice());
-        let verified = match signature.verify(secret, body, service.settings.clock.unix_ms()) {
-            Err(_) if key.is_some() && SafetyRule::Signatures.is_disabled() => Ok(()),
-            verified => verified,
-        };
-        self.connection.set_trusted(verified.is_ok());
-        if verified.is_err() {
-            // The audit line does not name the key: a client that swaps its id and its secret would leak the secret.
-            let refusal =
-                AuthenticationError { why: "InvalidSignature", message: String::new(), actor: None };
-            drop(service.store.authorize_identified(Err(refusal), &[], call, *address));
-        }
-        verified?;
-        key.map(|key| key.identity).ok_or_else(|| Error::new(Exception::UnrecognizedClient, ""))
-    }
-
     /// A write also needs the role `read`, because conditions and return values reveal data.
     fn authorize(&self, identity: Identity, call: &str, access: Access) -> Result<()> {
-        let Connection { service, address, .. } = self.connection;
+        let (service, address) = (self.service, &self.connection.address);
         let is_read = matches!(access, Access::Read | Access::Scan);
         let roles: &[Role] = if is_read { &[Role::Read] } else { &[Role::Read, Role::Write] };
         let identity =
@@ -226,7 +210,7 @@ fn statement_access(body: &[u8]) -> Access {
 }
 
 fn json_type(request: &Parts) -> Option<&'static str> {
-    let given = signature::header(request, "content-type")?.split(';').next()?.trim();
+    let given = aws::header(request, "content-type")?.split(';').next()?.trim();
     [AMZ_JSON, PLAIN_JSON].into_iter().find(|known| given.eq_ignore_ascii_case(known))
 }
 

@@ -1,17 +1,16 @@
 //! The DynamoDB protocol, on top of the [`Store`](elastickv_store::Store) (ADR 52).
 //!
 //! ```text
-//! any node                                        the leader
-//! connection ──▶ http ──▶ signature ──▶ Store ──▶ executor ──▶ operations ──▶ storage ──▶ transaction
+//! any node                                     the leader of the first item's group
+//! elastickv-aws ──▶ http ──▶ Store ──────────▶ executor ──▶ operations ──▶ storage ──▶ transaction
 //! ```
 //!
 //! The node of the client checks the signature and the roles, and sends the body of the request to the `executor` on
-//! the leader. There, each operation runs in one transaction. `storage` maps tables, items and indexes to rows.
+//! a leader. There, each operation runs in one transaction. `storage` maps tables, items and indexes to rows.
 //!
 //! The operations parse their input with `request`, `value`, `expression` and `partiql`. `maintenance` is the
-//! background work of the leader: it fills new indexes, copies backups, and deletes expired items and dropped datasets.
+//! background work: it fills new indexes, copies backups, and deletes expired items and dropped datasets.
 
-mod connection;
 mod error;
 mod executor;
 mod expression;
@@ -26,13 +25,12 @@ mod operations;
 mod partiql;
 mod request;
 mod service;
-mod signature;
 mod storage;
 mod table;
 mod value;
 
 pub use listing::{AttributeDescription, IndexDescription, ListingError, TableDescription, TablePage};
-pub use service::{ClientStream, DynamodbService, DynamodbSettings, FinishedRequest, Statistics};
+pub use service::{DynamodbService, DynamodbSettings, FinishedRequest, Statistics};
 pub use storage::is_bookkeeping;
 
 type Json = serde_json::Value;

@@ -1,20 +1,17 @@
 //! The interface of this crate to the server.
 
 use std::fmt::Debug;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_aws::{ClientStream, Port};
 use elastickv_store::Store;
 use elastickv_sys::clock::SharedClock;
 use elastickv_sys::random::SharedRandom;
 use futures_util::future::BoxFuture;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::watch;
 
-use crate::connection;
-use crate::executor::Executor;
+use crate::executor::RunOperation;
 use crate::maintenance;
 
 #[derive(Debug)]
@@ -44,28 +41,24 @@ pub struct FinishedRequest {
     pub reflects_load: bool,
 }
 
-pub trait ClientStream: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> ClientStream for T {}
-
 /// The state that the DynamoDB connections of a node share.
 #[derive(derive_more::Debug)]
 #[debug("DynamodbService")]
 pub struct DynamodbService {
     pub(crate) store: Store,
     pub(crate) settings: DynamodbSettings,
-    pub(crate) executor: Arc<Executor>,
-    /// Each connection has a receiver.
-    pub(crate) closing: watch::Sender<bool>,
+    pub(crate) executor: Arc<RunOperation>,
+    port: Arc<Port>,
 }
 
 impl DynamodbService {
-    /// Every node must start this service, even without a listener, because the leader executes the operations of all
+    /// Every node must start this service, even without a listener, because a leader executes the operations of all
     /// nodes.
-    pub fn start(store: Store, settings: DynamodbSettings) -> io::Result<Arc<Self>> {
-        let executor = Executor::start(store.clone(), settings.random.clone(), settings.gc_retention)?;
+    pub fn start(store: Store, settings: DynamodbSettings) -> Arc<Self> {
+        let executor = RunOperation::start(store.clone(), settings.random.clone(), settings.gc_retention);
         maintenance::start(executor.clone());
-        Ok(Arc::new(Self { store, settings, executor, closing: watch::Sender::new(false) }))
+        let port = Port::new(store.clone(), settings.clock.clone(), settings.random.clone());
+        Arc::new(Self { store, settings, executor, port })
     }
 
     /// Serves one client until its connection ends.
@@ -76,14 +69,13 @@ impl DynamodbService {
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.settings.statistics.connections_changed(1);
-            connection::serve(self.clone(), stream, address).await;
+            self.port.clone().serve(&*self, stream, address).await;
             self.settings.statistics.connections_changed(-1);
         })
     }
 
     /// Closes each connection after its current request, and waits for that.
     pub async fn close_connections(&self) {
-        self.closing.send_replace(true);
-        self.closing.closed().await;
+        self.port.close_connections().await;
     }
 }

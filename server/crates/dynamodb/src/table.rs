@@ -12,7 +12,7 @@ pub const MAX_PARTITION_KEY_BYTES: usize = 2048;
 pub const MAX_SORT_KEY_BYTES: usize = 1024;
 
 #[derive(Clone, Serialize, Deserialize, derive_more::Debug)]
-#[debug("Table({name})")]
+#[debug("Table({dataset})")]
 pub struct Table {
     pub name: String,
     pub dataset: DatasetId,
@@ -22,6 +22,9 @@ pub struct Table {
     /// The latest stream, even if it is disabled.
     pub stream: Option<Stream>,
     pub settings: TableSettings,
+    /// Only in the result of [`Table::essentials`]: a checksum of all other fields.
+    #[serde(default)]
+    pub revision: u32,
 }
 
 /// The parts of a definition that do not decide how items are stored. Times are Unix times in milliseconds.
@@ -103,7 +106,7 @@ pub enum KeyType {
 }
 
 #[derive(Clone, Serialize, Deserialize, derive_more::Debug)]
-#[debug("Index({name})")]
+#[debug("Index({dataset})")]
 pub struct Index {
     pub name: String,
     pub dataset: DatasetId,
@@ -157,6 +160,26 @@ impl KeySchema {
 }
 
 impl Table {
+    /// The parts of the definition that the operations on items need. They change rarely.
+    pub fn essentials(&self) -> Self {
+        let essential = |index: &Index| {
+            let backfill = index.backfill.as_ref().map(|_| Backfill::default());
+            Index { backfill, capacity: Capacity::default(), ..index.clone() }
+        };
+        let mut table = Self {
+            name: self.name.clone(),
+            dataset: self.dataset,
+            secret: self.secret.clone(),
+            key: self.key.clone(),
+            indexes: self.indexes.iter().map(essential).collect(),
+            stream: self.stream.clone(),
+            settings: TableSettings { restore: self.settings.restore.clone(), ..TableSettings::default() },
+            revision: 0,
+        };
+        table.revision = crc32fast::hash(&serde_json::to_vec(&table).unwrap_or_default());
+        table
+    }
+
     pub fn is_restoring(&self) -> bool {
         self.settings.restore.as_ref().is_some_and(|restore| restore.is_running)
     }
@@ -207,7 +230,7 @@ mod tests {
     use super::*;
 
     const STORED: &str = r#"{
-        "name": "orders", "dataset": "0001020304050607",
+        "name": "orders", "revision": 3, "dataset": "0001020304050607",
         "secret": "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f",
         "key": {"partition": [{"name": "id", "kind": "S"}], "sort": []},
         "indexes": [{

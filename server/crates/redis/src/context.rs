@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use elastickv_sys::pause_point;
 use crate::commands::Command;
 use crate::error::{CommandError, Result};
 use crate::executor::SharedState;
+use crate::notifications::events_of;
 use crate::pubsub::PublishedMessage;
 use crate::reply::{Protocol, Reply};
 use crate::scripting::ScriptRunner;
@@ -32,6 +34,7 @@ pub struct Context<'t> {
     /// again with that position in `resume_at`.
     pub unfinished: Cell<Option<Bytes>>,
     pub resume_at: Option<Bytes>,
+    pub listed_slots: Option<&'t [RangeInclusive<u16>]>,
     /// These messages are published after the commit.
     pub messages: RefCell<Vec<PublishedMessage>>,
     /// The audited commands that a script has called.
@@ -62,12 +65,20 @@ impl<'t> Context<'t> {
         if self.scripts.is_some() {
             self.storage.limit_time(self.shared.script_time());
         }
+        let flags =
+            command.may_write().then(|| self.shared.notifications.flags()).filter(|flags| flags.is_on());
+        self.storage.record_changes(flags.is_some());
         self.storage.rows.savepoint(|| {
             // A bug in one command must not stop the writer. The savepoint undoes the command's partial writes.
             let reply = catch_unwind(AssertUnwindSafe(|| handler(self, &mut args))).unwrap_or(Err(
                 CommandError::Abort("ERR internal error; see the log of the leader".into()),
             ))?;
             self.storage.delete_empty_collections()?;
+            // The commands of a script have their own events.
+            if let Some(flags) = flags.filter(|_| !command.runs_code()) {
+                let changes = self.storage.take_changes()?;
+                self.messages.borrow_mut().extend(events_of(command.name, words, &changes, flags));
+            }
             pause_point!(RedisCommandExecuted, if self.scripts.is_some_and(ScriptRunner::is_on_writer));
             Ok(reply)
         })

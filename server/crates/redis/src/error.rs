@@ -34,9 +34,8 @@ pub const NOT_A_FLOAT: CommandError = CommandError::fixed("ERR value is not a va
 pub const NO_SUCH_KEY: CommandError = CommandError::fixed("ERR no such key");
 pub const WRONG_TYPE: CommandError =
     CommandError::fixed("WRONGTYPE Operation against a key holding the wrong kind of value");
-pub const DAMAGED: CommandError = CommandError::Abort(Cow::Borrowed(
-    "ERR this key contains an invalid collection, probably written through gRPC; delete the key",
-));
+pub const DAMAGED: CommandError =
+    CommandError::Abort(Cow::Borrowed("ERR the stored value of this key is invalid; delete the key"));
 
 /// What a blocked command waits for. The executor runs the command again when one of the keys changes.
 #[derive(Clone, derive_more::Debug)]

@@ -1,12 +1,12 @@
 //! The Redis protocol, on top of the [`Store`](elastickv_store::Store).
 //!
 //! ```text
-//! any node                           the leader
+//! any node                           the leader of the first key's group
 //! connection ── request ──▶ Store ──▶ executor ──▶ commands ──▶ storage ──▶ transaction
 //! ```
 //!
 //! A `connection` parses commands and keeps the state of its client. It sends the commands that use data to the
-//! `executor` on the leader. The executor runs them one after another, and commits the effects of many commands as one
+//! `executor` on a leader. The executor runs them one after another, and commits the effects of many commands as one
 //! transaction. `storage` maps Redis keys and collections to rows.
 
 mod args;
@@ -16,11 +16,13 @@ mod context;
 mod error;
 mod executor;
 mod glob;
+mod notifications;
 mod number;
 mod pubsub;
 mod reply;
 mod scripting;
 mod service;
+mod slots;
 mod statistics;
 mod storage;
 
@@ -28,4 +30,3 @@ mod storage;
 pub use connection::fuzz_requests;
 pub use service::{ClientOrigin, RedisService, RedisSettings};
 pub use statistics::{CommandTotals, Statistics};
-pub use storage::is_bookkeeping;

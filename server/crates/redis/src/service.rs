@@ -1,6 +1,5 @@
 //! The interface of this crate to the server.
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,15 +13,18 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::connection::commands::config::Parameters;
 use crate::connection::commands::slow_log::SlowLog;
+use crate::connection::key_counts::KeyCounter;
+use crate::connection::slot_map::SlotDirectory;
 use crate::connection::{self, Clients, Directory};
-use crate::executor::Executor;
-use crate::pubsub::PubSub;
+use crate::executor::RunRequest;
 use crate::statistics::Statistics;
 
 #[derive(derive_more::Debug)]
 pub struct RedisSettings {
     /// The address at which clients reach this node. `None` if the node has no Redis listener.
     pub advertise: Option<PeerAddress>,
+    /// The same for the port of Redis Cluster clients.
+    pub advertise_cluster: Option<PeerAddress>,
     pub max_clients: usize,
     /// If false, this node never runs or compiles Lua code.
     pub allows_scripts: bool,
@@ -39,6 +41,8 @@ pub struct RedisSettings {
 pub struct ClientOrigin {
     pub address: SocketAddr,
     pub local_address: SocketAddr,
+    /// On this port, a node redirects the keys that it does not lead.
+    pub is_cluster_port: bool,
     pub certificate: Option<Arc<PresentedCertificate>>,
 }
 
@@ -48,24 +52,26 @@ pub struct ClientOrigin {
 pub struct RedisService {
     pub(crate) store: Store,
     pub(crate) settings: RedisSettings,
-    pub(crate) executor: Arc<Executor>,
+    pub(crate) executor: Arc<RunRequest>,
     pub(crate) clients: Clients,
     pub(crate) directory: Arc<Directory>,
+    pub(crate) slots: Arc<SlotDirectory>,
+    pub(crate) key_counter: Arc<KeyCounter>,
     pub(crate) parameters: Parameters,
     pub(crate) slow_log: SlowLog,
     pub(crate) started: MonotonicTime,
 }
 
 impl RedisService {
-    /// Every node must start this service, even without a Redis listener, because the leader executes the commands of
+    /// Every node must start this service, even without a Redis listener, because a leader executes the commands of
     /// all nodes.
-    pub fn start(store: Store, settings: RedisSettings) -> io::Result<Arc<Self>> {
-        let pubsub = PubSub::start(store.clone());
-        let executor = Arc::new(Executor::start(store.clone(), pubsub, settings.allows_scripts)?);
+    pub fn start(store: Store, settings: RedisSettings) -> Arc<Self> {
+        let executor = RunRequest::start(&store, settings.allows_scripts);
         let directory = Arc::new(Directory::new(settings.advertise.clone()));
-        store.register(executor.clone());
         store.register(directory.clone());
-        Ok(Arc::new(Self {
+        Arc::new(Self {
+            slots: SlotDirectory::start(&store, settings.advertise_cluster.clone()),
+            key_counter: KeyCounter::start(&store, executor.executor.clone()),
             store,
             executor,
             clients: Clients::new(settings.max_clients, settings.statistics.clone()),
@@ -74,7 +80,7 @@ impl RedisService {
             slow_log: SlowLog::default(),
             started: settings.clock.now(),
             settings,
-        }))
+        })
     }
 
     /// Serves one client until its connection ends.

@@ -32,7 +32,6 @@ use tokio::time::Instant;
 
 use crate::{Call, CallKind, ErrorKind, Group, Procedure, StepRejection, Store, StoreError};
 pub(crate) use outcome_batches::OutcomeBatches;
-pub(crate) use recovery::recover_transactions;
 pub(crate) use split::{first_key, split_write};
 
 /// The longest pause before a transaction is tried again, after it had to give way to another one.
@@ -137,15 +136,16 @@ fn check_size(request: &WriteRequest) -> Result<(), LimitError> {
 }
 
 impl Plan {
-    /// The plan for a [`Transaction`](crate::Transaction). The control group coordinates it, even without a key.
-    pub fn for_control_group(
+    /// The plan for a [`Transaction`](crate::Transaction). Its home group coordinates it, even without a key.
+    pub fn for_home(
+        home: GroupId,
         catalog: &Catalog,
         request: &WriteRequest,
         first_expiry: Option<ValueExpiry>,
     ) -> Result<Self, LimitError> {
         let share = |request| Share::Write { request, is_summarized: true };
         let mut parts = split_write(catalog, request)?;
-        let own = share(parts.remove(&GroupId::CONTROL).unwrap_or_default());
+        let own = share(parts.remove(&home).unwrap_or_default());
         Ok(Self {
             own,
             others: parts.into_iter().map(|(id, part)| (id, share(part))).collect(),

@@ -7,13 +7,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use elastickv_consensus::GroupHandle;
-use elastickv_fsm::{Catalog, Mutations};
+use elastickv_fsm::{Catalog, KeySet, Mutations};
 use elastickv_sys::{periodic, random};
 use elastickv_txn::Coordinator;
-use elastickv_types::{GroupId, ReplicaId, StoreId, TransactionId};
+use elastickv_types::key_spaces::partition_of;
+use elastickv_types::{GroupId, KeySpan, ReplicaId, Span, StoreId, TransactionId};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+use crate::executor::Gate;
 
 /// On average, one of this many served keys becomes a [`Sample`].
 pub const SAMPLE_EVERY: u64 = 64;
@@ -36,11 +39,13 @@ pub struct Group {
     samples: Mutex<Vec<Sample>>,
     /// The transactions whose records are no longer needed.
     pub(crate) settled: Mutex<Vec<TransactionId>>,
+    pub(crate) gate: Arc<Gate>,
+    pub(crate) executed_calls: AtomicU64,
     pub(crate) coordinated: AtomicU64,
     pub(crate) coordinated_in_parallel: AtomicU64,
 }
 
-/// A key that was read or written.
+/// A key that was read or written, or its partition.
 #[derive(Clone, derive_more::Debug)]
 #[debug("Sample({written_bytes} bytes written)")]
 pub struct Sample {
@@ -105,6 +110,8 @@ impl Group {
             quorum,
             samples: Mutex::default(),
             settled: Mutex::default(),
+            gate: Arc::default(),
+            executed_calls: AtomicU64::new(0),
             coordinated: AtomicU64::new(0),
             coordinated_in_parallel: AtomicU64::new(0),
         })
@@ -112,6 +119,27 @@ impl Group {
 
     pub fn id(&self) -> GroupId {
         self.group().group()
+    }
+
+    /// The first part of a span that this replica owns.
+    pub fn next_owned(&self, keys: KeySpan<'_>) -> Option<Span> {
+        let ownership = self.group().with_state(|state| state.ownership.clone());
+        ownership.owned.iter().find_map(|span| span.keys().intersection(keys)).map(|common| common.to_span())
+    }
+
+    /// Waits until this replica serves a key, or until it no longer does.
+    pub async fn wait_until_serving(&self, key: &[u8], is_serving: bool) {
+        let served =
+            self.group().wait_for_state(|state| state.ownership.serves(KeySet::Key(key)) == is_serving);
+        // If the group has failed, its supervisor cancels the caller.
+        if served.await.is_err() {
+            std::future::pending().await
+        }
+    }
+
+    /// The number of procedure calls that this replica has executed for its group. They include all requests of clients.
+    pub fn executed_calls(&self) -> u64 {
+        self.executed_calls.load(Ordering::Relaxed)
     }
 
     /// The number of transactions across groups that this replica has committed as their coordinator.
@@ -137,6 +165,7 @@ impl Group {
         if random::fast_u64().is_multiple_of(SAMPLE_EVERY) {
             let mut samples = self.samples.lock();
             if samples.len() < MAX_SAMPLES {
+                let key = partition_of(key);
                 let key = Bytes::copy_from_slice(key.get(..MAX_SAMPLE_KEY_BYTES).unwrap_or(key));
                 samples.push(Sample { key, written_bytes });
             }

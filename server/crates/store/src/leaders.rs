@@ -1,17 +1,40 @@
 //! Finds the leaders of groups. This node may have no replica of a data group, so it remembers what other nodes say.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use elastickv_consensus::Member;
-use elastickv_types::{FullNodeId, GroupId};
+use elastickv_sys::periodic;
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_types::{FullNodeId, GroupId, NodeName};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
 
 use crate::{Call, Procedure, Store, StoreError};
 
-/// For each data group, the node to try next.
-pub(crate) type LeaderHints = Mutex<HashMap<GroupId, FullNodeId>>;
+const LINK_TEST_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Default, Debug)]
+pub(crate) struct Leaders {
+    /// For each data group, the node to try next.
+    hints: Mutex<HashMap<GroupId, FullNodeId>>,
+    /// The members that have not answered a call, and no test of the link since then.
+    unreachable: Mutex<BTreeSet<FullNodeId>>,
+    /// All calls that wait for the same leader share its checks.
+    checks: Mutex<HashMap<(GroupId, FullNodeId), Arc<LastCheck>>>,
+}
+
+type LastCheck = tokio::sync::Mutex<Option<(Instant, Doubt)>>;
+
+/// Why a node that was asked as the leader may never answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Doubt {
+    /// Another replica names another leader.
+    pub is_replaced: bool,
+    pub is_silent: bool,
+}
 
 /// Asks a member which node leads a group.
 pub(crate) struct FindLeader;
@@ -33,6 +56,26 @@ impl Procedure for FindLeader {
 impl Store {
     pub(crate) fn register_leader_calls(&self) {
         self.register(Arc::new(FindLeader));
+        self.supervisor().start("link tests", self.clone().test_links());
+    }
+
+    /// Calls one member after the other, so that a cut link is known before a request needs it.
+    async fn test_links(self) {
+        let control = self.groups().control().group();
+        for turn in 0_usize.. {
+            periodic::sleep(LINK_TEST_INTERVAL).await;
+            let members = control.status().membership.members;
+            if let Some(&node) = members.keys().nth(turn % members.len().max(1))
+                && self.is_distributed()
+                && !self.leaders.unreachable.lock().contains(&node)
+                && self
+                    .call_member(&FindLeader, node, &GroupId::CONTROL, control.config().election_timeout)
+                    .await
+                    .is_err()
+            {
+                self.suspect_link(node);
+            }
+        }
     }
 
     pub fn me(&self) -> FullNodeId {
@@ -44,7 +87,7 @@ impl Store {
     }
 
     /// The leader that the replica on this node hears from.
-    fn known_leader(&self, id: GroupId) -> Option<FullNodeId> {
+    pub(crate) fn known_leader(&self, id: GroupId) -> Option<FullNodeId> {
         self.groups().by_id(id).filter(|group| group.group().has_quorum())?.group().leader()
     }
 
@@ -56,7 +99,7 @@ impl Store {
 
     /// The node that most likely leads a data group.
     pub(crate) fn likely_leader(&self, id: GroupId) -> Option<FullNodeId> {
-        let hint = || self.leader_hints.lock().get(&id).copied().filter(|node| self.member(*node).is_some());
+        let hint = || self.leaders.hints.lock().get(&id).copied().filter(|node| self.member(*node).is_some());
         self.known_leader(id).or_else(hint).or_else(|| self.other_replicas(id).first().copied())
     }
 
@@ -65,16 +108,59 @@ impl Store {
         let replicas = self.other_replicas(id);
         let named = named.filter(|node| *node != asked && replicas.contains(node));
         let next = || replicas.iter().find(|node| **node > asked).or(replicas.first()).copied();
-        let mut hints = self.leader_hints.lock();
+        let mut hints = self.leaders.hints.lock();
         // Requests fail together. Only the first of them may change the hint.
         if hints.get(&id).is_none_or(|hint| *hint == asked || !replicas.contains(hint)) {
             hints.extend(named.or_else(next).map(|node| (id, node)));
         }
     }
 
-    /// Waits until a node is no longer the leader of a group. That node may have failed without closing its
+    pub(crate) fn note_failed_relay(&self, id: GroupId, relay: FullNodeId, named: Option<FullNodeId>) {
+        self.leaders.hints.lock().insert(id, named.filter(|node| *node != self.me()).unwrap_or(relay));
+    }
+
+    /// A replica that can pass calls on to the leader of a data group, if this node cannot reach that leader.
+    pub(crate) fn relay_to(&self, id: GroupId, leader: FullNodeId) -> Option<Member> {
+        let is_unreachable = |node: &FullNodeId| self.leaders.unreachable.lock().contains(node);
+        if id == GroupId::CONTROL || !is_unreachable(&leader) || SafetyRule::Relays.is_disabled() {
+            return None;
+        }
+        self.member(self.other_replicas(id).into_iter().find(|node| !is_unreachable(node))?)
+    }
+
+    /// The members that this node has tried to reach in vain, and that still do not answer.
+    pub fn unreachable_members(&self) -> Vec<NodeName> {
+        let unreachable = self.leaders.unreachable.lock().clone();
+        unreachable.into_iter().filter_map(|node| Some(self.member(node)?.name)).collect()
+    }
+
+    /// Tests the link to a member again, if it has failed recently.
+    pub(crate) async fn is_still_unreachable(&self, node: FullNodeId) -> bool {
+        let limit = self.groups().control().group().config().election_timeout / 2;
+        let is_suspect = self.leaders.unreachable.lock().contains(&node);
+        is_suspect && self.call_member(&FindLeader, node, &GroupId::CONTROL, limit).await.is_err()
+    }
+
+    /// Avoids a member until it answers again.
+    pub(crate) fn suspect_link(&self, node: FullNodeId) {
+        if !self.leaders.unreachable.lock().insert(node) {
+            return;
+        }
+        let store = self.clone();
+        self.supervisor().start("link test", async move {
+            let limit = store.groups().control().group().config().election_timeout;
+            while store.call_member(&FindLeader, node, &GroupId::CONTROL, limit).await.is_err()
+                && store.member(node).is_some()
+            {
+                sleep(limit / 4).await;
+            }
+            store.leaders.unreachable.lock().remove(&node);
+        });
+    }
+
+    /// Waits until a node that was asked as the leader counts as lost. It may have failed without closing its
     /// connections.
-    pub(crate) async fn leader_replaced(&self, id: GroupId, leader: FullNodeId) {
+    pub(crate) async fn leader_lost(&self, id: GroupId, leader: FullNodeId, is_lost: impl Fn(Doubt) -> bool) {
         let control = self.groups().control().group();
         if id == GroupId::CONTROL {
             return control.wait_for_leader_change(leader).await;
@@ -82,14 +168,32 @@ impl Store {
         // After a regular transfer of the leadership, the answer arrives during the first pause.
         let pause = control.config().election_timeout;
         loop {
-            tokio::time::sleep(pause).await;
-            let others = self.other_replicas(id).into_iter().filter(|node| *node != leader);
-            let answers =
-                join_all(others.map(|node| self.call_member(&FindLeader, node, &id, pause / 2))).await;
-            let mut named = answers.into_iter().flatten().chain([self.known_leader(id)]).flatten();
-            if let Some(successor) = named.find(|named| *named != leader) {
-                return self.note_wrong_leader(id, leader, Some(successor));
+            sleep(pause).await;
+            let last = self.leaders.checks.lock().entry((id, leader)).or_default().clone();
+            let mut last = last.lock().await;
+            if last.is_none_or(|(at, _)| at.elapsed() > pause / 2) {
+                let doubt = self.check_leader(id, leader).await;
+                *last = Some((Instant::now(), doubt));
+            }
+            if last.is_some_and(|(_, doubt)| is_lost(doubt)) {
+                return;
             }
         }
+    }
+
+    async fn check_leader(&self, id: GroupId, leader: FullNodeId) -> Doubt {
+        let limit = self.groups().control().group().config().election_timeout / 2;
+        let ask = |node| self.call_member(&FindLeader, node, &id, limit);
+        let others = self.other_replicas(id).into_iter().filter(|node| *node != leader);
+        let (own, others) = tokio::join!(ask(leader), join_all(others.map(ask)));
+        if own.is_err() {
+            self.suspect_link(leader);
+        }
+        let mut named = others.into_iter().flatten().chain([self.known_leader(id)]).flatten();
+        let successor = named.find(|named| *named != leader);
+        if successor.is_some() {
+            self.note_wrong_leader(id, leader, successor);
+        }
+        Doubt { is_replaced: successor.is_some(), is_silent: own.is_err() }
     }
 }

@@ -7,30 +7,34 @@ mod access;
 mod across_groups;
 mod cluster_clock;
 mod error;
+mod executor;
 mod groups;
 mod leaders;
 mod locking;
+mod meter;
+mod names;
 mod new_group_encryption;
 mod procedure;
-mod read_limits;
 mod reads;
 mod reserved_keys;
-mod responses;
 mod routing;
 mod scans;
 mod snapshot;
 mod transaction;
 mod watch;
-mod writers;
 mod writes;
 
 use std::fmt::Debug;
-use std::sync::Arc;
+use std::ops::Deref;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use elastickv_consensus::Member;
+use elastickv_sys::random::SharedRandom;
 use elastickv_sys::supervisor::Supervisor;
-use elastickv_types::{GroupId, NodeName, Term};
+use elastickv_types::{FullNodeId, NodeName, Term};
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 
 pub use elastickv_engine::Direction;
 pub use elastickv_fsm::{CommittedWrite, KeySpan, Mutation, Mutations, MutationsBuilder, ReadSet};
@@ -46,15 +50,18 @@ pub use access::{
     Identity, Requester, Role, Roles,
 };
 pub use error::{ErrorKind, StoreError};
+pub use executor::{
+    Batch, Executor, Home, Job, MAX_AWAITED_KEYS, Progress, ReadPace, RequestNumber, Wait, Work,
+    WriterFailure, WriterFailures,
+};
 pub use groups::{Group, Groups, SAMPLE_EVERY, Sample, replica_store_id};
 pub use locking::StepRejection;
+pub use meter::Meter;
+pub use names::NameHash;
 pub use procedure::{Call, EncodedCall, Procedure, Transport, TransportError};
-pub use read_limits::Meter;
-pub use responses::EarlierResponse;
 pub use routing::{CallKind, CallOrigin, REPEAT_WINDOW};
-pub use transaction::{Freshness, PendingTransaction, Row, RowPage, Transaction, WriteSize};
+pub use transaction::{Freshness, Row, RowPage, Transaction, WriteSize};
 pub use watch::ChangeBatch;
-pub use writers::{SupervisedWriter, WriterFailure, WriterFailures, supervise};
 pub use writes::{Change, Expiry, Write};
 
 /// The state of the node that runs the store.
@@ -72,6 +79,7 @@ pub struct StoreParts {
     pub node: Arc<dyn NodeState>,
     pub transport: Arc<dyn Transport>,
     pub authenticator: Arc<dyn Authenticator>,
+    pub random: SharedRandom,
     /// The time limit for a read or a write, and for the search for a leader.
     pub request_timeout: Duration,
     /// How long old versions stay readable.
@@ -79,20 +87,51 @@ pub struct StoreParts {
 }
 
 #[derive(Clone, derive_more::Debug)]
-#[debug("Store({:?})", parts.groups)]
-pub struct Store {
-    parts: Arc<StoreParts>,
-    procedures: Arc<procedure::Procedures>,
-    leader_hints: Arc<leaders::LeaderHints>,
-    cluster_clock: Arc<cluster_clock::ClusterClock>,
+#[debug("Store({:?})", _0.parts.groups)]
+pub struct Store(Arc<StoreState>);
+
+impl Deref for Store {
+    type Target = StoreState;
+
+    fn deref(&self) -> &StoreState {
+        &self.0
+    }
+}
+
+/// What the clones of a [`Store`] share.
+#[derive(derive_more::Debug)]
+#[debug("StoreState")]
+pub struct StoreState {
+    parts: StoreParts,
+    procedures: procedure::Procedures,
+    leaders: leaders::Leaders,
+    cluster_clock: cluster_clock::ClusterClock,
     read_changes: Arc<watch::ReadChanges>,
-    read_queues: Arc<read_limits::ReadQueues>,
+    await_change: Arc<executor::AwaitChange>,
+    name_secret: Arc<names::NameSecret>,
+    read_queues: executor::ReadQueues,
     outcome_batches: across_groups::OutcomeBatches,
     writer_failures: tokio::sync::watch::Sender<WriterFailures>,
+    leader_tasks: Mutex<LeaderTasks>,
+}
+
+type LeaderTask = Arc<dyn Fn(Arc<Group>) -> BoxFuture<'static, ()> + Send + Sync>;
+
+/// The work that runs on the leader of each group, and the replicas that have started it.
+#[derive(Default)]
+struct LeaderTasks {
+    tasks: Vec<(&'static str, LeaderTask)>,
+    groups: Vec<Weak<Group>>,
+}
+
+fn start_while_leading(group: &Arc<Group>, (name, task): (&'static str, LeaderTask)) {
+    let its_group = group.clone();
+    group.group().while_leading(name, move || task(its_group.clone()));
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MemberInfo {
+    pub id: FullNodeId,
     pub name: NodeName,
     pub is_leader: bool,
     pub is_me: bool,
@@ -101,18 +140,22 @@ pub struct MemberInfo {
 
 impl Store {
     pub fn new(parts: StoreParts) -> Self {
-        let (procedures, leader_hints, cluster_clock, read_changes, outcome_batches) = Default::default();
-        let parts = Arc::new(parts);
-        let store = Self {
+        let (procedures, leaders, cluster_clock, read_changes, await_change, name_secret) =
+            Default::default();
+        let (read_queues, outcome_batches, writer_failures, leader_tasks) = Default::default();
+        let store = Self(Arc::new(StoreState {
             parts,
-            read_queues: Arc::default(),
             procedures,
-            leader_hints,
+            leaders,
             cluster_clock,
             read_changes,
+            await_change,
+            name_secret,
+            read_queues,
             outcome_batches,
-            writer_failures: Default::default(),
-        };
+            writer_failures,
+            leader_tasks,
+        }));
         store.register_leader_calls();
         store.register_clock_calls();
         reads::register(&store);
@@ -120,16 +163,35 @@ impl Store {
         writes::register(&store);
         locking::register(&store);
         store.register(store.read_changes.clone());
+        names::register(&store);
+        snapshot::register(&store);
+        executor::register(&store);
         store.start_transactions();
         store
     }
 
     /// Starts the background work for a replica on this node. It ends when the replica stops.
     pub fn start_tasks(&self, group: &Arc<Group>) {
-        let (store, its_group) = (self.clone(), group.clone());
-        let recover = move || across_groups::recover_transactions(store.clone(), its_group.clone());
-        group.group().while_leading("transaction recovery", recover);
+        let LeaderTasks { tasks, groups } = &mut *self.leader_tasks.lock();
+        tasks.iter().for_each(|task| start_while_leading(group, task.clone()));
+        groups.retain(|group| group.strong_count() > 0);
+        groups.push(Arc::downgrade(group));
         new_group_encryption::start(self, group);
+    }
+
+    /// Starts `work` each time this node becomes the leader of any group, and cancels it when that term ends.
+    pub fn while_leading<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        name: &'static str,
+        work: impl Fn(Arc<Group>) -> F + Send + Sync + 'static,
+    ) {
+        let task: LeaderTask = Arc::new(move |group| Box::pin(work(group)));
+        let LeaderTasks { tasks, groups } = &mut *self.leader_tasks.lock();
+        groups
+            .iter()
+            .filter_map(Weak::upgrade)
+            .for_each(|group| start_while_leading(&group, (name, task.clone())));
+        tasks.push((name, task));
     }
 
     pub fn supervisor(&self) -> &Supervisor {
@@ -167,13 +229,6 @@ impl Store {
         self.groups().control().group().leading_term()
     }
 
-    /// Waits until this node no longer leads the control group in this term.
-    pub async fn leadership_ended(&self, term: Term) {
-        if self.leading_term() == Some(term) {
-            self.leader_replaced(GroupId::CONTROL, self.me()).await;
-        }
-    }
-
     /// The members of the control group.
     pub fn members(&self) -> Vec<MemberInfo> {
         let group = self.groups().control().group();
@@ -183,6 +238,7 @@ impl Store {
             is_me: member.id() == group.me(),
             is_voter: status.membership.is_voter(member.id()),
             name: member.name.clone(),
+            id: member.id(),
         };
         status.membership.members.values().map(info).collect()
     }

@@ -6,6 +6,7 @@
 use std::collections::{HashMap, HashSet};
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,7 +20,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::routing::Route;
-use crate::{CallKind, CallOrigin, Group, Store, StoreError};
+use crate::{CallKind, CallOrigin, ErrorKind, Group, Store, StoreError};
 
 /// How long [`Store::call_members`] waits for a member.
 const MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -79,7 +80,17 @@ pub struct EncodedCall {
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) enum Addressee {
     Member,
-    Leader { group: GroupId, kind: CallKind, origin: CallOrigin },
+    Leader {
+        group: GroupId,
+        kind: CallKind,
+        origin: CallOrigin,
+    },
+    /// The caller cannot reach the leader. The receiver passes the call on.
+    Relay {
+        group: GroupId,
+        kind: CallKind,
+        origin: CallOrigin,
+    },
 }
 
 #[derive(Default)]
@@ -87,6 +98,7 @@ pub(crate) struct Procedures {
     by_name: RwLock<HashMap<&'static str, Arc<dyn EncodedProcedure>>>,
     /// The members whose last call from [`Store::call_members`] has timed out.
     silent_members: Mutex<HashSet<FullNodeId>>,
+    sent_calls: AtomicU64,
 }
 
 trait EncodedProcedure: Send + Sync {
@@ -99,12 +111,19 @@ impl<P: Procedure> EncodedProcedure for P {
         Box::pin(async move {
             let response = match decoded.ok_or(StoreError::MalformedMessage)? {
                 (Addressee::Member, request) => {
-                    self.execute(store.as_member(CallOrigin::Forwarded), &request).await
+                    self.execute(
+                        Call { origin: CallOrigin::Forwarded, ..store.local_call(store.groups().control()) },
+                        &request,
+                    )
+                    .await
                 }
                 (Addressee::Leader { group, kind, origin }, request) => {
                     Route::new(store, group, kind, Duration::MAX)
                         .attempt_locally(self, &request, origin)
                         .await
+                }
+                (Addressee::Relay { group, kind, origin }, request) => {
+                    Route::new(store, group, kind, Duration::MAX).relay(self, &request, origin).await
                 }
             };
             Ok(serialized::encode(&response?))
@@ -136,14 +155,29 @@ impl Store {
         Box::pin(Route::new(self, group, P::KIND, timeout).run(procedure, request))
     }
 
-    /// Executes a procedure on the leader of the control group, for a client of an adapter.
-    pub async fn call_leader<P: Procedure>(
+    /// Like [`Self::call_group`], for a request that runs on the leader of another group. The error never looks like a
+    /// refusal by that leader.
+    pub(crate) async fn call_other_group<P: Procedure>(
         &self,
         procedure: &P,
+        group: GroupId,
+        request: &P::Request,
+    ) -> Result<P::Response, StoreError> {
+        self.call_group(procedure, group, request, self.request_timeout()).await.map_err(|error| {
+            let is_unavailable = error.kind() == ErrorKind::Unavailable && !error.is_moved();
+            if is_unavailable { StoreError::DataGroupUnavailable } else { error }
+        })
+    }
+
+    /// Executes a procedure on the leader of the group that serves a key. The call follows the key if its range moves.
+    pub async fn call_home<P: Procedure>(
+        &self,
+        procedure: &P,
+        key: &[u8],
         request: &P::Request,
         kind: CallKind,
     ) -> Result<P::Response, StoreError> {
-        Route::new(self, GroupId::CONTROL, kind, self.request_timeout()).run(procedure, request).await
+        Route::to_key(self, key, kind).run(procedure, request).await
     }
 
     /// Executes a procedure on a member, which may be this node. The call is sent only once.
@@ -156,7 +190,7 @@ impl Store {
     ) -> BoxFuture<'a, Result<P::Response, StoreError>> {
         let call = async move {
             if node == self.me() {
-                return procedure.execute(self.as_member(CallOrigin::Local), request).await;
+                return procedure.execute(self.local_call(self.groups().control()), request).await;
             }
             let member = self.member(node).ok_or(StoreError::Unreachable)?;
             let response = self.send(&member, EncodedCall::new::<P>(Addressee::Member, request, "")).await;
@@ -209,11 +243,17 @@ impl Store {
         to: &Member,
         call: EncodedCall,
     ) -> Result<T, TransportError> {
+        self.procedures.sent_calls.fetch_add(1, Ordering::Relaxed);
         serialized::decode(&self.parts.transport.send(to, call).await?).ok_or(TransportError::ConnectionLost)
     }
 
-    fn as_member(&self, origin: CallOrigin) -> Call<'_> {
-        Call { store: self, group: self.groups().control(), origin }
+    pub(crate) fn local_call<'a>(&'a self, group: &'a Arc<Group>) -> Call<'a> {
+        Call { store: self, group, origin: CallOrigin::Local }
+    }
+
+    /// The number of procedure calls that this node has sent to other members.
+    pub fn sent_calls(&self) -> u64 {
+        self.procedures.sent_calls.load(Ordering::Relaxed)
     }
 
     /// Executes a call from another member. The server has checked that the sender is a member.

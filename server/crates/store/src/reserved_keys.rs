@@ -7,7 +7,7 @@ use bytes::Bytes;
 use elastickv_fsm::{KeySpan, ReadSet};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::LimitError;
-use elastickv_types::redis_layout::RESERVED_PREFIX;
+use elastickv_types::key_spaces::RESERVED_PREFIX;
 
 use crate::{Requester, StoreError};
 

@@ -1,14 +1,16 @@
 //! Routes a request to the leader of its group.
 //!
 //! The node first tries to execute the request itself. If the node is not the leader, it forwards the request. The
-//! receiver never forwards the request again. The node retries if nothing was proposed to Raft. If the outcome of an
-//! attempt is unknown, the node retries only if the request cannot take effect twice.
+//! receiver forwards it again only if it is asked to, because the node cannot reach the leader of a data group. The
+//! node retries if nothing was proposed to Raft. If the outcome of an attempt is unknown, the node retries only if the
+//! request cannot take effect twice.
 //!
 //! The catalog of this node may be outdated, and a range is unavailable for a moment while it moves. So a request that
 //! was routed by its keys starts again when the catalog changes.
 
 use std::future::pending;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use elastickv_consensus::{GroupError, Member};
@@ -16,10 +18,10 @@ use elastickv_fsm::Catalog;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::{Consistency, MemoryExhausted, ReadFailure, WriteError};
 use elastickv_types::{GroupId, LogIndex};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::leaders::Doubt;
 use crate::procedure::Addressee;
 use crate::{Call, EncodedCall, ErrorKind, Procedure, Requester, Role, Store, StoreError, TransportError};
 
@@ -91,6 +93,8 @@ pub(crate) struct Route<'a> {
     id: GroupId,
     /// The version of the catalog in which the group was found. `None` if the caller has named the group.
     catalog_version: Option<LogIndex>,
+    /// If set, each attempt goes to the group that serves this key then.
+    key: Option<&'a [u8]>,
     kind: CallKind,
     request_id: &'a str,
     timeout: Duration,
@@ -166,12 +170,18 @@ impl<'a> Route<'a> {
             store,
             id,
             catalog_version: None,
+            key: None,
             kind,
             request_id: "",
             timeout,
             deadline,
             in_doubt_since: None,
         }
+    }
+
+    pub fn to_key(store: &'a Store, key: &'a [u8], kind: CallKind) -> Self {
+        let id = store.groups().catalog().range_of(key).group;
+        Self { key: Some(key), ..Self::new(store, id, kind, store.request_timeout()) }
     }
 
     /// Executes a procedure on this node, or on the leader if that is another member.
@@ -195,16 +205,22 @@ impl<'a> Route<'a> {
                 && let Some(leader) = self.other_leader()
             {
                 let origin = std::mem::replace(&mut remote_origin, CallOrigin::Repeated);
-                let to = Addressee::Leader { group: self.id, kind: self.kind, origin };
-                let call = EncodedCall::new::<P>(to, request, self.request_id);
+                let (group, kind) = (self.id, self.kind);
+                let (receiver, to) = match self.store.relay_to(group, leader.id()) {
+                    Some(relay) => (relay, Addressee::Relay { group, kind, origin }),
+                    None => (leader, Addressee::Leader { group, kind, origin }),
+                };
                 // This future is large. Without the box, requests that are not forwarded would also have to copy it.
-                match Box::pin(self.forward(leader, call)).await {
+                match Box::pin(self.forward::<P>(receiver, to, request)).await {
                     Ok(done) => return Ok(done),
                     Err(remote_failure) => failure = remote_failure,
                 }
             }
             match &failure {
                 Failure::Refused(error) if error.is_moved() => refusal = error.clone(),
+                _ if self.id != GroupId::CONTROL && self.kind.is_long() => {
+                    refusal = StoreError::DataGroupUnavailable
+                }
                 // Only a gRPC client can act on the name of a leader, and only for the control group.
                 _ if self.id != GroupId::CONTROL || self.kind.is_long() => refusal = StoreError::NoLeader,
                 _ => {}
@@ -221,7 +237,26 @@ impl<'a> Route<'a> {
             if self.catalog_version.is_some_and(|version| version != self.store.groups().catalog().version) {
                 return Err(WriteError::NotOwner.into());
             }
+            self.id = self.key.map_or(self.id, |key| self.store.groups().catalog().range_of(key).group);
         }
+    }
+
+    /// Makes one attempt for another member, on this node or on the leader that it hears from.
+    pub async fn relay<P: Procedure>(
+        self,
+        procedure: &P,
+        request: &P::Request,
+        origin: CallOrigin,
+    ) -> Result<P::Response, StoreError> {
+        let leader = self.store.known_leader(self.id).filter(|leader| *leader != self.store.me());
+        let Some(leader) = leader.and_then(|leader| self.store.member(leader)) else {
+            return self.attempt_locally(procedure, request, origin).await;
+        };
+        let to = Addressee::Leader { group: self.id, kind: self.kind, origin };
+        Box::pin(self.forward::<P>(leader, to, request)).await.map_err(|failure| match failure {
+            Failure::Refused(error) | Failure::Unanswered(error) | Failure::Final(error) => error,
+            Failure::Unreachable => StoreError::NoLeader,
+        })
     }
 
     pub async fn attempt_locally<P: Procedure>(
@@ -236,6 +271,7 @@ impl<'a> Route<'a> {
         if term.is_none() && !may_follow {
             return Err(ReadFailure::from(GroupError::NotLeader { leader: group.group().leader() }).into());
         }
+        group.executed_calls.fetch_add(1, Ordering::Relaxed);
         // Without the box, this large future would be a part of all enclosing futures. Each of them would copy it.
         let attempt = Box::pin(procedure.execute(Call { store: self.store, group, origin }, request));
         let result = tokio::select! {
@@ -253,8 +289,23 @@ impl<'a> Route<'a> {
         }
     }
 
-    async fn forward<T: DeserializeOwned>(&self, leader: Member, call: EncodedCall) -> Result<T, Failure> {
-        let asked = leader.id();
+    async fn forward<P: Procedure>(
+        &self,
+        leader: Member,
+        to: Addressee,
+        request: &P::Request,
+    ) -> Result<P::Response, Failure> {
+        let (asked, call) = (leader.id(), EncodedCall::new::<P>(to, request, self.request_id));
+        // A write to a silent node would have an unknown outcome. One that is not sent has a definite one.
+        if !self.kind.is_read() && self.store.is_still_unreachable(asked).await {
+            self.store.note_wrong_leader(self.id, asked, None);
+            return Err(Failure::Unreachable);
+        }
+        let (is_relayed, is_control) = (matches!(to, Addressee::Relay { .. }), self.id == GroupId::CONTROL);
+        // A write that cannot be repeated waits for a silent leader as long as possible.
+        let is_lost = |Doubt { is_replaced, is_silent }| {
+            (is_replaced && !is_relayed) || (is_silent && self.kind != CallKind::Write)
+        };
         let unanswered = |why| {
             tracing::debug!(why, "a forwarded request got no answer");
             Failure::Unanswered(self.interrupted(why))
@@ -271,15 +322,21 @@ impl<'a> Route<'a> {
                 Err(TransportError::NoMemory) => unanswered("this node had no memory for the response"),
                 Err(TransportError::ConnectionLost) => unanswered("the connection to the leader was lost"),
             },
-            () = self.store.leader_replaced(self.id, asked) => unanswered("the leader changed"),
-            () = self.store.groups().control().quorum_lost(), if self.kind.is_long() => unanswered("the quorum was lost"),
+            () = self.store.leader_lost(self.id, asked, is_lost) => unanswered("the leader changed"),
+            () = self.store.groups().control().quorum_lost(), if is_control && self.kind.is_long() => unanswered("the quorum was lost"),
             () = self.time_limit() => unanswered("the leader did not answer in time"),
         };
         match &failure {
-            _ if self.id == GroupId::CONTROL => {}
+            _ if is_control => {}
+            Failure::Refused(error) if error.is_moved() => {}
+            // The relay does not know the leader, so the search begins again.
+            Failure::Refused(error) if is_relayed => {
+                self.store.note_failed_relay(self.id, asked, error.named_leader())
+            }
             Failure::Refused(error) => self.store.note_wrong_leader(self.id, asked, error.named_leader()),
             Failure::Unreachable | Failure::Unanswered(_) => {
-                self.store.note_wrong_leader(self.id, asked, None)
+                self.store.note_wrong_leader(self.id, asked, None);
+                self.store.suspect_link(asked);
             }
             Failure::Final(_) => {}
         }
@@ -289,7 +346,9 @@ impl<'a> Route<'a> {
     fn classify(&self, error: StoreError, origin: CallOrigin) -> Failure {
         let is_repeatable = self.kind.is_long() && origin != CallOrigin::Local;
         match error.kind() {
-            _ if error.needs_leader() || (error.is_moved() && self.catalog_version.is_some()) => {
+            _ if error.needs_leader()
+                || (error.is_moved() && (self.catalog_version.is_some() || self.key.is_some())) =>
+            {
                 Failure::Refused(error)
             }
             // The other replicas of a data group may have a quorum without the node that was asked.

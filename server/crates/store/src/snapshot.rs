@@ -1,162 +1,337 @@
 //! The data that a [`Transaction`](crate::Transaction) reads. All functions block the thread.
+//!
+//! A snapshot reads the store of its *home group*, which this node leads. It may also have a fixed set of other groups,
+//! whose leaders it asks. Any other row is an *obstacle*. Such a row seems to be missing, so that one run finds many
+//! obstacles. The executor discards that run, removes the obstacles, and runs the request again.
 
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
-use std::sync::mpsc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use elastickv_engine::Direction;
-use elastickv_mvcc::{PageLimit, ReadValue, RowError, ScanRequest, ScannedPage, newer_version};
+use elastickv_fsm::{Catalog, KeySet, KeySpan, PreparedTransaction};
+use elastickv_mvcc::{PageLimit, ReadValue, RowError, ScanRequest, ScannedPair, newer_version};
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task;
 use elastickv_txn::{Consistency, RangeScan, ReadAt, ReadFailure, TimestampedView};
-use elastickv_types::Timestamp;
+use elastickv_types::{GroupId, Span, Timestamp, TransactionId};
+use futures_util::future::try_join_all;
+use serde::{Deserialize, Serialize};
 
-use crate::writers::wait_for_other_nodes;
-use crate::{ErrorKind, Requester, Store, StoreError};
+use crate::{Call, ErrorKind, Group, NameHash, Procedure, Store, StoreError};
 
-#[derive(Debug)]
-pub(crate) enum Snapshot {
-    /// The store of this node, whose control group has all keys.
-    Local(TimestampedView),
-    /// Each read is a request to the leader of a group.
-    Cluster(ClusterSnapshot),
-}
+/// The most keys that are read in advance from other groups.
+pub(crate) const MAX_PREFETCHED_KEYS: usize = 10_000;
 
 #[derive(Debug)]
-pub(crate) struct ClusterSnapshot {
+pub(crate) struct Snapshot {
     store: Store,
+    pub group: Arc<Group>,
+    view: TimestampedView,
+    /// The groups that may be asked. If there is one, the snapshot also waits for the prepared transactions at home.
+    others: BTreeSet<GroupId>,
     at: Timestamp,
+    catalog: OnceCell<Arc<Catalog>>,
+    obstacles: RefCell<Obstacles>,
     /// The first temporary failure of a read.
     failure: OnceCell<StoreError>,
+}
+
+#[derive(Default, derive_more::Debug)]
+#[debug("Obstacles({groups:?}, {prepared:?})")]
+pub(crate) struct Obstacles {
+    /// The groups of the keys that were out of reach, according to the catalog.
+    pub groups: BTreeSet<GroupId>,
+    /// The transactions that hold keys of the home group. They may be committed already.
+    pub prepared: BTreeSet<TransactionId>,
+    pub needs_name_secret: bool,
+    /// The keys that could not be read.
+    pub keys: Vec<Bytes>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    Here,
+    At(GroupId),
+    OutOfReach,
+}
+
+/// The stored rows of a part of a span, and where the rest of the span begins.
+pub(crate) type Page = (Vec<ScannedPair>, Option<Bytes>);
+
+#[derive(Serialize, Deserialize)]
+enum Query {
+    Values(Vec<Bytes>),
+    LastChange(Bytes),
+    Page(RangeScan),
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Answer {
+    /// Later keys have no result if the values are large.
+    values: Vec<Option<ReadValue>>,
+    last_change: Option<Timestamp>,
+    page: Page,
+}
+
+struct ReadRows;
+
+impl Procedure for ReadRows {
+    const NAME: &'static str = "executor.read";
+    type Request = (Timestamp, Query);
+    type Response = Answer;
+
+    async fn execute(
+        &self,
+        Call { group, .. }: Call<'_>,
+        (at, query): &Self::Request,
+    ) -> Result<Answer, StoreError> {
+        group.wait_for_leadership().await?;
+        group.clock().advance_to(*at);
+        let (at, fresh, mut answer) = (ReadAt::Timestamp(*at), Consistency::Linearizable, Answer::default());
+        match query {
+            Query::Values(keys) => {
+                answer.values = group.get_many(keys, at, fresh).await?.found;
+                keys.iter().for_each(|key| group.sample(key, 0));
+            }
+            Query::LastChange(key) => {
+                let history = group.history(key, at, Some(1), fresh).await?.found;
+                answer.last_change = history.versions.first().map(|newest| newest.commit_ts);
+            }
+            Query::Page(scan) => {
+                let page = group.scan(scan.clone(), fresh).await?.found;
+                answer.page = (page.pairs, page.next.map(|token| token.position().clone()));
+            }
+        }
+        Ok(answer)
+    }
+}
+
+pub(crate) fn register(store: &Store) {
+    store.register(Arc::new(ReadRows));
 }
 
 fn unreadable(error: RowError) -> StoreError {
     ReadFailure::from(error).into()
 }
 
-impl ClusterSnapshot {
-    pub fn new(store: Store, at: Timestamp) -> Self {
-        Self { store, at, failure: OnceCell::new() }
+impl Obstacles {
+    fn is_empty(&self) -> bool {
+        self.groups.is_empty() && self.prepared.is_empty() && !self.needs_name_secret
+    }
+}
+
+impl Snapshot {
+    pub fn new(store: Store, group: Arc<Group>, view: TimestampedView, others: BTreeSet<GroupId>) -> Self {
+        // A transaction may have been settled after the timestamp of the view was chosen, and above it. Its client may
+        // have had the answer long before.
+        let newest = view.settled.max(view.applied().state.last_commit_ts);
+        let at = if others.is_empty() { newest } else { view.settled };
+        let (catalog, obstacles, failure) = Default::default();
+        Self { store, group, view, others, at, catalog, obstacles, failure }
     }
 
-    fn check_reads(&self) -> Result<(), StoreError> {
+    pub fn is_local(&self) -> bool {
+        self.others.is_empty()
+    }
+
+    /// The current time of the leader.
+    pub fn now(&self) -> Timestamp {
+        self.view.at.max(self.at)
+    }
+
+    pub fn timestamp(&self) -> Timestamp {
+        self.at
+    }
+
+    pub fn catalog(&self) -> &Arc<Catalog> {
+        self.catalog.get_or_init(|| self.store.groups().catalog())
+    }
+
+    pub fn has_obstacles(&self) -> bool {
+        !self.obstacles.borrow().is_empty()
+    }
+
+    pub fn take_obstacles(&self) -> Option<Obstacles> {
+        self.has_obstacles().then(|| self.obstacles.take())
+    }
+
+    /// Fails if a read has failed for a temporary reason. The caller may have continued after that error, so its results
+    /// may be only a part of what it intended.
+    pub fn check_reads(&self) -> Result<(), StoreError> {
         self.failure.get().cloned().map_or(Ok(()), Err)
     }
 
-    fn read<T, F>(&self, request: impl FnOnce(Store, ReadAt) -> F) -> Result<T, StoreError>
-    where
-        T: Send + 'static,
-        F: Future<Output = Result<T, StoreError>> + Send + 'static,
-    {
+    pub fn hash_name(&self, name: &[u8]) -> NameHash {
+        self.store.name_secret.hash(name).unwrap_or_else(|| {
+            self.obstacles.borrow_mut().needs_name_secret = true;
+            NameHash::default()
+        })
+    }
+
+    pub fn serves(&self, keys: KeySet<'_>) -> bool {
+        self.view.check_owner(keys).is_ok()
+    }
+
+    fn place_at_home(&self, is_blocking: impl Fn(&PreparedTransaction) -> bool) -> Place {
+        let mut prepared = self.view.applied().state.transactions.prepared.iter();
+        match prepared.find(|(_, other)| is_blocking(other)) {
+            None => Place::Here,
+            Some(_) if SafetyRule::PreparedKeys.is_disabled() => Place::Here,
+            Some(_) if !self.is_local() => Place::At(self.group.id()),
+            Some((id, _)) => {
+                self.obstacles.borrow_mut().prepared.insert(*id);
+                Place::OutOfReach
+            }
+        }
+    }
+
+    fn place_elsewhere(&self, key: &[u8]) -> Place {
+        let group = self.catalog().range_of(key).group;
+        if self.others.contains(&group) {
+            return Place::At(group);
+        }
+        self.obstacles.borrow_mut().groups.insert(group);
+        Place::OutOfReach
+    }
+
+    fn place(&self, key: &[u8], is_blocking: fn(&PreparedTransaction, KeySet<'_>) -> bool) -> Place {
+        match self.serves(KeySet::Key(key)) {
+            true => self.place_at_home(|other| is_blocking(other, KeySet::Key(key))),
+            false => self.place_elsewhere(key),
+        }
+    }
+
+    /// Records the obstacles for a write of the key.
+    pub fn check_write(&self, key: &[u8]) {
+        self.place(key, PreparedTransaction::uses_any);
+    }
+
+    /// Records the obstacles for a read of all these keys.
+    pub fn check_span(&self, keys: KeySpan<'_>) {
+        for segment in self.catalog().segments(keys) {
+            let keys = KeySet::Span(segment.span.keys());
+            match self.serves(keys) {
+                true => self.place_at_home(|other| other.writes_any(keys)),
+                false => self.place_elsewhere(&segment.span.start),
+            };
+        }
+    }
+
+    fn ask(&self, queries: Vec<(GroupId, Query)>) -> Result<Vec<Answer>, StoreError> {
         self.check_reads()?;
-        let (sender, result) = mpsc::sync_channel(1);
-        let request = request(self.store.clone(), ReadAt::Timestamp(self.at));
-        task::spawn(async move { drop(sender.send(request.await)) });
-        wait_for_other_nodes(|| result.recv()).unwrap_or(Err(StoreError::Stopping)).inspect_err(|error| {
+        let (store, at) = (self.store.clone(), self.at);
+        let answers = task::wait_for(async move {
+            let ask = async |(group, query)| store.call_other_group(&ReadRows, group, &(at, query)).await;
+            try_join_all(queries.into_iter().map(ask).collect::<Vec<_>>()).await
+        });
+        answers.unwrap_or(Err(StoreError::Stopping)).inspect_err(|error| {
             if !matches!(error.kind(), ErrorKind::Invalid | ErrorKind::Damaged) {
                 self.failure.get_or_init(|| error.clone());
             }
         })
     }
-}
 
-impl Snapshot {
-    /// The current time of the leader.
-    pub fn now(&self) -> Timestamp {
-        match self {
-            Self::Local(view) => view.at,
-            Self::Cluster(cluster) => cluster.at,
-        }
+    fn ask_one(&self, group: GroupId, query: Query) -> Result<Answer, StoreError> {
+        self.ask(vec![(group, query)])?.pop().ok_or(StoreError::MalformedMessage)
     }
 
-    pub fn timestamp(&self) -> Timestamp {
-        match self {
-            Self::Local(view) => view.settled,
-            Self::Cluster(cluster) => cluster.at,
-        }
-    }
-
-    /// Fails if a read has failed for a temporary reason. The caller may have continued after that error, so its writes
-    /// may be only a part of what it intended.
-    pub fn check_reads(&self) -> Result<(), StoreError> {
-        match self {
-            Self::Local(_) => Ok(()),
-            Self::Cluster(cluster) => cluster.check_reads(),
-        }
-    }
-
-    pub fn get(&self, key: &Bytes) -> Result<Option<ReadValue>, StoreError> {
-        match self {
-            Self::Local(view) => view.rows().get(key, view.settled).map_err(unreadable),
-            Self::Cluster(cluster) => {
-                let key = key.clone();
-                cluster.read(|store, at| async move {
-                    Ok(store.get(Requester::INTERNAL, &key, at, Consistency::Linearizable).await?.found)
-                })
+    /// The outer `None` means that the row is out of reach.
+    pub fn get(&self, key: &Bytes) -> Result<Option<Option<ReadValue>>, StoreError> {
+        match self.place(key, PreparedTransaction::writes_any) {
+            Place::Here => {
+                self.group.sample(key, 0);
+                self.view.rows().get(key, self.at).map(Some).map_err(unreadable)
+            }
+            Place::At(group) => Ok(self.ask_one(group, Query::Values(vec![key.clone()]))?.values.pop()),
+            Place::OutOfReach => {
+                let keys = &mut self.obstacles.borrow_mut().keys;
+                keys.extend((keys.len() < MAX_PREFETCHED_KEYS).then(|| key.clone()));
+                Ok(None)
             }
         }
     }
 
-    /// Reads the first keys, with one request to each group. Later keys have no result if the values are large.
-    pub fn get_many(&self, keys: Vec<Bytes>) -> Result<Vec<Option<ReadValue>>, StoreError> {
-        match self {
-            Self::Local(_) => keys.iter().map(|key| self.get(key)).collect(),
-            Self::Cluster(cluster) => cluster.read(|store, at| async move {
-                Ok(store.get_many(Requester::INTERNAL, &keys, at).await?.found)
-            }),
+    /// Reads those of the keys that are in other groups, with one call to each group. Large values may be omitted.
+    pub fn get_from_others(
+        &self,
+        keys: BTreeSet<Bytes>,
+    ) -> Result<Vec<(Bytes, Option<ReadValue>)>, StoreError> {
+        let mut by_group = BTreeMap::<_, Vec<_>>::new();
+        for key in keys.into_iter().filter(|key| !self.serves(KeySet::Key(key))) {
+            by_group.entry(self.catalog().range_of(&key).group).or_default().push(key);
         }
+        by_group.retain(|group, _| self.others.contains(group));
+        if by_group.is_empty() {
+            return Ok(Vec::new());
+        }
+        let answers =
+            self.ask(by_group.iter().map(|(id, keys)| (*id, Query::Values(keys.clone()))).collect())?;
+        let pair = |(keys, answer): (Vec<Bytes>, Answer)| keys.into_iter().zip(answer.values);
+        Ok(by_group.into_values().zip(answers).flat_map(pair).collect())
     }
 
-    /// Whether the key has a version after a timestamp.
-    pub fn changed_after(&self, key: &Bytes, timestamp: Timestamp) -> Result<bool, StoreError> {
-        match self {
-            Self::Local(view) => {
-                let rows = view.rows();
-                Ok(newer_version(rows.view, rows.keyspace, key, timestamp).map_err(unreadable)?.is_some())
+    /// Whether the key has a version after a timestamp. `None` if the row is out of reach.
+    pub fn changed_after(&self, key: &Bytes, timestamp: Timestamp) -> Result<Option<bool>, StoreError> {
+        let last_change = match self.place(key, PreparedTransaction::writes_any) {
+            Place::Here => {
+                let rows = self.view.rows();
+                newer_version(rows.view, rows.keyspace, key, timestamp).map_err(unreadable)?
             }
-            Self::Cluster(cluster) => {
-                let key = key.clone();
-                cluster.read(|store, at| async move {
-                    let (history, _) = store.history(Requester::INTERNAL, &key, at, Some(1)).await?;
-                    Ok(history.versions.first().is_some_and(|newest| newest.commit_ts > timestamp))
-                })
-            }
-        }
+            Place::At(group) => self.ask_one(group, Query::LastChange(key.clone()))?.last_change,
+            Place::OutOfReach => return Ok(None),
+        };
+        Ok(Some(last_change > Some(timestamp)))
     }
 
+    /// A page never contains the rows of two groups.
     pub fn scan(
         &self,
-        start: &Bytes,
-        end: &Bytes,
+        span: Span,
         direction: Direction,
         pairs: NonZeroUsize,
         bytes: usize,
-    ) -> Result<ScannedPage, StoreError> {
-        let (start, end, keys_only) = (start.clone(), end.clone(), false);
-        match self {
-            Self::Local(view) => {
-                let request = ScanRequest { start, end, at: view.settled, direction, keys_only };
-                let limit = PageLimit { pairs, bytes, visited: PageLimit::VISITED };
-                view.rows().scan(&request, None, limit).map_err(unreadable)
-            }
-            Self::Cluster(cluster) => {
-                let limit = Some(pairs.get());
-                cluster.read(|store, at| async move {
-                    let scan = RangeScan {
-                        start,
-                        end,
-                        at,
-                        direction,
-                        keys_only,
-                        limit,
-                        token: None,
-                        resumes: true,
-                        hold: None,
-                    };
-                    let page = store.scan(Requester::INTERNAL, &scan, Consistency::Linearizable).await?.found;
-                    Ok(ScannedPage { pairs: page.pairs, next: page.next })
-                })
-            }
+    ) -> Result<Page, StoreError> {
+        let (Span { start, end }, boundary) = self.first_segment(span, direction);
+        let (keys, keys_only) = (KeySpan { start: &start, end: &end }, false);
+        let mut place =
+            if self.serves(KeySet::Span(keys)) { Place::Here } else { self.place_elsewhere(&start) };
+        let mut page = Page::default();
+        if place == Place::Here && !self.has_obstacles() {
+            let request =
+                ScanRequest { start: start.clone(), end: end.clone(), at: self.at, direction, keys_only };
+            let limit = PageLimit { pairs, bytes, visited: PageLimit::VISITED };
+            let found = self.view.rows().scan(&request, None, limit).map_err(unreadable)?;
+            page = (found.pairs, found.next.map(|token| token.position().clone()));
+            let covered = match (&page.1, direction) {
+                (None, _) => keys,
+                (Some(next), Direction::Forward) => KeySpan { end: next, ..keys },
+                (Some(next), Direction::Backward) => KeySpan { start: next, ..keys },
+            };
+            place = self.place_at_home(|other| other.writes_any(KeySet::Span(covered)));
+            self.group.sample(&start, 0);
+        }
+        if let Place::At(group) = place
+            && !self.has_obstacles()
+        {
+            let (at, limit, token, hold) = (ReadAt::Timestamp(self.at), Some(pairs.get()), None, None);
+            let scan = RangeScan { start, end, at, direction, keys_only, limit, token, resumes: true, hold };
+            page = self.ask_one(group, Query::Page(scan))?.page;
+        }
+        Ok((page.0, page.1.or(boundary)))
+    }
+
+    /// The part of a span that a scan reads from one group, and the key at which the next part begins.
+    fn first_segment(&self, span: Span, direction: Direction) -> (Span, Option<Bytes>) {
+        if self.serves(KeySet::Span(span.keys())) {
+            return (span, None);
+        }
+        match (&self.catalog().segments(span.keys())[..], direction) {
+            ([first, _, ..], Direction::Forward) => (first.span.clone(), Some(first.span.end.clone())),
+            ([.., _, last], Direction::Backward) => (last.span.clone(), Some(last.span.start.clone())),
+            _ => (span, None),
         }
     }
 }

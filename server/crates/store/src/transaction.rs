@@ -1,5 +1,4 @@
-//! Optimistic transactions that run on the leader of the control group. They read directly from its local store, or
-//! from the leaders of data groups.
+//! The optimistic transactions of the [`Executor`](crate::Executor).
 //!
 //! A transaction reads from a snapshot and buffers its writes. It records which keys it has read. The commit fails with
 //! a conflict if one of these keys has changed since the snapshot.
@@ -14,18 +13,18 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::num::NonZeroUsize;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use elastickv_engine::Direction;
-use elastickv_fsm::{KeySet, KeySpan, Mutation, Mutations, ReadSet};
+use elastickv_fsm::{Catalog, KeySet, KeySpan, Mutation, Mutations, ReadSet};
 use elastickv_mvcc::{ValueExpiry, expiry};
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_txn::{Consistency, LimitError, Limits, ReadPoint, WriteError, WriteRequest};
-use elastickv_types::Timestamp;
+use elastickv_txn::{LimitError, Limits, ReadPoint, WriteError, WriteRequest};
+use elastickv_types::{GroupId, Span, Timestamp};
 
-use crate::across_groups::Plan;
-use crate::snapshot::{ClusterSnapshot, Snapshot};
-use crate::{Meter, Requester, Role, Store, StoreError};
+use crate::snapshot::{Obstacles, Snapshot};
+use crate::{Group, Meter, NameHash, Store, StoreError};
 
 /// The maximum number of rows that the open savepoints may change together.
 const MAX_SAVEPOINT_ROWS: usize = 250_000;
@@ -36,16 +35,12 @@ const MAX_RECORDED_BYTES: usize = 32 << 20;
 /// The approximate memory of a cached row, without its key and value.
 const CACHE_ENTRY_BYTES: usize = 128;
 
-/// The key of a row may depend on other rows, so [`Transaction::prefetch`] needs several rounds.
-const PREFETCH_ROUNDS: usize = 3;
-const MAX_PREFETCHED_ROWS: usize = 1_000;
-
 /// Which writes a new transaction sees.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Freshness {
-    /// Recent writes may be missing. Works on any node.
+    /// Recent writes may be missing. In the home group, such a read never needs a log entry.
     Stale,
-    /// All acknowledged writes. See also [`Transaction::needs_settled_snapshot`].
+    /// All acknowledged writes.
     Acknowledged,
     /// All acknowledged writes, and all writes that are being replicated.
     Settled,
@@ -96,8 +91,6 @@ struct RecordedReads {
     saw_recent_expiry: bool,
     cache: HashMap<Bytes, Option<Row>>,
     cached_bytes: usize,
-    /// Set during a run of [`Transaction::prefetch`]: the keys that were not in the cache.
-    missed: Option<BTreeSet<Bytes>>,
 }
 
 /// All methods may wait for the disk, so they must not run on the threads of the async runtime.
@@ -108,8 +101,7 @@ pub struct Transaction {
     now_ms: u64,
     ttl_start_ms: u64,
     limits: Limits,
-    /// If false, the transaction does not record the keys that it reads.
-    may_commit: bool,
+    records_reads: bool,
     layers: RefCell<Vec<WriteLayer>>,
     reads: RefCell<RecordedReads>,
     meter: Meter,
@@ -117,103 +109,58 @@ pub struct Transaction {
 
 /// A transaction whose timestamp is chosen, but whose snapshot is not open yet.
 #[derive(Debug)]
-pub struct PendingTransaction {
-    source: Source,
-    /// If the ceiling cannot be raised, the snapshot is older than this time. A TTL must not start in the past then.
-    wall_time: Timestamp,
-    latest_wall_time: Timestamp,
-    limits: Limits,
-    pub(crate) meter: Meter,
+pub(crate) struct PendingTransaction {
+    store: Store,
+    group: Arc<Group>,
+    others: BTreeSet<GroupId>,
+    point: ReadPoint,
+    /// The wall time, and the latest time that may be correct. If the ceiling cannot be raised, the snapshot is older.
+    /// A TTL must not start in the past then.
+    wall_times: [Timestamp; 2],
+    pub meter: Meter,
 }
 
-#[derive(Debug)]
-enum Source {
-    Local(ReadPoint),
-    Cluster(Store, Timestamp),
+/// What remains of a transaction after its snapshot is closed.
+pub(crate) struct FinishedTransaction {
+    pub group: Arc<Group>,
+    /// Set if the transaction may have used other groups.
+    pub catalog: Option<Arc<Catalog>>,
+    pub write: WriteRequest,
+    /// The commit must happen before this expiry.
+    pub first_expiry: Option<ValueExpiry>,
 }
 
 impl PendingTransaction {
+    pub fn new(
+        store: Store,
+        group: Arc<Group>,
+        others: BTreeSet<GroupId>,
+        point: ReadPoint,
+        wall_times: [Timestamp; 2],
+    ) -> Self {
+        Self { meter: Meter::new(&store.memory().new_account()), store, group, others, point, wall_times }
+    }
+
     /// Opens the snapshot. May block the thread.
-    pub fn open(self) -> Result<Transaction, StoreError> {
-        let layers = RefCell::new(vec![WriteLayer::default()]);
-        let (view, limits) = match self.source {
-            Source::Local(point) => {
-                let view = point.open()?;
-                view.check_owner(KeySet::Span(KeySpan { start: &[], end: &[] }))?;
-                (Snapshot::Local(view), self.limits)
-            }
-            Source::Cluster(store, at) => (Snapshot::Cluster(ClusterSnapshot::new(store, at)), self.limits),
-        };
-        let now_ms = view.now().max(self.wall_time).unix_ms();
+    pub fn open(self, records_reads: bool) -> Result<Transaction, StoreError> {
+        let Self { store, group, others, point, wall_times: [wall_time, latest_wall_time], meter } = self;
+        let limits = *group.limits();
+        let view = Snapshot::new(store, group, point.open()?, others);
+        let now_ms = view.now().max(wall_time).unix_ms();
         Ok(Transaction {
             view,
             now_ms,
-            ttl_start_ms: now_ms.max(self.latest_wall_time.unix_ms()),
+            ttl_start_ms: now_ms.max(latest_wall_time.unix_ms()),
             limits,
-            may_commit: true,
-            layers,
+            records_reads,
+            layers: RefCell::new(vec![WriteLayer::default()]),
             reads: RefCell::default(),
-            meter: self.meter,
+            meter,
         })
     }
 
-    pub(crate) fn open_read_only(self) -> Result<Transaction, StoreError> {
-        Ok(Transaction { may_commit: false, ..self.open()? })
-    }
-
-    pub(crate) fn is_local(&self) -> bool {
-        matches!(self.source, Source::Local(_))
-    }
-}
-
-impl Store {
-    /// Begins a transaction on this node. Unless it is stale, this node must be the leader.
-    pub async fn begin_local(&self, freshness: Freshness) -> Result<PendingTransaction, StoreError> {
-        let coordinator = self.groups().control();
-        if freshness != Freshness::Stale {
-            // Before this, the clock may not be synchronized.
-            coordinator.wait_for_leadership().await?;
-        }
-        let (wall_time, latest_wall_time) =
-            (coordinator.clock().wall_time(), coordinator.clock().latest_wall_time());
-        let cluster = |at| Source::Cluster(self.clone(), at);
-        let source = match freshness {
-            Freshness::Stale if self.is_distributed() => cluster(coordinator.clock().now()),
-            _ if self.is_distributed() => cluster(self.cluster_timestamp().await?),
-            Freshness::Stale => Source::Local(coordinator.read_point(Consistency::Stale).await?),
-            Freshness::Acknowledged => {
-                Source::Local(coordinator.read_point(Consistency::Linearizable).await?)
-            }
-            Freshness::Settled => Source::Local(coordinator.settled_read_point().await?),
-        };
-        let meter = Meter::new(&self.memory().new_account());
-        Ok(PendingTransaction { source, wall_time, latest_wall_time, limits: *coordinator.limits(), meter })
-    }
-
-    /// Commits a transaction, and waits until a majority has stored it. A transaction without writes needs no commit.
-    ///
-    /// The commit is an entry in the log of the control group, even if the keys are in data groups. So it fails if
-    /// this node is no longer the leader, and a later leader sees it in its first snapshot or never (ADR 65).
-    pub async fn commit_local(&self, transaction: Transaction) -> Result<(), StoreError> {
-        transaction.view.check_reads()?;
-        let (reads, first_expiry, mutations) = transaction.into_write()?;
-        if mutations.is_empty() {
-            return Ok(());
-        }
-        let (control, timeout) = (self.groups().control(), self.request_timeout());
-        let (write, first_expiry) =
-            (&WriteRequest { reads, mutations, ..WriteRequest::default() }, &first_expiry);
-        let commit = self.with_catalog(Requester::INTERNAL, Role::Write, |catalog| async move {
-            let committed = if catalog.is_distributed() {
-                let plan = Plan::for_control_group(&catalog, write, first_expiry.clone())?;
-                // The participants get the full timeout. If they miss it, the transaction is certainly aborted.
-                tokio::time::timeout(2 * timeout, self.commit_across_groups(control.clone(), plan)).await
-            } else {
-                tokio::time::timeout(timeout, control.write_alone(write.clone(), first_expiry.clone())).await
-            };
-            committed.unwrap_or(Err(StoreError::outcome_unknown()))
-        });
-        commit.await.map(drop)
+    pub fn is_local(&self) -> bool {
+        self.others.is_empty()
     }
 }
 
@@ -233,13 +180,49 @@ impl Transaction {
         self.view.timestamp()
     }
 
+    /// Makes [`Self::timestamp`] cover the acknowledged writes of these keys, without reading them.
+    pub fn cover(&self, start: &[u8], end: &[u8]) {
+        self.view.check_span(KeySpan { start, end });
+    }
+
     pub fn meter(&self) -> &Meter {
         &self.meter
     }
 
+    /// A keyed hash of a name, for the key of a row. It never changes during the life of a cluster.
+    pub fn hash_name(&self, name: &[u8]) -> NameHash {
+        self.view.hash_name(name)
+    }
+
+    /// Whether the home group serves a key. Any other key makes the request slower.
+    pub fn is_at_home(&self, key: &[u8]) -> bool {
+        self.view.serves(KeySet::Key(key))
+    }
+
+    /// Whether the current run will be discarded, because some rows only seemed to be missing.
+    pub fn is_incomplete(&self) -> bool {
+        self.view.has_obstacles()
+    }
+
+    pub(crate) fn is_local(&self) -> bool {
+        self.view.is_local()
+    }
+
+    pub(crate) fn take_obstacles(&self) -> Option<Obstacles> {
+        self.view.take_obstacles()
+    }
+
+    pub(crate) fn check_reads(&self) -> Result<(), StoreError> {
+        self.view.check_reads()
+    }
+
+    fn is_recording(&self) -> bool {
+        self.records_reads && !self.is_incomplete()
+    }
+
     pub fn get(&self, key: &Bytes) -> Result<Option<Row>, StoreError> {
         let row = self.get_unvalidated(key)?;
-        if self.may_commit && self.written(key).is_none() {
+        if self.is_recording() && self.written(key).is_none() {
             let mut reads = self.reads.borrow_mut();
             if reads.keys.contains_key(key) || reads.has_room_for(key.len()) {
                 reads.keys.insert(key.clone(), row.as_ref().and_then(|row| row.expire_at));
@@ -256,7 +239,7 @@ impl Transaction {
     /// Whether the caller must repeat the transaction with [`Freshness::Settled`] to get linearizable results. This is
     /// needed if a read-only transaction saw a value as expired, but a pending write may extend the life of that value.
     /// If the transaction writes, its commit detects the pending write instead.
-    pub fn needs_settled_snapshot(&self) -> bool {
+    pub(crate) fn needs_settled_snapshot(&self) -> bool {
         self.reads.borrow().saw_recent_expiry && self.write_size().rows == 0
     }
 
@@ -270,43 +253,26 @@ impl Transaction {
             return Ok(row.clone());
         }
         self.limits.check_key(key)?;
-        if let Some(missed) = &mut self.reads.borrow_mut().missed {
-            missed.insert(key.clone());
+        let mut is_in_reach = true;
+        let stored = self.meter.load(key, || {
+            let stored = self.view.get(key)?;
+            is_in_reach = stored.is_some();
+            Ok(stored.flatten())
+        })?;
+        if !is_in_reach {
             return Ok(None);
         }
-        let stored = self.meter.load(key, || self.view.get(key))?;
         let row = stored.and_then(|stored| self.visible(stored.value, stored.expire_at));
         self.reads.borrow_mut().cache_row(key, row.clone());
         self.meter.record_rows(size_of_row(key, row.as_ref()), self.reads.borrow().cached_bytes)?;
         Ok(row)
     }
 
-    /// Fills the cache with the rows that `work` will read, if each read needs a request to another group.
-    ///
-    /// To find these rows, `work` runs several times. During these runs, all rows that are not cached yet seem to be
-    /// missing. So its results are wrong, and the caller must discard them. Its reads and writes are undone.
-    pub fn prefetch(&mut self, mut work: impl FnMut(&Self)) -> Result<(), StoreError> {
-        let rounds = if matches!(self.view, Snapshot::Cluster(_)) { PREFETCH_ROUNDS } else { 0 };
-        for _ in 0..rounds {
-            let reads = self.reads.get_mut();
-            let (cache, cached_bytes) = (std::mem::take(&mut reads.cache), reads.cached_bytes);
-            let trial =
-                RecordedReads { cache, cached_bytes, missed: Some(BTreeSet::new()), ..Default::default() };
-            let before = self.reads.replace(trial);
-            self.layers.get_mut().push(WriteLayer::default());
-            work(self);
-            self.layers.get_mut().pop();
-            let RecordedReads { cache, cached_bytes, missed, .. } = self.reads.take();
-            self.reads.replace(RecordedReads { cache, cached_bytes, ..before });
-
-            let keys: Vec<_> = missed.into_iter().flatten().take(MAX_PREFETCHED_ROWS).collect();
-            if keys.is_empty() {
-                break;
-            }
-            for (key, stored) in keys.iter().zip(self.view.get_many(keys.clone())?) {
-                let row = stored.and_then(|stored| self.visible(stored.value, stored.expire_at));
-                self.reads.get_mut().cache_row(key, row);
-            }
+    /// Fills the cache with the rows of other groups. Otherwise, each of them would need a call.
+    pub(crate) fn prefetch<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>) -> Result<(), StoreError> {
+        for (key, stored) in self.view.get_from_others(keys.into_iter().cloned().collect())? {
+            let row = stored.and_then(|stored| self.visible(stored.value, stored.expire_at));
+            self.reads.borrow_mut().cache_row(&key, row);
         }
         Ok(())
     }
@@ -315,8 +281,11 @@ impl Transaction {
     pub fn changed_after(&self, key: &Bytes, timestamp: Timestamp) -> Result<bool, StoreError> {
         self.limits.check_key(key)?;
         self.meter.check(key.len())?;
-        self.reads.borrow_mut().keys.entry(key.clone()).or_default();
-        Ok(self.view.changed_after(key, timestamp)? || self.written(key).is_some())
+        let has_changed = self.view.changed_after(key, timestamp)?;
+        if self.is_recording() {
+            self.reads.borrow_mut().keys.entry(key.clone()).or_default();
+        }
+        Ok(has_changed == Some(true) || self.written(key).is_some())
     }
 
     /// Reads the first rows of `start..end`, in the order of their keys. `limit` does not apply to buffered writes.
@@ -333,6 +302,9 @@ impl Transaction {
         limit: NonZeroUsize,
     ) -> Result<RowPage, StoreError> {
         self.scan_page(direction, start, end, limit, |start, end, rows| {
+            if !self.is_recording() {
+                return;
+            }
             let mut reads = self.reads.borrow_mut();
             if reads.has_room_for(start.len() + end.len()) {
                 reads.ranges.push((start.clone(), end.clone()));
@@ -341,7 +313,7 @@ impl Transaction {
         })
     }
 
-    /// Like [`Transaction::scan`], but the commit succeeds even if the rows have changed meanwhile.
+    /// Like [`Transaction::scan`], but the transaction succeeds even if the rows have changed meanwhile.
     pub fn scan_unvalidated(
         &self,
         start: &Bytes,
@@ -363,15 +335,15 @@ impl Transaction {
         if start >= end {
             return Ok(RowPage { rows: Vec::new(), next: None });
         }
-        let page = self.view.scan(start, end, direction, limit, self.limits.page_bytes)?;
-        let bytes = page.pairs.iter().map(|pair| CACHE_ENTRY_BYTES + pair.key.len() + pair.value.len()).sum();
+        let span = Span { start: start.clone(), end: end.clone() };
+        let (pairs, next) = self.view.scan(span, direction, limit, self.limits.page_bytes)?;
+        let bytes = pairs.iter().map(|pair| CACHE_ENTRY_BYTES + pair.key.len() + pair.value.len()).sum();
         self.meter.record_rows(bytes, bytes + self.reads.borrow().cached_bytes)?;
-        let next = page.next.map(|token| token.position().clone());
         let (start, end) = match direction {
             Direction::Forward => (start, next.as_ref().unwrap_or(end)),
             Direction::Backward => (next.as_ref().unwrap_or(start), end),
         };
-        let stored = page.pairs.into_iter().map(|pair| (pair.key, self.visible(pair.value, pair.expire_at)));
+        let stored = pairs.into_iter().map(|pair| (pair.key, self.visible(pair.value, pair.expire_at)));
         let mut rows: BTreeMap<_, _> = stored.collect();
         record(start, end, rows.len());
         for layer in self.layers.borrow().iter() {
@@ -413,12 +385,21 @@ impl Transaction {
         self.layers.borrow().last().into_iter().flat_map(|layer| layer.rows.keys()).for_each(visit);
     }
 
+    pub(crate) fn has_written_since_savepoint(&self) -> bool {
+        self.layers.borrow().last().is_some_and(|layer| !layer.rows.is_empty())
+    }
+
+    pub(crate) fn discard_writes(&self) {
+        self.layers.borrow_mut().fill_with(WriteLayer::default);
+    }
+
     pub fn write_size(&self) -> WriteSize {
         WriteSize::of(&self.layers.borrow())
     }
 
     fn write(&self, key: Bytes, row: Option<Row>) -> Result<(), StoreError> {
         self.limits.check_key(&key)?;
+        self.view.check_write(&key);
         let mut layers = self.layers.borrow_mut();
         if let Some(top) = layers.last_mut() {
             top.insert(key, row);
@@ -450,6 +431,15 @@ impl Transaction {
         is_alive.then_some(row)
     }
 
+    pub(crate) fn finish(self) -> Result<FinishedTransaction, StoreError> {
+        self.check_reads()?;
+        let (group, catalog) =
+            (self.view.group.clone(), (!self.is_local()).then(|| self.view.catalog().clone()));
+        let (reads, first_expiry, mutations) = self.into_write()?;
+        let write = WriteRequest { reads, mutations, ..WriteRequest::default() };
+        Ok(FinishedTransaction { group, catalog, write, first_expiry })
+    }
+
     fn into_write(self) -> Result<(Option<ReadSet>, Option<ValueExpiry>, Mutations), StoreError> {
         let (layers, mut recorded) = (self.layers.into_inner(), self.reads.into_inner());
         for (key, row) in layers.iter().flat_map(|layer| &layer.rows) {
@@ -468,8 +458,16 @@ impl Transaction {
             }));
         let mutations = mutations.map_err(LimitError::from)?;
         let has_reads = !(recorded.keys.is_empty() && recorded.ranges.is_empty());
-        if mutations.is_empty() || !has_reads || SafetyRule::LocalReadSets.is_disabled() {
+        if (mutations.is_empty() && self.view.is_local())
+            || !has_reads
+            || SafetyRule::LocalReadSets.is_disabled()
+        {
             return Ok((None, None, mutations));
+        }
+        if mutations.is_empty() {
+            // Another client may see an expiry, and then write to a group that this transaction reads later.
+            let expiring = recorded.keys.iter().filter_map(|(key, at)| Some((at.as_ref()?, key))).min();
+            recorded.first_expiry = expiring.map(|(&at, key)| ValueExpiry { key: key.clone(), at });
         }
         let zero = || WriteError::Damaged("timestamp zero cannot be read".to_owned());
         let mut reads = ReadSet::builder(self.view.timestamp()).ok_or_else(zero)?;

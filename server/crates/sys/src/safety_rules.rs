@@ -31,6 +31,18 @@ pub enum SafetyRule {
     LocalReadSets,
     /// The leader returns the stored response if it gets a forwarded Redis or DynamoDB request again.
     StoredResponses,
+    /// The leader stores its response to a repeated request even if it wrote nothing. So a delayed first attempt fails.
+    RepeatFence,
+    /// The executor does not use a key of its own group that a prepared transaction holds.
+    PreparedKeys,
+    /// A request that reads several groups is answered only after each of them has validated its reads.
+    ValidatedReads,
+    /// After a conflict, a request takes turns in its groups. This rule protects only progress.
+    Turns,
+    /// A node that cannot reach the leader of a data group sends its calls through another replica.
+    Relays,
+    /// Until its keys are frozen, a move can end without its target group.
+    SourceEndsMove,
     /// A group rejects reads and writes of keys that it does not serve.
     RangeOwnership,
     /// If a participant of a transaction has missed the outcome, it gets the outcome from the transaction record.

@@ -1,6 +1,7 @@
 //! Starts tasks and threads.
 
 use std::pin::pin;
+use std::sync::mpsc;
 use std::task::{Context, Waker};
 use std::time::Duration;
 use std::{io, panic};
@@ -35,6 +36,20 @@ pub fn sleep_blocking(duration: Duration) {
         return crate::simulation::sleep(duration);
     }
     std::thread::sleep(duration);
+}
+
+/// Runs a future as a task, and blocks the thread until it has ended. Only the work of [`blocking`] may call this.
+/// Returns `None` if the runtime stops.
+pub fn wait_for<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> Option<T> {
+    let (sender, output) = mpsc::sync_channel(1);
+    spawn(async move { drop(sender.send(future.await)) });
+    while is_simulated() {
+        match output.try_recv() {
+            Err(mpsc::TryRecvError::Empty) => sleep_blocking(Duration::from_millis(1)),
+            result => return result.ok(),
+        }
+    }
+    output.recv().ok()
 }
 
 /// Whether this process runs a simulated cluster. Its nodes must not start threads of their own.

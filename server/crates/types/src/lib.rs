@@ -4,11 +4,11 @@
 //! Invalid values, such as a zero id, cannot be constructed. This crate has no access to files, network or clock.
 
 mod ids;
+pub mod key_spaces;
 mod keys;
 mod names;
 mod raft;
 mod rate;
-pub mod redis_layout;
 mod span;
 mod time;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
-use elastickv_tests::links::NodeIndex;
+use elastickv_tests::links::{LinkState, NodeIndex};
 use elastickv_tests::transcripts::{self, Operator};
 use elastickv_tests::wait::TIMEOUT;
 
@@ -36,6 +36,23 @@ async fn range_commands_and_errors_match_their_transcripts() -> Result<()> {
     let commands: Vec<_> = operator.recorded().iter().filter(|run| is_new(&run.line)).cloned().collect();
     finish(&operator, cluster).await?;
     transcripts::compare_commands(&commands)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier: slow"]
+async fn doctor_names_a_cut_link() -> Result<()> {
+    let config = ClusterConfig::on_tmpfs("cut-link").with_links().election_timeout(Duration::from_secs(3));
+    let cluster = config.start().await?;
+    cluster.transfer_leadership(FIRST, TIMEOUT).await?;
+    cluster.move_all_keys_to(cluster.node(FIRST)).await?;
+    cluster.links()?.set_between(&[NodeIndex(1)], &[THIRD], LinkState::Reset);
+    let mut operator = Operator::of(&cluster)?;
+    wait_for_json(&operator, "both members to notice", "doctor", |document| {
+        document["data"]["findings"].to_string().matches("cannot reach n").count() == 2
+    })
+    .await?;
+    operator.expect_error("EK-2112", "doctor", 0)?;
+    finish(&operator, cluster).await
 }
 
 async fn unfinished_upgrade(operator: &mut Operator, cluster: &Cluster) -> Result<()> {

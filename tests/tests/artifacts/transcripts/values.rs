@@ -9,7 +9,6 @@ use elastickv_tests::cluster::Cluster;
 use elastickv_tests::transcripts::Operator;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::workspace;
-use elastickv_types::redis_layout::{KeyType, TYPE_MARKER};
 
 /// The default limit of a scan.
 const SCAN_LIMIT: usize = 1000;
@@ -40,11 +39,6 @@ fn limits(operator: &mut Operator) -> Result<()> {
     ensure!(operator.run("kv txn -", &more, &[])?.status.success());
     operator.expect_error("EK-1907", "kv scan --prefix many/", 0)?;
     operator.run_successfully("kv export --prefix many/ --file many.ndjson")?;
-    fs::write(operator.home().join("list"), [TYPE_MARKER, &[KeyType::List as u8]].concat())?;
-    operator.run_successfully("kv put many/list --value-file list")?;
-    let [text, json] =
-        ["a", "b"].map(|name| format!("kv export --prefix many/list --file list-{name}.ndjson"));
-    operator.expect_error_of_each("EK-1929", &text, &json, 0)?;
     operator.run_successfully("kv delete-range --prefix many/ --yes --expect-cluster test")
 }
 

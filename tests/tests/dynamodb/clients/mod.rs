@@ -68,6 +68,7 @@ impl FailoverTest {
     async fn start(label: &str) -> Result<Self> {
         let cluster = steady_config(label).encrypted().start().await?;
         cluster.encrypt().await?;
+        cluster.divide_adapters().await?;
         let [victim, follower, _] = cluster.leader_and_followers().await?.map(|node| node.index);
         let balancer = LoadBalancer::start(cluster.node(victim).dynamodb_address).await?;
         Ok(Self { cluster, balancer, victim, follower })

@@ -93,6 +93,7 @@ async fn each_failure_in_the_parity_suite_is_explained() -> Result<()> {
 async fn with_server<T>(run: impl AsyncFnOnce(SocketAddr) -> Result<T>) -> Result<T> {
     let cluster = patient_config("conformance").nodes(1).encrypted().start().await?;
     cluster.encrypt().await?;
+    cluster.divide_adapters().await?;
     let results = run(cluster.nodes()[0].dynamodb_address).await?;
     cluster.finish().await?;
     Ok(results)

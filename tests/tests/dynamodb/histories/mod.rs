@@ -4,34 +4,30 @@
 //! First the table is in one group, and it gets a second index. Then its ranges are spread over three groups, where
 //! they keep splitting, merging and moving.
 
-mod client;
-mod lists;
 mod races;
-mod table;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use elastickv_proto::RawScanAtRequest;
 use elastickv_tests::client::CONTROL_GROUP;
 use elastickv_tests::cluster::{Cluster, ClusterConfig};
+use elastickv_tests::dynamodb::histories::{HistoryClient, Method, table};
+use elastickv_tests::endpoint::Endpoint;
 use elastickv_tests::histories::recorder::Recorder;
 use elastickv_tests::nemesis::{self, Churn, ChurnConfig, FaultKind, FaultRounds, KeyReplacement};
 use elastickv_tests::summary::{InjectedFault, RequiredMinimums, RunSummary};
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::workload::WorkloadProgress;
-use elastickv_tests::{scale, test_slots};
+use elastickv_tests::{partitions, scale, test_slots};
 use tokio::task::JoinSet;
-
-use client::HistoryClient;
-use lists::Method;
 
 const CLIENTS: u32 = 12;
 const NODES: usize = 4;
 const DATA_GROUPS: [[&str; 3]; 2] = [["n1", "n2", "n4"], ["n2", "n3", "n4"]];
-/// Operations between two faults. With several groups, each read of a row is a call, so operations are much slower.
+/// Operations between two faults. With several groups, most operations cross groups and are much slower.
 const ACKNOWLEDGED_IN_ONE_GROUP: u64 = 200;
 const ACKNOWLEDGED_IN_SEVERAL_GROUPS: u64 = 30;
 const FAULTS: [FaultKind; 5] = [
@@ -49,14 +45,15 @@ async fn histories_are_strictly_serializable_during_faults_and_range_moves() -> 
     let config = ClusterConfig::for_ranges("dynamodb-histories").encrypted().with_dynamodb().with_links();
     let (cluster, seed) = (config.start_with_learners(NODES).await?, nemesis::seed());
     let keys = KeyReplacement::start(&cluster).await?;
-    let node = &cluster.nodes()[0];
-    table::create(&mut node.dynamodb()).await?;
-    let row_prefix = table::find_row_prefix(cluster.node(cluster.leader(TIMEOUT).await?)).await?;
+    let nodes: Vec<Endpoint> = cluster.nodes().iter().map(|node| node.dynamodb_address.into()).collect();
+    let node = &nodes[0];
+    table::create(&mut cluster.nodes()[0].dynamodb()).await?;
+    let datasets = partitions::datasets(&cluster.node(cluster.leader(TIMEOUT).await?).client()).await?;
 
     let recorder = Arc::new(Recorder::default());
-    let client = |id| HistoryClient::new(id, seed, cluster.nodes(), Arc::clone(&recorder));
+    let client = |id| HistoryClient::new(id, seed, &nodes, Arc::clone(&recorder));
     let running: JoinSet<_> = (0..CLIENTS).map(|id| client(id).run()).collect();
-    let run = FaultRun { cluster: &cluster, progress: &recorder.progress, seed, row_prefix };
+    let run = FaultRun { cluster: &cluster, progress: &recorder.progress, seed, datasets };
     let mut injected = run.in_one_group().await.context("in one group")?;
     injected.extend(run.in_several_groups().await.context("in several groups")?);
     cluster.settle(TIMEOUT).await?;
@@ -87,8 +84,8 @@ struct FaultRun<'a> {
     cluster: &'a Cluster,
     progress: &'a WorkloadProgress,
     seed: u64,
-    /// The rows of the table's items start with these bytes.
-    row_prefix: Bytes,
+    /// The table and its first index.
+    datasets: BTreeSet<Bytes>,
 }
 
 impl FaultRun<'_> {
@@ -99,7 +96,7 @@ impl FaultRun<'_> {
 
         // The leader dies right after it has accepted the index. Usually, the next leader has to complete the backfill.
         let leader = self.cluster.leader(TIMEOUT).await?;
-        table::add_second_index(self.cluster.node(leader)).await?;
+        table::add_second_index(&self.cluster.node(leader).dynamodb_address.into()).await?;
         let begun = Instant::now();
         let hits = self.cluster.kill(&[leader])?;
         self.cluster.start(leader)?;
@@ -112,7 +109,7 @@ impl FaultRun<'_> {
     async fn in_several_groups(&self) -> Result<Vec<InjectedFault>> {
         let groups = self.spread_table().await?;
         let destinations = DATA_GROUPS.map(|nodes| nodes.map(String::from).to_vec()).to_vec();
-        let split_keys = (0x10..=0xf0).step_by(0x10).map(|byte| self.row_key(byte)).collect();
+        let split_keys = self.parts(8);
         let config = ChurnConfig { seed: self.seed, split_keys, destinations };
         let churn = Churn::start(self.cluster.ranges(), config);
         let faults = self
@@ -123,25 +120,12 @@ impl FaultRun<'_> {
         Ok(injected)
     }
 
-    /// Move a third of the table to each data group. Returns all groups. The control group is first.
+    /// Moves parts of the table and of its index to each data group. Returns all groups. The control group is first.
     async fn spread_table(&self) -> Result<Vec<u64>> {
-        let (admin, starts) = (self.cluster.ranges(), [self.row_key(0x55), self.row_key(0xaa)]);
-        admin.pause().await?;
-        admin.split(&starts).await?;
-        let mut groups = vec![CONTROL_GROUP];
-        for (start, nodes) in starts.iter().zip(&DATA_GROUPS) {
-            groups.push(admin.move_key(start, nodes).await?);
-        }
-        for (group, start) in groups.iter().zip([0x00, 0x55, 0xaa]) {
-            wait::until(&format!("an item in group {group}"), TIMEOUT, || async {
-                let (start_key, end_key) = (self.row_key(start), self.row_key(start + 0x55));
-                let scan = RawScanAtRequest { start_key, end_key, limit: 1, ..RawScanAtRequest::default() };
-                let leader = self.cluster.node(self.cluster.group_leader(*group).await?).client();
-                ensure!(!leader.as_internal().raw_scan(scan).await?.pairs.is_empty(), "there is none");
-                Ok(())
-            })
-            .await?;
-        }
+        self.cluster.ranges().pause().await?;
+        let targets: [&[_]; 3] = [&[], &DATA_GROUPS[0], &DATA_GROUPS[1]];
+        let groups =
+            [vec![CONTROL_GROUP], self.cluster.ranges().spread(&self.parts(3), &targets).await?].concat();
         wait::until("a commit across groups", TIMEOUT, || async {
             ensure!(self.cluster.sum_of_metric("elastickv_cross_group_commits").await? > 0, "there is none");
             Ok(groups.clone())
@@ -149,8 +133,8 @@ impl FaultRun<'_> {
         .await
     }
 
-    fn row_key(&self, first_byte_of_hash: u8) -> Bytes {
-        [&self.row_prefix[..], &[first_byte_of_hash]].concat().into()
+    fn parts(&self, parts: usize) -> Vec<Bytes> {
+        self.datasets.iter().flat_map(|dataset| partitions::dataset_parts(dataset, parts)).collect()
     }
 
     /// The short run injects each of these faults once. The long run injects all kinds five times.

@@ -11,15 +11,14 @@ use elastickv_sys::failpoints::PausePoint;
 use elastickv_tests::client::request_id;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
 use elastickv_tests::dynamodb::DynamoClient;
+use elastickv_tests::dynamodb::histories::table::{self, TABLE};
+use elastickv_tests::dynamodb::histories::{HistoryClient, Method};
 use elastickv_tests::links::LinkState;
 use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
 use serde_json::{Value as Json, json};
 
-use super::client::HistoryClient;
-use super::lists::Method;
-use super::table::{self, TABLE};
-use crate::dynamodb::common::{patient_config, simple_table, steady_config};
+use crate::dynamodb::common::{item_row, patient_config, simple_table, steady_config};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_update_runs_again_if_its_item_changes_before_the_commit() -> Result<()> {
@@ -67,17 +66,16 @@ async fn control_without_stored_responses_a_forwarded_write_is_executed_twice() 
     cluster.finish().await
 }
 
-/// One thread executes all DynamoDB writes, so the competing write has to use gRPC. The test cannot encode items.
+/// One lane executes all DynamoDB writes, so the competing write has to use gRPC. The test cannot encode items.
 /// Therefore it removes the row of a first append, and writes it back while a second append waits for its commit.
 async fn change_item_during_update(config: ClusterConfig) -> Result<Findings> {
     let cluster = config.nodes(1).with_fault_points().start().await?;
     let (node, point) = (&cluster.nodes()[0], PausePoint::WriteRouted.name());
     node.dynamodb().create_table(simple_table(TABLE)).await?;
-    let mut client = HistoryClient::new(0, 0, cluster.nodes(), Arc::default());
+    let mut client = HistoryClient::new(0, 0, &[node.dynamodb_address.into()], Arc::default());
     client.execute(Method::BlindTransaction, &[(Key(0), Some(Element(1)))]).await?;
 
-    let (grpc, (key, value)) =
-        (node.client().as_internal(), table::rows(node).await?.pop().context("there is no row")?);
+    let (grpc, (key, value)) = (node.client().as_internal(), item_row(node).await?);
     grpc.delete(key.clone(), request_id()).await?;
     // The commit of a locking transaction does not stop at the pause point.
     let (start_ts, row) = (grpc.begin().await?, Kv { key: key.clone(), value, ..Default::default() });
@@ -90,7 +88,7 @@ async fn change_item_during_update(config: ClusterConfig) -> Result<Findings> {
         node.fault_points.release(point)
     };
     tokio::try_join!(client.execute(Method::BlindTransaction, &[(Key(0), Some(Element(2)))]), write_back)?;
-    client.read_all_lists(node).await?;
+    client.read_all_lists(&node.dynamodb_address.into()).await?;
     cluster.finish().await?;
     Ok(client.recorder.check())
 }

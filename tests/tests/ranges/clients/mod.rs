@@ -8,14 +8,14 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use elastickv_tests::client::{CONTROL_GROUP, CallResult, Client, RangeAdmin};
 use elastickv_tests::cluster::ClusterConfig;
-use elastickv_tests::test_slots;
+use elastickv_tests::{partitions, test_slots};
 
 const GROUPS: [[&str; 3]; 3] = [["n1", "n2", "n3"], ["n2", "n3", "n4"], ["n1", "n3", "n4"]];
 const GATEWAY: &str = "n5";
 
 /// The start of each range and the index of its group. Keys that start with `a`, `b` and `c` are in three different
-/// groups. The first group also has a second, separate range. The pages of Redis collections are in the last range.
-const RANGES: [(&[u8], usize); 5] = [(b"", 0), (b"b", 1), (b"c", 2), (b"d", 0), (b"\xff\xff", 1)];
+/// groups. The first group also has a second, separate range.
+const RANGES: [(&[u8], usize); 4] = [(b"", 0), (b"b", 1), (b"c", 2), (b"d", 0)];
 
 struct Gateway {
     client: Client,
@@ -32,6 +32,8 @@ async fn all_requests_work_across_groups() -> Result<()> {
     for (start, group) in RANGES {
         admin.move_key(start, &GROUPS[group]).await?;
     }
+    // The Redis keys `b`, `c` and `a` have the slots 3300, 7365 and 15495.
+    admin.spread(&partitions::redis_parts(3), &GROUPS).await?;
     let hosted = node.client().describe().await?.groups;
     ensure!(hosted.iter().all(|group| group.group_id == CONTROL_GROUP), "{GATEWAY} hosts a data group");
 

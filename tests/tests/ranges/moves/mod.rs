@@ -3,6 +3,7 @@
 mod contents;
 mod expired_lock;
 mod interruptions;
+mod lost_target;
 mod second_attempt;
 
 use anyhow::Result;

@@ -1,6 +1,7 @@
 //! The test suites of other projects run against our server and against Redis.
 //!
-//! If Redis passes a test, then our server must pass it too, unless `known_differences.txt` lists the test.
+//! If Redis passes a test, then our server must pass it too, unless `known_differences.txt` or `not_run.txt`
+//! lists the test.
 
 mod resp_compatibility;
 mod suites;
@@ -25,6 +26,7 @@ async fn we_pass_the_tests_that_redis_passes() -> Result<()> {
     let tools = Tools::install()?;
     let names = Vec::from_iter(Suite::all().map(Suite::name));
     let known = TestList::parse(include_str!("known_differences.txt"), &names)?;
+    let not_run = TestList::parse(include_str!("not_run.txt"), &names)?;
     let full_run_only = TestList::parse(scale::pick(include_str!("full_run_only.txt"), ""), &names)?;
     // Many of these tests measure time.
     let _slots = test_slots::acquire_all().await?;
@@ -32,11 +34,12 @@ async fn we_pass_the_tests_that_redis_passes() -> Result<()> {
     let filter = std::env::var(FILTER_VARIABLE).unwrap_or_default();
     // A suite sends one command at a time, so it uses one core. The full run has tests that need an idle machine.
     let mut runs = stream::iter(Suite::all().filter(|suite| suite.name().contains(&filter)))
-        .map(|suite| run_on_both(suite, &tools, &known, &full_run_only))
+        .map(|suite| run_on_both(suite, &tools, &not_run, &full_run_only))
         .buffer_unordered(scale::pick(2, 1));
     let (mut core, mut all, mut problems) = (Score::default(), Score::default(), Vec::new());
     while let Some((suite, theirs, ours)) = runs.try_next().await? {
-        let (known, score) = (known.of(suite.name()), Score::of(&theirs, &ours));
+        let (known, score) =
+            ([known.of(suite.name()), not_run.of(suite.name())].concat(), Score::of(&theirs, &ours));
         println!("{:26} {score}; Redis fails {}", suite.name(), theirs.failed());
         for test in &known {
             println!("    known difference: {test}");
@@ -57,14 +60,15 @@ async fn we_pass_the_tests_that_redis_passes() -> Result<()> {
 async fn run_on_both(
     suite: Suite,
     tools: &Tools,
-    known: &TestList,
+    not_run: &TestList,
     full_run_only: &TestList,
 ) -> Result<(Suite, Results, Results)> {
     let reference = ReferenceServer::start().await?;
     let cluster = config("conformance").nodes(1).encrypted().setting("gc-retention", "30s").start().await?;
     cluster.encrypt().await?;
+    cluster.divide_adapters().await?;
     let full_run_only = full_run_only.of(suite.name());
-    let skipped = [known.of(suite.name()), full_run_only.clone()].concat();
+    let skipped = [not_run.of(suite.name()), full_run_only.clone()].concat();
     let (theirs, ours) = tokio::try_join!(
         suite.run(tools, reference.address, &full_run_only),
         suite.run(tools, cluster.nodes()[0].redis_address, &skipped)
@@ -83,6 +87,8 @@ fn compare(theirs: &Results, ours: &Results, known: &[&str]) -> Vec<String> {
     let unknown = known.iter().filter(|name| scale::pick(false, theirs.of(name).is_empty()));
     problems
         .extend(unknown.map(|name| format!("{name}\n    is a known difference, but has not run with Redis")));
+    let fixed = known.iter().filter(|name| (1..=ours.passed(name)).contains(&theirs.passed(name)));
+    problems.extend(fixed.map(|name| format!("{name}\n    is a known difference, but passes")));
     for name in theirs.names().filter(|name| !known.contains(name)) {
         if ours.passed(name) < theirs.passed(name) {
             problems.push(format!("{name}\n    {}", ours.failure(name)));
@@ -131,5 +137,6 @@ fn failed_and_missing_tests_are_problems_unless_they_are_known() {
     ours.add("failed", Err("no".to_owned()));
     ours.add("passed", Ok(()));
     assert_eq!(compare(&theirs, &ours, &["known"]), ["failed\n    no", "missing\n    has not run"]);
+    assert_eq!(compare(&theirs, &ours, &["known", "failed", "missing", "passed"]).len(), 1);
     assert_eq!(Score::of(&theirs, &ours), Score { theirs: 4, ours: 1 });
 }

@@ -1,45 +1,44 @@
-//! Executes operations on the leader.
-//!
-//! Reads run in parallel, each on its own snapshot. All writes go to the [`writer`].
+//! Executes operations on the leader of their home, with the [`Executor`] of the store.
 
 mod parsing;
-mod writer;
+mod routing;
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_store::{
-    CallKind, CallOrigin, EarlierResponse, Freshness, MemoryBudget, Procedure, Store, StoreError, Transaction,
+    Batch, CallKind, Executor, Freshness, Home, Job, Procedure, Progress, ReadPace, RequestNumber, Store,
+    StoreError, Transaction,
 };
 use elastickv_sys::random::SharedRandom;
-use elastickv_sys::task;
+use elastickv_types::Span;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::error::{Error, Exception, Result};
 use crate::operations::{self, Access, Operation};
-use crate::storage::{Database, RecordKind, SharedState};
+use crate::storage::{Database, SharedState};
 use parsing::ParsedBody;
-use writer::Writer;
+use routing::{Route, TableCache};
 
-/// Larger responses are not stored. If such a response is lost, the client gets an error.
-const MAX_STORED_BYTES: usize = 4 << 20;
-
-/// What a node sends to the leader. The node has already checked the roles of the client.
+/// What a node sends to a leader. The node has already checked the roles of the client.
 #[derive(Clone, PartialEq, derive_more::Debug, Default, Serialize, Deserialize)]
 #[debug("Call({operation})")]
 pub struct Call {
     pub operation: String,
     pub body: Bytes,
     pub region: String,
-    /// A random id of the connection, with 16 bytes.
-    pub session: Bytes,
-    /// Increases with each request of the connection. A connection has at most one request in flight.
-    pub sequence: u64,
-    /// Set by [`Executor::call`]. If false, the leader commits nothing.
-    pub may_write: bool,
+    pub number: RequestNumber,
+}
+
+#[derive(derive_more::Debug, Serialize, Deserialize)]
+#[debug("RoutedCall({call:?})")]
+pub struct RoutedCall {
+    call: Call,
+    route: Route,
+    /// If false, the leader commits nothing.
+    may_write: bool,
 }
 
 #[derive(Clone, PartialEq, derive_more::Debug, Default, Serialize, Deserialize)]
@@ -51,21 +50,27 @@ pub struct Response {
     pub exception: String,
 }
 
-/// Every node has an executor, because every node can become the leader.
+/// Every node has this procedure, because every node can become a leader.
 #[derive(Debug)]
-pub struct Executor {
+pub struct RunOperation {
     pub store: Store,
-    shared: Arc<SharedState>,
-    writer: Writer,
+    pub executor: Executor,
+    pub shared: Arc<SharedState>,
+    tables: Arc<TableCache>,
     schema_changes: Notify,
 }
 
 /// A call whose body is parsed.
 struct ParsedCall {
-    call: Arc<Call>,
+    routed: Arc<RoutedCall>,
     operation: &'static Operation,
     body: ParsedBody,
+    shared: Arc<SharedState>,
 }
+
+/// The response, and whether the route was made with an outdated definition of the table. There is no response if the
+/// home of a write belongs to a deleted table, because the cleanup of that table would delete the stored response.
+type Answer = (Option<Response>, bool);
 
 impl From<Result<Bytes>> for Response {
     fn from(result: Result<Bytes>) -> Self {
@@ -80,43 +85,44 @@ impl From<Error> for Response {
     }
 }
 
-impl Executor {
-    pub fn start(store: Store, random: SharedRandom, gc_retention: Duration) -> io::Result<Arc<Self>> {
+impl RunOperation {
+    pub fn start(store: Store, random: SharedRandom, gc_retention: Duration) -> Arc<Self> {
         let shared = Arc::new(SharedState::new(random, gc_retention, store.request_timeout()));
-        let writer = Writer::start(store.clone())?;
-        let executor = Arc::new(Self { store, shared, writer, schema_changes: Notify::new() });
-        executor.store.register(executor.clone());
-        Ok(executor)
+        let executor = Executor::new(store.clone(), "dynamodb-writer");
+        let tables = TableCache::start(&store, executor.clone(), shared.clone());
+        let procedure = Arc::new(Self { store, executor, shared, tables, schema_changes: Notify::new() });
+        procedure.store.register(procedure.clone());
+        procedure
     }
 
-    /// Executes a call on the leader. `access` is what the client is authorized for.
+    /// Executes a call on the leader of its home. `access` is what the client is authorized for.
     pub async fn call(&self, call: Call, access: Access) -> Response {
-        let may_write = matches!(access, Access::Write | Access::Schema);
+        self.route_and_call(call, matches!(access, Access::Write | Access::Schema))
+            .await
+            .unwrap_or_else(Response::from)
+    }
+
+    async fn route_and_call(&self, call: Call, may_write: bool) -> Result<Response> {
+        let (route, table) = self.tables.route(&self.store, &call, may_write).await?;
         let kind = if may_write { CallKind::RepeatableWrite } else { CallKind::LongRead };
-        let response = self.store.call_leader(self, &Arc::new(Call { may_write, ..call }), kind).await;
-        response.unwrap_or_else(|error| Error::from(error).into())
-    }
-
-    /// Runs background work on a snapshot. Unless the snapshot is stale, this node must be the leader.
-    pub async fn read<T: Send + 'static>(
-        &self,
-        freshness: Freshness,
-        work: impl FnOnce(&Database<'_>) -> Result<T> + Send + 'static,
-    ) -> Result<T> {
-        let (shared, pending) = (self.shared.clone(), self.store.begin_local(freshness).await?);
-        let read = move || work(&Database::for_background(&pending.open()?, &shared));
-        task::blocking_for_client(read).await.map_err(|_| StoreError::Stopping)?
-    }
-
-    /// Runs background work that writes. This node must be the leader. The work may run several times.
-    pub async fn write<T: Send + 'static>(
-        &self,
-        work: impl Fn(&Database<'_>) -> Result<T> + Send + 'static,
-    ) -> Result<T> {
-        let shared = self.shared.clone();
-        let output =
-            self.writer.run(move |rows| rows.savepoint(|| work(&Database::for_background(rows, &shared))));
-        output.await?.unwrap_or_else(|| Err(lost_response()))
+        let mut routed = Arc::new(RoutedCall { call, route, may_write });
+        loop {
+            let (response, is_outdated) =
+                self.store.call_home(self, &routed.route.home, &routed, kind).await?;
+            if let Some(table) = table.as_ref().filter(|_| is_outdated) {
+                self.tables.forget(table);
+            }
+            match response {
+                Some(response) => return Ok(response),
+                None => {
+                    routed = Arc::new(RoutedCall {
+                        call: routed.call.clone(),
+                        route: Route::DEFINITIONS,
+                        may_write,
+                    })
+                }
+            }
+        }
     }
 
     /// Waits until this node executes an operation with [`Access::Schema`]. An operation since the last call counts.
@@ -125,80 +131,89 @@ impl Executor {
     }
 }
 
-impl Procedure for Executor {
+impl Procedure for RunOperation {
     const NAME: &'static str = "dynamodb.execute";
-    type Request = Arc<Call>;
-    type Response = Response;
+    type Request = Arc<RoutedCall>;
+    type Response = Answer;
 
     async fn execute(
         &self,
         place: elastickv_store::Call<'_>,
-        call: &Arc<Call>,
-    ) -> Result<Response, StoreError> {
-        let origin = place.origin;
-        let parsed = match ParsedCall::new(call.clone(), self.store.memory()) {
-            Ok(parsed) => Arc::new(parsed),
-            Err(error) => return Ok(error.into()),
+        routed: &Arc<RoutedCall>,
+    ) -> Result<Answer, StoreError> {
+        let parsed = match self.parse(routed.clone()) {
+            Ok(parsed) => parsed,
+            Err(error) => return Ok((Some(error.into()), false)),
         };
-        let (access, may_write, shared) =
-            (parsed.operation.access, parsed.call.may_write, self.shared.clone());
-        if !may_write {
-            let read = move |rows: &Transaction| parsed.run(rows, &shared).into();
-            return self.store.read_local(Freshness::Acknowledged, self.store.request_timeout(), read).await;
+        let (home, access) =
+            (Home { group: place.group, partition: &routed.route.home }, parsed.operation.access);
+        if !routed.may_write {
+            let (parsed, pace) = (Arc::new(parsed), ReadPace::Sliced(self.store.request_timeout()));
+            return self
+                .executor
+                .read(home, Freshness::Acknowledged, pace, move |rows| parsed.answer(rows))
+                .await;
         }
-        let response = self.writer.run(move |rows| parsed.write(rows, &shared, origin)).await;
+        let answer = self.executor.write_once(home, place.origin, routed.call.number, parsed).await;
         if access == Access::Schema {
             self.schema_changes.notify_one();
         }
-        Ok(response?.unwrap_or_else(|| lost_response().into()))
+        Ok(answer?.unwrap_or_else(|| (Some(lost_response().into()), false)))
+    }
+}
+
+impl RunOperation {
+    fn parse(&self, routed: Arc<RoutedCall>) -> Result<ParsedCall> {
+        let operation = operations::find(&routed.call.operation);
+        let operation = operation.ok_or_else(|| Error::new(Exception::UnknownOperation, ""))?;
+        let body = parsing::parse(&routed.call.body, self.store.memory())?;
+        Ok(ParsedCall { routed, operation, body, shared: self.shared.clone() })
     }
 }
 
 impl ParsedCall {
-    fn new(call: Arc<Call>, memory: &MemoryBudget) -> Result<Self> {
-        let operation =
-            operations::find(&call.operation).ok_or_else(|| Error::new(Exception::UnknownOperation, ""))?;
-        let body = parsing::parse(&call.body, memory)?;
-        Ok(Self { call, operation, body })
-    }
-
-    fn run(&self, rows: &Transaction, shared: &SharedState) -> Result<Bytes> {
-        let body =
-            self.operation.run(&Database::for_client(rows, shared, &self.call.region), &self.body.json);
-        rows.meter().release();
-        let body = body?;
-        rows.meter().charge_result(body.len())?;
-        Ok(body)
-    }
-
-    fn write(&self, rows: &Transaction, shared: &SharedState, origin: CallOrigin) -> Response {
-        let run = || rows.savepoint(|| self.run(rows, shared)).into();
-        match origin {
-            CallOrigin::Local => run(),
-            CallOrigin::Forwarded | CallOrigin::Repeated => {
-                rows.savepoint(|| self.at_most_once(rows, run)).unwrap_or_else(Response::from)
+    fn answer(&self, rows: &Transaction) -> Answer {
+        let RoutedCall { call, route, .. } = &*self.routed;
+        let (mut db, mut is_outdated) = (Database::for_client(rows, &self.shared, &call.region), false);
+        let mut run = || {
+            if let Some(revision) = route.revision {
+                is_outdated = db.use_copy_in(&route.home)? != Some(revision);
             }
-        }
-    }
-
-    /// A forwarded call may arrive twice. An error is stored too: the first attempt may still be on its way to the log,
-    /// and it must not commit after the client has seen the error. The stored row makes the two attempts conflict.
-    fn at_most_once(&self, rows: &Transaction, run: impl FnOnce() -> Response) -> Result<Response> {
-        let (key, sequence) = (RecordKind::Response.key(&self.call.session), self.call.sequence);
-        match rows.earlier_response(&key, sequence)? {
-            Some(EarlierResponse::Found(response)) => return Ok(response),
-            Some(EarlierResponse::Lost) => return Err(lost_response()),
-            None => {}
-        }
-        let response = run();
-        let stored =
-            if response.body.len() <= MAX_STORED_BYTES { &response } else { &lost_response().into() };
-        rows.store_response(key, sequence, stored)?;
-        Ok(response)
+            let body = self.operation.run(&db, &self.body.json);
+            rows.meter().release();
+            let body = body?;
+            rows.meter().charge_result(body.len())?;
+            Ok(body)
+        };
+        let result: Result<Bytes> = if self.routed.may_write { rows.savepoint(run) } else { run() };
+        (Some(result.into()), is_outdated)
     }
 }
 
-fn lost_response() -> Error {
+impl Job for ParsedCall {
+    type Output = Answer;
+
+    /// An error is sent after the commit too, because a failed condition may depend on an earlier write of the batch.
+    fn run(&mut self, rows: &Transaction, _: &Batch<'_>) -> Result<Progress<Answer>, StoreError> {
+        let Route { home, revision, .. } = &self.routed.route;
+        if revision.is_some()
+            && matches!(Database::for_background(rows, &self.shared).use_copy_in(home), Ok(None))
+        {
+            return Ok(Progress::Declined((None, true)));
+        }
+        Ok(Progress::Done(self.answer(rows)))
+    }
+
+    fn time_limit(&self) -> Duration {
+        self.shared.time_limit
+    }
+
+    fn extra_keys(&self) -> Option<Span> {
+        self.routed.route.extra_keys.clone()
+    }
+}
+
+pub fn lost_response() -> Error {
     Error::new(
         Exception::InternalServerError,
         "The response to this request was lost; its outcome is unknown",

@@ -67,9 +67,10 @@ pub fn start(
             .try_for_each(|item| db.write_item(target, None, Some(item)).map(drop))
             .map(|()| false);
     }
+    db.rows.cover(&source.dataset.rows().start, &source.dataset.rows().end);
     // If this transaction has just finished the copy into the source, the snapshot lacks the last copied items.
     let (source, snapshot) = (source.dataset, db.rows.timestamp());
-    if db.rows.changed_after(&RecordKind::Copy.key(source.to_string().as_bytes()), snapshot)? {
+    if db.rows.changed_after(&RecordKind::Copy.key(db.rows, &source.to_string()), snapshot)? {
         return Err(Error::new(Exception::ServiceUnavailable, "The source is not complete yet; try again"));
     }
     let next = source.rows().start.to_vec();
@@ -81,13 +82,12 @@ pub fn find(db: &Database<'_>, target: DatasetId) -> Result<Option<Job>> {
 }
 
 pub(super) async fn run(worker: &Worker<'_>, target: DatasetId) -> Result<()> {
-    let found = worker
-        .executor
-        .read(Freshness::Acknowledged, move |db| Ok((find(db, target)?, db.shared.gc_retention)));
+    let found =
+        worker.read(Freshness::Acknowledged, move |db| Ok((find(db, target)?, db.shared.gc_retention)));
     let (Some(job), gc_retention) = found.await? else { return Ok(()) };
     tokio::select! {
         result = job.copy_pages(worker) => result,
-        () = job.hold(&worker.executor.store, gc_retention.min(MAX_LEASE) / RENEWALS_PER_LEASE) => Ok(()),
+        () = job.hold(&worker.operations.store, gc_retention.min(MAX_LEASE) / RENEWALS_PER_LEASE) => Ok(()),
     }
 }
 
@@ -95,12 +95,12 @@ impl Job {
     async fn copy_pages(&self, worker: &Worker<'_>) -> Result<()> {
         let (target, mut next) = (self.target, Some(Bytes::from(self.next.clone())));
         while let Some(start) = next {
-            let read = async { Ok(self.scan(&worker.executor.store, start, PAGE_ITEMS, None).await) };
+            let read = async { Ok(self.scan(&worker.operations.store, start, PAGE_ITEMS, None).await) };
             let page = match worker.step(read).await? {
                 Ok(page) => Arc::new(page),
                 // A read has this kind of error only if garbage collection has passed its timestamp.
                 Err(error) if error.kind() == ErrorKind::Conflict => {
-                    tracing::warn!(%error, owner = ?self.owner, "deleting a DynamoDB backup or restore that cannot be completed");
+                    tracing::warn!(%error, target = %target, "deleting a DynamoDB backup or restore that cannot be completed");
                     return worker
                         .write(move |db| find(db, target)?.map_or(Ok(()), |job| job.abandon(db)))
                         .await;
@@ -149,7 +149,12 @@ impl Job {
             resumes: true,
             hold,
         };
-        Ok(store.scan(Requester::INTERNAL, &scan, Consistency::Linearizable).await?.found)
+        let (mut page, items) = (
+            store.scan(Requester::INTERNAL, &scan, Consistency::Linearizable).await?.found,
+            self.source.items(),
+        );
+        page.pairs.retain(|pair| items.contains(&pair.key));
+        Ok(page)
     }
 
     /// Writes the next items of a page, unless an earlier attempt has written them.

@@ -30,7 +30,7 @@ pub(super) async fn run(worker: &Worker<'_>, name: &str, dataset: DatasetId) -> 
     let (mut after, mut scanned, mut failure) = (None, 0_u32, None);
     loop {
         let (owned_name, start) = (name.to_owned(), after.take());
-        let read = worker.executor.read(Freshness::Stale, move |db| {
+        let read = worker.read(Freshness::Stale, move |db| {
             let table = table_with_ttl(db, &owned_name, dataset)?;
             table.map(|table| Ok((Step::read_undamaged(db, &table, start.as_ref())?, table))).transpose()
         });
@@ -39,7 +39,7 @@ pub(super) async fn run(worker: &Worker<'_>, name: &str, dataset: DatasetId) -> 
         (after, scanned) = (step.next(&table), scanned.saturating_add(step.items.len() as u32));
 
         // In an idle cluster, the time of a stale snapshot does not advance.
-        let now_ms = worker.executor.store.groups().control().clock().wall_time().unix_ms();
+        let now_ms = worker.home.group.clock().wall_time().unix_ms();
         let expired: Vec<Item> =
             step.items.into_iter().filter(|item| is_expired(&table, item, now_ms)).collect();
         let delete = |items: Vec<Item>| {

@@ -1,4 +1,4 @@
-//! The background work of the leader.
+//! The background work on tables. It runs on the leader of the group that serves the definitions.
 //!
 //! The stored records show which work is left, so a new leader continues the work of the old one. All tasks work in
 //! small steps, and only one step runs at a time.
@@ -12,7 +12,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_store::{Freshness, Requester};
+use elastickv_store::{Freshness, Group, Home, ReadPace, Requester, Transaction, Work};
+use elastickv_types::key_spaces::DYNAMODB_DEFINITIONS;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use serde::de::DeserializeOwned;
@@ -20,7 +21,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::error::Result;
-use crate::executor::Executor;
+use crate::executor::{RunOperation, lost_response};
 use crate::storage::{Database, DatasetId, RecordKind};
 use crate::table::Table;
 
@@ -32,25 +33,46 @@ const MAX_SEARCH_PAUSE: Duration = Duration::from_secs(60);
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(60);
 const MAX_CLEANUPS: usize = 100;
 
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+/// The log must not contain the names of tables.
+#[derive(Clone, PartialEq, Eq, Hash, derive_more::Debug)]
 enum Task {
-    Backfill { table: String, index: DatasetId },
-    Expiry { table: String, dataset: DatasetId },
-    Copy { target: DatasetId },
+    #[debug("Backfill({index})")]
+    Backfill {
+        table: String,
+        index: DatasetId,
+    },
+    #[debug("Expiry({dataset})")]
+    Expiry {
+        table: String,
+        dataset: DatasetId,
+    },
+    Copy {
+        target: DatasetId,
+    },
     Cleanup(DatasetId),
 }
 
 struct Worker<'a> {
-    executor: &'a Executor,
+    operations: &'a RunOperation,
+    home: Home<'a>,
     turn: Mutex<()>,
 }
 
-pub fn start(executor: Arc<Executor>) {
-    let control = executor.store.groups().control().clone();
-    control.group().while_leading("DynamoDB tables", move || {
-        let executor = executor.clone();
-        async move { Worker { executor: &executor, turn: Mutex::new(()) }.lead().await }
-    });
+pub fn start(operations: Arc<RunOperation>) {
+    let store = operations.store.clone();
+    store.while_leading("DynamoDB tables", move |group| work_while_serving(operations.clone(), group));
+}
+
+async fn work_while_serving(operations: Arc<RunOperation>, group: Arc<Group>) {
+    let home = Home { group: &group, partition: DYNAMODB_DEFINITIONS };
+    let worker = Worker { operations: &operations, home, turn: Mutex::new(()) };
+    loop {
+        group.wait_until_serving(home.partition, true).await;
+        tokio::select! {
+            () = worker.lead() => {}
+            () = group.wait_until_serving(home.partition, false) => {}
+        }
+    }
 }
 
 fn find_tasks(db: &Database<'_>) -> Result<Vec<Task>> {
@@ -90,8 +112,7 @@ impl Worker<'_> {
         let mut freshness = Freshness::Stale;
         loop {
             if next_search <= Instant::now() {
-                let found =
-                    self.executor.read(std::mem::replace(&mut freshness, Freshness::Stale), find_tasks).await;
+                let found = self.read(std::mem::replace(&mut freshness, Freshness::Stale), find_tasks).await;
                 let new = found.into_iter().flatten().filter(|task| started.insert(task.clone()));
                 running.extend(new.map(|task| self.perform(task)));
                 (next_search, pause) = (Instant::now() + pause, MAX_SEARCH_PAUSE.min(2 * pause));
@@ -99,7 +120,7 @@ impl Worker<'_> {
             }
             let delay = tokio::select! {
                 () = sleep_until(next_search) => continue,
-                () = self.executor.schema_changed() => {
+                () = self.operations.schema_changed() => {
                     freshness = Freshness::Settled;
                     SEARCH_DELAY
                 }
@@ -116,7 +137,7 @@ impl Worker<'_> {
     async fn perform(&self, task: Task) -> Task {
         let mut pause = CHECK_INTERVAL;
         while let Err(error) = self.attempt(&task).await {
-            if error.is_temporary() || self.executor.store.is_stopping() {
+            if error.is_temporary() || self.operations.store.is_stopping() {
                 tracing::debug!(?task, ?error, "a background task for DynamoDB tables was interrupted");
                 break;
             }
@@ -140,7 +161,7 @@ impl Worker<'_> {
     }
 
     async fn clean_up(&self, dataset: DatasetId) -> Result<()> {
-        let (store, rows) = (&self.executor.store, dataset.rows());
+        let (store, rows) = (&self.operations.store, dataset.rows());
         let mut next = Some(rows.start);
         while let Some(start) = next {
             let delete =
@@ -154,7 +175,23 @@ impl Worker<'_> {
         &self,
         work: impl Fn(&Database<'_>) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        self.step(self.executor.write(work)).await
+        let RunOperation { executor, shared, .. } = self.operations;
+        let (time_limit, shared) = (shared.time_limit, shared.clone());
+        let work =
+            move |rows: &Transaction| Ok(rows.savepoint(|| work(&Database::for_background(rows, &shared))));
+        let write =
+            async { executor.write(self.home, Work { work, time_limit }).await?.ok_or_else(lost_response)? };
+        self.step(write).await
+    }
+
+    async fn read<T: Send + 'static>(
+        &self,
+        freshness: Freshness,
+        work: impl Fn(&Database<'_>) -> Result<T> + Clone + Send + 'static,
+    ) -> Result<T> {
+        let shared = self.operations.shared.clone();
+        let read = move |rows: &Transaction| work(&Database::for_background(rows, &shared));
+        self.operations.executor.read(self.home, freshness, ReadPace::Unlimited, read).await?
     }
 
     /// Pauses after the work for as long as the work took, so that clients have at least half of the time.

@@ -3,13 +3,15 @@
 use elastickv_store::Direction;
 
 use crate::error::{Error, Result};
-use crate::storage::{Database, ItemRange, KeyRange, Usage};
+use crate::storage::{Database, ItemRange, KeyRange};
 use crate::table::Table;
 use crate::value::{Item, item_size};
 
 pub const STEP_ITEMS: usize = 200;
 /// Even with all 25 indexes, the rows of a step fit into one write.
 const STEP_BYTES: usize = 256 << 10;
+/// Items can be large, so a step begins with a small page.
+const FIRST_PAGE_ROWS: usize = 16;
 
 pub struct Step {
     pub items: Vec<Item>,
@@ -57,10 +59,8 @@ impl Step {
         table: &Table,
         after: Option<&Item>,
     ) -> Result<impl Iterator<Item = Result<Item>>> {
-        let Usage { items, bytes } = db.usage(table.dataset)?;
-        let average_size = (bytes / items.max(1)).max(1) as usize;
-        let expected = STEP_ITEMS.min(STEP_BYTES.div_ceil(average_size)) + 1;
-        let range = ItemRange { keys: KeyRange::ALL, direction: Direction::Forward, after, expected };
+        let (keys, direction, expected) = (KeyRange::ALL, Direction::Forward, FIRST_PAGE_ROWS);
+        let range = ItemRange { keys, direction, after, expected, is_validated: true };
         db.items(table, None, range)
     }
 

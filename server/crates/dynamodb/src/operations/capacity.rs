@@ -168,7 +168,8 @@ impl CollectionMetrics {
             return Ok(());
         }
         let local_indexes = table.indexes.iter().filter(|index| !index.is_global).map(|index| index.dataset);
-        let sizes = local_indexes.chain([table.dataset]).map(|dataset| Ok(db.usage(dataset)?.bytes));
+        let sizes =
+            local_indexes.chain([table.dataset]).map(|dataset| Ok(db.usage(table.dataset, dataset)?.bytes));
         let gigabytes = sizes.sum::<Result<u64>>()? / GIGABYTE + 1;
         let names = table.key.partition.iter().map(|key| key.name.as_str());
         let key: Json = names.filter_map(|name| Some((name, item.get(name)?.to_json()))).collect();

@@ -80,6 +80,10 @@ impl PagedRead<'_> {
             direction,
             after,
             expected: limit.unwrap_or(EXPECTED_ITEMS),
+            // A scan of many groups would conflict with most writes.
+            is_validated: mode != ReadMode::Eventual
+                || direction == Direction::Backward
+                || matches!(self.keys, KeyRange::Partition { .. }),
         };
         let (needs_table, mut page) = (self.needs_table(), Page::default());
         let (mut entry_bytes, mut is_full) = (0, false);

@@ -217,6 +217,21 @@ impl ItemStatement {
     }
 }
 
+/// The table of a valid statement. `json` contains the statement and its parameters.
+pub fn table_of(json: &Json) -> Option<String> {
+    let Source { text, parameters, .. } = Source::read(&Request::new(json));
+    Some(partiql::parse(text, &parameters).ok()?.table)
+}
+
+/// The key of the item, if a statement refers to exactly one.
+pub fn key_of(json: &Json, table: &Table) -> Option<Item> {
+    let source = Source::read(&Request::new(json));
+    match source.bind(partiql::parse(source.text, &source.parameters).ok()?.kind, table, "").ok()? {
+        ItemStatement::Read { key, .. } => Some(key),
+        ItemStatement::Write(ItemWrite { write, .. }) => Some(write.item),
+    }
+}
+
 impl<'a> Source<'a> {
     fn read(request: &Request<'a>) -> Self {
         let returns_item_on_failure = read_returns_item_on_failure(request);

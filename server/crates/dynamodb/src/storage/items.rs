@@ -7,7 +7,7 @@ use elastickv_store::{Direction, Row, Transaction};
 
 use super::layout::{KeyRange, row_key, successor};
 use super::streams::Actor;
-use super::{Database, DatasetId};
+use super::{Database, DatasetId, ScanOptions};
 use crate::error::{Error, Result};
 use crate::table::{Index, IndexProjection, Table};
 use crate::value::{Item, decode_item, encode_item, item_overhead, item_size};
@@ -21,6 +21,8 @@ pub struct ItemRange<'a> {
     pub after: Option<&'a Item>,
     /// How many items the caller will probably take.
     pub expected: usize,
+    /// The transaction fails if the items change. If false, the direction must be forward.
+    pub is_validated: bool,
 }
 
 /// The sizes from which the consumed capacity of a write is computed.
@@ -90,7 +92,10 @@ impl<'a> Database<'a> {
         }
         let [old_row, new_row] =
             [old, new].map(|item| item.map(|item| Entry::of_table(table, item)).transpose());
-        let sizes = self.replace(table.dataset, old_row?, new_row?)?;
+        let (old_row, new_row) = (old_row?, new_row?);
+        let item_row =
+            old_row.as_ref().or(new_row.as_ref()).map(|entry| entry.key.clone()).unwrap_or_default();
+        let sizes = self.replace((table, &item_row), table.dataset, old_row, new_row)?;
         let mut written = WrittenBytes { table: sizes.into_iter().sum(), indexes: Vec::new() };
         for (position, index) in table.indexes.iter().enumerate() {
             let [mut old, new] = [old, new].map(|item| Entry::of_index(table, index, item?));
@@ -100,7 +105,7 @@ impl<'a> Database<'a> {
                 old = None;
             }
             if old != new {
-                written.indexes.push((position, self.replace(index.dataset, old, new)?));
+                written.indexes.push((position, self.replace((table, &item_row), index.dataset, old, new)?));
             }
         }
         self.append_to_stream(actor, table, old, new)?;
@@ -110,9 +115,9 @@ impl<'a> Database<'a> {
     /// Adds the entry of a stored item to an index, unless the index has it already.
     pub fn index_item(&self, table: &Table, index: &Index, item: &Item) -> Result<()> {
         match Entry::of_index(table, index, item) {
-            Some(entry) if self.rows.get(&entry.key)?.is_none() => {
-                self.replace(index.dataset, None, Some(entry)).map(drop)
-            }
+            Some(entry) if self.rows.get(&entry.key)?.is_none() => self
+                .replace((table, &Entry::of_table(table, item)?.key), index.dataset, None, Some(entry))
+                .map(drop),
             _ => Ok(()),
         }
     }
@@ -120,13 +125,14 @@ impl<'a> Database<'a> {
     /// Returns the size of each row that was written or deleted.
     fn replace(
         &self,
+        item: (&Table, &Bytes),
         dataset: DatasetId,
         old: Option<Entry<'_>>,
         new: Option<Entry<'_>>,
     ) -> Result<Vec<usize>> {
         let [old_size, new_size] =
             [&old, &new].map(|entry| entry.as_ref().map(|entry| item_size(&entry.item)));
-        self.change_usage(dataset, old_size, new_size)?;
+        self.change_usage(item, dataset, old_size, new_size)?;
         let deleted = old.filter(|old| new.as_ref().is_none_or(|new| new.key != old.key));
         let sizes = if deleted.is_some() { [old_size, new_size] } else { [old_size.max(new_size), None] };
         if let Some(entry) = deleted {
@@ -145,8 +151,8 @@ impl<'a> Database<'a> {
         index: Option<&Index>,
         range: ItemRange<'_>,
     ) -> Result<impl Iterator<Item = Result<Item>> + use<'a>> {
-        let dataset = index.map_or(table.dataset, |index| index.dataset);
-        let mut rows = range.keys.rows(&table.secret, dataset).ok_or_else(invalid_key)?;
+        let set = table.row_set(index);
+        let mut rows = range.keys.rows(&table.secret, &set).ok_or_else(invalid_key)?;
         if let Some(after) = range.after {
             let key = row_key(table, index, after).ok_or_else(invalid_key)?;
             match range.direction {
@@ -154,9 +160,9 @@ impl<'a> Database<'a> {
                 Direction::Backward => rows.end = rows.end.min(key),
             }
         }
-        let transaction = self.rows;
+        let (transaction, ItemRange { direction, expected, is_validated, .. }) = (self.rows, range);
         Ok(self
-            .scan(rows, range.direction, range.expected)
+            .scan(rows, ScanOptions { direction, expected, is_validated, only: Some(set) })
             .map(move |row| parse_charged(transaction, &row?.1)))
     }
 }
@@ -164,7 +170,7 @@ impl<'a> Database<'a> {
 impl KeyRange<'_> {
     /// Whether the range contains the item or index entry with this key.
     pub fn contains(&self, table: &Table, index: Option<&Index>, key: &Item) -> bool {
-        let rows = self.rows(&table.secret, index.map_or(table.dataset, |index| index.dataset));
+        let rows = self.rows(&table.secret, &table.row_set(index));
         rows.zip(row_key(table, index, key)).is_some_and(|(rows, key)| rows.contains(&key))
     }
 }

@@ -2,17 +2,35 @@
 //!
 //! Row keys are never encrypted. So they contain only a keyed hash of a partition key. A sort key must keep its order,
 //! so it is stored in plaintext.
+//!
+//! The first bits of the hash divide a dataset into *buckets*. A bucket is a partition of the store. Besides its items,
+//! it has all that a request for one of them needs: the entries of the local indexes, a part of the item count, and a
+//! copy of the table's definition.
 
 use std::ops::{Bound, Range};
 
 use aws_lc_rs::hmac;
 use bytes::Bytes;
+use elastickv_store::Transaction;
+use elastickv_types::key_spaces::{
+    DYNAMODB_DATASETS, DYNAMODB_DEFINITIONS, DYNAMODB_TOKENS, partition_of, tag_of,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::table::{Index, KeyAttribute, KeySchema, MAX_PARTITION_KEY_BYTES, MAX_SORT_KEY_BYTES, Table};
 use crate::value::{AttributeValue, Item, ordered_bytes};
 
-const PREFIX: &[u8] = b"\xff\xffd";
+const BUCKET_BITS: u32 = 6;
+pub const BUCKETS: u8 = 1 << BUCKET_BITS;
+
+// The kinds of rows in a bucket. The store uses `r` for its responses.
+pub const DEFINITION_TAG: u8 = b'd';
+const ITEM_TAG: u8 = b'i';
+const LOCAL_INDEX_TAG: u8 = b'l';
+pub const LAST_CHANGE_TAG: u8 = b'n';
+pub const CHANGE_TAG: u8 = b's';
+pub const USAGE_TAG: u8 = b'u';
+
 const HASH_BYTES: usize = 16;
 /// Follows each escaped value in a key. It is lower than all bytes of the value, so shorter keys sort first.
 const END_OF_KEY: u8 = 0;
@@ -28,7 +46,7 @@ pub struct DatasetId(#[serde(with = "hex")] pub [u8; 8]);
 #[debug("TableSecret")]
 pub struct TableSecret(#[serde(with = "hex")] pub [u8; 32]);
 
-/// The kinds of rows that are found by a name. The byte follows the prefix, and must differ from `i`.
+/// The kinds of rows that are found by a name. The byte follows the prefix, and must differ from `r`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum RecordKind {
@@ -39,11 +57,8 @@ pub enum RecordKind {
     DroppedDataset = b'd',
     /// The hash of a `ClientRequestToken`.
     RequestToken = b'k',
-    /// For each connection to a follower: the response to its last write.
-    Response = b'r',
     Stream = b's',
     Table = b't',
-    Usage = b'u',
 }
 
 /// The items of a table or an index that a read covers.
@@ -62,32 +77,95 @@ pub enum SortRange<'a> {
     BeginsWith(&'a AttributeValue),
 }
 
+/// The rows with the items of a table, or with the entries of an index. They lie between other rows of their dataset.
+#[derive(Clone, Debug)]
+pub struct RowSet {
+    dataset: DatasetId,
+    tag: Vec<u8>,
+}
+
 impl RecordKind {
-    pub fn key(self, name: &[u8]) -> Bytes {
-        [PREFIX, &[self as u8], name].concat().into()
+    pub fn prefix(self) -> Bytes {
+        match self {
+            Self::RequestToken => Bytes::from_static(DYNAMODB_TOKENS),
+            _ => [DYNAMODB_DEFINITIONS, &[self as u8]].concat().into(),
+        }
+    }
+
+    pub fn key(self, rows: &Transaction, name: &str) -> Bytes {
+        // With the prefix, a table does not get the hash of the Redis key with the same name.
+        let prefix = self.prefix();
+        [&prefix[..], &rows.hash_name(&[&prefix[..], name.as_bytes()].concat())].concat().into()
     }
 }
 
 /// Whether the deletion of an item or a table may have to write this row. Such rows are accepted on a nearly full disk.
 pub fn is_bookkeeping(row_key: &[u8]) -> bool {
-    use RecordKind::{DroppedDataset, RequestToken, Response, Stream, Usage};
-    match row_key.strip_prefix(PREFIX) {
-        // A change in a stream has a number as its key. The key of an item is longer, because it starts with a hash.
-        Some([b'i', rest @ ..]) => rest.len() == size_of::<DatasetId>() + size_of::<u64>(),
-        Some([byte, ..]) => {
-            [DroppedDataset, RequestToken, Response, Stream, Usage].iter().any(|kind| *kind as u8 == *byte)
+    use RecordKind::{DroppedDataset, RequestToken, Stream};
+    match row_key.starts_with(DYNAMODB_DATASETS) {
+        true => matches!(tag_of(row_key), Some(LAST_CHANGE_TAG | CHANGE_TAG | USAGE_TAG)),
+        false => {
+            [DroppedDataset, RequestToken, Stream].iter().any(|kind| row_key.starts_with(&kind.prefix()))
         }
-        _ => false,
     }
 }
 
 impl DatasetId {
-    pub fn key(self, suffix: &[u8]) -> Bytes {
-        [PREFIX, b"i", &self.0, suffix].concat().into()
+    pub fn bucket(self, number: u8) -> Bytes {
+        self.key(number, &[])
+    }
+
+    pub fn key(self, bucket: u8, suffix: &[u8]) -> Bytes {
+        [DYNAMODB_DATASETS, &self.0, &[bucket], suffix].concat().into()
     }
 
     pub fn rows(self) -> Range<Bytes> {
-        with_prefix(&self.key(&[]))
+        self.bucket(0)..self.bucket(BUCKETS)
+    }
+
+    pub fn items(self) -> RowSet {
+        RowSet { dataset: self, tag: vec![ITEM_TAG] }
+    }
+}
+
+/// The number of the bucket that contains a row of a dataset.
+pub fn bucket_of(row_key: &[u8]) -> u8 {
+    row_key.get(DYNAMODB_DATASETS.len() + size_of::<DatasetId>()).copied().unwrap_or(0)
+}
+
+impl Table {
+    pub fn row_set(&self, index: Option<&Index>) -> RowSet {
+        match index {
+            None => self.dataset.items(),
+            Some(index) if index.is_global => index.dataset.items(),
+            Some(index) => {
+                RowSet { dataset: self.dataset, tag: [&[LOCAL_INDEX_TAG][..], &index.dataset.0].concat() }
+            }
+        }
+    }
+}
+
+impl RowSet {
+    /// `hashed` starts with the hash of a partition key.
+    fn key(&self, hashed: &[u8]) -> Bytes {
+        let bucket = hashed.first().map_or(0, |byte| byte >> (u8::BITS - BUCKET_BITS));
+        self.dataset.key(bucket, &[&self.tag, hashed].concat())
+    }
+
+    /// `row_key` must belong to the dataset.
+    pub fn contains(&self, row_key: &[u8]) -> bool {
+        row_key.get(partition_of(row_key).len()..).is_some_and(|rest| rest.starts_with(&self.tag))
+    }
+
+    /// Advances a forward scan over the other rows.
+    pub fn skip_to_next(&self, position: Bytes) -> Bytes {
+        if self.contains(&position) {
+            return position;
+        }
+        let first_in = |bucket| self.dataset.key(bucket, &self.tag);
+        let bucket = bucket_of(&position);
+        let next = Some(first_in(bucket)).filter(|first| *first > position);
+        next.unwrap_or_else(|| first_in(bucket.saturating_add(1))).max(position)
     }
 }
 
@@ -95,17 +173,17 @@ impl KeyRange<'_> {
     pub const ALL: Self = Self::Segment { number: 0, total: 1 };
 
     /// `None` if a value cannot be part of a key.
-    pub fn rows(&self, secret: &TableSecret, dataset: DatasetId) -> Option<Range<Bytes>> {
+    pub fn rows(&self, secret: &TableSecret, set: &RowSet) -> Option<Range<Bytes>> {
         match *self {
             Self::Segment { number, total } => {
                 let start = |number: u128| match (number << 64).checked_div(total.into()).map(u64::try_from) {
-                    Some(Ok(hash)) => dataset.key(&hash.to_be_bytes()),
-                    _ => dataset.rows().end,
+                    Some(Ok(hash)) => set.key(&hash.to_be_bytes()),
+                    _ => set.dataset.rows().end,
                 };
                 Some(start(number.into())..start(u128::from(number) + 1))
             }
             Self::Partition { ref key, ref sort_prefix, sort } => {
-                sort.rows(&dataset.key(&secret.encode_values(dataset, key, sort_prefix)?))
+                sort.rows(&set.key(&secret.encode_values(set.dataset, key, sort_prefix)?))
             }
         }
     }
@@ -167,9 +245,10 @@ impl TableSecret {
 /// The key of an item's row, or of its entry in an index. `None` if the item lacks a valid key.
 pub fn row_key(table: &Table, index: Option<&Index>, item: &Item) -> Option<Bytes> {
     let primary_key = || table.secret.encode_key(table.dataset, &table.key, item);
-    let Some(index) = index else { return Some(table.dataset.key(&primary_key()?)) };
-    let index_key = table.secret.encode_key(index.dataset, &index.key, item)?;
-    Some(index.dataset.key(&[index_key, primary_key()?].concat()))
+    let set = table.row_set(index);
+    let Some(index) = index else { return Some(set.key(&primary_key()?)) };
+    let index_key = table.secret.encode_key(set.dataset, &index.key, item)?;
+    Some(set.key(&[index_key, primary_key()?].concat()))
 }
 
 /// The lowest key above `key`.
@@ -217,7 +296,7 @@ mod tests {
         let attribute = |name: &str| vec![KeyAttribute { name: name.into(), kind: KeyType::B }];
         let schema = KeySchema { partition: attribute("p"), sort: attribute("s") };
         let item = Item::from([("p".into(), binary(partition)), ("s".into(), binary(sort))]);
-        DATASET.key(&SECRET.encode_key(DATASET, &schema, &item).unwrap())
+        DATASET.items().key(&SECRET.encode_key(DATASET, &schema, &item).unwrap())
     }
 
     fn bytes() -> impl Strategy<Value = Vec<u8>> {
@@ -226,7 +305,7 @@ mod tests {
 
     #[test]
     fn the_key_of_an_item_has_the_documented_bytes() {
-        let expected = "ffff6469 ffffffffffffffff 5e9ddc98c3c797575c1022e97aa85a2f 61 0101 0102 00";
+        let expected = "ffff69 ffffffffffffffff 17 69 5e9ddc98c3c797575c1022e97aa85a2f 61 0101 0102 00";
         assert_eq!(hex::encode(key(b"alice", b"a\0\x01")), expected.replace(' ', ""));
     }
 
@@ -235,7 +314,7 @@ mod tests {
         fn ranges_contain_exactly_the_matching_sort_keys(sort in bytes(), bounds in any::<(Bound<()>, Bound<()>)>(), low in bytes(), high in bytes()) {
             let (partition, low_value, high_value) = (binary(b"p"), binary(&low), binary(&high));
             let contains = |sort_range| {
-                let rows = KeyRange::Partition { key: vec![&partition], sort_prefix: Vec::new(), sort: sort_range }.rows(&SECRET, DATASET).unwrap();
+                let rows = KeyRange::Partition { key: vec![&partition], sort_prefix: Vec::new(), sort: sort_range }.rows(&SECRET, &DATASET.items()).unwrap();
                 assert!(!rows.contains(&key(b"q", &sort)));
                 rows.contains(&key(b"p", &sort))
             };
@@ -247,7 +326,7 @@ mod tests {
 
         #[test]
         fn each_item_is_in_one_segment(partition in bytes(), total in 1..20_u32) {
-            let segments = (0..total).map(|number| KeyRange::Segment { number, total }.rows(&SECRET, DATASET).unwrap());
+            let segments = (0..total).map(|number| KeyRange::Segment { number, total }.rows(&SECRET, &DATASET.items()).unwrap());
             prop_assert_eq!(segments.filter(|rows| rows.contains(&key(&partition, b"s"))).count(), 1);
         }
     }

@@ -1,11 +1,12 @@
 //! Maps tables, items, indexes and streams to the rows of one transaction.
 
 mod backups;
+mod definitions;
 mod items;
 mod layout;
 mod streams;
+mod usage;
 
-use std::collections::HashMap;
 use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,22 +15,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use elastickv_store::{Direction, Row, Transaction};
 use elastickv_sys::random::SharedRandom;
-use parking_lot::RwLock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 pub use backups::Backup;
 pub use items::{ItemRange, WrittenBytes, parse_item};
-pub use layout::{DatasetId, KeyRange, RecordKind, SortRange, TableSecret, is_bookkeeping};
+pub use layout::{DatasetId, KeyRange, RecordKind, SortRange, TableSecret, is_bookkeeping, row_key};
 pub use streams::{Stream, StreamChange, StreamDescription, StreamViewType};
 
 use crate::error::{Error, Exception, Result};
 use crate::table::Table;
+use definitions::ParsedTables;
+use layout::RowSet;
 
 /// A cluster has no accounts, so ARNs contain the example account of the AWS documentation.
 pub const ACCOUNT: &str = "123456789012";
-const MAX_CACHED_TABLES: usize = 4096;
 /// The most rows that a scan gets from the store at once.
 const MAX_PAGE_ROWS: usize = 1024;
 
@@ -41,34 +42,28 @@ pub struct SharedState {
     /// How long the store keeps old versions.
     pub gc_retention: Duration,
     /// The time limit for one operation of a client. Writes run one at a time, so a slow write delays all others.
-    time_limit: Duration,
-    /// Parsed definitions, each with the row that it came from. An entry is used only if that row is unchanged.
-    tables: RwLock<HashMap<String, (Bytes, Arc<Table>)>>,
+    pub time_limit: Duration,
+    tables: ParsedTables,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Database<'a> {
     pub rows: &'a Transaction,
     pub shared: &'a SharedState,
     /// The region in the signature of the request.
     pub region: &'a str,
     deadline: Deadline,
+    /// The definition in the home of the request.
+    copy: Option<Arc<Table>>,
 }
 
 /// After this time, every read of an item fails.
 #[derive(Clone, Copy, Debug)]
 struct Deadline(Option<Instant>);
 
-/// The exact number and size of the items in a dataset.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Usage {
-    pub items: u64,
-    pub bytes: u64,
-}
-
 impl SharedState {
     pub fn new(random: SharedRandom, gc_retention: Duration, time_limit: Duration) -> Self {
-        Self { random, gc_retention, time_limit, tables: RwLock::default() }
+        Self { random, gc_retention, time_limit, tables: ParsedTables::default() }
     }
 }
 
@@ -84,12 +79,18 @@ impl Deadline {
 
 impl<'a> Database<'a> {
     pub fn for_client(rows: &'a Transaction, shared: &'a SharedState, region: &'a str) -> Self {
-        Self { rows, shared, region, deadline: Deadline(Instant::now().checked_add(shared.time_limit)) }
+        Self {
+            rows,
+            shared,
+            region,
+            deadline: Deadline(Instant::now().checked_add(shared.time_limit)),
+            copy: None,
+        }
     }
 
     /// Background work has no deadline. Its steps are small, and they must succeed on a slow cluster too.
     pub fn for_background(rows: &'a Transaction, shared: &'a SharedState) -> Self {
-        Self { rows, shared, region: "", deadline: Deadline(None) }
+        Self { rows, shared, region: "", deadline: Deadline(None), copy: None }
     }
 
     pub fn now_ms(&self) -> u64 {
@@ -115,95 +116,34 @@ impl<'a> Database<'a> {
         self.rows.savepoint(work)
     }
 
-    /// Returns `None` for a table that is still being restored.
-    pub fn table(&self, name: &str) -> Result<Option<Arc<Table>>> {
-        Ok(self.definition(name)?.filter(|table| !table.is_restoring()))
-    }
-
-    /// The definition is part of the read set. So no write commits with an outdated list of indexes.
-    pub fn definition(&self, name: &str) -> Result<Option<Arc<Table>>> {
-        let Some(Row { value, .. }) = self.rows.get(&RecordKind::Table.key(name.as_bytes()))? else {
-            return Ok(None);
-        };
-        if let Some((row, table)) = self.shared.tables.read().get(name)
-            && *row == value
-        {
-            return Ok(Some(table.clone()));
-        }
-        let table = Arc::<Table>::new(parse_record(&value)?);
-        let mut tables = self.shared.tables.write();
-        if tables.len() >= MAX_CACHED_TABLES {
-            tables.clear();
-        }
-        // Copy the value, because the original keeps a whole block of the store in memory.
-        tables.insert(name.to_owned(), (Bytes::copy_from_slice(&value), table.clone()));
-        Ok(Some(table))
-    }
-
-    /// The first tables whose names sort after `after`.
-    pub fn tables(&self, after: Option<&str>, limit: usize) -> Result<Vec<Table>> {
-        self.records(RecordKind::Table, after).take(limit).collect()
-    }
-
-    pub fn save_table(&self, table: &Table) -> Result<()> {
-        self.save_record(RecordKind::Table, &table.name, table, None)
-    }
-
-    /// Deletes the definition. The items and the index entries are deleted in the background.
-    pub fn delete_table(&self, table: &Table) -> Result<()> {
-        table.indexes.iter().try_for_each(|index| self.drop_dataset(index.dataset))?;
-        self.drop_dataset(table.dataset)?;
-        self.disable_stream(&mut table.clone())?;
-        self.delete_record(RecordKind::Table, &table.name)
-    }
-
     /// Adds a record of the kind `DroppedDataset`. Its content is the id, and its name is the id as text.
     pub fn drop_dataset(&self, dataset: DatasetId) -> Result<()> {
-        self.rows.delete(RecordKind::Usage.key(&dataset.0))?;
         self.delete_record(RecordKind::Copy, &dataset.to_string())?;
         self.save_record(RecordKind::DroppedDataset, &dataset.to_string(), &dataset, None)
     }
 
-    pub fn usage(&self, dataset: DatasetId) -> Result<Usage> {
-        let Some(row) = self.rows.get(&RecordKind::Usage.key(&dataset.0))? else {
-            return Ok(Usage::default());
-        };
-        match row.value.as_chunks() {
-            (&[items, bytes], []) => {
-                Ok(Usage { items: u64::from_be_bytes(items), bytes: u64::from_be_bytes(bytes) })
-            }
-            _ => Err(Error::damaged("the size of a table")),
-        }
-    }
-
-    /// Records that an item of the size `old` was replaced with an item of the size `new`.
-    fn change_usage(&self, dataset: DatasetId, old: Option<usize>, new: Option<usize>) -> Result<()> {
-        if old == new {
-            return Ok(());
-        }
-        let Usage { items, bytes } = self.usage(dataset)?;
-        let items = items.saturating_add(new.is_some().into()).saturating_sub(old.is_some().into());
-        let bytes = bytes.saturating_add(new.unwrap_or(0) as u64).saturating_sub(old.unwrap_or(0) as u64);
-        let value = [items.to_be_bytes(), bytes.to_be_bytes()].concat().into();
-        Ok(self.rows.put(RecordKind::Usage.key(&dataset.0), Row { value, expire_at: None })?)
-    }
-
     pub fn record<T: DeserializeOwned>(&self, kind: RecordKind, name: &str) -> Result<Option<T>> {
-        self.rows.get(&kind.key(name.as_bytes()))?.map(|row| parse_record(&row.value)).transpose()
+        self.rows.get(&kind.key(self.rows, name))?.map(|row| parse_record(&row.value)).transpose()
     }
 
-    /// The records whose names sort after `after`.
+    /// The records whose names sort after `after`. The rows are not in that order, so this reads all of them.
     pub fn records<T: DeserializeOwned>(
         &self,
         kind: RecordKind,
         after: Option<&str>,
-    ) -> impl Iterator<Item = Result<T>> + use<'a, T> {
-        let start = layout::successor(&kind.key(after.unwrap_or_default().as_bytes()));
-        let rows = self.scan(start..layout::with_prefix(&kind.key(&[])).end, Direction::Forward, 100);
-        rows.map(|row| parse_record(&row?.1))
+    ) -> impl Iterator<Item = Result<T>> + use<T> {
+        let (mut found, after) = (Vec::new(), after.unwrap_or_default().as_bytes());
+        for row in self.scan(layout::with_prefix(&kind.prefix()), ScanOptions::forward(100)) {
+            let value =
+                row.and_then(|(_, value)| Ok(self.rows.meter().charge(value.len()).map(|()| value)?));
+            let name = value.as_ref().ok().and_then(|value| Some(value.slice_ref(split_record(value)?.0)));
+            found.extend(name.as_ref().is_none_or(|name| *name > after).then_some((name, value)));
+        }
+        found.sort_by(|(left, _), (right, _)| left.cmp(right));
+        found.into_iter().map(|(_, value)| parse_record(&value?))
     }
 
-    /// The name is stored in plaintext. `expire_at` is a Unix time in milliseconds.
+    /// `expire_at` is a Unix time in milliseconds.
     pub fn save_record(
         &self,
         kind: RecordKind,
@@ -211,30 +151,37 @@ impl<'a> Database<'a> {
         record: &impl Serialize,
         expire_at: Option<u64>,
     ) -> Result<()> {
-        let value = serde_json::to_vec(record).map_err(|_| Error::damaged("a record"))?.into();
-        Ok(self.rows.put(kind.key(name.as_bytes()), Row { value, expire_at })?)
+        Ok(self
+            .rows
+            .put(kind.key(self.rows, name), Row { value: encode_record(name, record)?, expire_at })?)
     }
 
     pub fn delete_record(&self, kind: RecordKind, name: &str) -> Result<()> {
-        Ok(self.rows.delete(kind.key(name.as_bytes()))?)
+        Ok(self.rows.delete(kind.key(self.rows, name))?)
     }
 
-    /// Returns keys and values. The first page has `expected` rows, and later pages are larger.
+    /// Returns keys and values.
     fn scan(
         &self,
         range: Range<Bytes>,
-        direction: Direction,
-        expected: usize,
+        ScanOptions { direction, expected, is_validated, only }: ScanOptions,
     ) -> impl Iterator<Item = Result<(Bytes, Bytes)>> + use<'a> {
         let (rows, mut unread, mut wanted) = (self.rows, Some(range), expected.min(MAX_PAGE_ROWS));
         let pages = std::iter::from_fn(move || {
             let Range { start, end } = unread.take()?;
             let limit = NonZeroUsize::new(wanted).unwrap_or(NonZeroUsize::MIN);
             wanted = MAX_PAGE_ROWS.min(4 * limit.get());
-            Some(rows.scan_in(direction, &start, &end, limit).map(|page| {
-                unread = page
-                    .next
-                    .map(|next| if direction == Direction::Forward { next..end } else { start..next });
+            let page = match is_validated {
+                true => rows.scan_in(direction, &start, &end, limit),
+                false => rows.scan_unvalidated(&start, &end, limit),
+            };
+            Some(page.map(|mut page| {
+                unread = page.next.map(|next| match (direction, &only) {
+                    (Direction::Forward, Some(set)) => set.skip_to_next(next)..end,
+                    (Direction::Forward, None) => next..end,
+                    (Direction::Backward, _) => start..next,
+                });
+                page.rows.retain(|(key, _)| only.as_ref().is_none_or(|set| set.contains(key)));
                 page.rows
             }))
         });
@@ -249,21 +196,32 @@ impl<'a> Database<'a> {
     }
 }
 
-fn parse_record<T: DeserializeOwned>(value: &[u8]) -> Result<T> {
-    serde_json::from_slice(value).map_err(|_| Error::damaged("a record"))
+struct ScanOptions {
+    direction: Direction,
+    /// The rows of the first page. Later pages are larger.
+    expected: usize,
+    /// Only a forward scan can be unvalidated.
+    is_validated: bool,
+    only: Option<RowSet>,
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A batch would report a `ValidationException` for single statements, and would commit the others.
-    #[test]
-    fn a_passed_deadline_is_an_error_of_the_whole_operation() {
-        assert_eq!(
-            Deadline(Some(Instant::now())).check().unwrap_err().exception,
-            Exception::ServiceUnavailable
-        );
-        assert!(Deadline(None).check().is_ok());
+impl ScanOptions {
+    fn forward(expected: usize) -> Self {
+        Self { direction: Direction::Forward, expected, is_validated: true, only: None }
     }
+}
+
+/// The name, a line break, and the record as JSON, which has no line break.
+fn encode_record(name: &str, record: &impl Serialize) -> Result<Bytes> {
+    let json = serde_json::to_vec(record).map_err(|_| Error::damaged("a record"))?;
+    Ok([name.as_bytes(), b"\n", &json].concat().into())
+}
+
+fn split_record(value: &[u8]) -> Option<(&[u8], &[u8])> {
+    Some(value.split_at(memchr::memrchr(b'\n', value)?))
+}
+
+fn parse_record<T: DeserializeOwned>(value: &[u8]) -> Result<T> {
+    let record = split_record(value).and_then(|(_, json)| serde_json::from_slice(json).ok());
+    record.ok_or_else(|| Error::damaged("a record"))
 }

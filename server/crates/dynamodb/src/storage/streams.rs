@@ -1,14 +1,15 @@
 //! A stream is a dataset with one row for each change of its table. The rows are numbered from 1, without gaps.
 //!
-//! A change and its row are written in the same transaction. The item count of the dataset is the number of the last
-//! change, because rows expire without changing the count.
+//! A change and its row are written in the same transaction. Another row has the number of the last change, because
+//! the rows of changes expire. All these rows are in the first bucket of the dataset.
 
 use bytes::Bytes;
-use elastickv_store::{Direction, Row};
+use elastickv_store::Row;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
-use super::{Database, DatasetId, RecordKind};
+use super::layout::{CHANGE_TAG, LAST_CHANGE_TAG};
+use super::{Database, DatasetId, RecordKind, ScanOptions};
 use crate::error::{Error, Result};
 use crate::table::{KeySchema, Table};
 use crate::value::{Item, encode_item, item_size};
@@ -75,6 +76,14 @@ impl Stream {
         self.last_change.is_none()
     }
 
+    fn last_change_key(&self) -> Bytes {
+        self.dataset.key(0, &[LAST_CHANGE_TAG])
+    }
+
+    fn change_key(&self, number: u64) -> Bytes {
+        self.dataset.key(0, &[&[CHANGE_TAG][..], &number.to_be_bytes()].concat())
+    }
+
     pub fn label(&self) -> String {
         let created = jiff::Timestamp::from_millisecond(self.created_ms.cast_signed()).unwrap_or_default();
         created.strftime("%Y-%m-%dT%H:%M:%S%.3f").to_string()
@@ -103,7 +112,7 @@ impl Database<'_> {
     pub fn disable_stream(&self, table: &mut Table) -> Result<()> {
         let Some(stream) = table.stream.as_mut().filter(|stream| stream.is_enabled()) else { return Ok(()) };
         stream.last_change = Some(self.last_change(stream)?);
-        self.rows.delete(RecordKind::Usage.key(&stream.dataset.0))?;
+        self.rows.delete(stream.last_change_key())?;
         self.save_stream(table, Some(self.now_ms() + RETENTION_MS))
     }
 
@@ -120,13 +129,17 @@ impl Database<'_> {
     }
 
     pub fn last_change(&self, stream: &Stream) -> Result<u64> {
-        stream.last_change.map_or_else(|| Ok(self.usage(stream.dataset)?.items), Ok)
+        if let Some(number) = stream.last_change {
+            return Ok(number);
+        }
+        let Some(row) = self.rows.get(&stream.last_change_key())? else { return Ok(0) };
+        row.value[..].try_into().map(u64::from_be_bytes).map_err(|_| Error::damaged("the length of a stream"))
     }
 
     /// The changes from the number `first` on, each with its number.
     pub fn changes(&self, stream: &Stream, first: u64) -> impl Iterator<Item = Result<(u64, StreamChange)>> {
-        let rows = stream.dataset.key(&first.to_be_bytes())..stream.dataset.rows().end;
-        self.scan(rows, Direction::Forward, 100).map(|row| {
+        let rows = stream.change_key(first)..stream.change_key(u64::MAX);
+        self.scan(rows, ScanOptions::forward(100)).map(|row| {
             let (key, value) = row?;
             let number = key.last_chunk().copied().map(u64::from_be_bytes);
             number.zip(StreamChange::decode(value).ok()).ok_or_else(|| Error::damaged("a stream record"))
@@ -167,8 +180,12 @@ impl Database<'_> {
             new_image,
         };
 
-        self.change_usage(stream.dataset, None, Some(size))?;
-        let key = stream.dataset.key(&self.last_change(stream)?.to_be_bytes());
+        let number = self.last_change(stream)? + 1;
+        self.rows.put(
+            stream.last_change_key(),
+            Row { value: number.to_be_bytes().to_vec().into(), expire_at: None },
+        )?;
+        let key = stream.change_key(number);
         let expire_at = Some(self.now_ms() + RETENTION_MS);
         Ok(self.rows.put(key, Row { value: change.encode_to_vec().into(), expire_at })?)
     }

@@ -94,4 +94,9 @@ pub enum OwnershipCommand {
     Clear {
         span: Span,
     },
+    /// Ensures that the group never freezes the keys of this move. Rejected if they are frozen or have moved.
+    CancelExport {
+        id: MoveId,
+        span: Span,
+    },
 }

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! `Adopt` decides the move. `CancelImport` prevents it, or reports that it has happened. Only after one of these two
-//! commands may `EndExport` be proposed. So two groups never serve the same key.
+//! commands may `EndExport` be proposed. Before `Freeze`, `CancelExport` also prevents it, without the target.
+//! So two groups never serve the same key.
 
 use elastickv_types::{LogIndex, MoveId, Span};
 
@@ -54,6 +55,11 @@ pub fn plan(
                 next.garbage.insert(&span);
                 next.changed = at;
             }
+        }
+        OwnershipCommand::CancelExport { id, span } => {
+            require(next.export.as_ref().is_none_or(|export| export.id != id), RangeRejection::Frozen)?;
+            require(next.owned.covers(span.keys()), RangeRejection::Adopted)?;
+            next.last_move = next.last_move.max(Some(id));
         }
         OwnershipCommand::Clear { span } => {
             require(!span.keys().is_empty() && next.garbage.covers(span.keys()), RangeRejection::WrongKeys)?;

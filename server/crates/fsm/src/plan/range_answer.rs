@@ -48,6 +48,8 @@ pub enum RangeRejection {
     NotCleared,
     #[error("the group has already adopted the keys")]
     Adopted,
+    #[error("the keys are frozen, so only the target group can decide the move")]
+    Frozen,
 }
 
 pub(super) fn decision(index: LogIndex, planned: Result<Vec<PlannedAction>, RangeRejection>) -> Decision {

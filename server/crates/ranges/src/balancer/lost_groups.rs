@@ -11,7 +11,7 @@ use crate::RangesError;
 
 impl Survey {
     /// A dead node does not count as lost, because it may return.
-    fn has_lost_quorum(&self, id: GroupId, group: &DataGroup) -> bool {
+    pub(super) fn has_lost_quorum(&self, id: GroupId, group: &DataGroup) -> bool {
         let is_lost =
             |node: &&FullNodeId| group.replicas.get(node).is_some_and(|it| self.is_lost(id, **node, *it));
         let (all, voters): (Vec<_>, _) = (group.replicas.keys().copied().collect(), self.voters(id));

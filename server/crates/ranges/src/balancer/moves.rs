@@ -42,7 +42,7 @@ impl ControlLeader {
     async fn run_move(&self, id: MoveId, recorded: &RangeMove) -> TaskResult {
         tracing::info!(%id, from = %recorded.from, to = %recorded.to, "moving ranges");
         let copied = self.parts.reporter.mover.run(&self.parts.store, id, recorded).await;
-        match (self.conclude(id, recorded).await?, copied) {
+        match (self.conclude(id, recorded, false).await?, copied) {
             (true, _) => Ok(true),
             (false, Ok(())) => Err(RangesError::failed("the move was cancelled")),
             (false, Err(error)) => Err(RangesError::failed(error)),
@@ -50,8 +50,14 @@ impl ControlLeader {
     }
 
     /// Returns whether the ranges have moved.
-    async fn conclude(&self, id: MoveId, recorded: &RangeMove) -> Result<bool, RangesError> {
-        let concluded = self.parts.reporter.mover.conclude(&self.parts.store, id, recorded).await;
+    async fn conclude(
+        &self,
+        id: MoveId,
+        recorded: &RangeMove,
+        is_target_lost: bool,
+    ) -> Result<bool, RangesError> {
+        let concluded =
+            self.parts.reporter.mover.conclude(&self.parts.store, id, recorded, is_target_lost).await;
         let moved = concluded.map_err(RangesError::failed)?;
         self.propose(CatalogCommand::EndMove { id, moved }).await?;
         tracing::info!(%id, from = %recorded.from, to = %recorded.to, moved, "a move of ranges has ended");
@@ -66,7 +72,9 @@ impl ControlLeader {
                 && self.catalog().moves.contains_key(&id)
             {
                 let (leader, recorded) = (self.clone(), recorded.clone());
-                claim.spawn(async move { leader.conclude(id, &recorded).await.map(|_| true) });
+                let target = survey.catalog.groups.get(&recorded.to);
+                let is_lost = target.is_some_and(|group| survey.has_lost_quorum(recorded.to, group));
+                claim.spawn(async move { leader.conclude(id, &recorded, is_lost).await.map(|_| true) });
             }
         }
     }

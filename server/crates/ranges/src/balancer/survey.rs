@@ -156,7 +156,13 @@ impl Survey {
     /// A data group that would have no quorum if `node` stopped now. An empty group that has already failed is ignored.
     pub(super) fn group_that_needs(&self, node: FullNodeId) -> Option<GroupId> {
         let working = self.catalog.groups.keys().copied().filter(|group| self.leader(*group).is_some());
-        self.catalog.groups_in_use().chain(working).find(|&group| {
+        // A working source ends its move to such a group, and keeps the keys.
+        let is_dispensable = |group: &GroupId| {
+            let is_empty = self.catalog.groups.get(group).is_some_and(|it| it.ranges == 0);
+            is_empty
+                && self.catalog.moves.values().any(|it| it.to == *group && self.leader(it.from).is_some())
+        };
+        self.catalog.groups_in_use().filter(|group| !is_dispensable(group)).chain(working).find(|&group| {
             let voters = self.voters(group);
             let others =
                 voters.iter().filter(|voter| **voter != node && self.problem(group, **voter).is_none());

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_fsm::{GroupState, OwnershipCommand};
-use elastickv_store::{Group, StoreError};
+use elastickv_fsm::{GroupState, OwnershipCommand, Transfer};
+use elastickv_store::{Group, Store, StoreError};
+use elastickv_sys::periodic;
 use elastickv_txn::WriteError;
 use elastickv_types::Span;
 use tokio::time::{Instant, sleep};
@@ -16,13 +17,29 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// One log entry deletes this much. Each replica reads the rows while it applies the entry, which delays other writes.
 const CHUNK_ROWS: usize = 4096;
 const CHUNK_BYTES: usize = 16 << 20;
-/// Deletes the garbage of a replica while this node is its leader.
-pub fn start_clearing(group: &Arc<Group>) {
-    group.group().repeat_while_leading("moved rows", CHECK_INTERVAL, group.clone(), |group| async move {
-        if let Err(error) = clear(&group, &Span::ALL).await {
+/// Runs while this node leads the group.
+pub(super) async fn clear_regularly(store: Store, group: Arc<Group>) {
+    loop {
+        periodic::sleep(CHECK_INTERVAL).await;
+        if let Err(error) = cancel_ended_import(&store, &group).await.and(clear(&group, &Span::ALL).await) {
             tracing::debug!(group = group.id().get(), %error, "cannot delete moved rows yet");
         }
-    });
+    }
+}
+
+/// A move can end while its target is down. The id of a move is the version of the catalog that has recorded it.
+async fn cancel_ended_import(store: &Store, group: &Group) -> Result<(), StoreError> {
+    let (import, catalog) =
+        (group.group().with_state(|state| state.ownership.import.clone()), store.groups().catalog());
+    let has_ended = |import: &Transfer| {
+        import.id.get() <= catalog.version.get() && !catalog.moves.contains_key(&import.id)
+    };
+    match import.filter(has_ended) {
+        Some(Transfer { id, span }) => {
+            propose_here(group, OwnershipCommand::CancelImport { id, span }).await.map(drop)
+        }
+        None => Ok(()),
+    }
 }
 
 /// Deletes all garbage within a span. Pauses for half of the time, which leaves capacity for clients.

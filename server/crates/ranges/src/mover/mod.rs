@@ -16,17 +16,18 @@ use std::time::Duration;
 
 use elastickv_fsm::{EmptyKey, OwnershipCommand, RangeMove, RangeRejection};
 use elastickv_store::{Store, StoreError};
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::{ReadFailure, WriteError};
 use elastickv_types::MoveId;
 use serde::{Deserialize, Serialize};
 
 use crate::stored_rows::StoredRowsError;
 use export::ExportRanges;
-pub use garbage::start_clearing;
 use proposal::ProposeOwnership;
 
 /// Each step of a move has a short time limit of its own. The number of steps depends on the size of the ranges.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a step of a move failed. The texts contain no keys.
 #[derive(Clone, Debug, thiserror::Error, Serialize, Deserialize)]
@@ -64,6 +65,8 @@ impl Mover {
         store.register(export.clone());
         store.register(Arc::new(ProposeOwnership));
         store.supervisor().start("disk space of moved rows", reclaim::reclaim_regularly(store.clone()));
+        let its_store = store.clone();
+        store.while_leading("moved rows", move |group| garbage::clear_regularly(its_store.clone(), group));
         Self { export }
     }
 
@@ -74,11 +77,30 @@ impl Mover {
         store.call_group(&*self.export, planned.from, &(id, planned.clone()), MOVE_TIMEOUT).await?
     }
 
-    /// Ends a move in both groups, whichever step it has reached. Returns whether the target now owns the ranges. This
-    /// call is idempotent.
-    pub async fn conclude(&self, store: &Store, id: MoveId, planned: &RangeMove) -> Result<bool, MoveError> {
-        let cancel = OwnershipCommand::CancelImport { id, span: planned.span.clone() };
-        let moved = match proposal::propose(store, planned.to, &cancel).await {
+    /// Ends a move, whichever step it has reached. Returns whether the target now owns the ranges. This call is
+    /// idempotent. It needs the target only while the keys are frozen, and not if that group is lost for good.
+    pub async fn conclude(
+        &self,
+        store: &Store,
+        id: MoveId,
+        planned: &RangeMove,
+        is_target_lost: bool,
+    ) -> Result<bool, MoveError> {
+        let at_source = OwnershipCommand::CancelExport { id, span: planned.span.clone() };
+        let at_target = OwnershipCommand::CancelImport { id, span: planned.span.clone() };
+        let cancel_import = proposal::propose(store, planned.to, &at_target);
+        let cancelled = match proposal::propose(store, planned.from, &at_source).await {
+            Err(MoveError::Rejected(RangeRejection::Frozen)) if is_target_lost => Ok(()),
+            Err(MoveError::Rejected(RangeRejection::Frozen)) => cancel_import.await,
+            Ok(()) if SafetyRule::SourceEndsMove.is_disabled() => cancel_import.await,
+            Ok(()) => {
+                // A target that misses this call cancels its import by itself.
+                drop(tokio::time::timeout(CLEANUP_TIMEOUT, cancel_import).await);
+                Ok(())
+            }
+            Err(error) => Err(error),
+        };
+        let moved = match cancelled {
             Ok(()) => false,
             Err(MoveError::Rejected(RangeRejection::Adopted)) => true,
             Err(error) => return Err(error),

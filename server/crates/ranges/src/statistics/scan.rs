@@ -6,6 +6,7 @@ use bytes::Bytes;
 use elastickv_fsm::RangeDescriptor;
 use elastickv_store::Group;
 use elastickv_types::KeySpan;
+use elastickv_types::key_spaces::partition_of;
 use tokio::time::Instant;
 
 use crate::stored_rows::{StoredRows, StoredRowsError};
@@ -26,7 +27,7 @@ pub(super) enum ScanError {
 pub(super) struct RangeSize {
     pub bytes: u64,
     pub keys: u64,
-    /// The key that divides the bytes most evenly. It is never the first key.
+    /// The key that divides the bytes most evenly. It is never the first key, and never inside of a partition.
     pub median: Option<Bytes>,
 }
 
@@ -78,11 +79,14 @@ struct SizeCounter {
     marks: Vec<(u64, Bytes)>,
     /// The minimum distance between two marks, in bytes.
     spacing: u64,
+    last_partition: Bytes,
 }
 
 impl SizeCounter {
     fn add(&mut self, key: Bytes, bytes: u64) {
-        if self.bytes > self.marks.last().map_or(0, |(before, _)| before + self.spacing) {
+        let key = key.slice(..partition_of(&key).len());
+        let begins_partition = std::mem::replace(&mut self.last_partition, key.clone()) != key;
+        if begins_partition && self.bytes > self.marks.last().map_or(0, |(before, _)| before + self.spacing) {
             self.marks.push((self.bytes, key));
         }
         if self.marks.len() > MAX_MARKS {

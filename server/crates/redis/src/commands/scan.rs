@@ -1,7 +1,8 @@
 //! The options and cursors of `SCAN`, `HSCAN`, `SSCAN` and `ZSCAN`.
 //!
-//! A scan visits keys in sorted order, so its position is a byte string. However, clients parse a cursor as an integer.
-//! So the cursor is a hash of the position, and the leader keeps the position in memory.
+//! The scan of a collection visits its elements in sorted order, so its position is a byte string. However, clients
+//! parse a cursor as an integer. So the cursor is a hash of the position, and the leader keeps the position in memory.
+//! `SCAN` needs no such memory: see [`Cursor`](crate::storage::Cursor).
 //!
 //! After an eviction or a failover, the leader may not know a cursor. The scan then starts again. It returns some
 //! elements twice, as Redis may do, but it never misses one.
@@ -35,7 +36,7 @@ const CURSOR_OVERHEAD_BYTES: usize = 96;
 #[debug("ScanOptions(count {count})")]
 pub struct ScanOptions {
     database: u8,
-    cursor: u64,
+    pub cursor: u64,
     pattern: Option<Matcher>,
     pub count: usize,
 }
@@ -69,18 +70,8 @@ impl ScanOptions {
     }
 
     /// All matching names start with these bytes.
-    pub fn prefix(&self) -> Bytes {
+    fn prefix(&self) -> Bytes {
         self.pattern.as_ref().map(Matcher::prefix).unwrap_or_default()
-    }
-
-    /// Where this step starts. `key` is the scanned collection, or `None` for the whole database.
-    pub fn position(&self, context: &Context<'_>, key: Option<&[u8]>) -> Option<Bytes> {
-        context.shared.cursors.resolve((self.database, key), self.cursor)
-    }
-
-    /// The cursor for the next step. It is zero if there is no next position.
-    pub fn next_cursor(&self, context: &Context<'_>, key: Option<&[u8]>, next: Option<&[u8]>) -> u64 {
-        next.map_or(0, |position| context.shared.cursors.issue((self.database, key), position))
     }
 }
 
@@ -92,7 +83,7 @@ pub fn scan_tree(
     options: &ScanOptions,
 ) -> Result<(u64, Vec<Entry>)> {
     let mut ranks = tree.ranks_with_prefix(&options.prefix())?;
-    if let Some(position) = options.position(context, Some(key)) {
+    if let Some(position) = context.shared.cursors.resolve((options.database, key), options.cursor) {
         ranks.start = ranks.start.max(tree.rank(&position)?);
     }
     let count = if tree.len()? <= SMALL_TREE_ENTRIES as u64 { SMALL_TREE_ENTRIES } else { options.count };
@@ -100,7 +91,7 @@ pub fn scan_tree(
     for (visited, entry) in tree.entries(ranks)?.enumerate() {
         let entry = entry?;
         if visited == count || bytes >= STEP_BYTES {
-            return Ok((options.next_cursor(context, Some(key), Some(&entry.key)), found));
+            return Ok((context.shared.cursors.issue((options.database, key), &entry.key), found));
         }
         bytes += entry.key.len() + entry.value.len();
         found.extend(options.matches(&entry.key)?.then_some(entry));
@@ -113,7 +104,7 @@ pub fn scan_reply(cursor: u64, items: Vec<Reply>) -> Reply {
 }
 
 /// A database, and the key of a collection in it.
-type Scope<'a> = (u8, Option<&'a [u8]>);
+type Scope<'a> = (u8, &'a [u8]);
 
 /// The positions of recent cursors.
 #[derive(Default, derive_more::Debug)]
@@ -203,7 +194,7 @@ impl StoredCursor {
 mod tests {
     use super::*;
 
-    const SCOPE: Scope<'static> = (0, None);
+    const SCOPE: Scope<'static> = (0, b"set");
 
     fn large_positions() -> impl Iterator<Item = Vec<u8>> {
         (0..20).map(|byte| vec![byte; GENERATION_BYTES / 8])
@@ -215,8 +206,8 @@ mod tests {
         let cursor = cursors.issue(SCOPE, b"key");
         assert!((1..1 << 53).contains(&cursor));
         assert_eq!(cursors.issue(SCOPE, b"key"), cursor);
-        assert_eq!(cursors.resolve((1, None), cursor), None);
-        assert_eq!(cursors.resolve((0, Some(b"")), cursor), None);
+        assert_eq!(cursors.resolve((1, b"set"), cursor), None);
+        assert_eq!(cursors.resolve((0, b""), cursor), None);
         assert_eq!(cursors.resolve(SCOPE, cursor).unwrap(), "key");
         assert_eq!(cursors.resolve(SCOPE, cursor).unwrap(), "key");
     }

@@ -31,6 +31,13 @@ pub const COMMANDS: &[Command] = &[
         "Return how many replicas have all acknowledged writes",
     )
     .with_data_handler(|context, args| count_replicas(&context.shared.store, args)),
+    Command::session(
+        "waitaof",
+        4,
+        SessionHandler::new(|session, args| count_disks(session.store(), args)),
+        "Return how many disks have all acknowledged writes",
+    )
+    .with_data_handler(|context, args| count_disks(&context.shared.store, args)),
 ];
 
 fn ping(session: &mut Session, args: &mut Args<'_>) -> Result<Reply> {
@@ -85,6 +92,20 @@ fn count_replicas(store: &Store, args: &mut Args<'_>) -> Result<Reply> {
     args.integer()?;
     match args.integer()? {
         ..0 => Err(CommandError::fixed("ERR timeout is negative")),
-        _ => Ok((store.members().iter().filter(|member| member.is_voter).count() / 2).into()),
+        _ => {
+            let catalog = store.groups().catalog();
+            let replicas =
+                catalog.placement.filter(|_| catalog.is_distributed()).map(|it| usize::from(it.replicas));
+            Ok((replicas.unwrap_or_else(|| store.members().iter().filter(|member| member.is_voter).count())
+                / 2)
+            .into())
+        }
     }
+}
+
+fn count_disks(store: &Store, args: &mut Args<'_>) -> Result<Reply> {
+    if !(0..=1).contains(&args.integer()?) {
+        return Err(CommandError::fixed("ERR value is out of range, value must between 0 and 1"));
+    }
+    Ok(Reply::Array(vec![Reply::Integer(1), count_replicas(store, args)?]))
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use bytes::Bytes;
 use elastickv_store::{Identity, MemoryAccount, MemoryCharge};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -22,7 +21,7 @@ use crate::statistics::Statistics;
 pub struct Client {
     pub id: u64,
     /// Identifies the connection in the whole cluster.
-    pub session_id: Bytes,
+    pub session_id: [u8; 16],
     pub origin: ClientOrigin,
     pub connected_at: Instant,
     pub mailbox: Arc<Mailbox>,
@@ -101,7 +100,7 @@ impl Clients {
     pub fn add(
         &self,
         origin: ClientOrigin,
-        session_id: Bytes,
+        session_id: [u8; 16],
         account: &MemoryAccount,
     ) -> Option<Arc<Client>> {
         let mut registry = self.registry.lock();

@@ -37,7 +37,7 @@ pub struct Topology {
 }
 
 impl Endpoint {
-    fn new(name: &NodeName, address: &str, is_me: bool) -> Option<Self> {
+    pub fn new(name: &NodeName, address: &str, is_me: bool) -> Option<Self> {
         let (host, port) = address.rsplit_once(':')?;
         let host = host.trim_matches(['[', ']']).to_owned();
         Some(Self { id: format!("{:040x}", name.full_id().get()), host, port: port.parse().ok()?, is_me })

@@ -1,7 +1,6 @@
 //! Decides where each command runs, and sends consecutive data commands to the leader together.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +17,7 @@ use super::{Connection, Disconnect};
 use crate::commands::{Command, Scheduling};
 use crate::error::{CommandError, Result};
 use crate::executor::{Invocation, Outcome, Request, RequestKind, Response};
+use crate::slots::slot_of;
 
 /// A pipeline is sent to the leader when it reaches one of these sizes.
 const PIPELINE_BYTES: usize = 1 << 20;
@@ -157,7 +157,12 @@ impl<S: Transport> Connection<S> {
                 Err(error) => self.reject(Some(command), error).await,
             };
         }
-        let Some(handler) = command.session else { return self.add_to_pipeline(command, words).await };
+        let Some(handler) = command.session else {
+            return match self.redirection(command, &words) {
+                Some(moved) => self.reject(Some(command), CommandError::new(moved)).await,
+                None => self.add_to_pipeline(command, words).await,
+            };
+        };
         self.execute_pipeline().await?;
         let is_read = command.name == "exec"
             && self.session.transaction.as_ref().is_some_and(|queued| queued.only_reads());
@@ -170,6 +175,15 @@ impl<S: Transport> Connection<S> {
         };
         share_the_worker(&reply).await;
         self.finish_command(&reply).await
+    }
+
+    /// A transaction stays on its connection, because that connection has its watched keys.
+    fn redirection(&self, command: &Command, words: &[Bytes]) -> Option<String> {
+        let session = &self.session;
+        if !session.client.origin.is_cluster_port || session.database != 0 || session.watches.memory() > 0 {
+            return None;
+        }
+        session.service.slots.redirection(slot_of(command.keys.select(words)?.first()?))
     }
 
     /// Checks that the command is allowed for this client, and in the current state.
@@ -221,7 +235,10 @@ impl<S: Transport> Connection<S> {
         command: &'static Command,
         words: Vec<Bytes>,
     ) -> Result<(), Disconnect> {
-        if runs_alone(command) {
+        // Only the leader of the key's group knows the cursor, so the key must be the first of its request.
+        let has_cursor =
+            || matches!(command.name, "hscan" | "sscan" | "zscan") && self.session.store().is_distributed();
+        if runs_alone(command) || has_cursor() {
             self.execute_pipeline().await?;
         }
         if command.is_audited() {
@@ -255,7 +272,13 @@ impl<S: Transport> Connection<S> {
         let commands = self.pipeline.commands.iter().take(count);
         let commands = commands.map(|(_, words)| Invocation { database, words: words.clone() }).collect();
         let resume_at = self.pipeline.resume_at.take();
-        let request = Request { commands, resume_at, ..self.session.new_request(RequestKind::Pipeline) };
+        // A Cluster client lists the keys of each node, and joins the results.
+        let lists_keys = |(command, _): &(&Command, _)| matches!(command.name, "keys" | "scan" | "dbsize");
+        let is_limited =
+            self.session.client.origin.is_cluster_port && self.pipeline.commands.iter().any(lists_keys);
+        let listed_slots = is_limited.then(|| self.session.service.slots.own_slots()).flatten();
+        let request =
+            Request { commands, resume_at, listed_slots, ..self.session.new_request(RequestKind::Pipeline) };
         let began = Instant::now();
         let replies = match self.call_leader(request, kind).await? {
             Ok(response) if response.replies.is_empty() && response.outcome != Outcome::Unfinished => {
@@ -292,7 +315,7 @@ impl<S: Transport> Connection<S> {
         kind: CallKind,
     ) -> Result<Result<Response, StoreError>, Disconnect> {
         let service = self.session.service.clone();
-        let mut call = std::pin::pin!(service.call_leader(Arc::new(request), kind));
+        let mut call = std::pin::pin!(service.call_leader(request, kind));
         match kind {
             CallKind::Read | CallKind::StaleRead | CallKind::LongRead => {
                 let client = &self.session.client;

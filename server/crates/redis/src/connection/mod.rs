@@ -10,14 +10,16 @@ pub mod commands;
 mod directory;
 mod dispatch;
 mod handler;
+pub mod key_counts;
+mod requests;
 mod session;
+pub mod slot_map;
 mod socket;
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use elastickv_store::{MEMORY_UNIT_BYTES, Role};
 use futures_util::FutureExt;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -78,7 +80,7 @@ struct Connection<S> {
 
 pub async fn serve(service: Arc<RedisService>, stream: impl Transport, origin: ClientOrigin) {
     let mut socket = Socket::new(stream);
-    let session_id = Bytes::copy_from_slice(&service.settings.random.bytes16());
+    let session_id = service.settings.random.bytes16();
     let Some(client) = service.clients.add(origin, session_id, &service.store.memory().new_account()) else {
         Reply::error("ERR max number of clients reached").encode(Protocol::Resp2, &mut socket.output);
         return drop(socket.close().await);

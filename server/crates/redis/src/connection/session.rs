@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::{CallKind, ErrorKind, Store, StoreError};
+use elastickv_store::{ErrorKind, RequestNumber, Store, StoreError};
 use tokio::time::Instant;
 
 use super::access::Access;
@@ -14,7 +14,7 @@ use super::handler::SessionHandler;
 use crate::args::Args;
 use crate::commands::Command;
 use crate::error::{CommandError, Result};
-use crate::executor::{Outcome, Request, RequestKind, Response};
+use crate::executor::{Request, RequestKind};
 use crate::pubsub::{SubscriptionKind, Subscriptions};
 use crate::reply::{Protocol, Reply};
 use crate::service::RedisService;
@@ -105,8 +105,7 @@ impl Session {
         Request {
             kind,
             resp3: self.protocol == Protocol::Resp3,
-            session: self.client.session_id.clone(),
-            sequence: self.sequence,
+            number: RequestNumber { session: self.client.session_id, sequence: self.sequence },
             ..Request::default()
         }
     }
@@ -163,20 +162,5 @@ impl Session {
 impl Drop for Session {
     fn drop(&mut self) {
         self.service.clients.remove(&self.client);
-    }
-}
-
-impl RedisService {
-    pub(super) async fn call_leader(
-        &self,
-        request: Arc<Request>,
-        kind: CallKind,
-    ) -> Result<Response, StoreError> {
-        let response = self.store.call_leader(&*self.executor, &request, kind).await?;
-        if response.outcome == Outcome::RepliesLost {
-            Err(StoreError::outcome_unknown())
-        } else {
-            Ok(response)
-        }
     }
 }

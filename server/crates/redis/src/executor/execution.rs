@@ -3,11 +3,11 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use elastickv_store::{StoreError, Transaction};
+use elastickv_store::{MAX_AWAITED_KEYS, StoreError, Transaction};
 use elastickv_types::Timestamp;
 
 use super::SharedState;
-use super::request::{Invocation, Outcome, Request, RequestKind, Response, WatchedKey};
+use super::request::{BlockedRead, Invocation, Outcome, Request, RequestKind, Response, WatchedKey};
 use crate::context::Context;
 use crate::error::{BlockedCommand, CommandError, Result};
 use crate::pubsub::PublishedMessage;
@@ -56,14 +56,27 @@ impl<'t> Execution<'t> {
         Self { rows, shared, scripts, request, response: Response::default() }
     }
 
-    /// Executes a request that neither writes nor waits.
+    /// Executes a request that does not write.
     pub fn read(mut self) -> Result<Response, StoreError> {
         if self.request.kind == RequestKind::Watch {
             let watched = self.request.watched.iter().map(|key| self.watch(key));
             return Ok(Response { watched: watched.collect::<Result<_, _>>()?, ..Response::default() });
         }
-        while self.step().is_ok() && self.has_next_step() {}
-        Ok(self.response)
+        loop {
+            match self.step() {
+                Ok(_) if self.has_next_step() => {}
+                Err(Interruption::Blocked(command)) => return Ok(self.blocked_read(*command)),
+                _ => return Ok(self.response),
+            }
+        }
+    }
+
+    fn blocked_read(&self, command: BlockedCommand) -> Response {
+        let BlockedCommand { keys, timeout, timeout_reply, repeat_as, .. } = command;
+        let awaited = if keys.len() <= MAX_AWAITED_KEYS { &keys[..] } else { &[] };
+        let (rows, at) = (self.request.root_keys(self.rows, awaited).collect(), self.rows.timestamp());
+        let blocked = Some(Box::new(BlockedRead { rows, at, timeout, repeat_as }));
+        Response { blocked, ..self.request.single_reply(&timeout_reply) }
     }
 
     pub fn has_next_step(&self) -> bool {
@@ -86,6 +99,7 @@ impl<'t> Execution<'t> {
             is_nested: Cell::new(false),
             unfinished: Cell::new(None),
             resume_at: self.request.resume_at.clone().filter(|_| self.response.replies.is_empty()),
+            listed_slots: self.request.listed_slots.as_deref(),
             messages: Default::default(),
             audited: Default::default(),
         };
@@ -150,15 +164,19 @@ impl<'t> Execution<'t> {
         Ok(())
     }
 
+    fn row_of(&self, key: &WatchedKey) -> Bytes {
+        root_key(self.rows, database_index(key.database), &key.key)
+    }
+
     fn watch(&self, key: &WatchedKey) -> Result<WatchedKey, StoreError> {
-        let existed = self.rows.get(&row_of(key))?.is_some();
+        let existed = self.rows.get(&self.row_of(key))?.is_some();
         Ok(WatchedKey { timestamp: self.rows.timestamp().get(), existed, ..key.clone() })
     }
 
     /// An expiry writes no new version, so this also checks whether the key still exists.
     fn has_changed_watched_key(&self) -> Result<bool, StoreError> {
         for key in &self.request.watched {
-            if self.rows.changed_after(&row_of(key), Timestamp::from_u64(key.timestamp))?
+            if self.rows.changed_after(&self.row_of(key), Timestamp::from_u64(key.timestamp))?
                 || self.watch(key)?.existed != key.existed
             {
                 return Ok(true);
@@ -168,11 +186,7 @@ impl<'t> Execution<'t> {
     }
 }
 
-/// The connection has already checked the number. It is clamped, so that a faulty member cannot access internal tables.
+/// The connection has already checked the number. It is clamped, so that a faulty member cannot access other rows.
 pub fn database_index(number: u32) -> u8 {
     number.min(u32::from(DATABASES - 1)) as u8
-}
-
-fn row_of(key: &WatchedKey) -> Bytes {
-    root_key(database_index(key.database), &key.key)
 }

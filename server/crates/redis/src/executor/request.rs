@@ -1,10 +1,19 @@
-//! What a connection sends to the leader.
+//! What a connection sends to the leader of a group.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_store::{RequestNumber, Transaction};
+use elastickv_types::key_spaces::REDIS_CODE;
+use elastickv_types::{FullNodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::commands::Command;
+use super::execution::database_index;
+use crate::commands::{Command, Scheduling};
 use crate::reply::{Protocol, Reply};
+use crate::slots::{SLOTS, slot_of};
+use crate::storage::{Cursor, partition, partition_at, root_key};
 
 #[derive(Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Request {
@@ -12,11 +21,15 @@ pub struct Request {
     pub resp3: bool,
     pub commands: Vec<Invocation>,
     pub watched: Vec<WatchedKey>,
-    /// A random id of the connection, with 16 bytes.
-    pub session: Bytes,
-    /// Increases with each request of the connection. A connection has at most one request in flight.
-    pub sequence: u64,
-    /// Where the first command continues, after [`Outcome::Unfinished`].
+    pub number: RequestNumber,
+    /// The partition that decides the group.
+    pub home: Bytes,
+    /// For a command that may wait: the node of the client, and the Unix time in milliseconds at which it was sent.
+    pub gateway: Option<FullNodeId>,
+    pub sent_ms: u64,
+    /// If set, `KEYS`, `SCAN` and `DBSIZE` see only these slots. They are sorted.
+    pub listed_slots: Option<Vec<RangeInclusive<u16>>>,
+    /// Where the first command continues, after [`Outcome::Unfinished`]. Empty for a read that has waited.
     pub resume_at: Option<Bytes>,
 }
 
@@ -30,10 +43,6 @@ pub enum RequestKind {
     Transaction,
     /// Returns the current state of the keys in `watched`.
     Watch,
-    /// Ends the wait of the blocked command of `session`, as if its timeout had passed.
-    UnblockWithTimeout,
-    /// Ends the wait of the blocked command of `session` with an error.
-    UnblockWithError,
 }
 
 #[derive(Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -62,6 +71,18 @@ pub struct Response {
     pub resume_at: Option<Bytes>,
     /// The names of the audited commands that scripts have called. Only the node of the client knows its identity.
     pub audited: Vec<String>,
+    /// Set if a read has found nothing, and wants to wait. The only reply is that of a timeout.
+    pub blocked: Option<Box<BlockedRead>>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct BlockedRead {
+    /// The rows that were unchanged at the timestamp. Empty if there are too many.
+    pub rows: Vec<Bytes>,
+    pub at: Timestamp,
+    pub timeout: Option<Duration>,
+    /// Replaces the command when it runs again.
+    pub repeat_as: Option<Vec<Bytes>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -76,9 +97,9 @@ pub enum Outcome {
     Unfinished,
     /// An earlier attempt of this request was executed, but its replies are no longer available.
     RepliesLost,
-    /// Only from the writer to the executor: the first step has a slow script, and must pass a trial run.
+    /// Only from a job to its caller: the first step has a slow script, and must pass a trial run.
     NeedsTrial,
-    /// Only from the writer to the executor: the first command is a script or function that only reads.
+    /// Only from a job to its caller: the first command is a script or function that only reads.
     ReadOnlyScript,
 }
 
@@ -90,6 +111,45 @@ impl Request {
     /// Whether any known command of this request matches.
     pub fn has_command(&self, matches: impl Fn(&Command) -> bool) -> bool {
         self.commands.iter().any(|call| Command::find(&call.words).is_ok_and(|(command, _)| matches(command)))
+    }
+
+    pub fn may_write(&self) -> bool {
+        self.has_command(Command::may_write)
+    }
+
+    fn database(&self) -> u8 {
+        database_index(self.commands.first().map_or(0, |call| call.database))
+    }
+
+    /// The root rows of some keys in the database of the first command.
+    pub fn root_keys(&self, rows: &Transaction, names: &[Bytes]) -> impl Iterator<Item = Bytes> {
+        names.iter().map(|name| root_key(rows, self.database(), name))
+    }
+
+    /// The partition of the first key, or the partition at which a command without keys begins its work.
+    pub fn first_partition(&self) -> Bytes {
+        let of_command = |Invocation { database, words }: &Invocation| {
+            let (command, _) = Command::find(words).ok()?;
+            let in_slot = |slot| Some(partition(database_index(*database), slot));
+            if let Some(key) = command.keys.select(words).unwrap_or_default().first() {
+                return in_slot(slot_of(key));
+            }
+            match (command.name, command.scheduling) {
+                ("scan", _) => in_slot(Cursor(str::from_utf8(words.get(1)?).ok()?.parse().ok()?).slot()),
+                ("flushall" | "flushdb", _) if self.resume_at.is_some() => {
+                    self.resume_at.as_deref().map(partition_at)
+                }
+                ("flushall", _) => Some(partition(0, 0)),
+                (_, Scheduling::Slow) => in_slot(0),
+                (_, Scheduling::Scripting) if !command.runs_code() => Some(Bytes::from_static(REDIS_CODE)),
+                _ => None,
+            }
+        };
+        let of_watched = |key: &WatchedKey| partition(database_index(key.database), slot_of(&key.key));
+        let [high, low, ..] = self.number.session;
+        let found =
+            self.commands.iter().find_map(of_command).or_else(|| self.watched.first().map(of_watched));
+        found.unwrap_or_else(|| partition(self.database(), u16::from_be_bytes([high, low]) % SLOTS))
     }
 
     /// The command and its words, if this request is a pipeline with one command.
@@ -110,7 +170,7 @@ impl Request {
     /// The first command, as its `_RO` variant. So it cannot write, even if its function is replaced meanwhile.
     pub fn as_read_only_script(&self) -> Self {
         let mut step = self.first_step();
-        if step.has_command(Command::may_write)
+        if step.may_write()
             && let Some(name) = step.commands.first_mut().and_then(|call| call.words.first_mut())
         {
             *name = [name.as_ref(), b"_ro"].concat().into();
@@ -142,4 +202,4 @@ macro_rules! opaque_debug {
         })+
     };
 }
-opaque_debug!(Request, Invocation, WatchedKey, Response);
+opaque_debug!(Request, Invocation, WatchedKey, Response, BlockedRead);

@@ -1,10 +1,15 @@
 //! The state of scripting that the threads of a node share.
+//!
+//! With data groups, any leader may have to run a script that another leader has cached. So each node sends its changes
+//! of the cache to all others, before it answers the request that has made them.
 
 use std::collections::HashMap;
 
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use bytes::Bytes;
+use elastickv_store::{Call, Procedure, Store, StoreError};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::error::{CommandError, Result};
@@ -13,6 +18,9 @@ use crate::reply::Reply;
 const GENERATION_BYTES: usize = 16 << 20;
 /// The approximate memory of a cache entry, without the script.
 const ENTRY_BYTES: usize = 128;
+
+/// Further scripts are not sent to other nodes. These nodes read them from their rows, or answer `NOSCRIPT`.
+const MAX_UNSHARED_BYTES: usize = 4 << 20;
 
 /// A SHA-1 hash. It is displayed in hexadecimal.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, derive_more::Display)]
@@ -36,6 +44,18 @@ pub struct ScriptCache {
     scripts: Mutex<Generations>,
     /// Contains the error for the clients of the killed scripts.
     kills: watch::Sender<&'static str>,
+    unshared: Mutex<Option<CacheChanges>>,
+}
+
+/// What one node tells the others.
+#[derive(Default, Serialize, Deserialize, derive_more::Debug)]
+#[debug("CacheChanges")]
+pub struct CacheChanges {
+    is_cleared: bool,
+    added: Vec<Bytes>,
+    added_bytes: usize,
+    /// The name of a command that kills scripts.
+    kill: Option<String>,
 }
 
 /// An approximation of LRU. When the young generation is full, it replaces the old generation.
@@ -55,6 +75,24 @@ impl ScriptCache {
         };
         let not_busy = CommandError::fixed("NOTBUSY No scripts in execution right now.");
         self.kills.send(error).map(|()| Reply::OK).or(Err(not_busy))
+    }
+
+    /// Like [`Self::kill`], on all nodes.
+    pub async fn kill_everywhere(&self, store: &Store, command: &str) -> Result<Reply> {
+        let (here, kill) = (self.kill(command), Some(command.to_owned()));
+        let elsewhere = store.call_members::<Self>(&CacheChanges { kill, ..CacheChanges::default() }).await;
+        if elsewhere.iter().any(|(_, has_killed)| *has_killed) { Ok(Reply::OK) } else { here }
+    }
+
+    pub fn has_unshared_changes(&self) -> bool {
+        self.unshared.lock().is_some()
+    }
+
+    pub async fn share_changes(&self, store: &Store) {
+        let changes = self.unshared.lock().take();
+        if let Some(changes) = changes.filter(|changes| changes.is_cleared || store.is_distributed()) {
+            store.call_members::<Self>(&changes).await;
+        }
     }
 
     /// Waits for the next kill, and returns the error for the client of the script.
@@ -83,12 +121,37 @@ impl ScriptCache {
     pub(super) fn insert(&self, hash: Sha1, script: &[u8]) {
         if self.get(hash).is_none() {
             // A slice would keep the whole buffer of the request alive.
-            self.scripts.lock().insert(hash, Bytes::copy_from_slice(script));
+            let script = Bytes::copy_from_slice(script);
+            self.scripts.lock().insert(hash, script.clone());
+            let mut unshared = self.unshared.lock();
+            let changes = unshared.get_or_insert_default();
+            changes.added_bytes += script.len() + ENTRY_BYTES;
+            changes.added.extend((changes.added_bytes <= MAX_UNSHARED_BYTES).then_some(script));
         }
     }
 
     pub(super) fn clear(&self) {
         *self.scripts.lock() = Generations::default();
+        *self.unshared.lock() = Some(CacheChanges { is_cleared: true, ..CacheChanges::default() });
+    }
+}
+
+impl Procedure for ScriptCache {
+    const NAME: &'static str = "redis.scripts";
+    type Request = CacheChanges;
+    /// Whether a script was killed.
+    type Response = bool;
+
+    async fn execute(&self, _: Call<'_>, changes: &CacheChanges) -> Result<bool, StoreError> {
+        if changes.is_cleared {
+            *self.scripts.lock() = Generations::default();
+        }
+        for (hash, script) in changes.added.iter().map(|script| (Sha1::of(script), script)) {
+            if self.get(hash).is_none() {
+                self.scripts.lock().insert(hash, script.clone());
+            }
+        }
+        Ok(changes.kill.as_ref().is_some_and(|command| self.kill(command).is_ok()))
     }
 }
 

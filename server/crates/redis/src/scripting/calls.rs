@@ -5,7 +5,6 @@ use mlua::{Lua, Table, Value};
 
 use super::convert::to_lua;
 use super::watchdog::{self, Meter};
-use crate::args::Args;
 use crate::commands::{Command, DataAccess, Scheduling};
 use crate::context::Context;
 use crate::error::{CommandError, Result};
@@ -47,7 +46,7 @@ pub fn is_allowed(
     (arguments, count, is_read_only): (Table, usize, bool),
 ) -> mlua::Result<Option<bool>> {
     let words = words(lua, &arguments, count)?.unwrap_or_default();
-    Ok(Command::find(&words).ok().map(|(command, args)| authorize(command, &args, is_read_only).is_ok()))
+    Ok(Command::find(&words).ok().map(|(command, _)| authorize(command, is_read_only).is_ok()))
 }
 
 /// Returns `None` if an argument is neither a string nor a number.
@@ -65,7 +64,7 @@ fn words(lua: &Lua, arguments: &Table, count: usize) -> mlua::Result<Option<Vec<
 }
 
 fn run(context: &Context<'_>, words: &[Bytes], is_read_only: bool) -> Result<Reply> {
-    let (command, args) = Command::find(words).map_err(|error| {
+    let (command, _) = Command::find(words).map_err(|error| {
         CommandError::fixed(match error {
             _ if words.is_empty() => "ERR Please specify at least one argument for this redis lib call",
             CommandError::Reply(text) if text.starts_with("ERR wrong number") => {
@@ -74,7 +73,7 @@ fn run(context: &Context<'_>, words: &[Bytes], is_read_only: bool) -> Result<Rep
             _ => "ERR Unknown Redis command called from script",
         })
     })?;
-    authorize(command, &args, is_read_only)?;
+    authorize(command, is_read_only)?;
     if command.is_audited() {
         context.audited.borrow_mut().insert(command.name);
     }
@@ -82,30 +81,13 @@ fn run(context: &Context<'_>, words: &[Bytes], is_read_only: bool) -> Result<Rep
 }
 
 /// This is a security boundary: a client needs only the read role for a read-only script. Publishing is a write.
-fn authorize(command: &Command, args: &Args<'_>, is_read_only: bool) -> Result<()> {
-    match (command.scheduling, command.name) {
+fn authorize(command: &Command, is_read_only: bool) -> Result<()> {
+    match command.scheduling {
         _ if command.data.is_none() => Err(NOT_ALLOWED),
-        (Scheduling::Scripting, _) => Err(NOT_ALLOWED),
-        (Scheduling::Blocking, "xread" | "xreadgroup") if has_block_option(args.clone()) => {
-            Err(CommandError::new(format!(
-                "ERR {} command is not allowed with BLOCK option from scripts",
-                command.name
-            )))
-        }
-        (_, "blpop" | "brpop" | "brpoplpush" | "blmove" | "bzpopmin" | "bzpopmax") => Err(NOT_ALLOWED),
+        Scheduling::Scripting => Err(NOT_ALLOWED),
         _ if is_read_only && command.access == DataAccess::Write => {
             Err(CommandError::fixed("ERR Write commands are not allowed from read-only scripts."))
         }
         _ => Ok(()),
     }
-}
-
-fn has_block_option(mut args: Args<'_>) -> bool {
-    while !args.keyword("block") {
-        let skipped = if args.keyword("group") { 2 } else { 1 };
-        if args.keyword("streams") || args.take(skipped).is_err() {
-            return false;
-        }
-    }
-    true
 }

@@ -2,6 +2,8 @@
 
 use std::cell::Cell;
 use std::sync::Weak;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use elastickv_store::MemoryAccount;
@@ -14,18 +16,34 @@ use crate::error::{CommandError, Result};
 
 /// If an interpreter uses more memory after a script, it is replaced. So each script has most of the memory for itself.
 const MAX_RETAINED_BYTES: usize = 64 << 20;
+/// The limit for the idle interpreters of all threads.
+const MAX_TOTAL_RETAINED_BYTES: usize = 256 << 20;
 
-/// Owns the interpreter of one thread. The interpreter is created for the first script.
-#[derive(Default, derive_more::Debug)]
-#[debug("ScriptEngine")]
-pub struct ScriptEngine {
-    idle: Cell<Option<Interpreter>>,
+static TOTAL_RETAINED_BYTES: AtomicUsize = AtomicUsize::new(0);
+
+thread_local! {
+    /// A thread of the pool ends after some idle seconds, and its interpreter with it.
+    static IDLE: Cell<Option<(Interpreter, RetainedBytes)>> = const { Cell::new(None) };
+}
+
+struct RetainedBytes(usize);
+
+impl RetainedBytes {
+    fn reserve(bytes: usize) -> Option<Self> {
+        let (total, reserved) = (TOTAL_RETAINED_BYTES.fetch_add(bytes, Relaxed) + bytes, Self(bytes));
+        (bytes <= MAX_RETAINED_BYTES && total <= MAX_TOTAL_RETAINED_BYTES).then_some(reserved)
+    }
+}
+
+impl Drop for RetainedBytes {
+    fn drop(&mut self) {
+        TOTAL_RETAINED_BYTES.fetch_sub(self.0, Relaxed);
+    }
 }
 
 /// Permits one command or transaction to run scripts. The scripts of a transaction share one time limit.
 #[derive(Clone, Copy, Debug)]
 pub struct ScriptRunner<'t> {
-    engine: &'t ScriptEngine,
     deadline: Instant,
     /// `None` on the writer.
     caller: Option<&'t Weak<()>>,
@@ -34,9 +52,9 @@ pub struct ScriptRunner<'t> {
 }
 
 impl<'t> ScriptRunner<'t> {
-    pub fn new(engine: &'t ScriptEngine, time_limit: Duration) -> Self {
+    pub fn new(time_limit: Duration) -> Self {
         const UNLIMITED: Duration = Duration::from_hours(365 * 24);
-        Self { engine, deadline: Instant::now() + time_limit.min(UNLIMITED), caller: None, account: None }
+        Self { deadline: Instant::now() + time_limit.min(UNLIMITED), caller: None, account: None }
     }
 
     /// For threads other than the writer. The scripts are aborted when the caller drops its reference.
@@ -78,15 +96,15 @@ impl<'t> ScriptRunner<'t> {
         if Instant::now() >= self.deadline {
             return Err(CommandError::TimedOut);
         }
-        let mut interpreter = self.engine.idle.take().map_or_else(Interpreter::new, Ok)?;
+        let mut interpreter = IDLE.take().map_or_else(Interpreter::new, |(idle, _)| Ok(idle))?;
         let memory = self.account.map(MemoryAccount::new_charge);
         watchdog::start(&interpreter.lua, self.deadline, self.caller.cloned(), memory);
         let result = work(&mut interpreter);
         watchdog::stop(&interpreter.lua)?;
         if matches!(result, Ok(_) | Err(CommandError::Reply(_)))
-            && interpreter.lua.used_memory() <= MAX_RETAINED_BYTES
+            && let Some(retained) = RetainedBytes::reserve(interpreter.lua.used_memory())
         {
-            self.engine.idle.set(Some(interpreter));
+            IDLE.set(Some((interpreter, retained)));
         }
         result
     }

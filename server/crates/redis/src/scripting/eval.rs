@@ -13,7 +13,7 @@ use crate::args::Args;
 use crate::context::Context;
 use crate::error::{CommandError, Result};
 use crate::reply::Reply;
-use crate::storage::InternalTable;
+use crate::storage::CodeTable;
 
 const NO_SCRIPT: CommandError = CommandError::fixed("NOSCRIPT No matching script. Please use EVAL.");
 /// `SCRIPT FLUSH` commits after it has deleted about this many scripts.
@@ -65,8 +65,8 @@ pub fn flush(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
         return Err(CommandError::fixed("ERR SCRIPT FLUSH only support SYNC|ASYNC option"));
     }
     let limit = if context.is_nested.get() { usize::MAX } else { FLUSH_STEP };
-    let start = InternalTable::Scripts.key(&[]).max(context.resume_at.clone().unwrap_or_default());
-    let scripts = scan_rows(context, start..InternalTable::Scripts.end(), limit)?;
+    let start = CodeTable::Scripts.key(&[]).max(context.resume_at.clone().unwrap_or_default());
+    let scripts = scan_rows(context, start..CodeTable::Scripts.end(), limit)?;
     if scripts.len() >= limit {
         context.unfinished.set(scripts.last().map(|(key, _)| key.clone()));
     }
@@ -83,5 +83,5 @@ fn find(context: &Context<'_>, hash: Sha1) -> Result<Option<Bytes>> {
 }
 
 fn row_key(hash: Sha1) -> Bytes {
-    InternalTable::Scripts.key(&hash.0)
+    CodeTable::Scripts.key(&hash.0)
 }

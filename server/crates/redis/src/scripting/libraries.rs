@@ -13,7 +13,7 @@ use super::shebang::NO_WRITES;
 use crate::commands::quote;
 use crate::context::Context;
 use crate::error::{CommandError, Result};
-use crate::storage::InternalTable;
+use crate::storage::CodeTable;
 
 const FUNCTION_PREFIX: u8 = b'f';
 const LIBRARY_PREFIX: u8 = b'l';
@@ -75,8 +75,7 @@ pub fn library(context: &Context<'_>, name: &[u8]) -> Result<Option<Library>> {
 
 /// Returns the libraries in the order of their names.
 pub fn all(context: &Context<'_>) -> Result<Vec<Library>> {
-    let range =
-        InternalTable::Functions.key(&[LIBRARY_PREFIX])..InternalTable::Functions.key(&[LIBRARY_PREFIX + 1]);
+    let range = CodeTable::Functions.key(&[LIBRARY_PREFIX])..CodeTable::Functions.key(&[LIBRARY_PREFIX + 1]);
     let rows = scan_rows(context, range, usize::MAX)?;
     let mut libraries = rows.into_iter().map(|(_, row)| decode(row)).collect::<Result<Vec<Library>>>()?;
     libraries.sort_by(|a, b| a.name.cmp(&b.name));
@@ -110,8 +109,7 @@ pub fn delete(context: &Context<'_>, name: &[u8]) -> Result<bool> {
 }
 
 pub fn delete_all(context: &Context<'_>) -> Result<()> {
-    let rows =
-        scan_rows(context, InternalTable::Functions.key(&[])..InternalTable::Functions.end(), usize::MAX)?;
+    let rows = scan_rows(context, CodeTable::Functions.key(&[])..CodeTable::Functions.end(), usize::MAX)?;
     Ok(rows.into_iter().try_for_each(|(key, _)| context.storage.rows.delete(key))?)
 }
 
@@ -125,7 +123,7 @@ fn library_key(name: &[u8]) -> Bytes {
 }
 
 fn row_key(prefix: u8, name: &[u8]) -> Bytes {
-    InternalTable::Functions.key(&[&[prefix], Sha1::of(name).0.as_slice()].concat())
+    CodeTable::Functions.key(&[&[prefix], Sha1::of(name).0.as_slice()].concat())
 }
 
 fn read<T: Message + Default>(context: &Context<'_>, key: &Bytes) -> Result<Option<T>> {
@@ -156,9 +154,6 @@ mod tests {
         let row = FunctionRow { library_name: "lib".into(), source_hash: "hash".into(), is_read_only: true };
         assert_eq!(row.encode_to_vec(), b"\x0a\x03lib\x12\x04hash\x18\x01");
         let hash_of_abc = hex::decode("a9993e364706816aba3e25717850c26c9cd0d89d").unwrap();
-        assert_eq!(
-            function_key(b"ABC"),
-            InternalTable::Functions.key(&[b"f", hash_of_abc.as_slice()].concat())
-        );
+        assert_eq!(function_key(b"ABC"), CodeTable::Functions.key(&[b"f", hash_of_abc.as_slice()].concat()));
     }
 }

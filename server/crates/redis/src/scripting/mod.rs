@@ -26,7 +26,7 @@ use bytes::Bytes;
 use elastickv_store::Row;
 
 pub use cache::ScriptCache;
-pub use engine::{ScriptEngine, ScriptRunner};
+pub use engine::ScriptRunner;
 
 use crate::args::Args;
 use crate::commands::{Command, KeyPositions, Scheduling, list_subcommands};
@@ -84,7 +84,7 @@ const fn manages_code(command: Command) -> Command {
     command.scheduled(Scheduling::Scripting).no_keys()
 }
 
-/// Runs only in a transaction. Otherwise, the executor answers the command without waiting for the writer.
+/// Runs only in a transaction. Otherwise, the node of the client sends the command to all nodes.
 fn kill(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     context.shared.scripts.kill(args.name)
 }

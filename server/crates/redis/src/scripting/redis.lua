@@ -122,6 +122,8 @@ function redis.breakpoint()
 end
 
 globals.redis = read_only(redis)
+-- This is the name in Valkey.
+globals.server = globals.redis
 strict(globals)
 
 -- The API of libraries that are being loaded
@@ -186,7 +188,8 @@ function library_api.register_function(...)
   registered[key] = { name = name, callback = callback, description = description, flags = parse_flags(flags or {}) }
 end
 
-local library_globals = strict({ redis = (read_only(strict(library_api))) })
+local read_only_library_api = read_only(strict(library_api))
+local library_globals = strict({ redis = read_only_library_api, server = read_only_library_api })
 
 -- Entry points
 

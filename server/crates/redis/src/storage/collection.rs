@@ -7,12 +7,11 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use elastickv_store::Row;
-use elastickv_sys::random;
 
 use super::btree::{self, BTree, Entry, LeafEdit, LeafPosition, PageStore};
-use super::layout::{CollectionId, CollectionRoot, InternalTable, RootValue, page_key};
+use super::layout::{CollectionId, CollectionRoot, RootValue};
 use super::page::Page;
-use super::{KeyType, Storage};
+use super::{KeyType, RootKey, Storage};
 use crate::error::{DAMAGED, Result, WRONG_TYPE};
 
 /// [`Tree::update_all`] sorts this many items at a time. This limits its memory, and its time between two checks of the
@@ -24,7 +23,7 @@ const MAX_SORTED_ITEMS: usize = 1 << 20;
 #[debug("Collection({key_type:?})")]
 pub struct Collection<'t> {
     storage: &'t Storage<'t>,
-    root_key: Bytes,
+    root_key: RootKey,
     key_type: KeyType,
 }
 
@@ -49,17 +48,18 @@ pub struct Entries<'t> {
 #[derive(Debug)]
 struct PageRows<'t> {
     storage: &'t Storage<'t>,
+    root_key: Bytes,
     id: Cell<Option<CollectionId>>,
     next_page: Cell<u64>,
 }
 
 impl<'t> Collection<'t> {
-    pub(super) fn new(storage: &'t Storage<'t>, root_key: Bytes, key_type: KeyType) -> Self {
+    pub(super) fn new(storage: &'t Storage<'t>, root_key: RootKey, key_type: KeyType) -> Self {
         Self { storage, root_key, key_type }
     }
 
     pub fn exists(&self) -> Result<bool> {
-        Ok(self.storage.rows.get(&self.root_key)?.is_some())
+        Ok(self.storage.rows.get(&self.root_key.row)?.is_some())
     }
 
     /// `index` is below [`TREES`](super::layout::TREES).
@@ -86,7 +86,7 @@ impl<'t> Collection<'t> {
     }
 
     fn root(&self) -> Result<CollectionRoot> {
-        match self.storage.rows.get(&self.root_key)?.map(|row| RootValue::parse(row.value)).transpose()? {
+        match self.storage.rows.get(&self.root_key.row)?.map(|row| RootValue::parse(row.value)).transpose()? {
             None => Ok(CollectionRoot::new(self.key_type)),
             Some(RootValue::Collection(root)) if root.key_type == self.key_type => Ok(root),
             Some(_) => Err(WRONG_TYPE),
@@ -98,22 +98,20 @@ impl<'t> Collection<'t> {
     }
 }
 
-pub(super) fn save_root(storage: &Storage<'_>, root_key: &Bytes, root: &CollectionRoot) -> Result<()> {
+pub(super) fn save_root(storage: &Storage<'_>, root_key: &RootKey, root: &CollectionRoot) -> Result<()> {
     if root.id.is_some() {
         // As soon as the root row has expired, its pages may be deleted.
-        storage.rows.require_unexpired(root_key);
+        storage.rows.require_unexpired(&root_key.row);
     }
     if is_empty(root) {
-        storage.maybe_empty.borrow_mut().push(root_key.clone());
+        storage.maybe_empty.borrow_mut().push(root_key.row.clone());
     }
-    Ok(storage.rows.put(root_key.clone(), Row { value: root.encode(), expire_at: root.row_expiry() })?)
+    storage.put_root(root_key, root.encode(&root_key.name), root.row_expiry())
 }
 
 /// Records which root row uses the pages of a collection. See [`super::orphans`].
 pub(super) fn set_owner(storage: &Storage<'_>, id: CollectionId, root_key: &Bytes) -> Result<()> {
-    Ok(storage
-        .rows
-        .put(InternalTable::Owners.key(&id.0), Row { value: root_key.clone(), expire_at: None })?)
+    Ok(storage.rows.put(id.owner_key(), Row { value: root_key.clone(), expire_at: None })?)
 }
 
 pub(super) fn delete_if_empty(storage: &Storage<'_>, root_key: &Bytes) -> Result<()> {
@@ -259,21 +257,21 @@ impl<'t> Tree<'t> {
 
     fn open(&self) -> Result<(PageRows<'t>, Page)> {
         let root = self.collection.root()?;
-        Ok((PageRows::of(self.collection.storage, &root), root.trees.get(self.index).ok_or(DAMAGED)?.clone()))
+        Ok((PageRows::of(&self.collection, &root), root.trees.get(self.index).ok_or(DAMAGED)?.clone()))
     }
 
     fn change(&self, change: impl FnOnce(BTree<'_>, &Page) -> Result<Page>) -> Result<()> {
         let Collection { storage, root_key, .. } = &self.collection;
         storage.check_time()?;
         let mut root = self.collection.root()?;
-        let pages = PageRows::of(storage, &root);
+        let pages = PageRows::of(&self.collection, &root);
         let tree = root.trees.get_mut(self.index).ok_or(DAMAGED)?;
         *tree = change(BTree(&pages), tree)?;
         let has_pages = root.trees.iter().any(|tree| tree.level() > 0);
         let id = pages.id.get().filter(|_| has_pages);
         match (root.id, id) {
-            (None, Some(new)) => set_owner(storage, new, root_key)?,
-            (Some(old), None) => storage.rows.delete(InternalTable::Owners.key(&old.0))?,
+            (None, Some(new)) => set_owner(storage, new, &root_key.row)?,
+            (Some(old), None) => storage.rows.delete(old.owner_key())?,
             _ => {}
         }
         (root.id, root.next_page) = (id, pages.next_page.get());
@@ -310,12 +308,13 @@ impl DoubleEndedIterator for Entries<'_> {
 }
 
 impl<'t> PageRows<'t> {
-    fn of(storage: &'t Storage<'t>, root: &CollectionRoot) -> Self {
-        Self { storage, id: Cell::new(root.id), next_page: Cell::new(root.next_page) }
+    fn of(collection: &Collection<'t>, root: &CollectionRoot) -> Self {
+        let (storage, root_key) = (collection.storage, collection.root_key.row.clone());
+        Self { storage, root_key, id: Cell::new(root.id), next_page: Cell::new(root.next_page) }
     }
 
     fn key(&self, number: u64) -> Result<Bytes> {
-        Ok(page_key(self.id.get().ok_or(DAMAGED)?, number))
+        Ok(self.id.get().ok_or(DAMAGED)?.page_key(number))
     }
 }
 
@@ -335,8 +334,7 @@ impl PageStore for PageRows<'_> {
 
     fn allocate(&self) -> Result<u64> {
         if self.id.get().is_none() {
-            let id = u128::from(random::fast_u64()) << 64 | u128::from(random::fast_u64() | 1);
-            self.id.set(Some(CollectionId(id.to_be_bytes())));
+            self.id.set(Some(CollectionId::new(&self.root_key)));
         }
         Ok(self.next_page.replace(self.next_page.get().checked_add(1).ok_or(DAMAGED)?))
     }

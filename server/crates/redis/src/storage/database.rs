@@ -1,14 +1,20 @@
 //! The keys of one Redis database.
 
 use std::num::NonZeroUsize;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use elastickv_store::Row;
+use elastickv_types::Span;
+use elastickv_types::key_spaces::tag_of;
 
 use super::collection::{Collection, save_root, set_owner};
-use super::layout::{self, RootValue, TREES};
-use super::{KeyType, Storage};
+use super::layout::{self, ROOT_TAG, RootValue, TREES};
+use super::{KeyType, RootKey, Storage};
 use crate::error::{Result, WRONG_TYPE};
+use crate::slots::SLOTS;
+
+const ALL_SLOTS: &[RangeInclusive<u16>] = &[0..=SLOTS - 1];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeyInfo {
@@ -24,11 +30,26 @@ pub struct StringValue {
     pub expire_at: Option<u64>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ScanMode {
+    /// The keys must not change before the commit.
+    Validated,
+    Unvalidated,
+}
+
+#[derive(derive_more::Debug)]
+#[debug("ScannedKey")]
+pub struct ScannedKey {
+    pub name: Bytes,
+    pub key_type: KeyType,
+    pub row_key: Bytes,
+}
+
 /// The result of one step of a scan.
 #[derive(derive_more::Debug)]
 #[debug("KeyPage({} keys)", keys.len())]
 pub struct KeyPage {
-    pub keys: Vec<(Bytes, KeyInfo)>,
+    pub keys: Vec<ScannedKey>,
     /// The position of the next step, or `None` at the end. More keys may follow an empty page.
     pub next: Option<Bytes>,
 }
@@ -37,11 +58,17 @@ pub struct KeyPage {
 pub struct Database<'t> {
     storage: &'t Storage<'t>,
     index: u8,
+    /// The slots that a scan visits. They are sorted.
+    slots: &'t [RangeInclusive<u16>],
 }
 
 impl<'t> Database<'t> {
     pub(super) fn new(storage: &'t Storage<'t>, index: u8) -> Self {
-        Self { storage, index }
+        Self { storage, index, slots: ALL_SLOTS }
+    }
+
+    pub fn with_slots(self, slots: &'t [RangeInclusive<u16>]) -> Self {
+        Self { slots, ..self }
     }
 
     pub fn index(&self) -> u8 {
@@ -64,10 +91,7 @@ impl<'t> Database<'t> {
 
     /// Replaces a key of any type, without reading it. An expiry time in the past deletes the key.
     pub fn set_string(&self, key: &Bytes, value: Bytes, expire_at: Option<u64>) -> Result<()> {
-        Ok(self
-            .storage
-            .rows
-            .put(self.root_key(key), Row { value: layout::encode_string(value), expire_at })?)
+        self.storage.put_root(&self.root_key(key), RootValue::String(value).encode(key), expire_at)
     }
 
     /// Fails if the key has another type. A missing key behaves like an empty collection. The first write creates it.
@@ -82,7 +106,7 @@ impl<'t> Database<'t> {
     pub fn delete(&self, key: &Bytes) -> Result<bool> {
         let exists = self.row(key)?.is_some();
         if exists {
-            self.storage.rows.delete(self.root_key(key))?;
+            self.storage.delete_root(self.root_key(key))?;
         }
         Ok(exists)
     }
@@ -102,7 +126,7 @@ impl<'t> Database<'t> {
     /// Moves a key with its expiry time, if the key exists. Replaces the target.
     pub fn rename(&self, key: &Bytes, target: Database<'t>, target_key: &Bytes) -> Result<()> {
         let Some(row) = self.row(key)? else { return Ok(()) };
-        self.storage.rows.delete(self.root_key(key))?;
+        self.storage.delete_root(self.root_key(key))?;
         target.adopt(target_key, Some(row), &self.root_key(key))
     }
 
@@ -113,25 +137,32 @@ impl<'t> Database<'t> {
         other.adopt(key, ours, &self.root_key(key))
     }
 
-    /// Stores a root row under `key`. The row comes from `old_root_key`. If `row` is `None`, deletes `key`.
-    fn adopt(&self, key: &Bytes, row: Option<Row>, old_root_key: &Bytes) -> Result<()> {
+    /// Stores a root row under `key`. The row comes from `old_key`. If `row` is `None`, deletes `key`.
+    fn adopt(&self, key: &Bytes, row: Option<Row>, old_key: &RootKey) -> Result<()> {
         let root_key = self.root_key(key);
-        let Some(row) = row else { return Ok(self.storage.rows.delete(root_key)?) };
-        if let RootValue::Collection(root) = RootValue::parse(row.value.clone())?
+        let Some(row) = row else { return self.storage.delete_root(root_key) };
+        let value = RootValue::parse(row.value)?;
+        if let RootValue::Collection(root) = &value
             && let Some(id) = root.id
         {
-            self.storage.rows.require_unexpired(old_root_key);
-            set_owner(self.storage, id, &root_key)?;
+            self.storage.rows.require_unexpired(&old_key.row);
+            set_owner(self.storage, id, &root_key.row)?;
         }
-        Ok(self.storage.rows.put(root_key, row)?)
+        self.storage.put_root(&root_key, value.encode(key), row.expire_at)
     }
 
     /// Copies a key with its expiry time to another key, if the key exists. Replaces the target.
     pub fn copy(&self, key: &Bytes, target: Database<'t>, target_key: &Bytes) -> Result<()> {
         let Some(row) = self.row(key)? else { return Ok(()) };
-        let mut root = match RootValue::parse(row.value.clone())? {
+        let mut root = match RootValue::parse(row.value)? {
             RootValue::Collection(root) if root.id.is_some() => root,
-            _ => return Ok(self.storage.rows.put(target.root_key(target_key), row)?),
+            value => {
+                return self.storage.put_root(
+                    &target.root_key(target_key),
+                    value.encode(target_key),
+                    row.expire_at,
+                );
+            }
         };
         (root.id, root.next_page, root.trees) = (None, 0, [super::page::Page::EMPTY; TREES]);
         save_root(self.storage, &target.root_key(target_key), &root)?;
@@ -141,28 +172,49 @@ impl<'t> Database<'t> {
             .try_for_each(|index| copy.tree(index).insert_at(0, source.tree(index).entries(0..u64::MAX)?))
     }
 
-    /// Reads about `limit` keys, starting at the position `from`. The result contains all keys with the prefix, but
-    /// may also contain other keys.
-    pub fn scan(&self, prefix: &Bytes, from: Option<&Bytes>, limit: usize) -> Result<KeyPage> {
+    /// Reads about `limit` rows, starting at the position `from`, and returns the keys among them.
+    pub fn scan(&self, from: Option<&Bytes>, limit: usize, mode: ScanMode) -> Result<KeyPage> {
         self.storage.check_time()?;
-        let (start, end) = layout::root_range(self.index, prefix);
-        let limit = NonZeroUsize::new(limit).unwrap_or(NonZeroUsize::MIN);
-        let page = self.storage.rows.scan(from.map_or(&start, |from| from.max(&start)), &end, limit)?;
-        let keys = page.rows.into_iter().map(|(key, row)| (layout::redis_key(&key), info_of(row)));
-        Ok(KeyPage { keys: keys.collect(), next: page.next })
+        let Some(Span { start, end }) = self.next_span(from) else {
+            return Ok(KeyPage { keys: Vec::new(), next: None });
+        };
+        let (from, limit) = (&start, NonZeroUsize::new(limit).unwrap_or(NonZeroUsize::MIN));
+        let page = match mode {
+            ScanMode::Validated => self.storage.rows.scan(from, &end, limit),
+            ScanMode::Unvalidated => self.storage.rows.scan_unvalidated(from, &end, limit),
+        }?;
+        let roots = page.rows.into_iter().filter(|(key, _)| tag_of(key) == Some(ROOT_TAG));
+        let keys = roots.map(|(row_key, Row { value, .. })| {
+            // A slice would keep the whole value in memory.
+            let (key_type, name) =
+                (layout::key_type(&value), Bytes::copy_from_slice(&layout::split_name(value)?.0));
+            Ok(ScannedKey { name, key_type, row_key })
+        });
+        let next = page.next.map_or(end, |next| layout::skip_to(ROOT_TAG, next));
+        let next = self.next_span(Some(&next)).map(|span| span.start);
+        Ok(KeyPage { keys: keys.collect::<Result<_>>()?, next })
     }
 
-    fn root_key(&self, key: &Bytes) -> Bytes {
-        layout::root_key(self.index, key)
+    fn next_span(&self, from: Option<&Bytes>) -> Option<Span> {
+        self.slots.iter().find_map(|slots| {
+            let [start, end] = [*slots.start(), slots.end().saturating_add(1)]
+                .map(|slot| layout::partition(self.index, slot));
+            let start = from.map_or(&start, |from| from.max(&start)).clone();
+            (start < end).then_some(Span { start, end })
+        })
+    }
+
+    fn root_key(&self, key: &Bytes) -> RootKey {
+        self.storage.root_key(self.index, key)
     }
 
     fn row(&self, key: &Bytes) -> Result<Option<Row>> {
         self.storage.check_time()?;
-        Ok(self.storage.rows.get(&self.root_key(key))?)
+        Ok(self.storage.rows.get(&self.root_key(key).row)?)
     }
 }
 
-/// Works for invalid collections too, so that they can be listed and deleted.
+/// Works for invalid collections too, so that they can be deleted.
 fn info_of(row: Row) -> KeyInfo {
     let key_type = layout::key_type(&row.value);
     match RootValue::parse(row.value) {

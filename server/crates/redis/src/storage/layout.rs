@@ -1,84 +1,189 @@
 //! The rows that store Redis data. `docs/formats/redis.md` describes the format.
 //!
-//! Each Redis key has one *root row*. For a string, the root row contains just the string, so gRPC clients can read it.
-//! For a collection, the root row contains the root pages of its trees. A large collection has further pages in other
-//! rows. The keys of these rows contain only a random id and a page number, because keys are never encrypted.
+//! The rows of one slot of one database form a partition. Each Redis key has one *root row* there. Row keys are never
+//! encrypted, so its key has only a keyed hash of the name, and its value has the name. For a collection, the root row
+//! contains the root pages of its trees. A large collection has further pages in other rows of the partition.
 
-use bytes::{BufMut, Bytes};
-use elastickv_types::redis_layout::{KeyType, RESERVED_PREFIX, TYPE_MARKER};
+use std::ops::RangeInclusive;
+
+use bytes::{Buf, BufMut, Bytes};
+use elastickv_store::Transaction;
+use elastickv_sys::random;
+use elastickv_types::Span;
+use elastickv_types::key_spaces::{REDIS_CODE, REDIS_KEYS, partition_of, tag_of};
 
 use super::page::Page;
 use crate::error::{DAMAGED, Result};
+use crate::slots::{SLOTS, slot_of};
 
 pub const DATABASES: u8 = 16;
 /// The number of trees in each collection. The type of the collection decides how many of them are used.
 pub const TREES: usize = 4;
 
-/// The tables for all rows other than root rows. In a row key, the byte of the table follows the reserved prefix. This
-/// byte is higher than any database number.
+/// The row with `notify-keyspace-events`. It lies in the partition for code.
+pub const EVENTS_KEY: Bytes = Bytes::from_static(b"\xff\xffsn");
+
+// The kinds of rows in a partition. The store uses `r` for its responses.
+pub const OWNER_TAG: u8 = b'c';
+pub const ROOT_TAG: u8 = b'k';
+const PAGE_TAG: u8 = b'p';
+pub const UNBLOCK_TAG: u8 = b'u';
+
+/// The bytes that name a partition: the database and the slot.
+const PARTITION_BYTES: usize = 3;
+/// With the 14 bits of the slot, a cursor has 53 bits. JavaScript represents such integers exactly.
+const CURSOR_HASH_BITS: u32 = 39;
+
+/// The type of a Redis key. The numbers are stored on disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
-pub enum InternalTable {
+pub enum KeyType {
+    String = 0,
+    List = 1,
+    Set = 2,
+    SortedSet = 3,
+    Hash = 4,
+    Stream = 5,
+}
+
+impl KeyType {
+    const ALL: [Self; 6] = [Self::String, Self::List, Self::Set, Self::SortedSet, Self::Hash, Self::Stream];
+
+    /// The answer of the command `TYPE`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::String => "string",
+            Self::List => "list",
+            Self::Set => "set",
+            Self::SortedSet => "zset",
+            Self::Hash => "hash",
+            Self::Stream => "stream",
+        }
+    }
+}
+
+/// The kinds of rows in the partition for code.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+pub enum CodeTable {
     /// Function libraries.
     Functions = b'f',
-    /// For each collection with pages: the key of its root row.
-    Owners = b'o',
-    Pages = b'p',
-    /// For each connection to a follower: the response to its last write.
-    Responses = b'r',
     Scripts = b's',
 }
 
-impl InternalTable {
+impl CodeTable {
     pub fn key(self, name: &[u8]) -> Bytes {
-        [RESERVED_PREFIX, &[self as u8], name].concat().into()
+        [REDIS_CODE, &[self as u8], name].concat().into()
     }
 
     /// The end of the table's key range.
     pub fn end(self) -> Bytes {
-        [RESERVED_PREFIX, &[self as u8 + 1]].concat().into()
+        [REDIS_CODE, &[self as u8 + 1]].concat().into()
     }
 }
 
-/// Whether a deletion may have to write this row. Such rows are accepted on a nearly full disk.
-pub fn is_bookkeeping(row_key: &[u8]) -> bool {
-    row_key.starts_with(&InternalTable::Responses.key(&[]))
+/// The prefix of all rows of a slot.
+pub fn partition(database: u8, slot: u16) -> Bytes {
+    [REDIS_KEYS, &[database], &slot.to_be_bytes()].concat().into()
 }
 
-pub fn page_key(collection: CollectionId, number: u64) -> Bytes {
-    InternalTable::Pages.key(&[collection.0.as_slice(), &number.to_be_bytes()].concat())
+/// The partition in which a scan continues. A position can be any key, because it may be the start of a range.
+pub fn partition_at(position: &[u8]) -> Bytes {
+    [REDIS_KEYS, &padded::<PARTITION_BYTES>(position, REDIS_KEYS.len())].concat().into()
 }
 
-/// The key of a root row. In database 0, it equals the Redis key, unless that key is empty or reserved.
-pub fn root_key(database: u8, key: &Bytes) -> Bytes {
-    match database == 0 && !key.is_empty() && !key.starts_with(RESERVED_PREFIX) {
-        true => key.clone(),
-        false => [RESERVED_PREFIX, &[database], key].concat().into(),
+fn padded<const N: usize>(key: &[u8], offset: usize) -> [u8; N] {
+    std::array::from_fn(|index| key.get(offset + index).copied().unwrap_or(0))
+}
+
+pub fn root_key(rows: &Transaction, database: u8, name: &[u8]) -> Bytes {
+    [REDIS_KEYS, &[database], &slot_of(name).to_be_bytes(), &[ROOT_TAG], &rows.hash_name(name)]
+        .concat()
+        .into()
+}
+
+/// The database of a root row. `None` for other rows.
+pub fn database_of_root(key: &[u8]) -> Option<u8> {
+    key.strip_prefix(REDIS_KEYS)?.first().copied().filter(|_| tag_of(key) == Some(ROOT_TAG))
+}
+
+/// All rows of some databases.
+pub fn database_span(databases: RangeInclusive<u8>) -> Span {
+    Span { start: partition(*databases.start(), 0), end: partition(*databases.end(), SLOTS) }
+}
+
+/// Advances a scan over the rows that have other tags.
+pub fn skip_to(tag: u8, position: Bytes) -> Bytes {
+    match tag_of(&position) {
+        Some(found) if found < tag => [partition_of(&position), &[tag]].concat().into(),
+        Some(found) if found > tag => {
+            let [database, high, low] = padded(&position, REDIS_KEYS.len());
+            partition(database, u16::from_be_bytes([high, low]).saturating_add(1)).max(position)
+        }
+        _ => position,
     }
 }
 
-/// The inverse of [`root_key`].
-pub fn redis_key(root_key: &Bytes) -> Bytes {
-    match root_key.starts_with(RESERVED_PREFIX) {
-        true => root_key.slice(root_key.len().min(RESERVED_PREFIX.len() + 1)..),
-        false => root_key.clone(),
+/// A position among the keys of a database, for `SCAN`: a slot and the first bits of a hash. So it works on any node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Cursor(pub u64);
+
+impl Cursor {
+    pub fn random() -> Self {
+        Self(random::fast_u64() % (u64::from(SLOTS) << CURSOR_HASH_BITS))
+    }
+
+    /// The last cursor that misses no key from this position on.
+    pub fn at(position: &[u8]) -> Self {
+        let [_, high, low, tag, hash @ ..] = padded::<12>(position, REDIS_KEYS.len());
+        let slot = u64::from(u16::from_be_bytes([high, low])) << CURSOR_HASH_BITS;
+        let hash =
+            if tag == ROOT_TAG { u64::from_be_bytes(hash) >> (u64::BITS - CURSOR_HASH_BITS) } else { 0 };
+        // Zero would end the scan.
+        Self((slot | hash).max(1))
+    }
+
+    pub fn slot(self) -> u16 {
+        (self.0 >> CURSOR_HASH_BITS).min(SLOTS.into()) as u16
+    }
+
+    pub fn position(self, database: u8) -> Bytes {
+        let hash = self.0 << (u64::BITS - CURSOR_HASH_BITS);
+        [&partition(database, self.slot())[..], &[ROOT_TAG], &hash.to_be_bytes()].concat().into()
     }
 }
 
-/// The range of root rows that contains all keys with this prefix. It may contain other keys of the same database.
-pub fn root_range(database: u8, prefix: &Bytes) -> (Bytes, Bytes) {
-    let first_of = |database: u8| Bytes::from([RESERVED_PREFIX, &[database]].concat());
-    let Some(last) = prefix.iter().rposition(|byte| *byte != 0xff) else {
-        return (if database == 0 { Bytes::new() } else { first_of(database) }, first_of(database + 1));
-    };
-    let start = root_key(database, prefix);
-    let mut end = start.slice(..start.len() - (prefix.len() - last - 1)).to_vec();
-    end.last_mut().into_iter().for_each(|byte| *byte += 1);
-    (start, end.into())
-}
-
+/// The partition of a collection's pages, and a random part. The pages stay there if the key is renamed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CollectionId(pub [u8; 16]);
+
+impl CollectionId {
+    pub fn new(root_key: &[u8]) -> Self {
+        let [database, high, low] = padded(root_key, REDIS_KEYS.len());
+        let [_, _, _, random @ ..] =
+            (u128::from(random::fast_u64()) << 64 | u128::from(random::fast_u64() | 1)).to_be_bytes();
+        Self(padded(&[&[database, high, low][..], &random].concat(), 0))
+    }
+
+    pub fn of_owner_key(key: &[u8]) -> Option<Self> {
+        let (partition, rest) = key.strip_prefix(REDIS_KEYS)?.split_at_checked(PARTITION_BYTES)?;
+        [partition, rest.strip_prefix(&[OWNER_TAG])?].concat().try_into().ok().map(Self)
+    }
+
+    /// The value of this row is the key of the root row. See [`super::orphans`].
+    pub fn owner_key(self) -> Bytes {
+        self.key(OWNER_TAG, &[])
+    }
+
+    pub fn page_key(self, number: u64) -> Bytes {
+        self.key(PAGE_TAG, &number.to_be_bytes())
+    }
+
+    fn key(self, tag: u8, suffix: &[u8]) -> Bytes {
+        let (partition, random) = self.0.split_at(PARTITION_BYTES);
+        [REDIS_KEYS, partition, &[tag], random, suffix].concat().into()
+    }
+}
 
 /// The content of a root row.
 #[derive(Clone)]
@@ -106,25 +211,43 @@ pub struct CollectionRoot {
 
 /// The type of a root row, without parsing the rest. An unknown type counts as a string.
 pub fn key_type(row: &[u8]) -> KeyType {
-    KeyType::of_value(row).unwrap_or(KeyType::String)
+    KeyType::ALL
+        .into_iter()
+        .find(|key_type| row.first() == Some(&(*key_type as u8)))
+        .unwrap_or(KeyType::String)
+}
+
+/// The name in a root row, and the bytes after it.
+pub fn split_name(mut row: Bytes) -> Result<(Bytes, Bytes)> {
+    let length = row.try_get_u8().and_then(|_| row.try_get_u32()).or(Err(DAMAGED))? as usize;
+    if length <= row.len() { Ok((row.split_to(length), row)) } else { Err(DAMAGED) }
+}
+
+fn begin_root(key_type: KeyType, name: &[u8], body_bytes: usize) -> Vec<u8> {
+    let mut out = Vec::with_capacity(5 + name.len() + body_bytes);
+    out.put_u8(key_type as u8);
+    out.put_u32(name.len() as u32);
+    out.put_slice(name);
+    out
 }
 
 impl RootValue {
     pub fn parse(row: Bytes) -> Result<Self> {
-        let Some(key_type) = KeyType::of_value(&row) else { return Ok(Self::String(row)) };
-        let body = row.slice(TYPE_MARKER.len() + 1..);
-        match key_type {
-            KeyType::String => Ok(Self::String(body)),
-            _ => CollectionRoot::parse(key_type, body).map(Self::Collection).ok_or(DAMAGED),
+        match (key_type(&row), split_name(row)?.1) {
+            (KeyType::String, body) => Ok(Self::String(body)),
+            (key_type, body) => CollectionRoot::parse(key_type, body).map(Self::Collection).ok_or(DAMAGED),
         }
     }
-}
 
-/// A string gets a type marker only if its own bytes start with the marker and a known type.
-pub fn encode_string(value: Bytes) -> Bytes {
-    match KeyType::of_value(&value) {
-        Some(_) => [TYPE_MARKER, &[KeyType::String as u8], &value].concat().into(),
-        None => value,
+    pub fn encode(&self, name: &[u8]) -> Bytes {
+        match self {
+            Self::String(value) => {
+                let mut out = begin_root(KeyType::String, name, value.len());
+                out.put_slice(value);
+                out.into()
+            }
+            Self::Collection(root) => root.encode(name),
+        }
     }
 }
 
@@ -147,11 +270,9 @@ impl CollectionRoot {
         self.expire_at.into_iter().chain(self.content_expires_at).min()
     }
 
-    pub fn encode(&self) -> Bytes {
+    pub fn encode(&self, name: &[u8]) -> Bytes {
         let parts = || std::iter::once(&self.metadata).chain(self.trees.iter().map(Page::bytes));
-        let mut out = Vec::with_capacity(96 + parts().map(Bytes::len).sum::<usize>());
-        out.put_slice(TYPE_MARKER);
-        out.put_u8(self.key_type as u8);
+        let mut out = begin_root(self.key_type, name, 64 + parts().map(Bytes::len).sum::<usize>());
         out.put_slice(&self.id.map(|id| id.0).unwrap_or_default());
         out.put_u64(self.next_page);
         out.put_u64(self.expire_at.unwrap_or(0));
@@ -164,7 +285,6 @@ impl CollectionRoot {
     }
 
     fn parse(key_type: KeyType, mut body: Bytes) -> Option<Self> {
-        use bytes::Buf;
         let id =
             Some(body.try_get_u128().ok()?).filter(|id| *id != 0).map(|id| CollectionId(id.to_be_bytes()));
         let next_page = body.try_get_u64().ok()?;
@@ -195,40 +315,35 @@ mod tests {
 
     use super::*;
 
-    fn key() -> impl Strategy<Value = Bytes> {
-        prop::collection::vec(prop::sample::select(vec![0_u8, 1, 0xfe, 0xff]), 0..5).prop_map(Bytes::from)
-    }
-
     proptest! {
         #[test]
-        fn a_range_contains_the_keys_with_its_prefix_and_no_other_database(
-            key in key(), prefix in key(), database in 0_u8..3, other in 0_u8..3,
-        ) {
-            let ((start, end), row) = (root_range(database, &prefix), root_key(other, &key));
-            prop_assert_eq!(redis_key(&row), key.clone());
-            if database != other || key.starts_with(&prefix) {
-                prop_assert_eq!((start..end).contains(&row), database == other);
-            }
+        fn a_cursor_misses_no_key_and_stays_in_its_slot(slot in 1..SLOTS, hash in any::<[u8; 16]>()) {
+            let row = [&partition(3, slot)[..], &[ROOT_TAG], &hash].concat();
+            let cursor = Cursor::at(&row);
+            prop_assert!(cursor.0 < 1 << 53 && cursor.slot() == slot);
+            prop_assert!(cursor.position(3) <= row && row < Cursor(cursor.0 + 1).position(3));
         }
     }
 
     #[test]
-    fn a_string_is_never_mistaken_for_a_collection() {
-        let lookalike = CollectionRoot::new(KeyType::Hash).encode();
-        let parsed = RootValue::parse(encode_string(lookalike.clone()));
-        assert!(matches!(parsed, Ok(RootValue::String(value)) if value == lookalike));
+    fn all_rows_of_a_collection_are_in_the_partition_of_its_root() {
+        let slot = partition(2, 0x1234);
+        let id = CollectionId::new(&[&slot[..], b"kHASH"].concat());
+        assert_eq!([partition_of(&id.owner_key()), partition_of(&id.page_key(7))], [&slot[..]; 2]);
+        assert_eq!(CollectionId::of_owner_key(&id.owner_key()), Some(id));
+        assert_eq!(skip_to(ROOT_TAG, id.page_key(7)), partition(2, 0x1235));
     }
 
     #[test]
-    fn a_list_has_the_documented_bytes() {
+    fn a_string_and_a_list_have_the_documented_bytes() {
+        assert_eq!(RootValue::String("hi".into()).encode(b"key"), b"\0\0\0\0\x03keyhi"[..]);
         let mut root = CollectionRoot::new(KeyType::List);
         root.trees[0] = Page::new(0, &[(b"", b"hi")]);
         let empty_tree = b"\0\0\0\x05\0\0\0\0\0";
         let list = b"\0\0\0\x0f\0\0\0\0\x01\0\0\0\0\0\0\0\x02hi";
         let expected =
-            [b"\xffEKV-redis\0\x01\x01".as_slice(), &[0; 44], list, empty_tree, empty_tree, empty_tree]
-                .concat();
-        assert_eq!(root.encode(), expected);
+            [b"\x01\0\0\0\x03key".as_slice(), &[0; 44], list, empty_tree, empty_tree, empty_tree].concat();
+        assert_eq!(root.encode(b"key"), expected);
         assert!(
             matches!(RootValue::parse(expected.into()), Ok(RootValue::Collection(read)) if read.trees == root.trees)
         );

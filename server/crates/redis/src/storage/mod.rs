@@ -11,25 +11,31 @@ mod orphans;
 mod page;
 
 use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::HashSet;
 use std::num::NonZeroUsize;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::{StoreError, Transaction};
+use elastickv_store::{Row, StoreError, Transaction};
+use elastickv_types::Span;
+use elastickv_types::key_spaces::tag_of;
 use tokio::time::Instant;
 
 pub use btree::Entry;
 pub use collection::{Collection, Tree};
-pub use database::{Database, KeyPage};
-pub use elastickv_types::redis_layout::KeyType;
-pub use layout::{DATABASES, InternalTable, TREES, is_bookkeeping, root_key};
+pub use database::{Database, KeyPage, ScanMode};
+pub use layout::{
+    CodeTable, Cursor, DATABASES, EVENTS_KEY, KeyType, TREES, UNBLOCK_TAG, database_of_root, database_span,
+    partition, partition_at, root_key, split_name,
+};
 pub use orphans::collect_orphans;
 
 use crate::error::{CommandError, Result};
 
-/// The largest string. Elements of collections must be slightly smaller.
+/// The largest argument. A string or an element must be slightly smaller, because its row has further data.
 pub const MAX_VALUE_BYTES: usize = 16 << 20;
+const MAX_NAME_BYTES: usize = 64 << 10;
 /// The approximate memory of an element in a reply, without its data.
 const ELEMENT_OVERHEAD_BYTES: usize = 96;
 /// Only every nth check of the time limit reads the clock. So a small command never fails, even if the process stalls.
@@ -38,6 +44,27 @@ const CHECKS_PER_CLOCK_READ: u64 = 32;
 /// The type of the key with this root row.
 pub fn root_type(rows: &Transaction, root_key: &Bytes) -> Result<Option<KeyType>, StoreError> {
     Ok(rows.get(root_key)?.map(|row| layout::key_type(&row.value)))
+}
+
+/// A Redis key, and the key of its root row.
+#[derive(Clone, derive_more::Debug)]
+#[debug("RootKey")]
+struct RootKey {
+    name: Bytes,
+    row: Bytes,
+}
+
+/// `None` if the key does not exist, and otherwise its expiry time.
+type KeyState = Option<Option<u64>>;
+
+/// What a command has done to a key.
+#[derive(derive_more::Debug)]
+#[debug("KeyChange")]
+pub struct KeyChange {
+    pub database: u8,
+    pub name: Bytes,
+    pub before: KeyState,
+    pub after: KeyState,
 }
 
 /// Gives one command, transaction or script access to the rows.
@@ -50,16 +77,71 @@ pub struct Storage<'t> {
     time_checks: Cell<u64>,
     /// Root rows of collections that may have no elements.
     maybe_empty: RefCell<Vec<Bytes>>,
+    /// The last key and its database. Most commands use their key several times.
+    last_key: Cell<Option<(u8, RootKey)>>,
+    /// The written keys with their earlier states, if someone wants to know them.
+    written: RefCell<Option<Vec<(RootKey, KeyState)>>>,
 }
 
 impl<'t> Storage<'t> {
     pub fn new(rows: &'t Transaction) -> Self {
-        let (time_limit, time_checks, maybe_empty) = Default::default();
-        Self { rows, time_limit, time_checks, maybe_empty }
+        let (time_limit, time_checks, maybe_empty, last_key, written) = Default::default();
+        Self { rows, time_limit, time_checks, maybe_empty, last_key, written }
     }
 
     pub fn database(&'t self, index: u8) -> Database<'t> {
         Database::new(self, index)
+    }
+
+    fn root_key(&self, database: u8, name: &Bytes) -> RootKey {
+        let last = self.last_key.take().filter(|(index, key)| *index == database && key.name == name);
+        let new = || RootKey { name: name.clone(), row: root_key(self.rows, database, name) };
+        let key = last.map_or_else(new, |(_, key)| key);
+        self.last_key.set(Some((database, key.clone())));
+        key
+    }
+
+    fn put_root(&self, key: &RootKey, value: Bytes, expire_at: Option<u64>) -> Result<()> {
+        if key.name.len() > MAX_NAME_BYTES {
+            return Err(CommandError::fixed("ERR the key is longer than 64 KiB"));
+        }
+        self.note_write(key)?;
+        Ok(self.rows.put(key.row.clone(), Row { value, expire_at })?)
+    }
+
+    fn delete_root(&self, key: RootKey) -> Result<()> {
+        self.note_write(&key)?;
+        Ok(self.rows.delete(key.row)?)
+    }
+
+    fn state(&self, key: &RootKey) -> Result<KeyState> {
+        Ok(self.rows.get_unvalidated(&key.row)?.map(|row| row.expire_at))
+    }
+
+    fn note_write(&self, key: &RootKey) -> Result<()> {
+        let mut written = self.written.borrow_mut();
+        if let Some(written) =
+            written.as_mut().filter(|it| it.last().is_none_or(|(last, _)| last.row != key.row))
+        {
+            written.push((key.clone(), self.state(key)?));
+        }
+        Ok(())
+    }
+
+    /// Starts or stops the recording for [`Self::take_changes`].
+    pub fn record_changes(&self, is_wanted: bool) {
+        self.written.replace(is_wanted.then(Vec::new));
+    }
+
+    pub fn take_changes(&self) -> Result<Vec<KeyChange>> {
+        let mut seen = HashSet::new();
+        let written =
+            self.written.take().into_iter().flatten().filter(|(key, _)| seen.insert(key.row.clone()));
+        let change = |(key, before): (RootKey, _)| {
+            let (database, after) = (database_of_root(&key.row).unwrap_or(0), self.state(&key)?);
+            Ok(KeyChange { database, name: key.name, before, after })
+        };
+        written.map(change).collect()
     }
 
     /// Makes reads and writes fail after this time. Only the first call has an effect.
@@ -83,7 +165,7 @@ impl<'t> Storage<'t> {
         Ok(self.rows.meter().charge(bytes + ELEMENT_OVERHEAD_BYTES)?)
     }
 
-    /// Deletes a batch of keys from these databases, starting at `from`. Returns where to continue. The keys are not in
+    /// Deletes some keys of one group from these databases, starting at `from`. Returns where to continue. The keys are not in
     /// the read set, so the commit succeeds even if keys change or expire all the time.
     pub fn delete_some_keys(
         &self,
@@ -91,20 +173,11 @@ impl<'t> Storage<'t> {
         from: Option<&Bytes>,
     ) -> Result<Option<Bytes>> {
         const LIMIT: NonZeroUsize = NonZeroUsize::new(10_000).unwrap();
-        // With data groups, the keys of one commit may total 2 MiB.
-        const MAX_KEY_BYTES: usize = 512 << 10;
-        let (start, _) = layout::root_range(*databases.start(), &Bytes::new());
-        let (_, end) = layout::root_range(*databases.end(), &Bytes::new());
+        let Span { start, end } = layout::database_span(databases);
         let page = self.rows.scan_unvalidated(from.map_or(&start, |from| from.max(&start)), &end, LIMIT)?;
-        let mut key_bytes = 0;
-        for (key, _) in page.rows {
-            if key_bytes >= MAX_KEY_BYTES {
-                return Ok(Some(key));
-            }
-            key_bytes += key.len();
-            self.rows.delete(key)?;
-        }
-        Ok(page.next)
+        let mut roots = page.rows.into_iter().filter(|(key, _)| tag_of(key) == Some(layout::ROOT_TAG));
+        roots.try_for_each(|(key, _)| self.rows.delete(key))?;
+        Ok(page.next.map(|next| layout::skip_to(layout::ROOT_TAG, next)))
     }
 
     /// Deletes the collections that a command has left empty. Until then, they keep their expiry time, because the

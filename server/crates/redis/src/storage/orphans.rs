@@ -1,86 +1,113 @@
 //! Deletes the pages of collections that no longer exist.
 //!
 //! A root row can expire, and any write can replace it. Its pages then become *orphans*. To find them, each collection
-//! with pages has an *owner row*, which names its root row. The leader regularly checks whether that root row still
-//! uses the pages.
+//! with pages has an *owner row*, which names its root row. The leader of each group regularly checks for its own owner
+//! rows whether that root row still uses the pages.
 
 use std::num::NonZeroUsize;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::{Freshness, Store, StoreError, Transaction};
-use elastickv_sys::task::blocking;
+use elastickv_store::{Executor, Freshness, Group, Home, KeySpan, ReadPace, StoreError, Transaction, Work};
+use elastickv_sys::periodic;
+use elastickv_types::Span;
 
-use super::layout::{CollectionId, InternalTable, RootValue, page_key};
+use super::layout::{self, CollectionId, DATABASES, OWNER_TAG, RootValue};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after all owners were checked, if they are in a data group. There, a check wakes up an idle group.
-const REMOTE_PAUSE: Duration = Duration::from_secs(30);
-const OWNERS_PER_CHECK: NonZeroUsize = NonZeroUsize::new(256).unwrap();
+/// Owner rows lie between other rows, so each of them and most slots need a scan.
+const SCANS_PER_CHECK: usize = 256;
 const PAGES_PER_COMMIT: NonZeroUsize = NonZeroUsize::new(512).unwrap();
+const COMMIT_TIME_LIMIT: Duration = Duration::from_secs(5);
 
-/// Runs until the node stops. Pauses only after a check that has found nothing, so that it keeps up with the clients.
-pub async fn collect_orphans(store: Store) {
-    let mut position = None;
+/// Runs while this node leads the group. Pauses only after a check that has found nothing, so that it keeps up with the
+/// clients.
+pub async fn collect_orphans(executor: Executor, group: Arc<Group>) {
+    let last_commit = || group.group().timestamps().last_commit_ts;
     loop {
-        let found = check_next_owners(&store, &mut position).await;
-        if let Err(error) = &found {
-            tracing::debug!(%error, "cannot delete unused pages of Redis collections yet");
+        let (commit_before, mut is_idle) = (last_commit(), true);
+        let Span { start, end } = layout::database_span(0..=DATABASES - 1);
+        let mut from = start;
+        while let Some(span) = group.next_owned(KeySpan { start: &from, end: &end }) {
+            let (owners, next) = find_owners(&executor, &group, span.clone()).await.unwrap_or_else(|_| {
+                is_idle = false;
+                (Vec::new(), None)
+            });
+            is_idle &= owners.is_empty();
+            let deleted =
+                delete_orphans(&executor, Home { group: &group, partition: &span.start }, owners).await;
+            if let Err(error) = &deleted {
+                tracing::debug!(%error, "cannot delete unused pages of Redis collections yet");
+            }
+            if next.is_some() && deleted.unwrap_or(0) == 0 {
+                periodic::sleep(CHECK_INTERVAL).await;
+            }
+            from = next.unwrap_or(span.end);
         }
-        if found.unwrap_or(0) == 0 {
-            let is_costly = position.is_none() && store.is_distributed();
-            elastickv_sys::periodic::sleep(if is_costly { REMOTE_PAUSE } else { CHECK_INTERVAL }).await;
+        periodic::sleep(CHECK_INTERVAL).await;
+        while is_idle && last_commit() == commit_before {
+            periodic::sleep(CHECK_INTERVAL).await;
         }
     }
 }
 
+/// Returns some collections, and where to continue.
+async fn find_owners(
+    executor: &Executor,
+    group: &Arc<Group>,
+    span: Span,
+) -> Result<(Vec<CollectionId>, Option<Bytes>), StoreError> {
+    let start = span.start.clone();
+    let find = move |rows: &Transaction| {
+        let (mut owners, mut next) = (Vec::new(), Some(span.start.clone()));
+        for _ in 0..SCANS_PER_CHECK {
+            let Some(from) = next else { break };
+            let page = rows.scan_unvalidated(&from, &span.end, NonZeroUsize::MIN)?;
+            owners.extend(page.rows.iter().filter_map(|(key, _)| CollectionId::of_owner_key(key)));
+            next = page.next.map(|next| layout::skip_to(OWNER_TAG, next)).filter(|next| *next < span.end);
+        }
+        Ok((owners, next))
+    };
+    executor.read(Home { group, partition: &start }, Freshness::Stale, ReadPace::Unlimited, find).await?
+}
+
 /// Returns the number of orphaned collections.
-async fn check_next_owners(store: &Store, position: &mut Option<Bytes>) -> Result<usize, StoreError> {
-    // A stale read is enough to find candidates. In the control group, it never writes to the Raft log.
-    let pending = store.begin_local(Freshness::Stale).await?;
-    let start = position.take();
-    let (candidates, next) = on_own_thread(move || {
-        let (rows, owners) = (pending.open()?, InternalTable::Owners);
-        let page = rows.scan(&start.unwrap_or(owners.key(&[])), &owners.end(), OWNERS_PER_CHECK)?;
-        let ids = page.rows.iter().filter_map(|(key, _)| key.last_chunk().copied().map(CollectionId));
+async fn delete_orphans(
+    executor: &Executor,
+    home: Home<'_>,
+    owners: Vec<CollectionId>,
+) -> Result<usize, StoreError> {
+    if owners.is_empty() {
+        return Ok(0);
+    }
+    // A stale read is enough to find candidates, and it lets an idle group stay idle.
+    let find = move |rows: &Transaction| {
         let orphans =
-            ids.filter_map(|id| is_orphaned(&rows, id).map(|found| found.then_some(id)).transpose());
-        Ok((orphans.collect::<Result<Vec<_>, _>>(), page.next))
-    })
-    .await?;
-    *position = next;
-    let candidates = candidates?;
-    let mut remaining: Vec<_> = candidates.iter().map(|id| (*id, page_key(*id, 0))).collect();
+            owners.iter().filter_map(|id| is_orphaned(rows, *id).map(|is| is.then_some(*id)).transpose());
+        orphans.collect::<Result<Vec<_>, _>>()
+    };
+    let candidates = executor.read(home, Freshness::Stale, ReadPace::Unlimited, find).await??;
+    let mut remaining: Vec<_> = candidates.iter().map(|id| (*id, id.page_key(0))).collect();
     while !remaining.is_empty() {
-        let pending = store.begin_local(Freshness::Settled).await?;
-        let rows;
-        (rows, remaining) = on_own_thread(move || {
-            let rows = pending.open()?;
-            while rows.write_size().rows < PAGES_PER_COMMIT.get()
+        let work = move |rows: &Transaction| {
+            let (mut remaining, limit) = (remaining.clone(), rows.write_size().rows + PAGES_PER_COMMIT.get());
+            while rows.write_size().rows < limit
                 && let Some((id, start)) = remaining.pop()
             {
-                remaining.extend(delete_pages(&rows, id, &start)?.map(|next| (id, next)));
+                remaining.extend(delete_pages(rows, id, &start)?.map(|next| (id, next)));
             }
-            Ok((rows, remaining))
-        })
-        .await?;
-        store.commit_local(rows).await?;
+            Ok(remaining)
+        };
+        remaining =
+            executor.write(home, Work { work, time_limit: COMMIT_TIME_LIMIT }).await?.unwrap_or_default();
     }
     Ok(candidates.len())
 }
 
-/// With data groups, a read waits for an async task. So it cannot run in place.
-async fn on_own_thread<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
-) -> Result<T, StoreError> {
-    blocking(work).await.unwrap_or(Err(StoreError::Stopping))
-}
-
 fn is_orphaned(rows: &Transaction, id: CollectionId) -> Result<bool, StoreError> {
-    let Some(owner) = rows.get(&InternalTable::Owners.key(&id.0))? else { return Ok(false) };
-    // The root row is not in the read set, because it may belong to a new collection that changes all the time. An
-    // orphan never gets a root row again.
-    let root = rows.get_unvalidated(&owner.value)?.map(|row| RootValue::parse(row.value));
+    let Some(owner) = rows.get(&id.owner_key())? else { return Ok(false) };
+    let root = rows.get(&owner.value)?.map(|row| RootValue::parse(row.value));
     Ok(!matches!(root, Some(Ok(RootValue::Collection(root))) if root.id == Some(id)))
 }
 
@@ -89,10 +116,10 @@ fn delete_pages(rows: &Transaction, id: CollectionId, start: &Bytes) -> Result<O
     if !is_orphaned(rows, id)? {
         return Ok(None);
     }
-    let page = rows.scan_unvalidated(start, &page_key(id, u64::MAX), PAGES_PER_COMMIT)?;
+    let page = rows.scan_unvalidated(start, &id.page_key(u64::MAX), PAGES_PER_COMMIT)?;
     page.rows.into_iter().try_for_each(|(key, _)| rows.delete(key))?;
     if page.next.is_none() {
-        rows.delete(InternalTable::Owners.key(&id.0))?;
+        rows.delete(id.owner_key())?;
     }
     Ok(page.next)
 }

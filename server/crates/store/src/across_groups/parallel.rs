@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use elastickv_fsm::{CommittedWrite, StagedTransaction};
+use elastickv_mvcc::ValueExpiry;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::{TransactionStatus, WriteError};
 use elastickv_types::{GroupId, Timestamp, TransactionId, millis};
@@ -94,9 +95,8 @@ impl Store {
         // A parallel commit locks more keys for longer, and two of them can deadlock.
         let is_contended = self.outcome_batches.is_suspended();
         let bytes = plan.others.values().chain([&plan.own]).map(|share| match share {
-            Share::Write { request, is_summarized: false } => Some(request.mutations.encoded_len()),
-            // The transaction of an adapter must not commit after the term of its leader. A late prepare could do that.
-            Share::Write { is_summarized: true, .. } | Share::Locks { .. } => None,
+            Share::Write { request, .. } => Some(request.mutations.encoded_len()),
+            Share::Locks { .. } => None,
         });
         let is_suitable = bytes.sum::<Option<usize>>().is_some_and(|bytes| bytes <= MAX_BYTES)
             && (!is_contended || SafetyRule::ContentionFallback.is_disabled());
@@ -112,7 +112,8 @@ impl Store {
         let transaction = group.begin_transaction().await?;
         let (id, participants) = (transaction.id, Vec::from_iter(plan.others.keys().copied()));
         let stage = async {
-            let part = validate(group, id, &plan.own).await?;
+            let mut part = validate(group, id, &plan.own).await?;
+            part.first_expiry = ValueExpiry::earliest(part.first_expiry, plan.first_expiry.clone());
             Ok::<_, StoreError>(group.stage(deadline, &transaction, participants.clone(), part).await?)
         };
         let prepare = |(participant, share): (&GroupId, &Share)| {

@@ -78,10 +78,12 @@ impl Store {
 pub(super) fn start(store: &Store) {
     store.register(Arc::new(AwaitsCoordinator));
     store.register(Arc::new(AskStatus));
+    let its_store = store.clone();
+    store.while_leading("transaction recovery", move |group| recover_transactions(its_store.clone(), group));
 }
 
 /// Runs while this node leads the group.
-pub(crate) async fn recover_transactions(store: Store, group: Arc<Group>) {
+async fn recover_transactions(store: Store, group: Arc<Group>) {
     // One task for each transaction. So a group without a leader delays only its own transactions.
     let mut tasks = HashMap::<TransactionId, JoinHandle<()>>::new();
     loop {

@@ -22,6 +22,10 @@ const MAX_CONDITION_CHECKS: u8 = 5;
 /// A read set with more keys is not read in the read pool, because it would delay the lookups of other clients.
 const MAX_POOLED_KEYS: usize = 32;
 
+pub(super) fn is_small(reads: &ReadSet) -> bool {
+    reads.spans().next().is_none() && reads.keys().nth(MAX_POOLED_KEYS).is_none()
+}
+
 /// The result of deleting some keys of a range.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug, serde::Serialize, serde::Deserialize)]
 #[debug("DeleteRangeResult({keys} keys, more: {}, {done:?})", next.is_some())]
@@ -93,7 +97,7 @@ impl Coordinator {
     }
 
     /// Proposes a write. If a prepared transaction protects one of its keys, the write waits and is proposed again.
-    pub(super) async fn propose_write(
+    async fn propose_write(
         &self,
         request_id: Option<RequestId>,
         basis: (Option<ReadSet>, Option<ValueExpiry>),
@@ -151,7 +155,7 @@ impl Coordinator {
         self.reads.order_writes_after(reads.at()).await?;
         let point =
             self.reads.single_read_point(KeySet::Reads(reads), ReadAt::Newest, Consistency::Stale).await?;
-        let is_small = reads.spans().next().is_none() && reads.keys().nth(MAX_POOLED_KEYS).is_none();
+        let is_small = is_small(reads);
         let (reads, limit) = (reads.clone(), self.limits.validated_rows);
         let summarize = move || {
             let read = point.open_for(KeySet::Reads(&reads))?;

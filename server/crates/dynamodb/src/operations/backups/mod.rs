@@ -126,7 +126,7 @@ fn details(db: &Database<'_>, backup: &Backup, status: &str) -> Result<Json> {
     Ok(json!({
         "BackupArn": db.arn(&backup.resource()),
         "BackupName": backup.name,
-        "BackupSizeBytes": db.usage(backup.dataset)?.bytes,
+        "BackupSizeBytes": db.usage(backup.dataset, backup.dataset)?.bytes,
         "BackupStatus": status,
         "BackupType": "USER",
         "BackupCreationDateTime": seconds(backup.created_ms),
@@ -138,7 +138,8 @@ fn identify(db: &Database<'_>, table: &Table) -> Json {
 }
 
 fn description(db: &Database<'_>, backup: &Backup, status: &str) -> Result<Json> {
-    let (table, settings, usage) = (&backup.source, &backup.source.settings, db.usage(backup.dataset)?);
+    let (table, settings, usage) =
+        (&backup.source, &backup.source.settings, db.usage(backup.dataset, backup.dataset)?);
     let units = |[read, write]: [i64; 2]| json!({"ReadCapacityUnits": read, "WriteCapacityUnits": write});
     let index = |index: &Index| {
         json!({

@@ -72,7 +72,16 @@ pub fn new_table(db: &Database<'_>, name: &str, key: KeySchema, attributes: Vec<
         ..TableSettings::default()
     };
     let (dataset, secret) = (db.new_dataset(), TableSecret(db.random()));
-    Table { name: name.to_owned(), dataset, secret, key, indexes: Vec::new(), stream: None, settings }
+    Table {
+        name: name.to_owned(),
+        dataset,
+        secret,
+        key,
+        indexes: Vec::new(),
+        stream: None,
+        settings,
+        revision: 0,
+    }
 }
 
 fn random_uuid(db: &Database<'_>) -> String {

@@ -41,6 +41,8 @@ const STREAM_WITH_ACTIVITY: u8 = 21;
 const VALKEY_HASH_WITH_EXPIRY: u8 = 22;
 const HASH_WITH_EXPIRY: u8 = 24;
 const HASH_LISTPACK_WITH_EXPIRY: u8 = 25;
+const STREAM_WITH_PRODUCERS: u8 = 26;
+const STREAM_WITH_RELEASES: u8 = 27;
 
 /// A node of a list is either one large element or a listpack.
 const PLAIN_NODE: u64 = 1;
@@ -175,6 +177,8 @@ impl Reader<'_> {
             STREAM => Value::Stream(self.stream(StreamFormat::Original)?),
             STREAM_WITH_COUNTERS => Value::Stream(self.stream(StreamFormat::WithCounters)?),
             STREAM_WITH_ACTIVITY => Value::Stream(self.stream(StreamFormat::WithActivity)?),
+            STREAM_WITH_PRODUCERS if !is_valkey => Value::Stream(self.stream(StreamFormat::WithProducers)?),
+            STREAM_WITH_RELEASES if !is_valkey => Value::Stream(self.stream(StreamFormat::WithReleases)?),
             _ => return None,
         })
     }

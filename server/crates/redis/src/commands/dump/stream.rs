@@ -30,6 +30,10 @@ pub enum StreamFormat {
     WithCounters,
     /// Also adds the time at which a consumer was last active.
     WithActivity,
+    /// Also adds the ids with which `XADD IDMP` finds duplicates. They are skipped.
+    WithProducers,
+    /// Also adds the entries that `XNACK` has released.
+    WithReleases,
 }
 
 impl Reader<'_> {
@@ -43,6 +47,14 @@ impl Reader<'_> {
         }
         let mut content = StreamContent { state, entries, groups: Vec::new() };
         content.groups = self.sequence(|reader| reader.group(format, &content))?;
+        if format >= StreamFormat::WithProducers {
+            let _limits = (self.length()?, self.length()?);
+            self.sequence(|producer| {
+                producer.string()?;
+                producer.sequence(|entry| entry.string().and_then(|_| entry.id()).map(drop)).map(drop)
+            })?;
+            let _counters = (self.length()?, self.length()?);
+        }
         let is_valid = len == content.entries.len() as u64
             && content.entries.is_sorted_by(|earlier, later| earlier.id < later.id)
             && content.entries.last().is_none_or(|entry| entry.id <= last_id);
@@ -85,7 +97,7 @@ impl Reader<'_> {
             self.sequence(|reader| Some((reader.raw_id()?, (reader.little_endian(8)?, reader.length()?))));
         let mut unassigned = BTreeMap::from_iter(deliveries?);
         let mut pending = Vec::new();
-        let consumers = self.sequence(|reader| {
+        let mut consumers = self.sequence(|reader| {
             // The group name and the consumer name are repeated in the stored keys, so each copy is charged.
             reader.budget.charge(name.len())?;
             let consumer = reader.consumer(format)?;
@@ -96,6 +108,17 @@ impl Reader<'_> {
             }
             Some(consumer)
         })?;
+        // Each pending entry needs a consumer here. So the released entries belong to one with an empty name.
+        let released =
+            if format >= StreamFormat::WithReleases { self.sequence(Self::raw_id)? } else { Vec::new() };
+        if !released.is_empty() && consumers.iter().all(|consumer| !consumer.name.is_empty()) {
+            consumers.push(Consumer { name: Bytes::new(), seen_at: 0, active_at: None });
+        }
+        for id in released {
+            self.budget.charge(2 * name.len())?;
+            let (delivered_at, deliveries) = unassigned.remove(&id)?;
+            pending.push(PendingEntry { id, consumer: Bytes::new(), delivered_at, deliveries });
+        }
         pending.sort_by_key(|entry| entry.id);
         unassigned.is_empty().then_some(GroupContent { name, position, consumers, pending })
     }

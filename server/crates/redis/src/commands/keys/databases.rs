@@ -3,15 +3,13 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use bytes::Bytes;
-
 use super::database;
 use super::listing::for_each_key;
 use crate::args::Args;
 use crate::context::Context;
 use crate::error::{CommandError, Result};
 use crate::reply::Reply;
-use crate::storage::DATABASES;
+use crate::storage::{DATABASES, ScanMode};
 
 pub fn flushdb(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     flush(context, args, context.database.get()..=context.database.get())
@@ -28,7 +26,7 @@ fn flush(context: &Context<'_>, args: &mut Args<'_>, databases: RangeInclusive<u
     args.end()?;
     if context.is_nested.get() {
         for db in databases.map(|index| context.storage.database(index)) {
-            for_each_key(db, &Bytes::new(), |key| db.delete(&key).map(drop))?;
+            for_each_key(db, ScanMode::Validated, |key| db.delete(&key).map(drop))?;
         }
     } else {
         context.unfinished.set(context.storage.delete_some_keys(databases, context.resume_at.as_ref())?);
@@ -47,7 +45,7 @@ pub fn swapdb(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     }
     let mut keys = BTreeSet::new();
     for db in [first, second] {
-        for_each_key(db, &Bytes::new(), |key| {
+        for_each_key(db, ScanMode::Validated, |key| {
             if keys.len() == MAX_KEYS {
                 return Err(CommandError::new(format!("ERR SWAPDB can move at most {MAX_KEYS} keys")));
             }

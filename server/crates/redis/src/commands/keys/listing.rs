@@ -1,4 +1,4 @@
-//! Commands that list the keys of a database.
+//! Commands that list the keys of a database. The keys are in the order of their slots and hashes.
 
 use bytes::Bytes;
 use elastickv_sys::random;
@@ -9,25 +9,33 @@ use crate::context::Context;
 use crate::error::Result;
 use crate::glob::Matcher;
 use crate::reply::Reply;
-use crate::storage::{Database, KeyPage, root_key};
+use crate::storage::{Cursor, Database, KeyPage, ScanMode};
 
 const KEYS_PER_PAGE: usize = 4096;
-/// Pages can be empty because of deleted keys. One step of `SCAN` reads at most this many pages.
-const PAGES_PER_STEP: usize = 8;
+/// A page ends with the keys of its group, and it may have only other rows. One step of `SCAN` reads at most this many.
+const PAGES_PER_STEP: usize = 32;
 /// `RANDOMKEY` chooses uniformly among up to this many keys.
 const RANDOM_CANDIDATES: usize = 64;
-const MAX_RANDOM_PREFIX_BYTES: usize = 128;
 
-/// Visits all keys with the prefix, and possibly some other keys.
+/// A command that only lists keys must not fail because they change.
+fn scan_mode(context: &Context<'_>) -> ScanMode {
+    if context.is_nested.get() { ScanMode::Validated } else { ScanMode::Unvalidated }
+}
+
+fn listed<'t>(context: &Context<'t>) -> Database<'t> {
+    let slots = context.listed_slots.filter(|_| !context.is_nested.get());
+    slots.map_or(context.db(), |slots| context.db().with_slots(slots))
+}
+
 pub fn for_each_key(
     db: Database<'_>,
-    prefix: &Bytes,
+    mode: ScanMode,
     mut visit: impl FnMut(Bytes) -> Result<()>,
 ) -> Result<()> {
     let mut from = None;
     loop {
-        let page = db.scan(prefix, from.as_ref(), KEYS_PER_PAGE)?;
-        page.keys.into_iter().try_for_each(|(key, _)| visit(key))?;
+        let page = db.scan(from.as_ref(), KEYS_PER_PAGE, mode)?;
+        page.keys.into_iter().try_for_each(|key| visit(key.name))?;
         from = page.next;
         if from.is_none() {
             return Ok(());
@@ -35,21 +43,23 @@ pub fn for_each_key(
     }
 }
 
-/// Like [`Database::scan`], but continues after a short page.
-fn scan_step(db: Database<'_>, prefix: &Bytes, from: Option<&Bytes>, count: usize) -> Result<KeyPage> {
-    let mut step = db.scan(prefix, from, count)?;
-    for _ in 1..PAGES_PER_STEP {
+/// Reads up to `count` keys. Unlike [`Database::scan`], it continues after a short page.
+fn scan_step(context: &Context<'_>, from: Bytes, count: usize) -> Result<KeyPage> {
+    let (mut step, mut limit) = (KeyPage { keys: Vec::new(), next: Some(from) }, count);
+    for _ in 0..PAGES_PER_STEP {
         let Some(from) = step.next.as_ref().filter(|_| step.keys.len() < count) else { break };
-        let page = db.scan(prefix, Some(from), count - step.keys.len())?;
+        let page = listed(context).scan(Some(from), limit, scan_mode(context))?;
         step.keys.extend(page.keys);
-        step.next = page.next;
+        (step.next, limit) = (page.next, KEYS_PER_PAGE.min(2 * limit));
     }
+    step.next = step.keys.get(count).map(|key| key.row_key.clone()).or(step.next);
+    step.keys.truncate(count);
     Ok(step)
 }
 
 pub fn dbsize(context: &Context<'_>, _: &mut Args<'_>) -> Result<Reply> {
     let mut count = 0_u64;
-    for_each_key(context.db(), &Bytes::new(), |_| {
+    for_each_key(listed(context), scan_mode(context), |_| {
         count += 1;
         Ok(())
     })?;
@@ -58,7 +68,7 @@ pub fn dbsize(context: &Context<'_>, _: &mut Args<'_>) -> Result<Reply> {
 
 pub fn keys(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let (pattern, mut found) = (Matcher::new(args.bytes()?.clone())?, Vec::new());
-    for_each_key(context.db(), &pattern.prefix(), |key| {
+    for_each_key(listed(context), scan_mode(context), |key| {
         if pattern.matches(&key)? {
             context.storage.charge(key.len())?;
             found.push(key.into());
@@ -77,55 +87,32 @@ pub fn scan(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
         }
         Ok(is_type)
     })?;
-    let from = options.position(context, None);
-    let step = scan_step(context.db(), &options.prefix(), from.as_ref(), options.count)?;
+    let step = scan_step(context, Cursor(options.cursor).position(context.database.get()), options.count)?;
     let mut found = Vec::new();
-    for (key, info) in step.keys {
-        context.storage.charge(key.len())?;
-        if type_name.as_ref().is_none_or(|name| name == info.key_type.name().as_bytes())
-            && options.matches(&key)?
+    for key in step.keys {
+        context.storage.charge(key.name.len())?;
+        if type_name.as_ref().is_none_or(|name| name == key.key_type.name().as_bytes())
+            && options.matches(&key.name)?
         {
-            found.push(key.into());
+            found.push(key.name.into());
         }
     }
-    Ok(scan_reply(options.next_cursor(context, None, step.next.as_deref()), found))
+    Ok(scan_reply(step.next.map_or(0, |next| Cursor::at(&next).0), found))
 }
 
-/// The store cannot find a key by its rank. So this extends a random prefix byte by byte, until few keys have that
-/// prefix. Keys with a rare prefix are chosen more often than others.
+/// Chooses among the keys after a random position. If there are only a few, the first keys are candidates too.
 pub fn randomkey(context: &Context<'_>, _: &mut Args<'_>) -> Result<Reply> {
-    let (db, mut prefix) = (context.db(), Bytes::new());
-    let mut candidates = scan_step(db, &prefix, None, RANDOM_CANDIDATES)?;
-    while candidates.keys.is_empty() && candidates.next.is_some() {
-        candidates = scan_step(db, &prefix, candidates.next.as_ref(), RANDOM_CANDIDATES)?;
-    }
-    while candidates.keys.len() > 1
-        && candidates.next.is_some()
-        && prefix.len() < MAX_RANDOM_PREFIX_BYTES
-        && let Some(&lowest) = candidates.keys.iter().find_map(|(key, _)| key.get(prefix.len()))
-        && let Some(longer) = extend_prefix(db, &prefix, lowest)?
-        && let page = db.scan(&longer, None, RANDOM_CANDIDATES)?
-        && !page.keys.is_empty()
-    {
-        (prefix, candidates) = (longer, page);
-    }
-    let index = random::fast_u64().checked_rem(candidates.keys.len() as u64).unwrap_or(0);
-    Ok(candidates.keys.into_iter().nth(index as usize).map(|(key, _)| key).into())
-}
-
-/// Extends the prefix by a random byte, so that at least one key still matches. Returns `None` if it finds no such
-/// byte, or if it meets many deleted keys in a row.
-fn extend_prefix(db: Database<'_>, prefix: &Bytes, lowest: u8) -> Result<Option<Bytes>> {
-    let with_byte = |byte: u8| Bytes::from([prefix.as_ref(), &[byte]].concat());
-    let mut choices = u64::from(u8::MAX - lowest) + 1;
-    while choices > 0 {
-        let choice = random::fast_u64() % choices;
-        let page = db.scan(prefix, Some(&root_key(db.index(), &with_byte(lowest + choice as u8))), 1)?;
-        match page.keys.first().and_then(|(key, _)| key.strip_prefix(prefix.as_ref())?.first()) {
-            Some(byte) => return Ok(Some(with_byte(*byte))),
-            None if page.next.is_some() => break,
-            None => choices = choice,
+    let mut candidates = Vec::new();
+    for cursor in [Cursor::random(), Cursor(0)] {
+        let mut next = Some(cursor.position(context.database.get()));
+        while let Some(from) = next.filter(|_| candidates.len() < RANDOM_CANDIDATES) {
+            let step = scan_step(context, from, RANDOM_CANDIDATES)?;
+            candidates.extend(step.keys.into_iter().map(|key| key.name));
+            next = step.next;
         }
     }
-    Ok(None)
+    candidates.sort();
+    candidates.dedup();
+    let index = random::fast_u64().checked_rem(candidates.len() as u64).unwrap_or(0);
+    Ok(candidates.into_iter().nth(index as usize).into())
 }

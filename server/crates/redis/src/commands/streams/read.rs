@@ -76,6 +76,13 @@ pub fn xread(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let options = ReadOptions::parse(args, false)?;
     let (mut found, mut resolved_ids) = (Vec::new(), Vec::<Bytes>::new());
     for (key, id) in options.keys.iter().zip(options.ids) {
+        // A command that has already waited ignores a key of another type.
+        if context.resume_at.is_some()
+            && context.db().info(key)?.is_some_and(|it| it.key_type != KeyType::Stream)
+        {
+            resolved_ids.push(id.clone());
+            continue;
+        }
         let stream = Stream::open(context.db(), key)?;
         let after = read_position(&stream, id)?;
         let entries = stream.after(after, options.count())?;

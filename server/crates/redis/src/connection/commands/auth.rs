@@ -102,7 +102,7 @@ async fn hello(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
         ("version", REDIS_VERSION.into()),
         ("proto", Reply::Integer(protocol.version().into())),
         ("id", session.client.id.into()),
-        ("mode", "standalone".into()),
+        ("mode", if session.client.origin.is_cluster_port { "cluster" } else { "standalone" }.into()),
         ("role", "master".into()),
         ("modules", Reply::Array(Vec::new())),
     ])))

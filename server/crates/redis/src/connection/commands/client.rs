@@ -1,10 +1,8 @@
 //! `CLIENT`: inspects and controls the connections of this node.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use bytes::Bytes;
-use elastickv_store::CallKind;
 
 use super::{help_command, plain_text};
 use crate::args::Args;
@@ -13,7 +11,7 @@ use crate::connection::clients::{Client, ClientActivity, ClientLabels};
 use crate::connection::session::ReplyMode;
 use crate::connection::{Session, SessionHandler};
 use crate::error::{CommandError, Result, SYNTAX};
-use crate::executor::{Request, RequestKind};
+use crate::executor::Unblock;
 use crate::reply::Reply;
 
 const MAX_LABEL_BYTES: usize = 1024;
@@ -210,16 +208,13 @@ fn kill(session: &mut Session, args: &mut Args<'_>) -> Result<Reply> {
 
 async fn unblock(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
     let id = args.integer()?;
-    let kinds = [("TIMEOUT", RequestKind::UnblockWithTimeout), ("ERROR", RequestKind::UnblockWithError)];
-    let kind = args.one_of(&kinds).unwrap_or(RequestKind::UnblockWithTimeout);
+    let kinds = [("TIMEOUT", Unblock::WithTimeout), ("ERROR", Unblock::WithError)];
+    let kind = args.one_of(&kinds).unwrap_or(Unblock::WithTimeout);
     args.end().map_err(|_| CommandError::fixed("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR"))?;
     let client = u64::try_from(id).ok().and_then(|id| session.service.clients.get(id));
-    let Some(client) = client.filter(|client| client.activity.lock().is_blocked) else {
-        return Ok(session.encode(false));
-    };
-    let request = Request { session: client.session_id.clone(), ..session.new_request(kind) };
-    let mut response = session.service.call_leader(Arc::new(request), CallKind::RepeatableWrite).await?;
-    Ok(response.replies.pop().unwrap_or_else(|| session.encode(false)))
+    let Some(client) = client else { return Ok(session.encode(false)) };
+    let waits = &session.service.executor.shared.waits;
+    Ok(session.encode(waits.unblock(session.store(), client.session_id, kind).await?))
 }
 
 fn reply(session: &mut Session, args: &mut Args<'_>) -> Result<Reply> {

@@ -1,6 +1,9 @@
-//! The commands with which Redis Cluster clients find the leader.
+//! The commands with which Redis Cluster clients find the leaders of their keys.
 //!
-//! There is one shard with all slots. Every node accepts every command, so a client is never redirected.
+//! A node without a port for Redis Cluster reports one shard with all slots. The nodes without slots appear as replicas
+//! of the first shard.
+
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
@@ -8,30 +11,29 @@ use super::{ACCEPT, help_command, plain_text};
 use crate::args::Args;
 use crate::commands::Command;
 use crate::connection::directory::{Endpoint, Topology};
+use crate::connection::slot_map::SlotMap;
 use crate::connection::{Session, SessionHandler};
 use crate::error::Result;
 use crate::reply::Reply;
-
-const SLOTS: u16 = 16384;
-const LAST_SLOT: i64 = SLOTS as i64 - 1;
+use crate::slots::{SLOTS, slot_of};
 
 pub const COMMANDS: &[Command] = &[
     Command::session(
         "cluster|slots",
         2,
-        SessionHandler::asynchronous(|session, _| Box::pin(describe(session, slots))),
-        "Return the nodes of the only range of slots",
+        SessionHandler::asynchronous(|session, _| Box::pin(describe_slots(session, slots))),
+        "List the ranges of slots with their nodes",
     ),
     Command::session(
         "cluster|shards",
         2,
-        SessionHandler::asynchronous(|session, _| Box::pin(describe(session, shards))),
-        "Return the nodes of the only shard",
+        SessionHandler::asynchronous(|session, _| Box::pin(describe_slots(session, shards))),
+        "List the nodes with their slots",
     ),
     Command::session(
         "cluster|nodes",
         2,
-        SessionHandler::asynchronous(|session, _| Box::pin(describe(session, nodes))),
+        SessionHandler::asynchronous(|session, _| Box::pin(describe_slots(session, nodes))),
         "List the reachable nodes as text",
     ),
     Command::session(
@@ -43,7 +45,7 @@ pub const COMMANDS: &[Command] = &[
     Command::session(
         "cluster|myid",
         2,
-        SessionHandler::asynchronous(|session, _| Box::pin(describe(session, my_id))),
+        SessionHandler::asynchronous(|session, _| Box::pin(describe_slots(session, my_id))),
         "Return the id of this node",
     ),
     Command::session("cluster|keyslot", 3, SessionHandler::new(key_slot), "Return the hash slot of a key"),
@@ -59,39 +61,74 @@ pub async fn describe(session: &Session, reply: impl FnOnce(&Topology) -> Reply)
     Ok(session.encode(reply(&topology)))
 }
 
-fn slots(topology: &Topology) -> Reply {
-    let nodes = topology.endpoints().map(|(Endpoint { id, host, port, .. }, _)| {
+async fn describe_slots(session: &Session, reply: impl FnOnce(&SlotMap) -> Reply) -> Result<Bytes> {
+    match session.service.slots.current() {
+        Some(map) => Ok(session.encode(reply(&map))),
+        None => describe(session, |topology| reply(&SlotMap::with_one_shard(topology))).await,
+    }
+}
+
+/// The index of the primary of a node's shard.
+fn primary_of(map: &SlotMap, node: usize) -> usize {
+    if map.slots_of(node).next().is_some() { node } else { map.spans.first().map_or(0, |(_, first)| *first) }
+}
+
+/// The primary of a shard, and then its replicas.
+fn members(map: &SlotMap, primary: usize) -> impl Iterator<Item = &Endpoint> {
+    let replicas =
+        (0..map.nodes.len()).filter(move |node| *node != primary && primary_of(map, *node) == primary);
+    std::iter::once(primary).chain(replicas).filter_map(|node| map.nodes.get(node))
+}
+
+fn bounds(slots: &RangeInclusive<u16>) -> [Reply; 2] {
+    [*slots.start(), *slots.end()].map(|slot| Reply::Integer(slot.into()))
+}
+
+fn slots(map: &SlotMap) -> Reply {
+    let node = |Endpoint { id, host, port, .. }: &Endpoint| {
         Reply::Array(vec![
             host.clone().into(),
             i64::from(*port).into(),
             id.clone().into(),
             Reply::Map(Vec::new()),
         ])
-    });
-    Reply::array([Reply::array([0, LAST_SLOT].map(Reply::Integer).into_iter().chain(nodes))])
+    };
+    let span = |(slots, primary): &_| {
+        Reply::array(bounds(slots).into_iter().chain(members(map, *primary).map(node)))
+    };
+    Reply::array(map.spans.iter().map(span))
 }
 
-fn shards(topology: &Topology) -> Reply {
-    let nodes = topology.endpoints().map(|(Endpoint { id, host, port, .. }, is_primary)| {
+fn shards(map: &SlotMap) -> Reply {
+    let node = |(position, Endpoint { id, host, port, .. }): (usize, &Endpoint)| {
         Reply::map([
             ("id", Reply::from(id.clone())),
             ("port", i64::from(*port).into()),
             ("ip", host.clone().into()),
             ("endpoint", host.clone().into()),
-            ("role", if is_primary { "master" } else { "replica" }.into()),
+            ("role", if position == 0 { "master" } else { "replica" }.into()),
             ("replication-offset", Reply::Integer(0)),
             ("health", "online".into()),
         ])
-    });
-    Reply::array([Reply::map([("slots", Reply::array([0, LAST_SLOT])), ("nodes", Reply::array(nodes))])])
+    };
+    Reply::array(primaries(map).map(|primary| {
+        let slots = Reply::array(map.slots_of(primary).flat_map(|slots| bounds(&slots)));
+        Reply::map([("slots", slots), ("nodes", Reply::array(members(map, primary).enumerate().map(node)))])
+    }))
 }
 
-fn nodes(topology: &Topology) -> Reply {
-    let lines = topology.endpoints().map(|(Endpoint { id, host, port, is_me }, is_primary)| {
+fn primaries(map: &SlotMap) -> impl Iterator<Item = usize> {
+    (0..map.nodes.len()).filter(|node| primary_of(map, *node) == *node)
+}
+
+fn nodes(map: &SlotMap) -> Reply {
+    let lines = map.nodes.iter().enumerate().map(|(index, Endpoint { id, host, port, is_me })| {
         let node = format!("{id} {host}:{port}@0 {}", if *is_me { "myself," } else { "" });
-        match is_primary {
-            true => format!("{node}master - 0 0 0 connected 0-{LAST_SLOT}\n"),
-            false => format!("{node}slave {} 0 0 0 connected\n", topology.primary.id),
+        let slots: String =
+            map.slots_of(index).map(|slots| format!(" {}-{}", slots.start(), slots.end())).collect();
+        match map.nodes.get(primary_of(map, index)).filter(|_| slots.is_empty()) {
+            None => format!("{node}master - 0 0 0 connected{slots}\n"),
+            Some(primary) => format!("{node}slave {} 0 0 0 connected\n", primary.id),
         }
     });
     plain_text(lines.collect())
@@ -100,48 +137,20 @@ fn nodes(topology: &Topology) -> Reply {
 async fn info(session: &Session) -> Result<Bytes> {
     let has_leader = session.store().members().iter().any(|member| member.is_leader);
     let (state, working, failed) = if has_leader { ("ok", SLOTS, 0) } else { ("fail", 0, SLOTS) };
-    describe(session, |topology| {
+    describe_slots(session, |map| {
         plain_text(format!(
             "cluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{working}\r\n\
-             cluster_slots_pfail:0\r\ncluster_slots_fail:{failed}\r\ncluster_known_nodes:{}\r\ncluster_size:1\r\n",
-            topology.endpoints().count()
+             cluster_slots_pfail:0\r\ncluster_slots_fail:{failed}\r\ncluster_known_nodes:{}\r\ncluster_size:{}\r\n",
+            map.nodes.len(), primaries(map).count()
         ))
     })
     .await
 }
 
-fn my_id(topology: &Topology) -> Reply {
-    topology.endpoints().find(|(endpoint, _)| endpoint.is_me).map(|(endpoint, _)| endpoint.id.clone()).into()
+fn my_id(map: &SlotMap) -> Reply {
+    map.nodes.iter().find(|node| node.is_me).map(|node| node.id.clone()).into()
 }
 
 fn key_slot(_: &mut Session, args: &mut Args<'_>) -> Result<Reply> {
     Ok(Reply::Integer(slot_of(args.bytes()?).into()))
-}
-
-fn slot_of(key: &[u8]) -> u16 {
-    crc16(hash_tag(key).unwrap_or(key)) % SLOTS
-}
-
-/// The text between the first `{` and the next `}`, unless it is empty.
-fn hash_tag(key: &[u8]) -> Option<&[u8]> {
-    let rest = key.get(key.iter().position(|byte| *byte == b'{')? + 1..)?;
-    rest.get(..rest.iter().position(|byte| *byte == b'}')?).filter(|tag| !tag.is_empty())
-}
-
-/// CRC-16/XMODEM.
-fn crc16(bytes: &[u8]) -> u16 {
-    let shift = |crc: u16, _| if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
-    bytes.iter().fold(0, |crc, byte| (0..8).fold(crc ^ (u16::from(*byte) << 8), shift))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn slots_match_the_specification() {
-        assert_eq!(crc16(b"123456789"), 0x31c3);
-        assert_eq!((slot_of(b"foo"), slot_of(b"a{foo}{b}")), (12182, 12182));
-        assert_eq!(hash_tag(b"a{}{b}"), None);
-    }
 }

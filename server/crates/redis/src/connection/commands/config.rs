@@ -1,4 +1,5 @@
-//! `CONFIG`. A change concerns only this node, and lasts until the node restarts.
+//! `CONFIG`. A change concerns only this node, and lasts until the node restarts. The exception is
+//! `notify-keyspace-events`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicI64;
@@ -14,6 +15,7 @@ use crate::commands::{Command, quote};
 use crate::connection::{Session, SessionHandler};
 use crate::error::{CommandError, Result};
 use crate::glob;
+use crate::notifications::EventFlags;
 use crate::number::parse_integer;
 use crate::reply::Reply;
 use crate::service::RedisService;
@@ -23,7 +25,7 @@ pub const COMMANDS: &[Command] = &[
     Command::session(
         "config|set",
         -4,
-        SessionHandler::new(set).for_operators(),
+        SessionHandler::asynchronous(|session, args| Box::pin(set(session, args))).for_operators(),
         "Change parameters of this node",
     ),
     Command::session(
@@ -48,6 +50,7 @@ enum Kind {
         set: fn(&RedisService, i64),
     },
     MaxClients,
+    Events,
 }
 
 const ALWAYS_DURABLE: &str = "every write is synced to the Raft log";
@@ -61,7 +64,7 @@ const PARAMETERS: &[(&[&str], Kind)] = &[
     (&["save"], Kind::Fixed("", ALWAYS_DURABLE)),
     (&["maxmemory"], Kind::Fixed("0", NO_EVICTION)),
     (&["maxmemory-policy"], Kind::Fixed("noeviction", NO_EVICTION)),
-    (&["notify-keyspace-events"], Kind::Fixed("", "keyspace notifications are not supported")),
+    (&["notify-keyspace-events"], Kind::Events),
     (&["cluster-enabled"], Kind::Fixed("no", "every node accepts every command")),
     (&["databases"], Kind::Fixed("16", FIXED_LIMIT)),
     (&["proto-max-bulk-len"], Kind::Fixed("16777216", FIXED_LIMIT)),
@@ -174,6 +177,7 @@ fn get(session: &mut Session, args: &mut Args<'_>) -> Result<Reply> {
             }
             Kind::Fixed(value, _) => value.to_owned(),
             Kind::Live { get, .. } => get(service).to_string(),
+            Kind::Events => service.executor.shared.notifications.flags().to_string(),
             Kind::MaxClients => service.settings.max_clients.to_string(),
         };
         (name, value)
@@ -181,8 +185,8 @@ fn get(session: &mut Session, args: &mut Args<'_>) -> Result<Reply> {
 }
 
 /// Changes all parameters or none.
-fn set(session: &mut Session, args: &mut Args<'_>) -> Result<Reply> {
-    let (mut changes, mut seen) = (Vec::new(), BTreeSet::new());
+async fn set(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
+    let (mut changes, mut seen, mut events) = (Vec::new(), BTreeSet::new(), None);
     for [name, value] in args.pairs()? {
         let is_named = |names: &[&str]| names.iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()));
         let (names, kind) = PARAMETERS.iter().find(|(names, _)| is_named(names)).ok_or_else(|| {
@@ -198,7 +202,13 @@ fn set(session: &mut Session, args: &mut Args<'_>) -> Result<Reply> {
                 "ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}"
             ))
         })?;
+        if let Kind::Events = kind {
+            events = EventFlags::parse(value);
+        }
         changes.extend(number.map(|number| (*names, *kind, number)));
+    }
+    if let Some(flags) = events {
+        session.service.executor.shared.notifications.change(session.store(), flags).await?;
     }
     for (names, kind, number) in changes {
         match kind {
@@ -206,7 +216,7 @@ fn set(session: &mut Session, args: &mut Args<'_>) -> Result<Reply> {
             _ => drop(session.service.parameters.ignored.lock().insert(names, number)),
         }
     }
-    Ok(Reply::OK)
+    Ok(session.encode(Reply::OK))
 }
 
 /// Returns the number to store, or `None` if nothing changes.
@@ -214,6 +224,8 @@ fn validate(kind: Kind, value: &Bytes) -> Result<Option<i64>, &'static str> {
     match (kind, parse_integer(value)) {
         (Kind::Fixed(current, _), _) if value.eq_ignore_ascii_case(current.as_bytes()) => Ok(None),
         (Kind::Fixed(_, reason), _) => Err(reason),
+        (Kind::Events, _) if EventFlags::parse(value).is_some() => Ok(None),
+        (Kind::Events, _) => Err("Invalid event class character. Use 'Ag$lshzxeKEtmdn'."),
         (Kind::MaxClients, _) => Err("this limit is a setting of the node"),
         (_, None) => Err("argument couldn't be parsed into an integer"),
         (Kind::Live { min, .. }, Some(number)) if number < min => Err("argument is too small"),

@@ -1,24 +1,21 @@
 //! `INFO`, and other commands that describe the server. Redis fields that do not apply to elastickv are omitted.
 
 use std::fmt::{Display, Write};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use elastickv_store::{CallKind, Role};
+use elastickv_store::Role;
 
 use super::{ACCEPT, REDIS_VERSION, plain_text};
 use crate::args::Args;
 use crate::commands::Command;
+use crate::connection::key_counts::{Counts, KeyCount};
 use crate::connection::{Session, SessionHandler};
 use crate::error::Result;
-use crate::executor::{Invocation, Request, RequestKind};
-use crate::number::parse_integer;
 use crate::pubsub::SubscriptionKind;
 use crate::reply::Reply;
 use crate::service::RedisService;
 use crate::statistics::CommandTotals;
-use crate::storage::DATABASES;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -57,7 +54,6 @@ const SECTIONS: &[(&str, bool, Section)] = &[
     ("Replication", true, replication),
     ("Commandstats", false, command_stats),
     ("Errorstats", true, error_stats),
-    ("Cluster", true, |_, report| report.field("cluster_enabled", 0)),
 ];
 
 #[derive(Default)]
@@ -87,10 +83,15 @@ async fn info(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
             section(&session.service, &mut report);
         }
     }
-    // Counting keys reads all of them, so even `INFO all` omits this section.
+    if wants_all || wants_default || is_named("cluster") {
+        report.title("Cluster");
+        report.field("cluster_enabled", u8::from(session.client.origin.is_cluster_port));
+    }
     if is_named("keyspace") {
-        report.title("Keyspace");
-        keyspace(session, &mut report).await?;
+        session.access.check(&[Role::Read], "info")?;
+        keyspace(session.service.key_counter.count(session.store()).await?, &mut report);
+    } else if (wants_all || wants_default) && session.access.has_role(Role::Read) {
+        keyspace(session.service.key_counter.recent(session.store()).await, &mut report);
     }
     Ok(session.encode(plain_text(report.0)))
 }
@@ -113,7 +114,7 @@ fn server(service: &RedisService, report: &mut Report) {
 fn clients(service: &RedisService, report: &mut Report) {
     report.field("connected_clients", service.settings.statistics.connected_clients.load(Relaxed));
     report.field("maxclients", service.settings.max_clients);
-    report.field("blocked_clients", service.executor.shared.blocked_clients());
+    report.field("blocked_clients", service.executor.shared.waits.blocked_clients());
 }
 
 fn memory(service: &RedisService, report: &mut Report) {
@@ -173,21 +174,17 @@ fn error_stats(service: &RedisService, report: &mut Report) {
     }
 }
 
-async fn keyspace(session: &mut Session, report: &mut Report) -> Result<()> {
-    session.access.check(&[Role::Read], "info")?;
-    for database in 0..u32::from(DATABASES) {
-        let commands = vec![Invocation { database, words: vec!["dbsize".into()] }];
-        let request = Request { commands, ..session.new_request(RequestKind::Pipeline) };
-        let response = session.service.call_leader(Arc::new(request), CallKind::LongRead).await?;
-        let keys = response
-            .replies
-            .first()
-            .and_then(|reply| parse_integer(reply.strip_prefix(b":")?.trim_ascii_end()));
-        if let Some(keys @ 1..) = keys {
-            report.field(format_args!("db{database}"), format_args!("keys={keys}"));
-        }
+fn keyspace(counts: Counts, report: &mut Report) {
+    report.title("Keyspace");
+    for (database, KeyCount { keys, expiring, time_left }) in
+        counts.into_iter().enumerate().filter(|(_, it)| it.keys > 0)
+    {
+        let average = time_left / expiring.max(1);
+        report.field(
+            format_args!("db{database}"),
+            format_args!("keys={keys},expires={expiring},avg_ttl={average}"),
+        );
     }
-    Ok(())
 }
 
 fn role(_: &mut Session, _: &mut Args<'_>) -> Result<Reply> {

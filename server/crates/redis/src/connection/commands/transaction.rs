@@ -1,7 +1,6 @@
 //! `MULTI`, `EXEC` and `WATCH`. The connection queues the commands, and sends them to the leader as one request.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -140,7 +139,7 @@ async fn add_watches(session: &mut Session, keys: &[Bytes]) -> Result<()> {
     let database = session.database.into();
     let watched = keys.iter().map(|key| WatchedKey { database, key: key.clone(), ..WatchedKey::default() });
     let request = Request { watched: watched.collect(), ..session.new_request(RequestKind::Watch) };
-    let response = session.service.call_leader(Arc::new(request), CallKind::LongRead).await?;
+    let response = session.service.call_leader(request, CallKind::LongRead).await?;
     // The key is copied, so that it does not keep the buffer of the response alive.
     let copy = |watched: WatchedKey| WatchedKey { key: Bytes::copy_from_slice(&watched.key), ..watched };
     response.watched.into_iter().for_each(|watched| session.watches.add(copy(watched)));
@@ -194,7 +193,7 @@ async fn execute_on_leader(
         return Ok(Response::default());
     }
     let (kind, began) = (call_kind(queued.data_commands().map(|(command, _)| *command)), Instant::now());
-    let response = session.service.call_leader(Arc::new(request), kind).await?;
+    let response = session.service.call_leader(request, kind).await?;
     (session.service.settings.record_latency)(began.elapsed());
     response.audited.iter().for_each(|command| session.access.audit(command));
     Ok(response)

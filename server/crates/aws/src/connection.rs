@@ -1,0 +1,257 @@
+//! The connection of a client: HTTP/1.1, its time limits, and the memory of its requests.
+
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use elastickv_store::{
+    AuthenticationError, Identity, MEMORY_UNIT_BYTES, MemoryAccount, MemoryCharge, RequestNumber, Store,
+};
+use elastickv_sys::clock::SharedClock;
+use elastickv_sys::random::SharedRandom;
+use elastickv_sys::safety_rules::SafetyRule;
+use http::{Request, Response, StatusCode, header};
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Body, Incoming};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::{Refusal, RefusalKind, Signature};
+
+/// A new connection is closed unless it sends a request with a valid signature within this time.
+const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// The limit for a request, and for the pause before the next one. The SDKs close idle connections earlier.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+const MAX_HEADER_BYTES: usize = 16 << 10;
+const MAX_BODY_BYTES: usize = 16 << 20;
+
+pub trait ClientStream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> ClientStream for T {}
+
+/// Answers the requests of one protocol.
+pub trait Handler: Sync {
+    fn respond(
+        &self,
+        connection: &Connection,
+        request: Request<Incoming>,
+    ) -> impl Future<Output = http::Result<Response<Full<Bytes>>>> + Send;
+}
+
+/// The connections of one protocol.
+#[derive(derive_more::Debug)]
+#[debug("Port")]
+pub struct Port {
+    store: Store,
+    clock: SharedClock,
+    random: SharedRandom,
+    /// Each connection has a receiver.
+    closing: watch::Sender<bool>,
+}
+
+#[derive(derive_more::Debug)]
+#[debug("Connection({address})")]
+pub struct Connection {
+    port: Arc<Port>,
+    pub address: SocketAddr,
+    session: [u8; 16],
+    /// The current request and the unsent responses.
+    memory: MemoryAccount,
+    state: Mutex<ConnectionState>,
+}
+
+struct ConnectionState {
+    requests: u64,
+    /// The last signature was valid, or the node does not check signatures.
+    is_trusted: bool,
+    deadline: Instant,
+}
+
+impl Port {
+    pub fn new(store: Store, clock: SharedClock, random: SharedRandom) -> Arc<Self> {
+        Arc::new(Self { store, clock, random, closing: watch::Sender::new(false) })
+    }
+
+    /// Closes each connection after its current request, and waits for that.
+    pub async fn close_connections(&self) {
+        self.closing.send_replace(true);
+        self.closing.closed().await;
+    }
+
+    /// Serves one client until its connection ends.
+    pub async fn serve(
+        self: Arc<Self>,
+        protocol: &impl Handler,
+        stream: Box<dyn ClientStream>,
+        address: SocketAddr,
+    ) {
+        let mut closing = self.closing.subscribe();
+        let state = ConnectionState {
+            requests: 0,
+            is_trusted: !self.store.requires_authentication(),
+            deadline: Instant::now() + AUTHENTICATION_TIMEOUT,
+        };
+        let session = self.random.bytes16();
+        let memory = self.store.memory().new_account();
+        let connection = &Connection { port: self, address, session, memory, state: Mutex::new(state) };
+        connection.extend_deadline();
+        let handler = service_fn(|request| async move {
+            connection.extend_deadline();
+            let response = protocol.respond(connection, request).await;
+            connection.extend_deadline();
+            response
+        });
+        // With `writev`, the library keeps the charged buffer of a response instead of a copy.
+        let served = http1::Builder::new()
+            .max_buf_size(MAX_HEADER_BYTES)
+            .writev(true)
+            .serve_connection(TokioIo::new(stream), handler);
+        let (mut served, mut expired) = (pin!(served), pin!(connection.expired()));
+        tokio::select! {
+            _ = &mut served => return,
+            () = &mut expired => return,
+            () = connection.memory.evicted() => return,
+            _ = closing.wait_for(|is_closing| *is_closing) => {}
+        }
+        served.as_mut().graceful_shutdown();
+        tokio::select! {
+            _ = served => {}
+            () = expired => {}
+        }
+    }
+}
+
+/// A complete body. It counts against the memory budget until it is dropped.
+#[derive(derive_more::Debug)]
+#[debug("RequestBody")]
+pub struct RequestBody {
+    pub bytes: Bytes,
+    _charge: MemoryCharge,
+}
+
+impl Connection {
+    /// `call` is the name of the operation, for the audit log.
+    ///
+    /// A web page must not be able to use a node on the machine of its visitor. So no protocol sends CORS headers. DNS
+    /// rebinding avoids CORS, so a node without authentication also refuses the header `Origin`, which browsers add to
+    /// a POST.
+    pub fn authenticate(
+        &self,
+        signature: &Signature<'_>,
+        body: &[u8],
+        call: &str,
+    ) -> Result<Identity, Refusal> {
+        let Port { store, clock, .. } = &*self.port;
+        if !store.requires_authentication() {
+            return match signature.request.headers.contains_key(header::ORIGIN) {
+                true => Err(Refusal::new(
+                    RefusalKind::AccessDenied,
+                    "A node without authentication refuses browsers",
+                )),
+                false => Ok(Identity::Anonymous),
+            };
+        }
+        let key = store.access_key(&signature.key_id);
+        let secret = key.as_ref().map(|key| key.secret.as_slice());
+        let verified = match signature.verify(secret, body, clock.unix_ms()) {
+            Err(_) if key.is_some() && SafetyRule::Signatures.is_disabled() => Ok(()),
+            verified => verified,
+        };
+        self.state.lock().is_trusted = verified.is_ok();
+        self.extend_deadline();
+        if verified.is_err() {
+            // The audit line does not name the key: a client that swaps its id and its secret would leak the secret.
+            let refusal =
+                AuthenticationError { why: "InvalidSignature", message: String::new(), actor: None };
+            drop(store.authorize_identified(Err(refusal), &[], call, self.address));
+        }
+        verified?;
+        key.map(|key| key.identity).ok_or_else(|| Refusal::new(RefusalKind::UnrecognizedClient, ""))
+    }
+
+    pub fn next_number(&self) -> RequestNumber {
+        let mut state = self.state.lock();
+        state.requests += 1;
+        RequestNumber { session: self.session, sequence: state.requests }
+    }
+
+    fn extend_deadline(&self) {
+        let mut state = self.state.lock();
+        if state.is_trusted {
+            state.deadline = Instant::now() + IDLE_TIMEOUT;
+        }
+    }
+
+    async fn expired(&self) {
+        let deadline = || self.state.lock().deadline;
+        while Instant::now() < deadline() {
+            tokio::time::sleep_until(deadline()).await;
+        }
+    }
+
+    /// The response counts against the memory budget until it is sent.
+    pub fn charge_response(&self, body: Bytes) -> Bytes {
+        if body.len() < MEMORY_UNIT_BYTES { body } else { self.memory.attach(body) }
+    }
+
+    pub async fn read_body(&self, mut body: Incoming) -> Result<RequestBody, StatusCode> {
+        // A signature covers the body, so the node must read the body before it knows the client.
+        let is_trusted = self.state.lock().is_trusted;
+        let account = if is_trusted { &self.memory } else { self.port.store.memory().unauthenticated() };
+        let result = collect(&mut body, account).await;
+        // If the node closed the connection while the client is sending, the client would not see the error.
+        while result.is_err() && matches!(body.frame().await, Some(Ok(_))) {}
+        result
+    }
+}
+
+async fn collect(
+    body: &mut (impl Body<Data = Bytes> + Unpin),
+    account: &MemoryAccount,
+) -> Result<RequestBody, StatusCode> {
+    let (mut bytes, charge) = (Vec::new(), account.new_charge());
+    while let Some(frame) = body.frame().await {
+        let data = frame.map_err(|_| StatusCode::BAD_REQUEST)?.into_data().unwrap_or_default();
+        if bytes.len() + data.len() > MAX_BODY_BYTES {
+            return Err(StatusCode::PAYLOAD_TOO_LARGE);
+        }
+        bytes.extend_from_slice(&data);
+        // Unauthenticated callers share one account. A small request must fit even if that account is full.
+        if bytes.len() >= MEMORY_UNIT_BYTES {
+            charge.resize(bytes.len()).map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
+        }
+    }
+    Ok(RequestBody { bytes: bytes.into(), _charge: charge })
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::StreamBody;
+    use hyper::body::Frame;
+
+    use super::*;
+
+    async fn receive(frames: usize, account: &MemoryAccount) -> Result<RequestBody, StatusCode> {
+        let frame = |_| Ok::<_, ()>(Frame::data(Bytes::from(vec![0; MEMORY_UNIT_BYTES / 2])));
+        collect(&mut StreamBody::new(futures_util::stream::iter((0..frames).map(frame))), account).await
+    }
+
+    #[tokio::test]
+    async fn large_bodies_of_unknown_clients_share_a_quota_and_small_ones_always_fit() {
+        let budget = elastickv_store::MemoryBudget::new(8 * 3 * MEMORY_UNIT_BYTES);
+        let account = budget.unauthenticated();
+        let first = receive(4, account).await.unwrap();
+        assert_eq!(receive(4, account).await.err(), Some(StatusCode::SERVICE_UNAVAILABLE));
+        let second = receive(3, account).await.unwrap();
+        assert!(receive(1, account).await.is_ok());
+        drop((first, second));
+        assert_eq!(budget.statistics().used, 0);
+    }
+}

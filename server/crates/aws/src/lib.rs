@@ -1,0 +1,32 @@
+//! What the protocols of AWS have in common: HTTP connections, their limits, and signatures.
+//!
+//! A protocol implements [`Handler`]. It parses the [`Signature`] of each request, and passes it to
+//! [`Connection::authenticate`].
+
+mod connection;
+mod signature;
+
+pub use connection::{ClientStream, Connection, Handler, Port, RequestBody};
+pub use signature::{Service, Signature, header};
+
+/// Why a request is not accepted. Each protocol has its own names and formats for these errors.
+#[derive(Debug)]
+pub struct Refusal {
+    pub kind: RefusalKind,
+    pub message: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RefusalKind {
+    MissingAuthenticationToken,
+    IncompleteSignature,
+    InvalidSignature,
+    UnrecognizedClient,
+    AccessDenied,
+}
+
+impl Refusal {
+    fn new(kind: RefusalKind, message: impl Into<String>) -> Self {
+        Self { kind, message: message.into() }
+    }
+}

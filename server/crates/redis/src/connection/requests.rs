@@ -1,0 +1,77 @@
+//! Sends the requests of a connection to the leaders of their groups.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use elastickv_store::{CallKind, StoreError};
+use tokio::time::Instant;
+
+use crate::error::CommandError;
+use crate::executor::{BlockedRead, Outcome, Request, Response, Unblock};
+use crate::service::RedisService;
+use crate::storage::partition;
+
+impl RedisService {
+    pub(super) async fn call_leader(
+        &self,
+        mut request: Request,
+        kind: CallKind,
+    ) -> Result<Response, StoreError> {
+        let (store, shared) = (&self.store, &self.executor.shared);
+        if let Some((command, _)) = request.only_command().filter(|(command, _)| command.kills_script()) {
+            let reply = Box::pin(shared.scripts.kill_everywhere(store, command.name)).await;
+            return Ok(request.single_reply(&reply.unwrap_or_else(CommandError::into_reply)));
+        }
+        // With one group, any home will do. If it is always the same, a connection has only one stored response.
+        request.home = if store.is_distributed() { request.first_partition() } else { partition(0, 0) };
+        if kind != CallKind::BlockingWrite {
+            return self.send(&Arc::new(request), kind).await;
+        }
+        (request.gateway, request.sent_ms) =
+            (Some(store.me()), store.groups().control().clock().wall_time().unix_ms());
+        let request = Arc::new(request);
+        if !request.may_write() {
+            return Box::pin(self.read_or_wait(request)).await;
+        }
+        let _registration = shared.waits.register(request.clone());
+        self.send(&request, kind).await
+    }
+
+    async fn send(&self, request: &Arc<Request>, kind: CallKind) -> Result<Response, StoreError> {
+        let response = self.store.call_home(&*self.executor, &request.home, request, kind).await?;
+        if response.outcome == Outcome::RepliesLost {
+            Err(StoreError::outcome_unknown())
+        } else {
+            Ok(response)
+        }
+    }
+
+    /// `XREAD` with the option `BLOCK` only reads. So it runs like any read, and runs again after each change.
+    async fn read_or_wait(&self, mut request: Arc<Request>) -> Result<Response, StoreError> {
+        let (waits, began) = (&self.executor.shared.waits, Instant::now());
+        let (mut registration, mut deadline) = (waits.register(request.clone()), None);
+        loop {
+            let unblocked = *registration.unblocked.borrow_and_update();
+            if let Some(error) = unblocked.and_then(Unblock::error) {
+                return Ok(request.single_reply(&error));
+            }
+            // After its deadline, the command runs one last time. So a timeout is a linearizable read too.
+            let is_last = unblocked.is_some() || deadline.is_some_and(|deadline| deadline <= Instant::now());
+            let mut response = self.send(&request, CallKind::LongRead).await?;
+            let Some(blocked) = response.blocked.take().filter(|_| !is_last) else { return Ok(response) };
+            let BlockedRead { rows, at, timeout, repeat_as } = *blocked;
+            deadline = timeout.and_then(|timeout| began.checked_add(timeout));
+            Arc::make_mut(&mut request).resume_at = Some(Bytes::new());
+            if let Some(words) = repeat_as
+                && let Some(command) = Arc::make_mut(&mut request).commands.first_mut()
+            {
+                command.words = words;
+            }
+            waits.mark_blocked(request.number);
+            tokio::select! {
+                () = self.store.wait_for_change(&rows, at, deadline) => {}
+                _ = registration.unblocked.changed() => {}
+            }
+        }
+    }
+}

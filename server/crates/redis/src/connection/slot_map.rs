@@ -1,0 +1,141 @@
+//! Which node leads the group of each slot, for the clients on the port for Redis Cluster (ADR 79).
+//!
+//! The map affects only speed, because any node can execute any command. So a node that is in doubt never redirects.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use elastickv_store::{Call, Procedure, Store, StoreError};
+use elastickv_sys::periodic;
+use elastickv_types::{GroupId, PeerAddress, Term};
+use parking_lot::RwLock;
+
+use super::directory::{Endpoint, Topology};
+use crate::slots::SLOTS;
+use crate::storage::partition;
+
+const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Default, Debug)]
+pub struct SlotMap {
+    pub nodes: Vec<Endpoint>,
+    /// All slots in order, with the indexes of their nodes.
+    pub spans: Vec<(RangeInclusive<u16>, usize)>,
+}
+
+#[derive(Debug)]
+pub struct SlotDirectory {
+    own_address: Option<PeerAddress>,
+    /// The newest map, and the one before it.
+    maps: RwLock<[Arc<SlotMap>; 2]>,
+}
+
+impl SlotMap {
+    pub fn with_one_shard(topology: &Topology) -> Self {
+        Self {
+            nodes: topology.endpoints().map(|(node, _)| node.clone()).collect(),
+            spans: vec![(0..=SLOTS - 1, 0)],
+        }
+    }
+
+    pub fn slots_of(&self, node: usize) -> impl Iterator<Item = RangeInclusive<u16>> {
+        self.spans.iter().filter(move |(_, owner)| *owner == node).map(|(slots, _)| slots.clone())
+    }
+
+    fn owner(&self, slot: u16) -> Option<&Endpoint> {
+        self.nodes.get(self.spans.get(self.spans.partition_point(|(slots, _)| *slots.end() < slot))?.1)
+    }
+}
+
+impl SlotDirectory {
+    pub fn start(store: &Store, own_address: Option<PeerAddress>) -> Arc<Self> {
+        let directory = Arc::new(Self { own_address, maps: RwLock::default() });
+        store.register(directory.clone());
+        if directory.own_address.is_some() {
+            store.supervisor().start("Redis slots", directory.clone().refresh_regularly(store.clone()));
+        }
+        directory
+    }
+
+    /// `None` if this node has no port for Redis Cluster.
+    pub fn current(&self) -> Option<Arc<SlotMap>> {
+        self.maps.read().first().filter(|map| !map.nodes.is_empty()).cloned()
+    }
+
+    /// The slots whose keys this node lists.
+    pub fn own_slots(&self) -> Option<Vec<RangeInclusive<u16>>> {
+        let map = self.current()?;
+        Some(map.slots_of(map.nodes.iter().position(|node| node.is_me)?).collect())
+    }
+
+    /// The error that sends a client to another node. The other node may learn of a change later, and could send the
+    /// client back. So a new owner counts only from the second map on.
+    pub fn redirection(&self, slot: u16) -> Option<String> {
+        let [newest, earlier] = &*self.maps.read();
+        let (Endpoint { id, host, port, is_me }, before) = (newest.owner(slot)?, earlier.owner(slot)?);
+        (!is_me && *id == before.id).then(|| format!("MOVED {slot} {host}:{port}"))
+    }
+
+    async fn refresh_regularly(self: Arc<Self>, store: Store) {
+        loop {
+            let map = Arc::new(self.survey(&store).await);
+            {
+                let [newest, earlier] = &mut *self.maps.write();
+                *earlier = std::mem::replace(newest, map);
+            }
+            periodic::sleep(REFRESH_INTERVAL).await;
+        }
+    }
+
+    async fn survey(&self, store: &Store) -> SlotMap {
+        let me = store.members().into_iter().find(|member| member.is_me).map(|member| member.name);
+        let mut reports = BTreeMap::from_iter(store.call_members::<Self>(&()).await);
+        reports.extend(me.clone().map(|name| (name, self.report(store))));
+        let (mut map, mut leaders) = (SlotMap::default(), BTreeMap::new());
+        for (name, (address, led)) in reports {
+            let Some(node) = Endpoint::new(&name, &address, Some(&name) == me.as_ref()) else { continue };
+            for (group, term) in led {
+                let claim = (term, map.nodes.len());
+                leaders.entry(group).and_modify(|newest| *newest = claim.max(*newest)).or_insert(claim);
+            }
+            map.nodes.push(node);
+        }
+        let (catalog, mut first) = (store.groups().catalog(), 0);
+        while first < SLOTS {
+            let range = catalog.range_of(&partition(0, first));
+            let mut last = first;
+            for step in (0..SLOTS.ilog2()).rev().map(|bit| 1 << bit) {
+                if last + step < SLOTS && range.span.keys().contains(&partition(0, last + step)) {
+                    last += step;
+                }
+            }
+            // Without a leader, all nodes choose the same node. It forwards the commands.
+            let node = leaders.get(&range.group).map_or(0, |(_, node)| *node);
+            match map.spans.last_mut().filter(|(_, previous)| *previous == node) {
+                Some((slots, _)) => *slots = *slots.start()..=last,
+                None => map.spans.push((first..=last, node)),
+            }
+            first = last + 1;
+        }
+        map
+    }
+
+    fn report(&self, store: &Store) -> (String, Vec<(GroupId, Term)>) {
+        let groups = store.groups().all();
+        let led = groups.iter().filter_map(|group| Some((group.id(), group.group().leading_term()?)));
+        (self.own_address.as_ref().map(ToString::to_string).unwrap_or_default(), led.collect())
+    }
+}
+
+/// Returns the address of a member's port, and the groups that the member leads.
+impl Procedure for SlotDirectory {
+    const NAME: &'static str = "redis.leaderships";
+    type Request = ();
+    type Response = (String, Vec<(GroupId, Term)>);
+
+    async fn execute(&self, Call { store, .. }: Call<'_>, (): &()) -> Result<Self::Response, StoreError> {
+        Ok(self.report(store))
+    }
+}

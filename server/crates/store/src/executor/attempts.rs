@@ -1,0 +1,88 @@
+//! What a request learns from its failed runs.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use elastickv_fsm::KeySet;
+use elastickv_txn::{ReadFailure, WriteError};
+use elastickv_types::{GroupId, Span};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::Home;
+use crate::snapshot::{MAX_PREFETCHED_KEYS, Obstacles};
+use crate::{Store, StoreError};
+
+/// Even a request whose runs are slow gets this many runs.
+const MIN_RUNS: u32 = 3;
+/// The pause while a range is moving, or while the catalog of this node is outdated.
+const MOVE_PAUSE: Duration = Duration::from_millis(10);
+
+#[derive(Default, derive_more::Debug)]
+#[debug("Attempts(with {others:?}, {setbacks} setbacks)")]
+pub(super) struct Attempts {
+    /// The groups that the next run may ask.
+    pub others: BTreeSet<GroupId>,
+    /// The keys that the next run will read from these groups.
+    pub keys: Vec<Bytes>,
+    /// The next run needs a turn in its groups.
+    pub is_contended: bool,
+    /// The next run must not share its batch.
+    pub is_alone: bool,
+    pub setbacks: u32,
+    /// The time limit begins with the first setback.
+    deadline: Option<Instant>,
+}
+
+impl Attempts {
+    pub fn new(store: &Store, home: Home<'_>, extra_keys: Option<&Span>) -> Self {
+        let segments = extra_keys.into_iter().flat_map(|span| store.groups().catalog().segments(span.keys()));
+        let others =
+            segments.map(|segment| segment.group).filter(|group| *group != home.group.id()).collect();
+        Self { others, ..Self::default() }
+    }
+
+    /// Returns whether the request may run again.
+    pub fn count_setback(&mut self, store: &Store) -> bool {
+        self.setbacks += 1;
+        Instant::now() < self.deadline(store) || self.setbacks < MIN_RUNS
+    }
+
+    fn deadline(&mut self, store: &Store) -> Instant {
+        *self.deadline.get_or_insert_with(|| Instant::now() + store.request_timeout())
+    }
+
+    /// Prepares the next run. No obstacles mean that a group has refused the keys of the last run.
+    pub async fn overcome(
+        &mut self,
+        store: &Store,
+        home: Home<'_>,
+        Obstacles { groups, prepared, needs_name_secret, keys }: Obstacles,
+    ) -> Result<(), StoreError> {
+        if !home.group.group().with_state(|state| state.ownership.serves(KeySet::Key(home.partition))) {
+            return Err(WriteError::NotOwner.into());
+        }
+        if needs_name_secret {
+            return store.load_name_secret().await;
+        }
+        let known = self.others.len();
+        self.others.extend(groups.into_iter().filter(|group| *group != home.group.id()));
+        self.keys.extend(keys.into_iter().take(MAX_PREFETCHED_KEYS - self.keys.len()));
+        if self.others.len() > known {
+            return Ok(());
+        }
+        if !self.count_setback(store) {
+            return Err(StoreError::DataGroupUnavailable);
+        }
+        if prepared.is_empty() {
+            // The next run finds its groups again. One of the old groups may be gone.
+            (self.others, self.keys) = Default::default();
+            sleep(MOVE_PAUSE).await;
+            return Ok(());
+        }
+        self.is_contended |= self.setbacks > 1;
+        let settled =
+            timeout_at(self.deadline(store), home.group.wait_until_settled(&Vec::from_iter(prepared))).await;
+        Ok(settled.map_err(|_| StoreError::DataGroupUnavailable)?.map_err(ReadFailure::from)?)
+    }
+}

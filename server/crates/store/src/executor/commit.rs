@@ -1,0 +1,110 @@
+//! Begins and ends the transactions of the executor.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use elastickv_fsm::ReadSet;
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_txn::{Consistency, WriteError};
+use elastickv_types::GroupId;
+use futures_util::future::try_join_all;
+use tokio::time::timeout;
+
+use super::turns::Turns;
+use crate::across_groups::{Plan, split_write};
+use crate::transaction::{FinishedTransaction, PendingTransaction};
+use crate::{Call, ErrorKind, Freshness, Group, Procedure, Store, StoreError};
+
+/// Fails with a conflict if a key of a read set has changed, or if a value has expired. It writes no log entry.
+struct Validate;
+
+impl Procedure for Validate {
+    const NAME: &'static str = "executor.validate";
+    /// The number is the first expiry time of the values that were read.
+    type Request = (ReadSet, Option<u64>);
+    type Response = ();
+
+    async fn execute(
+        &self,
+        Call { group, .. }: Call<'_>,
+        (reads, expiry): &Self::Request,
+    ) -> Result<(), StoreError> {
+        group.check_unchanged(reads).await?;
+        let commit_ts = group.clock().now();
+        match expiry.is_some_and(|at| at <= commit_ts.unix_ms()) {
+            true => Err(WriteError::Conflict { key: Bytes::new(), commit_ts }.into()),
+            false => Ok(()),
+        }
+    }
+}
+
+pub(super) fn register(store: &Store) {
+    store.register(Arc::new(Validate));
+}
+
+/// Whether a commit has failed because of other requests, so that a new run may succeed.
+pub(super) fn is_contention(error: &StoreError) -> bool {
+    error.kind() == ErrorKind::Conflict
+        || matches!(error, StoreError::Write(WriteError::Prepared(_) | WriteError::ReadInFuture { .. }))
+}
+
+impl Store {
+    pub(super) async fn begin_transaction(
+        &self,
+        group: &Arc<Group>,
+        others: &BTreeSet<GroupId>,
+        freshness: Freshness,
+        turns: Option<&mut Turns>,
+    ) -> Result<PendingTransaction, StoreError> {
+        if freshness != Freshness::Stale {
+            // Before this, the clock may not be synchronized.
+            group.wait_for_leadership().await?;
+        }
+        let entered = match others.is_empty() && turns.is_none() {
+            true => None,
+            false => Some(Box::pin(self.enter(group.id(), others, turns)).await?),
+        };
+        let wall_times = [group.clock().wall_time(), group.clock().latest_wall_time()];
+        let point = match (entered.filter(|_| !others.is_empty()), freshness) {
+            (Some(at), _) => Box::pin(group.read_point_at(at.max(group.clock().now()))).await?,
+            (None, Freshness::Stale) => group.read_point(Consistency::Stale).await?,
+            (None, Freshness::Acknowledged) => group.read_point(Consistency::Linearizable).await?,
+            (None, Freshness::Settled) => group.settled_read_point().await?,
+        };
+        Ok(PendingTransaction::new(self.clone(), group.clone(), others.clone(), point, wall_times))
+    }
+
+    /// Commits the writes of a transaction, and waits until a majority has stored them.
+    ///
+    /// Each commit needs an entry in the log of the home group. So a later leader of that group sees the writes or
+    /// their locks, or they never commit.
+    pub(super) async fn commit_transaction(&self, finished: FinishedTransaction) -> Result<(), StoreError> {
+        let FinishedTransaction { group, catalog, write, first_expiry } = finished;
+        let limit = self.request_timeout();
+        let committed = match catalog {
+            None if write.mutations.is_empty() => return Ok(()),
+            // Each value was still current when its group answered. So all were current after the last read.
+            Some(catalog) if write.mutations.is_empty() => {
+                let (parts, expiry) =
+                    (split_write(&catalog, &write)?.into_iter(), first_expiry.map(|it| it.at));
+                let parts = parts.filter(|_| !SafetyRule::ValidatedReads.is_disabled());
+                let parts: Vec<_> = parts
+                    .filter_map(|(id, part)| {
+                        Some((id, (part.reads.filter(|reads| reads.encoded_len() > 0)?, expiry)))
+                    })
+                    .collect();
+                let validations =
+                    parts.iter().map(|(id, reads)| self.call_other_group(&Validate, *id, reads));
+                return try_join_all(validations).await.map(drop);
+            }
+            Some(catalog) if !Self::serves_alone(&group, &write) => {
+                let plan = Plan::for_home(group.id(), &catalog, &write, first_expiry)?;
+                // The participants get the full timeout. If they miss it, the transaction is certainly aborted.
+                timeout(2 * limit, Box::pin(self.commit_across_groups(group, plan))).await
+            }
+            _ => timeout(limit, group.write_alone(write, first_expiry)).await,
+        };
+        committed.unwrap_or(Err(StoreError::outcome_unknown())).map(drop)
+    }
+}

@@ -1,0 +1,122 @@
+//! Executes each forwarded request at most once.
+//!
+//! If the leader fails, the node of the client does not know whether its request was committed. So the leader stores
+//! the response in the same transaction as the effects. The node sends the request to the next leader, which returns
+//! the stored response if there is one. The client notices only a delay.
+//!
+//! The first attempt may still be on its way when the request is repeated. So the response to a repeated request is
+//! stored even if the request wrote nothing. The first attempt then conflicts with it, or finds it.
+//!
+//! A connection has one row in each partition that it has used as a home. The row contains the sequence number of the
+//! last request that has written there, and its response.
+
+use std::cmp::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use elastickv_fsm::serialized;
+use elastickv_sys::misbehavior;
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_types::key_spaces::RESPONSE_TAG;
+use elastickv_types::{Span, millis};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::{Batch, Executor, Home, Job, Progress};
+use crate::{CallOrigin, REPEAT_WINDOW, Row, StoreError, Transaction};
+
+/// Larger responses are not stored. If such a response is lost, the outcome is unknown to the client.
+const MAX_STORED_BYTES: usize = 4 << 20;
+
+/// Identifies a request across its attempts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct RequestNumber {
+    /// A random id of the connection.
+    pub session: [u8; 16],
+    /// Increases with each request of the connection. A connection has at most one request in flight.
+    pub sequence: u64,
+}
+
+struct AtMostOnce<J> {
+    job: J,
+    /// `None` if the request comes from this node, and so is never repeated.
+    response_key: Option<Bytes>,
+    sequence: u64,
+    is_repeated: bool,
+    /// The last run has found the response of an earlier attempt.
+    was_answered: bool,
+}
+
+impl Executor {
+    /// Like [`Self::write`], for a call of the kind [`RepeatableWrite`](crate::CallKind::RepeatableWrite). All
+    /// attempts must have the same home. Also returns `None` if the response to an earlier attempt is lost.
+    pub async fn write_once<J: Job<Output: Serialize + DeserializeOwned>>(
+        &self,
+        home: Home<'_>,
+        origin: CallOrigin,
+        RequestNumber { session, sequence }: RequestNumber,
+        job: J,
+    ) -> Result<Option<J::Output>, StoreError> {
+        let response_key = || [home.partition, &[RESPONSE_TAG], &session].concat().into();
+        let response_key = (origin != CallOrigin::Local).then(response_key);
+        let is_repeated = origin == CallOrigin::Repeated && !SafetyRule::RepeatFence.is_disabled();
+        let job = AtMostOnce { job, response_key, sequence, is_repeated, was_answered: false };
+        Ok(self.write(home, job).await?.flatten())
+    }
+}
+
+impl<J: Job<Output: Serialize + DeserializeOwned>> Job for AtMostOnce<J> {
+    type Output = Option<J::Output>;
+
+    fn run(&mut self, rows: &Transaction, batch: &Batch<'_>) -> Result<Progress<Self::Output>, StoreError> {
+        if misbehavior!(WriterPanic, if true) {
+            panic!("a test has requested this panic");
+        }
+        let Some(key) = &self.response_key else { return Ok(self.job.run(rows, batch)?.map(Some)) };
+        let row = rows.get(key)?.filter(|_| !SafetyRule::StoredResponses.is_disabled());
+        self.was_answered = true;
+        if let Some((stored, response)) = row.as_ref().and_then(|row| row.value.split_first_chunk()) {
+            match u64::from_be_bytes(*stored).cmp(&self.sequence) {
+                Ordering::Less => {}
+                Ordering::Equal => return Ok(Progress::Done(serialized::decode(response))),
+                Ordering::Greater => return Ok(Progress::Done(None)),
+            }
+        }
+        self.was_answered = false;
+        let mut progress = self.job.run(rows, batch)?;
+        if let (Progress::Waiting(wait), true) = (&mut progress, self.is_repeated) {
+            // An earlier attempt may still wait too, and may get the answer.
+            wait.keys.push(key.clone());
+        }
+        if let Progress::Done(response) = &progress
+            && (self.is_repeated || rows.has_written_since_savepoint())
+        {
+            let response = Some(serialized::encode(response)).filter(|bytes| bytes.len() <= MAX_STORED_BYTES);
+            let value =
+                [self.sequence.to_be_bytes().as_slice(), &response.unwrap_or_default()].concat().into();
+            rows.put(
+                key.clone(),
+                Row { value, expire_at: Some(rows.now_ms() + 10 * millis(REPEAT_WINDOW)) },
+            )?;
+        }
+        Ok(progress.map(Some))
+    }
+
+    fn time_limit(&self) -> Duration {
+        self.job.time_limit()
+    }
+
+    fn is_ready(&self, rows: &Transaction, key: &Bytes) -> bool {
+        self.response_key.as_ref() == Some(key) || self.job.is_ready(rows, key)
+    }
+
+    fn committed(&mut self) {
+        if !self.was_answered {
+            self.job.committed();
+        }
+    }
+
+    fn extra_keys(&self) -> Option<Span> {
+        self.job.extra_keys()
+    }
+}

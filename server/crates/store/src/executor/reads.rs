@@ -1,0 +1,198 @@
+//! Runs the reads of clients in parallel, each on its own snapshot, with limits for their time and memory (ADR 66).
+//!
+//! The cost of a read is unknown in advance. So every read starts with a short time slice, on the threads that also do
+//! the lookups of all other clients. If the read needs more time, it is interrupted and starts again with a longer
+//! slice, on another thread. Only a few reads of each length run at a time. A read that waits for its place holds no
+//! thread and no data.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use elastickv_consensus::GroupError;
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_sys::task;
+use elastickv_txn::ReadFailure;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::attempts::Attempts;
+use super::commit::is_contention;
+use super::turns::Turns;
+use super::{Executor, Home};
+use crate::snapshot::Obstacles;
+use crate::transaction::{FinishedTransaction, PendingTransaction};
+use crate::{Freshness, Group, StoreError, Transaction};
+
+const FIRST_SLICE: Duration = Duration::from_millis(10);
+/// A read of several groups spends most of its time waiting for other nodes, on a thread of its own.
+const FIRST_REMOTE_SLICE: Duration = Duration::from_millis(100);
+const SECOND_SLICE: Duration = Duration::from_millis(400);
+
+/// How a read shares the threads with other reads.
+#[derive(Clone, Debug)]
+pub enum ReadPace {
+    /// The read runs in growing slices. After this time, all methods of the transaction fail.
+    Sliced(Duration),
+    /// The read waits for a permit, and keeps it until its thread has ended. The caller gets
+    /// [`StoreError::ReadTimedOut`] after the time limit, even if the thread is still busy.
+    Queued { permits: Arc<Semaphore>, time_limit: Duration },
+    /// For small steps of background work.
+    Unlimited,
+}
+
+/// The places for the reads in their second slice, and for the reads in their last one.
+#[derive(Debug)]
+pub(crate) struct ReadQueues([Arc<Semaphore>; 2]);
+
+impl Default for ReadQueues {
+    fn default() -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        Self([(); 2].map(|()| Arc::new(Semaphore::new(cores.max(2)))))
+    }
+}
+
+/// One execution of a read.
+enum Run<T> {
+    Obstructed(Obstacles),
+    Ended {
+        output: T,
+        is_late: bool,
+        needs_settled_snapshot: bool,
+        /// Set if other groups must validate the reads.
+        unvalidated: Option<FinishedTransaction>,
+    },
+}
+
+impl Executor {
+    /// Runs a transaction that is never committed. `read` may run several times. If this future is dropped, a sliced
+    /// read ends soon.
+    pub async fn read<T: Send + 'static>(
+        &self,
+        home: Home<'_>,
+        mut freshness: Freshness,
+        pace: ReadPace,
+        read: impl Fn(&Transaction) -> T + Clone + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let store = &self.0.store;
+        let (mut attempts, mut turns, mut late_runs) = (Attempts::default(), None, 0_usize);
+        loop {
+            let (is_validated, read) = (freshness != Freshness::Stale, read.clone());
+            let keys = attempts.keys.clone();
+            let execute = move |pending: PendingTransaction| run(pending, &keys, is_validated, read);
+            let begin = store.begin_transaction(home.group, &attempts.others, freshness, turns.as_mut());
+            let error = match self.run_at_pace(home.group, &pace, late_runs, begin, execute).await {
+                Ok(Run::Obstructed(obstacles)) => {
+                    Box::pin(attempts.overcome(store, home, obstacles)).await?;
+                    if attempts.is_contended {
+                        // Some transaction is always prepared. So the next run waits for those before its timestamp.
+                        attempts.others.insert(home.group.id());
+                    }
+                    continue;
+                }
+                Ok(Run::Ended { is_late: true, .. }) if late_runs < store.read_queues.0.len() => {
+                    late_runs += 1;
+                    continue;
+                }
+                Ok(Run::Ended { needs_settled_snapshot: true, .. })
+                    if freshness == Freshness::Acknowledged =>
+                {
+                    freshness = Freshness::Settled;
+                    continue;
+                }
+                Ok(Run::Ended { output, unvalidated: None, .. }) => return Ok(output),
+                Ok(Run::Ended { output, unvalidated: Some(finished), .. }) => {
+                    match Box::pin(store.commit_transaction(finished)).await {
+                        Ok(()) => return Ok(output),
+                        Err(error) => error,
+                    }
+                }
+                Err(error) => error,
+            };
+            if error.is_moved() {
+                Box::pin(attempts.overcome(store, home, Obstacles::default())).await?;
+            } else if is_contention(&error) && attempts.count_setback(store) {
+                turns = turns.or_else(|| Turns::new(store));
+            } else {
+                return Err(error);
+            }
+        }
+    }
+
+    async fn run_at_pace<T: Send + 'static>(
+        &self,
+        group: &Group,
+        pace: &ReadPace,
+        late_runs: usize,
+        begin: impl Future<Output = Result<PendingTransaction, StoreError>>,
+        execute: impl FnOnce(PendingTransaction) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let store = &self.0.store;
+        let acquire =
+            async |permits: &Arc<Semaphore>, limit| timeout(limit, permits.clone().acquire_owned()).await;
+        let output = match *pace {
+            ReadPace::Unlimited => {
+                let pending = begin.await?;
+                task::blocking_for_client(move || execute(pending)).await.ok()
+            }
+            ReadPace::Queued { ref permits, time_limit } => {
+                let pending = begin.await?;
+                let permit = acquire(permits, time_limit.saturating_add(store.request_timeout())).await;
+                let permit = permit.map_err(|_| StoreError::TooManyCalls)?;
+                let running = task::blocking(move || (execute(pending), permit).0);
+                timeout(time_limit, running).await.map_err(|_| StoreError::ReadTimedOut(time_limit))?.ok()
+            }
+            ReadPace::Sliced(time_limit) => {
+                let permit = match late_runs.checked_sub(1).and_then(|index| store.read_queues.0.get(index)) {
+                    Some(queue) => {
+                        let permit = acquire(queue, store.request_timeout()).await;
+                        permit.map_err(|_| StoreError::TooManyLongReads)?.ok()
+                    }
+                    None => None,
+                };
+                let mut pending = begin.await?;
+                let slice = match late_runs {
+                    _ if SafetyRule::MemoryBudget.is_disabled() => Duration::MAX,
+                    0 if pending.is_local() => FIRST_SLICE.min(time_limit),
+                    0 => FIRST_REMOTE_SLICE.min(time_limit),
+                    1 => SECOND_SLICE.min(time_limit),
+                    _ => time_limit,
+                };
+                let is_first = late_runs == 0 && !SafetyRule::MemoryBudget.is_disabled();
+                let _cancel = pending.meter.limit(group.read_pool().large_keys().clone(), is_first);
+                // A thread of the pool must not wait for another lookup, which may need a thread of the pool too.
+                let uses_pool = permit.is_none() && pending.is_local();
+                let execute = move || {
+                    pending.meter.begin_slice(slice);
+                    (execute(pending), permit).0
+                };
+                match uses_pool {
+                    true => group.read_pool().run(execute).await,
+                    false => task::blocking_for_client(execute).await.ok(),
+                }
+            }
+        };
+        output.ok_or_else(|| ReadFailure::from(GroupError::Stopped("a read panicked".to_owned())))?
+    }
+}
+
+fn run<T>(
+    pending: PendingTransaction,
+    keys: &[Bytes],
+    is_validated: bool,
+    read: impl FnOnce(&Transaction) -> T,
+) -> Result<Run<T>, StoreError> {
+    let is_validated = is_validated && !pending.is_local();
+    let rows = pending.open(is_validated)?;
+    rows.prefetch(keys)?;
+    let output = read(&rows);
+    rows.check_reads()?;
+    rows.discard_writes();
+    if let Some(obstacles) = rows.take_obstacles() {
+        return Ok(Run::Obstructed(obstacles));
+    }
+    let (is_late, needs_settled_snapshot) = (rows.meter().is_late(), rows.needs_settled_snapshot());
+    let unvalidated = is_validated.then(|| rows.finish()).transpose()?;
+    Ok(Run::Ended { output, is_late, needs_settled_snapshot, unvalidated })
+}

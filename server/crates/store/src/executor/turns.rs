@@ -1,0 +1,157 @@
+//! Lets a request finish although other requests change its keys all the time.
+//!
+//! After a conflict, the request takes a *turn* in each of its groups. No other batch with one of these groups begins
+//! during the turn. A turn exists only in the memory of the leader and ends by itself, so it affects only speed.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_sys::{random, task};
+use elastickv_txn::ReadFailure;
+use elastickv_types::{GroupId, Timestamp};
+use futures_util::future::try_join_all;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
+use tokio::time::{sleep, timeout};
+
+use crate::{Call, Procedure, Store, StoreError};
+
+/// The longest turn, and the longest wait for the turns of others.
+const TURN_TIME: Duration = Duration::from_secs(1);
+/// How long a turn waits for the transactions that were prepared before it.
+const SETTLE_TIME: Duration = Duration::from_millis(100);
+
+type TurnId = u64;
+
+/// The turns of one group, in the order of their arrival.
+#[derive(Default, Debug)]
+pub(crate) struct Gate {
+    lock: Arc<RwLock<()>>,
+    turn: Mutex<Option<(TurnId, OwnedRwLockWriteGuard<()>)>>,
+}
+
+impl Gate {
+    /// Waits for the earlier turns. Later turns wait until the result is dropped.
+    pub(super) async fn pass(&self) -> Option<OwnedRwLockReadGuard<()>> {
+        match self.lock.clone().try_read_owned() {
+            Ok(guard) => Some(guard),
+            Err(_) => timeout(TURN_TIME, self.lock.clone().read_owned()).await.ok(),
+        }
+    }
+
+    async fn begin_turn(self: &Arc<Self>, id: TurnId) {
+        if self.turn.lock().as_ref().is_some_and(|(current, _)| *current == id) {
+            return;
+        }
+        if let Ok(guard) = timeout(TURN_TIME, self.lock.clone().write_owned()).await {
+            *self.turn.lock() = Some((id, guard));
+            let gate = self.clone();
+            task::spawn(async move {
+                sleep(TURN_TIME).await;
+                gate.end_turn(id);
+            });
+        }
+    }
+
+    fn end_turn(&self, id: TurnId) {
+        self.turn.lock().take_if(|(current, _)| *current == id);
+    }
+}
+
+/// Passes the gate of a group or takes a turn there. Returns the time of its leader.
+struct Enter;
+
+impl Procedure for Enter {
+    const NAME: &'static str = "executor.enter";
+    type Request = Option<TurnId>;
+    type Response = Timestamp;
+
+    async fn execute(
+        &self,
+        Call { group, .. }: Call<'_>,
+        turn: &Self::Request,
+    ) -> Result<Timestamp, StoreError> {
+        if let Some(id) = turn {
+            group.gate.begin_turn(*id).await;
+            let prepared =
+                group.group().with_state(|state| Vec::from_iter(state.transactions.prepared.keys().copied()));
+            drop(timeout(SETTLE_TIME, group.wait_until_settled(&prepared)).await);
+        } else {
+            group.gate.pass().await;
+        }
+        Ok(group.leader_time().await.map_err(ReadFailure::from)?)
+    }
+}
+
+struct EndTurn;
+
+impl Procedure for EndTurn {
+    const NAME: &'static str = "executor.end-turn";
+    type Request = TurnId;
+    type Response = ();
+
+    async fn execute(&self, Call { group, .. }: Call<'_>, id: &TurnId) -> Result<(), StoreError> {
+        group.gate.end_turn(*id);
+        Ok(())
+    }
+}
+
+pub(super) fn register(store: &Store) {
+    store.register(Arc::new(Enter));
+    store.register(Arc::new(EndTurn));
+}
+
+/// The turns of one batch. They last through its retries, and end when this value is dropped.
+#[derive(Debug)]
+pub(super) struct Turns {
+    store: Store,
+    id: TurnId,
+    groups: BTreeSet<GroupId>,
+}
+
+impl Turns {
+    pub fn new(store: &Store) -> Option<Self> {
+        let turns = || Self { store: store.clone(), id: random::fast_u64(), groups: BTreeSet::new() };
+        (!SafetyRule::Turns.is_disabled()).then(turns)
+    }
+}
+
+impl Drop for Turns {
+    fn drop(&mut self) {
+        for &group in &self.groups {
+            let (store, id) = (self.store.clone(), self.id);
+            task::spawn(async move { store.call_group(&EndTurn, group, &id, TURN_TIME).await });
+        }
+    }
+}
+
+impl Store {
+    /// Waits until a batch may begin in its groups. Returns a timestamp at or above all their commits.
+    pub(super) async fn enter(
+        &self,
+        home: GroupId,
+        others: &BTreeSet<GroupId>,
+        turns: Option<&mut Turns>,
+    ) -> Result<Timestamp, StoreError> {
+        let groups: BTreeSet<_> = others.iter().copied().chain([home]).collect();
+        let enter = |id: GroupId, turn| async move {
+            match self.groups().by_id(id).filter(|_| id == home) {
+                Some(group) => Enter.execute(self.local_call(&group), &turn).await,
+                None => self.call_other_group(&Enter, id, &turn).await,
+            }
+        };
+        let mut times = Vec::new();
+        if let Some(turns) = turns {
+            // All batches take their turns in the same order, so they cannot deadlock.
+            for id in groups {
+                turns.groups.insert(id);
+                times.push(enter(id, Some(turns.id)).await?);
+            }
+        } else {
+            times = try_join_all(groups.into_iter().map(|id| enter(id, None))).await?;
+        }
+        Ok(times.into_iter().max().unwrap_or_default())
+    }
+}

@@ -1,0 +1,204 @@
+//! How the capacity of an encrypted cluster grows from three nodes to nine.
+//!
+//! All nodes share one machine, so the total throughput cannot grow. The measure is the number of requests per CPU
+//! second of the busiest node. With a machine for each node, that node would limit the cluster.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use elastickv_proto::v1;
+use elastickv_tests::cluster::{Cluster, ClusterConfig, Node};
+use elastickv_tests::dynamodb::{DynamoClient, simple_table};
+use elastickv_tests::redis::Connection;
+use elastickv_tests::{test_slots, workspace};
+use futures_util::future::try_join_all;
+use serde::Serialize;
+use serde_json::json;
+
+use crate::load::{Caller, run_clients};
+use crate::medium::Medium;
+use crate::report;
+use crate::resource_usage::cpu_seconds;
+
+const KEYS: u64 = 10_000;
+const VALUE_BYTES: usize = 100;
+const CLIENTS: usize = 144;
+/// The balancer splits the data into at least this many ranges.
+const RANGES: u64 = 48;
+const BALANCE_TIMEOUT: Duration = Duration::from_secs(300);
+/// The workloads of each cluster. The first one writes the keys.
+const CLUSTERS: [&[Workload]; 3] = [
+    &[Workload::Set, Workload::Get, Workload::HotKey, Workload::MsetOfFour],
+    &[Workload::PutItem],
+    &[Workload::PutItemWithGlobalIndex],
+];
+
+#[derive(clap::Args, Clone, Debug)]
+pub struct ScaleOutOptions {
+    /// Also measure this server binary
+    #[arg(long, value_name = "FILE")]
+    baseline: Option<PathBuf>,
+    /// Seconds for each measurement
+    #[arg(long, default_value_t = 5)]
+    seconds: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+enum Workload {
+    Set,
+    Get,
+    HotKey,
+    MsetOfFour,
+    PutItem,
+    PutItemWithGlobalIndex,
+}
+
+#[derive(Debug, Serialize)]
+struct Row {
+    build: &'static str,
+    workload: Workload,
+    /// Requests per CPU second of the busiest node.
+    three_nodes: f64,
+    nine_nodes: f64,
+}
+
+pub async fn run(options: ScaleOutOptions, file: &Path) -> Result<()> {
+    let _slot = test_slots::acquire_all().await?;
+    let builds = [("this build", Some(workspace::plain_server()?)), ("baseline", options.baseline)];
+    let (mut rows, time) = (Vec::new(), Duration::from_secs(options.seconds));
+    for workloads in CLUSTERS {
+        for (build, server) in builds.iter().filter_map(|(build, server)| Some((*build, server.as_ref()?))) {
+            eprintln!("measuring {workloads:?} with {build}");
+            let results = measure(server, 3, workloads, time)
+                .await?
+                .into_iter()
+                .zip(measure(server, 9, workloads, time).await?);
+            let row =
+                |(&workload, (three_nodes, nine_nodes))| Row { build, workload, three_nodes, nine_nodes };
+            rows.extend(workloads.iter().zip(results).map(row));
+        }
+    }
+    report::print_table(rows.iter().map(|Row { build, workload, three_nodes, nine_nodes }| {
+        vec![
+            ("BUILD", (*build).to_owned()),
+            ("WORKLOAD", format!("{workload:?}")),
+            ("3 NODES", format!("{three_nodes:.0}")),
+            ("9 NODES", format!("{nine_nodes:.0}")),
+            ("RATIO", format!("{:.2}", nine_nodes / three_nodes)),
+        ]
+    }));
+    report::save(file, json!({ "requests_per_cpu_second": rows }))
+}
+
+async fn measure(server: &Path, nodes: usize, workloads: &[Workload], time: Duration) -> Result<Vec<f64>> {
+    let config = ClusterConfig::with_server_defaults("bench", server.to_owned()).below(Medium::Tmpfs.dir()?);
+    let config = config.setting("election-timeout", "3s").setting("request-timeout", "30s");
+    let cluster = config.encrypted().with_redis().with_dynamodb().start_with_learners(nodes).await?;
+    cluster.encrypt().await?;
+    if let Some(writing) = workloads.first() {
+        fill(&cluster, *writing).await?;
+    }
+    if nodes > 3 {
+        distribute(&cluster).await?;
+    }
+    let mut results = Vec::new();
+    for &workload in workloads {
+        let clients =
+            cluster.nodes().iter().cycle().take(CLIENTS).map(|node| Client::connect(node, workload));
+        let processes = || cluster.nodes().iter().filter_map(|node| node.process.id());
+        let cpu = async || processes().map(|id| cpu_seconds(&[id])).collect::<Result<Vec<_>>>();
+        let (load, before, after) = run_clients(try_join_all(clients).await?, time / 4, time, cpu).await?;
+        if let Some(error) = &load.first_error {
+            eprintln!(
+                "{workload:?} on {nodes} nodes: {} requests have failed, first with: {error}",
+                load.errors
+            );
+        }
+        let busiest = after.iter().zip(before).map(|(after, before)| after - before).fold(0.0, f64::max);
+        results.push(load.operations as f64 / busiest);
+    }
+    cluster.finish().await?;
+    Ok(results)
+}
+
+async fn fill(cluster: &Cluster, workload: Workload) -> Result<()> {
+    let (leader, mut table) = (crate::elastickv::leader(cluster).await?, simple_table("bench"));
+    if workload == Workload::PutItemWithGlobalIndex {
+        table = json!({
+            "TableName": "bench",
+            "BillingMode": "PAY_PER_REQUEST",
+            "KeySchema": [{"AttributeName": "pk", "KeyType": "HASH"}],
+            "AttributeDefinitions": (["pk", "text"].map(|name| json!({"AttributeName": name, "AttributeType": "S"}))),
+            "GlobalSecondaryIndexes": [{
+                "IndexName": "by-text",
+                "KeySchema": [{"AttributeName": "text", "KeyType": "HASH"}],
+                "Projection": {"ProjectionType": "KEYS_ONLY"},
+            }],
+        });
+    }
+    if workload != Workload::Set {
+        leader.dynamodb().create_table(table).await?;
+    }
+    let write = async |first: u64| {
+        let mut client = Client::connect(leader, workload).await?;
+        for key in (first..KEYS).step_by(CLIENTS) {
+            client.use_key(key).await?;
+        }
+        anyhow::Ok(())
+    };
+    try_join_all((0..CLIENTS as u64).map(write)).await.map(drop)
+}
+
+async fn distribute(cluster: &Cluster) -> Result<()> {
+    let admin = cluster.ranges();
+    admin.pause().await?;
+    let status = admin
+        .wait_for("the size of the data", BALANCE_TIMEOUT, |status| status.unmeasured_ranges == 0)
+        .await?;
+    let bytes = status.nodes.iter().map(|node| node.bytes).max().unwrap_or(0).max(KEYS * VALUE_BYTES as u64);
+    let (range_bytes, paused) = (Some(bytes / RANGES), Some(false));
+    admin.configure(v1::ConfigurePlacementRequest { range_bytes, paused, ..Default::default() }).await?;
+    let status = admin.wait_until_balanced(BALANCE_TIMEOUT).await?;
+    ensure!(status.groups.len() > 9, "there are only {} groups", status.groups.len());
+    admin.pause().await
+}
+
+struct Client {
+    workload: Workload,
+    redis: Connection,
+    dynamodb: DynamoClient,
+}
+
+impl Client {
+    async fn connect(node: &Node, workload: Workload) -> Result<Self> {
+        Ok(Self { workload, redis: node.redis().await?, dynamodb: node.dynamodb() })
+    }
+
+    async fn use_key(&mut self, key: u64) -> Result<()> {
+        let value = hex::encode([(); VALUE_BYTES / 2].map(|()| rand::random::<u8>()));
+        let line = match self.workload {
+            Workload::Set => format!("SET {key} {value}"),
+            Workload::Get => format!("GET {key}"),
+            Workload::HotKey => "INCR counter".to_owned(),
+            Workload::MsetOfFour => {
+                (0..4).fold("MSET".to_owned(), |line, n| format!("{line} {} {value}", (key + n * 997) % KEYS))
+            }
+            Workload::PutItem | Workload::PutItemWithGlobalIndex => {
+                let item = json!({"pk": {"S": key.to_string()}, "text": {"S": value}});
+                return self
+                    .dynamodb
+                    .run("PutItem", json!({"TableName": "bench", "Item": item}))
+                    .await
+                    .map(drop);
+            }
+        };
+        self.redis.run(&line).await.map(drop)
+    }
+}
+
+impl Caller for Client {
+    async fn call(&mut self) -> Result<()> {
+        self.use_key(rand::random_range(0..KEYS)).await
+    }
+}

@@ -1,0 +1,68 @@
+//! The keys at which the rows of Redis and DynamoDB can be split (`docs/formats`).
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use bytes::Bytes;
+use elastickv_proto::RawScanAtRequest;
+use elastickv_types::key_spaces::{DYNAMODB_DATASETS, REDIS_KEYS};
+
+use crate::client::{CallResult, Client, RangeAdmin};
+use crate::redis::Connection;
+
+const SLOTS: usize = 16384;
+const BUCKETS: usize = 64;
+const DATASET_ID_BYTES: usize = 8;
+
+/// The prefix of all rows of a slot in database 0.
+pub fn redis_slot(slot: u16) -> Bytes {
+    [REDIS_KEYS, &[0], &slot.to_be_bytes()].concat().into()
+}
+
+/// The prefix of the slot of a key in database 0.
+pub async fn redis_slot_of(connection: &mut Connection, key: &str) -> Result<Bytes> {
+    Ok(redis_slot(connection.run(&format!("CLUSTER KEYSLOT {key}")).await?.integer()?.try_into()?))
+}
+
+/// The first keys of equal parts of database 0.
+pub fn redis_parts(parts: usize) -> Vec<Bytes> {
+    (0..parts).map(|part| redis_slot((part * SLOTS / parts) as u16)).collect()
+}
+
+/// The first keys of equal parts of a table or a global index.
+pub fn dataset_parts(dataset: &[u8], parts: usize) -> Vec<Bytes> {
+    (0..parts).map(|part| [dataset, &[(part * BUCKETS / parts) as u8]].concat().into()).collect()
+}
+
+/// The prefixes of all tables and global indexes. `leader` must lead the only group.
+pub async fn datasets(leader: &Client) -> CallResult<BTreeSet<Bytes>> {
+    let (mut found, mut start_key) = (BTreeSet::new(), Bytes::from_static(DYNAMODB_DATASETS));
+    loop {
+        let scan = RawScanAtRequest { start_key, limit: 1, ..Default::default() };
+        let first = leader.as_internal().raw_scan(scan).await?.pairs.pop();
+        let Some(row) = first.filter(|row| row.key.starts_with(DYNAMODB_DATASETS)) else { return Ok(found) };
+        let dataset = row.key.slice(..DYNAMODB_DATASETS.len() + DATASET_ID_BYTES);
+        start_key = [&dataset[..], &[u8::MAX]].concat().into();
+        found.insert(dataset);
+    }
+}
+
+impl RangeAdmin {
+    /// Makes each key the start of a range, and moves these ranges to the groups in turn. An empty list of nodes leaves
+    /// a range where it is. Returns the ids of the groups that have got a range.
+    pub async fn spread<G: AsRef<[impl AsRef<str>]>>(
+        &self,
+        starts: &[Bytes],
+        groups: &[G],
+    ) -> Result<Vec<u64>> {
+        self.split(starts).await?;
+        let mut ids = Vec::new();
+        for (start, nodes) in
+            starts.iter().zip(groups.iter().cycle()).filter(|(_, it)| !it.as_ref().is_empty())
+        {
+            let id = self.move_key(start, nodes.as_ref()).await?;
+            ids.extend((!ids.contains(&id)).then_some(id));
+        }
+        Ok(ids)
+    }
+}
