@@ -76,8 +76,9 @@ impl<'t> Context<'t> {
             self.storage.delete_empty_collections()?;
             // The commands of a script have their own events.
             if let Some(flags) = flags.filter(|_| !command.runs_code()) {
-                let changes = self.storage.take_changes()?;
-                self.messages.borrow_mut().extend(events_of(command.name, words, &changes, flags));
+                let events = events_of(command.name, words, &self.storage.take_changes()?, flags);
+                self.storage.rows.meter().charge_result(events.iter().map(PublishedMessage::memory).sum())?;
+                self.messages.borrow_mut().extend(events);
             }
             pause_point!(RedisCommandExecuted, if self.scripts.is_some_and(ScriptRunner::is_on_writer));
             Ok(reply)

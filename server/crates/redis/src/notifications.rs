@@ -18,7 +18,7 @@ use elastickv_types::Timestamp;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::pubsub::PublishedMessage;
+use crate::pubsub::{MAX_CHANNEL_BYTES, PublishedMessage};
 use crate::storage::EVENTS_KEY;
 pub use events::events_of;
 pub use expiries::report_expiries;
@@ -66,7 +66,7 @@ impl EventFlags {
             payload: Bytes::copy_from_slice(payload),
             is_sharded: false,
         };
-        wanted.map(message).collect()
+        wanted.map(message).filter(|message| message.channel.len() <= MAX_CHANNEL_BYTES).collect()
     }
 }
 

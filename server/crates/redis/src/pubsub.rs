@@ -17,6 +17,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 pub use patterns::wildcard_bytes;
 pub use subscribers::{Mailbox, Subscribers, SubscriptionKind, Subscriptions};
 
+/// The time to find the receivers of a message grows with its channel name and with the [`wildcard_bytes`] on the node.
+pub const MAX_CHANNEL_BYTES: usize = 1024;
 /// The limit for messages that wait to be sent to the other members.
 const QUEUE_BYTES: usize = 64 << 20;
 /// The approximate memory of a queued message, without its data.
@@ -32,6 +34,12 @@ pub struct PublishedMessage {
     pub payload: Bytes,
     /// Whether the channel is a shard channel.
     pub is_sharded: bool,
+}
+
+impl PublishedMessage {
+    pub fn memory(&self) -> usize {
+        self.channel.len() + self.payload.len() + MESSAGE_OVERHEAD_BYTES
+    }
 }
 
 type QueuedMessage = (PublishedMessage, OwnedSemaphorePermit);
@@ -74,8 +82,7 @@ impl PubSub {
     pub fn publish_in_background(&self, messages: Vec<PublishedMessage>) {
         for message in messages {
             self.subscribers.deliver(&message);
-            let bytes = u32::try_from(message.channel.len() + message.payload.len() + MESSAGE_OVERHEAD_BYTES)
-                .unwrap_or(u32::MAX);
+            let bytes = u32::try_from(message.memory()).unwrap_or(u32::MAX);
             let permit = self.free_queue_bytes.clone().try_acquire_many_owned(bytes);
             if !permit.is_ok_and(|permit| self.queue.send((message, permit)).is_ok()) {
                 self.dropped_messages.fetch_add(1, Ordering::Relaxed);

@@ -49,6 +49,7 @@ pub fn plan(
             next.export = Some(begin(&mut next, id, span)?);
         }
         OwnershipCommand::EndExport { id, span, moved } => {
+            require(moved || next.owned.covers(span.keys()), RangeRejection::Adopted)?;
             next.last_move = next.last_move.max(Some(id));
             if next.export.take_if(|export| export.id == id && export.span == span).is_some() && moved {
                 next.owned.remove(&span);

@@ -241,7 +241,12 @@ fn at_most_one_group_serves_a_key_during_a_move() {
     target.write(write("x", now + 6)).unwrap();
 
     assert_eq!(source.own(Clear { span: keys.clone() }), Err(RangeRejection::WrongKeys));
+    let cancel = OwnershipCommand::CancelExport { id: MOVE, span: keys.clone() };
+    assert_eq!(source.own(cancel.clone()), Err(RangeRejection::Frozen));
     source.own(EndExport { id: MOVE, span: keys.clone(), moved: true }).unwrap();
+    for late in [cancel, EndExport { id: MOVE, span: keys.clone(), moved: false }] {
+        assert_eq!(source.own(late), Err(RangeRejection::Adopted));
+    }
     let back = BeginImport { id: MoveId::new(10), span: keys.clone() };
     assert_eq!(source.own(back.clone()), Err(RangeRejection::NotCleared));
     source.own(Clear { span: keys }).unwrap();

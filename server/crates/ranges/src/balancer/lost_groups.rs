@@ -10,8 +10,23 @@ use super::{ControlLeader, Survey};
 use crate::RangesError;
 
 impl Survey {
+    /// Whether a group has no ranges, and can never work again. A broken replica may be repaired, but a removed member
+    /// never returns.
+    pub(super) fn is_gone(&self, id: GroupId) -> bool {
+        let lacks_majority = |nodes: Vec<FullNodeId>| {
+            nodes.iter().filter(|node| !self.members.contains_key(node)).count() * 2 >= nodes.len()
+        };
+        self.catalog.groups.get(&id).is_some_and(|group| {
+            let all = group.replicas.keys().copied().collect();
+            group.ranges == 0
+                && self.leader(id).is_none()
+                && lacks_majority(all)
+                && lacks_majority(self.voters(id))
+        })
+    }
+
     /// A dead node does not count as lost, because it may return.
-    pub(super) fn has_lost_quorum(&self, id: GroupId, group: &DataGroup) -> bool {
+    fn has_lost_quorum(&self, id: GroupId, group: &DataGroup) -> bool {
         let is_lost =
             |node: &&FullNodeId| group.replicas.get(node).is_some_and(|it| self.is_lost(id, **node, *it));
         let (all, voters): (Vec<_>, _) = (group.replicas.keys().copied().collect(), self.voters(id));

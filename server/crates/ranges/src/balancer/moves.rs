@@ -72,8 +72,7 @@ impl ControlLeader {
                 && self.catalog().moves.contains_key(&id)
             {
                 let (leader, recorded) = (self.clone(), recorded.clone());
-                let target = survey.catalog.groups.get(&recorded.to);
-                let is_lost = target.is_some_and(|group| survey.has_lost_quorum(recorded.to, group));
+                let is_lost = survey.is_gone(recorded.to);
                 claim.spawn(async move { leader.conclude(id, &recorded, is_lost).await.map(|_| true) });
             }
         }

@@ -78,7 +78,7 @@ impl Mover {
     }
 
     /// Ends a move, whichever step it has reached. Returns whether the target now owns the ranges. This call is
-    /// idempotent. It needs the target only while the keys are frozen, and not if that group is lost for good.
+    /// idempotent. It needs the target only while the keys are frozen, and not if that group can never work again.
     pub async fn conclude(
         &self,
         store: &Store,
@@ -106,8 +106,11 @@ impl Mover {
             Err(error) => return Err(error),
         };
         let end = OwnershipCommand::EndExport { id, span: planned.span.clone(), moved };
-        proposal::propose(store, planned.from, &end).await?;
-        Ok(moved)
+        match proposal::propose(store, planned.from, &end).await {
+            // An earlier leader has ended the move meanwhile, with an answer from the target.
+            Err(MoveError::Rejected(RangeRejection::Adopted)) => Ok(true),
+            ended => ended.map(|()| moved),
+        }
     }
 
     /// The bytes that were copied so far, for each move whose source group this node leads. Old versions count too.

@@ -62,9 +62,9 @@ impl KeyCounter {
         if let Some(mut due) = self.due.clone().try_lock_owned().ok().filter(|due| **due <= Instant::now()) {
             let (counter, store, began) = (self.clone(), store.clone(), Instant::now());
             let counting = task::spawn(async move {
-                if counter.count(&store).await.is_ok() {
-                    *due = Instant::now() + began.elapsed() * REUSE_FACTOR;
-                }
+                // A failed count may have waited for a timeout, so its duration is not its cost.
+                let factor = if counter.count(&store).await.is_ok() { REUSE_FACTOR } else { 2 };
+                *due = Instant::now() + began.elapsed() * factor;
             });
             drop(timeout(PATIENCE, counting).await);
         }

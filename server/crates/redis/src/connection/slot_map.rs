@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use elastickv_store::{Call, Procedure, Store, StoreError};
 use elastickv_sys::periodic;
-use elastickv_types::{GroupId, PeerAddress, Term};
+use elastickv_types::{GroupId, LogIndex, PeerAddress, Term};
 use parking_lot::RwLock;
 
 use super::directory::{Endpoint, Topology};
@@ -23,7 +23,12 @@ pub struct SlotMap {
     pub nodes: Vec<Endpoint>,
     /// All slots in order, with the indexes of their nodes.
     pub spans: Vec<(RangeInclusive<u16>, usize)>,
+    /// Another member has a newer catalog.
+    is_outdated: bool,
 }
+
+/// The address of a member's port, the groups that it leads, and the version of its catalog.
+type Report = (String, Vec<(GroupId, Term)>, LogIndex);
 
 #[derive(Debug)]
 pub struct SlotDirectory {
@@ -37,6 +42,7 @@ impl SlotMap {
         Self {
             nodes: topology.endpoints().map(|(node, _)| node.clone()).collect(),
             spans: vec![(0..=SLOTS - 1, 0)],
+            is_outdated: false,
         }
     }
 
@@ -75,7 +81,7 @@ impl SlotDirectory {
     pub fn redirection(&self, slot: u16) -> Option<String> {
         let [newest, earlier] = &*self.maps.read();
         let (Endpoint { id, host, port, is_me }, before) = (newest.owner(slot)?, earlier.owner(slot)?);
-        (!is_me && *id == before.id).then(|| format!("MOVED {slot} {host}:{port}"))
+        (!is_me && !newest.is_outdated && *id == before.id).then(|| format!("MOVED {slot} {host}:{port}"))
     }
 
     async fn refresh_regularly(self: Arc<Self>, store: Store) {
@@ -94,7 +100,9 @@ impl SlotDirectory {
         let mut reports = BTreeMap::from_iter(store.call_members::<Self>(&()).await);
         reports.extend(me.clone().map(|name| (name, self.report(store))));
         let (mut map, mut leaders) = (SlotMap::default(), BTreeMap::new());
-        for (name, (address, led)) in reports {
+        let catalog = store.groups().catalog();
+        for (name, (address, led, version)) in reports {
+            map.is_outdated |= version > catalog.version;
             let Some(node) = Endpoint::new(&name, &address, Some(&name) == me.as_ref()) else { continue };
             for (group, term) in led {
                 let claim = (term, map.nodes.len());
@@ -102,7 +110,7 @@ impl SlotDirectory {
             }
             map.nodes.push(node);
         }
-        let (catalog, mut first) = (store.groups().catalog(), 0);
+        let mut first = 0;
         while first < SLOTS {
             let range = catalog.range_of(&partition(0, first));
             let mut last = first;
@@ -122,18 +130,21 @@ impl SlotDirectory {
         map
     }
 
-    fn report(&self, store: &Store) -> (String, Vec<(GroupId, Term)>) {
+    fn report(&self, store: &Store) -> Report {
         let groups = store.groups().all();
         let led = groups.iter().filter_map(|group| Some((group.id(), group.group().leading_term()?)));
-        (self.own_address.as_ref().map(ToString::to_string).unwrap_or_default(), led.collect())
+        (
+            self.own_address.as_ref().map(ToString::to_string).unwrap_or_default(),
+            led.collect(),
+            store.groups().catalog().version,
+        )
     }
 }
 
-/// Returns the address of a member's port, and the groups that the member leads.
 impl Procedure for SlotDirectory {
     const NAME: &'static str = "redis.leaderships";
     type Request = ();
-    type Response = (String, Vec<(GroupId, Term)>);
+    type Response = Report;
 
     async fn execute(&self, Call { store, .. }: Call<'_>, (): &()) -> Result<Self::Response, StoreError> {
         Ok(self.report(store))

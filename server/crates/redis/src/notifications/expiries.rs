@@ -35,7 +35,9 @@ const TIMER_BYTES: usize = 200;
 /// Runs while this node leads the group.
 pub async fn report_expiries(executor: Executor, shared: Arc<SharedState>, group: Arc<Group>) {
     let is_wanted = |flags: EventFlags| flags.is_on() && flags.has(b'x');
-    let (mut setting, mut after) = (shared.notifications.0.subscribe(), ReadAt::Newest);
+    // Unlike `ReadAt::Newest`, this needs no other group.
+    let now = || ReadAt::Timestamp(group.clock().now());
+    let (mut setting, mut after) = (shared.notifications.0.subscribe(), now());
     loop {
         while !is_wanted(setting.borrow_and_update().0) {
             drop(setting.changed().await);
@@ -58,7 +60,7 @@ pub async fn report_expiries(executor: Executor, shared: Arc<SharedState>, group
             () = following => {}
             () = until_outdated => {}
         }
-        after = ReadAt::Newest;
+        after = now();
     }
 }
 

@@ -14,12 +14,10 @@ use crate::context::Context;
 use crate::error::{CommandError, Result};
 use crate::glob;
 use crate::pubsub::SubscriptionKind::{self, Channel, Pattern, ShardChannel};
-use crate::pubsub::{PublishedMessage, Subscribers, wildcard_bytes};
+use crate::pubsub::{MAX_CHANNEL_BYTES, PublishedMessage, Subscribers, wildcard_bytes};
 use crate::reply::Reply;
 
 const READ: &[Role] = &[Role::Read];
-/// The time to find the receivers of a message grows with its channel name and with the [`wildcard_bytes`] on the node.
-const MAX_CHANNEL_BYTES: usize = 1024;
 const MAX_WILDCARD_BYTES_PER_NODE: usize = 16 << 10;
 const MAX_WILDCARD_BYTES_PER_CLIENT: usize = 1 << 10;
 const MAX_PATTERNS_PER_CLIENT: usize = 1000;
