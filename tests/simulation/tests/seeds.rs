@@ -93,7 +93,7 @@ fn control_a_node_that_ignores_its_possible_lag_writes_values_that_expire_early(
 #[test]
 #[ignore = "second tier: slow"]
 fn control_a_deposed_leader_with_a_lease_aborts_half_of_a_transaction() -> Result<()> {
-    control("status-without-lease", "slow-clock,crash", &["half of a transaction", "wrong total"])
+    control("status-without-lease", "slow-clock,slow-link", &["half of a transaction", "wrong total"])
 }
 
 #[test]
