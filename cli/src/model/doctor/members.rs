@@ -30,7 +30,7 @@ pub fn of_survey(survey: &Survey, now_ms: u64) -> Vec<Finding> {
     found
 }
 
-/// A member that is down has its own finding. One that has just started may not have been called again yet.
+/// A member that is down has its own finding. After its start, it may not have been called again yet.
 fn cut_links(survey: &Survey, member: &SurveyedMember) -> Option<Finding> {
     let is_up = |name: &&String| {
         survey

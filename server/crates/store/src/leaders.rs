@@ -128,7 +128,7 @@ impl Store {
         self.member(self.other_replicas(id).into_iter().find(|node| !is_unreachable(node))?)
     }
 
-    /// The members that this node has tried to reach in vain, and that still do not answer.
+    /// The members that have not answered the last call of this node.
     pub fn unreachable_members(&self) -> Vec<NodeName> {
         let unreachable = self.leaders.unreachable.lock().clone();
         unreachable.into_iter().filter_map(|node| Some(self.member(node)?.name)).collect()

@@ -81,7 +81,7 @@ impl WaitingJobs {
     }
 }
 
-/// The applied state of a group at one moment. Two of them show the changes in between, whoever has made them.
+/// The applied state of a group at one moment. Two of them show the changes in between, from any source.
 pub(super) struct SeenState {
     pub next_index: LogIndex,
     term: Option<Term>,
