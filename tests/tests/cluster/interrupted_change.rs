@@ -1,17 +1,13 @@
 //! Changing the set of voters takes two log entries. The cluster must complete the change even if the client or the
 //! leader fails after the first entry.
 
-use std::time::Duration;
-
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use elastickv_proto as pb;
 use elastickv_tests::cluster::{Cluster, ClusterConfig, control_group};
 use elastickv_tests::links::{LinkState, NodeIndex};
 use elastickv_tests::wait::{self, TIMEOUT};
 
 use crate::cluster::common::rejected;
-
-const CLIENT_TIMEOUT: Duration = Duration::from_millis(300);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_membership_change_is_completed_without_its_client() -> Result<()> {
@@ -46,10 +42,18 @@ async fn start_removal(name: &str) -> Result<(Cluster, NodeIndex, NodeIndex, Nod
     let id = cluster.node(removed).name.clone();
     let mut admin = cluster.node(leader).client().raft_admin();
     let request = pb::RaftAdminRemoveServerRequest { id, previous_index: 0 };
-    let result = tokio::time::timeout(CLIENT_TIMEOUT, admin.remove_server(request)).await;
-    ensure!(result.is_err(), "the change was completed immediately");
-    let pending = cluster.node(leader).client().describe().await?;
-    ensure!(control_group(&pending)?.membership_pending, "no change is pending");
+    // The leader reports a position for itself only after it has written the entry.
+    let stored = wait::until_true("the leader to store the first entry", TIMEOUT, || async {
+        let Ok(description) = cluster.node(leader).client().describe().await else { return false };
+        control_group(&description).is_ok_and(|group| {
+            let own = group.members.iter().find(|member| member.name == group.leader);
+            group.membership_pending && own.and_then(|own| own.matched_index) >= Some(group.membership_index)
+        })
+    });
+    tokio::select! {
+        result = admin.remove_server(request) => bail!("the change has ended early: {:?}", result.err()),
+        stored = stored => stored?,
+    }
     Ok((cluster, leader, removed, remaining))
 }
 

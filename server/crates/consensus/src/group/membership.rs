@@ -152,6 +152,8 @@ impl GroupHandle {
                 return Err(MembershipChangeError::InProgress);
             };
             let Some(admission) = admission else {
+                // Raft forbids a change until the leader has committed an entry of its own term.
+                group.wait_until_ready_to_lead().await?;
                 return group.run_change(change, expected, None).await;
             };
             let _admission_guard = group.inner.admission_lock.lock().await;
@@ -293,7 +295,9 @@ impl GroupHandle {
                 MembershipChangeError::Conflict { expected: expected.unwrap_or_else(found), found: found() }
             }
             ClientWriteError::ChangeMembershipError(error) => match error {
-                ChangeMembershipError::InProgress(_) => MembershipChangeError::InProgress,
+                ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_) => {
+                    MembershipChangeError::InProgress
+                }
                 ChangeMembershipError::LearnerNotFound(missing) => {
                     let id = FullNodeId::from_u64(missing.node_id).map(|id| id.to_string());
                     MembershipChangeError::UnknownMember(id.unwrap_or_default())
