@@ -70,6 +70,14 @@ impl SlotDirectory {
         self.maps.read().first().filter(|map| !map.nodes.is_empty()).cloned()
     }
 
+    /// Directly after the start, there is no map yet. Then the caller waits for one.
+    pub async fn current_or_new(&self, store: &Store) -> Option<Arc<SlotMap>> {
+        match (self.current(), &self.own_address) {
+            (None, Some(_)) => Some(Arc::new(self.survey(store).await)).filter(|map| !map.nodes.is_empty()),
+            (current, _) => current,
+        }
+    }
+
     /// The slots whose keys this node lists.
     pub fn own_slots(&self) -> Option<Vec<RangeInclusive<u16>>> {
         let map = self.current()?;

@@ -62,7 +62,7 @@ pub async fn describe(session: &Session, reply: impl FnOnce(&Topology) -> Reply)
 }
 
 async fn describe_slots(session: &Session, reply: impl FnOnce(&SlotMap) -> Reply) -> Result<Bytes> {
-    match session.service.slots.current() {
+    match session.service.slots.current_or_new(&session.service.store).await {
         Some(map) => Ok(session.encode(reply(&map))),
         None => describe(session, |topology| reply(&SlotMap::with_one_shard(topology))).await,
     }
