@@ -23,7 +23,7 @@ use crate::resource_usage::cpu_seconds;
 
 const KEYS: u64 = 10_000;
 const VALUE_BYTES: usize = 100;
-const CLIENTS: usize = 144;
+const FILLING_CLIENTS: usize = 144;
 /// The balancer splits the data into at least this many ranges.
 const RANGES: u64 = 48;
 const BALANCE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -42,9 +42,15 @@ pub struct ScaleOutOptions {
     /// Seconds for each measurement
     #[arg(long, default_value_t = 5)]
     seconds: u64,
+    /// The number of clients of each node
+    #[arg(long, default_value_t = 48)]
+    clients: usize,
+    /// Measure only these workloads
+    #[arg(long, value_delimiter = ',')]
+    only: Vec<Workload>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, clap::ValueEnum)]
 enum Workload {
     Set,
     Get,
@@ -65,18 +71,19 @@ struct Row {
 
 pub async fn run(options: ScaleOutOptions, file: &Path) -> Result<()> {
     let _slot = test_slots::acquire_all().await?;
-    let builds = [("this build", Some(workspace::plain_server()?)), ("baseline", options.baseline)];
-    let (mut rows, time) = (Vec::new(), Duration::from_secs(options.seconds));
-    for workloads in CLUSTERS {
+    let builds = [("this build", Some(workspace::plain_server()?)), ("baseline", options.baseline.clone())];
+    let mut rows = Vec::new();
+    for all in CLUSTERS {
+        let is_chosen = |workload: &Workload| options.only.is_empty() || options.only.contains(workload);
+        let workloads: Vec<_> = all.iter().copied().filter(is_chosen).collect();
+        let Some(&filling) = all.first().filter(|_| !workloads.is_empty()) else { continue };
         for (build, server) in builds.iter().filter_map(|(build, server)| Some((*build, server.as_ref()?))) {
             eprintln!("measuring {workloads:?} with {build}");
-            let results = measure(server, 3, workloads, time)
-                .await?
-                .into_iter()
-                .zip(measure(server, 9, workloads, time).await?);
+            let three = measure(server, 3, filling, &workloads, &options).await?;
+            let nine = measure(server, 9, filling, &workloads, &options).await?;
             let row =
                 |(&workload, (three_nodes, nine_nodes))| Row { build, workload, three_nodes, nine_nodes };
-            rows.extend(workloads.iter().zip(results).map(row));
+            rows.extend(workloads.iter().zip(three.into_iter().zip(nine)).map(row));
         }
     }
     report::print_table(rows.iter().map(|Row { build, workload, three_nodes, nine_nodes }| {
@@ -91,21 +98,30 @@ pub async fn run(options: ScaleOutOptions, file: &Path) -> Result<()> {
     report::save(file, json!({ "requests_per_cpu_second": rows }))
 }
 
-async fn measure(server: &Path, nodes: usize, workloads: &[Workload], time: Duration) -> Result<Vec<f64>> {
+async fn measure(
+    server: &Path,
+    nodes: usize,
+    filling: Workload,
+    workloads: &[Workload],
+    options: &ScaleOutOptions,
+) -> Result<Vec<f64>> {
+    let time = Duration::from_secs(options.seconds);
     let config = ClusterConfig::with_server_defaults("bench", server.to_owned()).below(Medium::Tmpfs.dir()?);
     let config = config.setting("election-timeout", "3s").setting("request-timeout", "30s");
     let cluster = config.encrypted().with_redis().with_dynamodb().start_with_learners(nodes).await?;
     cluster.encrypt().await?;
-    if let Some(writing) = workloads.first() {
-        fill(&cluster, *writing).await?;
-    }
+    fill(&cluster, filling).await?;
     if nodes > 3 {
         distribute(&cluster).await?;
     }
     let mut results = Vec::new();
     for &workload in workloads {
-        let clients =
-            cluster.nodes().iter().cycle().take(CLIENTS).map(|node| Client::connect(node, workload));
+        let clients = cluster
+            .nodes()
+            .iter()
+            .cycle()
+            .take(nodes * options.clients)
+            .map(|node| Client::connect(node, workload));
         let processes = || cluster.nodes().iter().filter_map(|node| node.process.id());
         let cpu = async || processes().map(|id| cpu_seconds(&[id])).collect::<Result<Vec<_>>>();
         let (load, before, after) = run_clients(try_join_all(clients).await?, time / 4, time, cpu).await?;
@@ -142,12 +158,12 @@ async fn fill(cluster: &Cluster, workload: Workload) -> Result<()> {
     }
     let write = async |first: u64| {
         let mut client = Client::connect(leader, workload).await?;
-        for key in (first..KEYS).step_by(CLIENTS) {
+        for key in (first..KEYS).step_by(FILLING_CLIENTS) {
             client.use_key(key).await?;
         }
         anyhow::Ok(())
     };
-    try_join_all((0..CLIENTS as u64).map(write)).await.map(drop)
+    try_join_all((0..FILLING_CLIENTS as u64).map(write)).await.map(drop)
 }
 
 async fn distribute(cluster: &Cluster) -> Result<()> {
