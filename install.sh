@@ -1,7 +1,7 @@
 #!/bin/sh
 #: install.sh [--prefix DIR] [--sysconfdir DIR] [--binaries DIR]
 #:
-#: Install both programs, manual pages, completions, the systemd unit, runbooks and monitoring files under a prefix (/usr/local).
+#: Install both programs, manual pages, completions, the systemd unit, guides, runbooks and monitoring files under a prefix (/usr/local).
 #: Build first: cargo build --release -p elastickv -p elastickv-admin --features pkcs11. Existing files are replaced,
 #: and no service is started. For packaging, set DESTDIR; it is prepended to every path.
 set -eu
@@ -62,9 +62,16 @@ as=elastickv-admin put 644 "$share/bash-completion/completions" "$source/complet
 put 644 "$share/zsh/site-functions" "$source/completions/_elastickv-admin"
 put 644 "$share/fish/vendor_completions.d" "$source/completions/elastickv-admin.fish"
 put 755 "$share/elastickv/runbooks" "$source"/docs/runbooks/*.sh
-put 644 "$share/elastickv/runbooks" "$source/docs/runbooks/README.md"
+put 644 "$share/elastickv/runbooks" "$source"/docs/runbooks/README.md "$source"/docs/runbooks/common.sh
 put 644 "$share/elastickv/monitoring" "$source"/docs/monitoring/*
-put 644 "$share/elastickv" "$source/packaging/elastickv.env"
+# The guides link to each other, so they keep their places.
+guides=$share/doc/elastickv
+put 644 "$guides" "$source/README.md" "$source/CHANGELOG.md" "$source/LICENSE"
+put 644 "$guides/docs" "$source"/docs/*.md
+for part in adr formats images kms operator-guide transcripts; do put 644 "$guides/docs/$part" "$source/docs/$part"/*; done
+for part in monitoring runbooks; do
+    [ -L "$guides/docs/$part" ] || ln -s "../../../elastickv/$part" "$guides/docs/$part"
+done
 as=elastickv.conf put 644 "$root$prefix/lib/sysusers.d" "$source/packaging/sysusers.conf"
 
 unit=$root$prefix/lib/systemd/system
@@ -72,4 +79,4 @@ mkdir -p "$unit"
 sed -e "s|@bindir@|$prefix/bin|" -e "s|@sysconfdir@|$sysconfdir|" "$source/packaging/elastickv.service" >"$unit/.new.$$"
 chmod 644 "$unit/.new.$$"
 mv "$unit/.new.$$" "$unit/elastickv.service"
-echo "installed below $root$prefix; next: man elastickv-encryption"
+echo "installed below $root$prefix; next: elastickv dev, or elastickv-admin cluster init --help"

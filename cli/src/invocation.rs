@@ -79,6 +79,7 @@ fn default_deadline(command: &AdminCommand) -> Duration {
             ClusterCommand::Wait(_)
             | ClusterCommand::Snapshot(_)
             | ClusterCommand::Digest(_)
+            | ClusterCommand::Add(_)
             | ClusterCommand::AddLearner(_),
         ) => LONG_DEADLINE,
         AdminCommand::Kv(

@@ -87,6 +87,15 @@ pub fn exists(path: &Path) -> bool {
 
 /// Replaces a small file atomically. If the path is a symbolic link, this function replaces the target of the link.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    replace_with_mode(path, bytes, 0o600)
+}
+
+/// Like [`replace`], for a file that everyone may read.
+pub fn replace_public(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    replace_with_mode(path, bytes, 0o644)
+}
+
+fn replace_with_mode(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let path = &std::path::absolute(path)?;
     let path = &std::fs::canonicalize(path).unwrap_or_else(|_| path.clone());
     let mut temporary = path.as_os_str().to_owned();
@@ -94,7 +103,7 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = Path::new(&temporary);
     // Do not reuse an old temporary file, because other users may be able to read it.
     remove(temporary)?;
-    let mut file = create_new(temporary)?;
+    let mut file = File::options().write(true).create_new(true).mode(mode).open(temporary)?;
     file.write_all(bytes)?;
     file.sync_all()?;
     std::fs::rename(temporary, path)?;

@@ -35,9 +35,11 @@ macro_rules! kinds {
 
 kinds! {
     NoReport,
+    model::AccessReport,
     model::BackupReport,
     model::BackupKeysReport,
     model::DigestReport,
+    model::InitReport,
     model::LogLevelReport,
     model::MembersReport,
     model::placement::RebalanceReport,
@@ -56,6 +58,7 @@ kinds! {
     model::DynamodbTablesReport,
     encryption::CheckReport,
     encryption::DisableReport,
+    encryption::EnableReport,
     encryption::EvidenceReport,
     encryption::ForecastReport,
     encryption::OperationHistoryReport,
@@ -84,6 +87,7 @@ kinds! {
     model::LeaderTransferReport,
     model::LeakReport,
     model::MembershipChangeReport,
+    model::AddNodeReport,
     model::DrainReport,
     model::NodeIdsReport,
     model::UndrainReport,
@@ -93,6 +97,7 @@ kinds! {
     model::RangeListReport,
     model::RecoverReport,
     model::RedisImportReport,
+    model::RenewReport,
     model::RestoreReport,
     encryption::SimulationReport,
     encryption::JobReport,
@@ -100,6 +105,9 @@ kinds! {
     model::SchemasReport,
     encryption::ResyncReport,
     model::SupportReport,
+    model::UserReport,
+    model::UserChangeReport,
+    model::UsersReport,
     model::VersionReport,
 }
 

@@ -3,6 +3,7 @@
 mod assemble;
 mod bootstrap;
 mod checks;
+mod config_check;
 mod consistency;
 mod keys;
 mod startup;
@@ -20,6 +21,7 @@ use crate::peers::Peers;
 
 pub use assemble::{assemble, lock_data_dir};
 pub use bootstrap::create_or_join_cluster;
+pub use config_check::check_files;
 pub use startup::{StartInfo, StartingNode, Startup};
 
 /// The parts of a node that exist before its Raft group is opened.

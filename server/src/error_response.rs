@@ -218,6 +218,9 @@ impl ErrorResponse {
             StoreError::Denied { identity, needs } => {
                 Self::not_permitted(&identity, message).with("needs", needs.requirement())
             }
+            StoreError::NotGranted { user, .. } => {
+                Self::not_permitted(&format!("user:{user}"), message).with("needs", "a grant")
+            }
             StoreError::ReservedKey => Self::bad_request("ReservedKey", message),
             StoreError::NoLeader | StoreError::Unreachable => {
                 Self::new(Code::Unavailable, "NoLeader", message)
@@ -231,6 +234,7 @@ impl ErrorResponse {
             StoreError::ReadTimedOut(_)
             | StoreError::TooManyLongReads
             | StoreError::Memory(_)
+            | StoreError::UserLimit { .. }
             | StoreError::TooManyCalls => Self::new(Code::ResourceExhausted, "Busy", message).retryable(),
             StoreError::MalformedMessage => Self::malformed(message),
             StoreError::Refused { reason, .. } => Self::new(Code::Unavailable, reason, message),

@@ -66,8 +66,9 @@ fn run() -> anyhow::Result<()> {
             let logs = logging::start(&config);
             serve::run(*config, logs)
         }
-        ServerCommand::Check(settings) => {
-            exit::print(&settings.to_string());
+        ServerCommand::Check(config) => {
+            exit::print(&config.settings.to_string());
+            exit::print(&boot::check_files(&config)?);
             Ok(())
         }
     }

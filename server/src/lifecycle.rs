@@ -4,6 +4,7 @@ mod facts;
 mod groups;
 mod members;
 mod replicas;
+mod required;
 mod sidecars;
 
 use std::sync::Arc;
@@ -30,5 +31,10 @@ pub fn start(node: &Arc<Node>, started_ms: u64) -> Arc<Operations> {
         rotate_older_than: node.config.encryption.rotate_on_startup.then(|| UnixMillis::new(started_ms)),
     });
     node.store.supervisor().start("encryption operations", operations.clone().run());
+    if node.config.encryption.required {
+        node.store
+            .supervisor()
+            .start("required encryption", required::enable_encryption(node.clone(), operations.clone()));
+    }
     operations
 }

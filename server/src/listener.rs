@@ -4,8 +4,8 @@
 //! loopback, unless the operator sets `--allow-insecure`.
 //!
 //! With a certificate, all connections are encrypted. Members identify themselves with their certificates. Other
-//! callers use a certificate or a token that the access file lists. Permissions are checked for each call, so a changed
-//! access file also affects existing connections.
+//! callers use a certificate or a token, which belongs to a user or to an entry of the access file. Permissions are
+//! checked for each call, so a change also affects existing connections.
 
 mod accept;
 pub mod access;

@@ -2,24 +2,27 @@
 //! are in [`crate::recorder`].
 
 mod encryption;
+mod process;
 mod redis;
 
 use std::collections::BTreeMap;
 
 use elastickv_consensus::GroupRole;
 use elastickv_ranges::GroupHealth;
-use elastickv_store::Group;
-use prometheus_client::encoding::text::{encode_eof, encode_registry};
-use prometheus_client::metrics::counter::ConstCounter;
+use elastickv_store::{Authenticator, Group};
+use prometheus_client::encoding::text::encode_registry;
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 
+use crate::build;
 use crate::convert::index;
 use crate::node::Node;
 
 pub fn render(node: &Node) -> Result<String, std::fmt::Error> {
-    let mut page = Page { registry: Registry::with_prefix("elastickv"), group: 0, by_group: BTreeMap::new() };
+    let (group, by_group, counters_by_group) = Default::default();
+    let mut page = Page { registry: Registry::with_prefix("elastickv"), group, by_group, counters_by_group };
     page.read_node(node);
     node.hosting.replicas().iter().for_each(|replica| page.read_group(&replica.group));
     page.read_memory(node);
@@ -29,11 +32,31 @@ pub fn render(node: &Node) -> Result<String, std::fmt::Error> {
     let mut text = String::new();
     encode_registry(&mut text, &node.metrics.registry)?;
     encode_registry(&mut text, &page.registry)?;
-    encode_eof(&mut text)?;
-    Ok(text)
+    encode_registry(&mut text, &process::registry(node))?;
+    Ok(to_prometheus_format(&text))
+}
+
+/// The library writes OpenMetrics, which `promtool` and some collectors do not read. For our metrics, the older format
+/// differs only in one way: the comments of a counter name it with its suffix.
+fn to_prometheus_format(open_metrics: &str) -> String {
+    fn counter_in(line: &str) -> Option<&str> {
+        line.strip_prefix("# TYPE ")?.strip_suffix(" counter")
+    }
+    let (mut text, mut lines) = (String::new(), open_metrics.lines().peekable());
+    while let Some(line) = lines.next() {
+        let counter =
+            counter_in(line).or_else(|| counter_in(lines.peek().filter(|_| line.starts_with("# HELP"))?));
+        match counter {
+            Some(name) => text += &line.replacen(name, &format!("{name}_total"), 1),
+            None => text += line,
+        }
+        text.push('\n');
+    }
+    text
 }
 
 type GaugeFamily = Family<[(&'static str, String); 1], Gauge>;
+type CounterFamily = Family<[(&'static str, String); 1], Counter>;
 
 /// The current values for one response.
 struct Page {
@@ -41,6 +64,7 @@ struct Page {
     /// The group that is being read.
     group: u64,
     by_group: BTreeMap<&'static str, GaugeFamily>,
+    counters_by_group: BTreeMap<&'static str, CounterFamily>,
 }
 
 impl Page {
@@ -55,6 +79,19 @@ impl Page {
             family
         });
         family.get_or_create(&[("group", self.group.to_string())]).set(value.try_into().unwrap_or(i64::MAX));
+    }
+
+    fn counter(&mut self, name: &str, help: &str, value: u64) {
+        self.registry.register(name, help, ConstCounter::new(value));
+    }
+
+    fn group_counter(&mut self, name: &'static str, help: &str, value: u64) {
+        let family = self.counters_by_group.entry(name).or_insert_with(|| {
+            let family = CounterFamily::default();
+            self.registry.register(name, help, family.clone());
+            family
+        });
+        family.get_or_create(&[("group", self.group.to_string())]).inc_by(value);
     }
 
     /// A metric with a label. It is omitted if there are no values.
@@ -81,26 +118,29 @@ impl Page {
             memory.used,
         );
         let help = "Connections and reads that were ended because they used the most memory";
-        self.registry.register("memory_evictions", help, ConstCounter::new(memory.evictions));
+        self.counter("memory_evictions", help, memory.evictions);
         let help = "Requests and reads that did not fit into the memory budget";
-        self.registry.register("memory_refusals", help, ConstCounter::new(memory.refusals));
+        self.counter("memory_refusals", help, memory.refusals);
     }
 
     fn read_balancer(&mut self, node: &Node) {
         let (catalog, balancer) = (node.store.groups().catalog(), node.balancer.metrics());
         let groups_with = |health| balancer.health.iter().filter(|other| **other == health).count();
         self.gauge("ranges", "Number of ranges in the cluster", catalog.ranges().len());
+        let help =
+            "Estimated rows in the ranges that this node leads. A Redis key or an item can have several rows";
+        self.gauge("stored_keys", help, balancer.led_keys);
         self.gauge("range_moves", "Moves of ranges in progress in the cluster", catalog.moves.len());
         let help = "Groups with too few working replicas; 0 unless this node leads the control group";
         self.gauge("under_replicated_groups", help, groups_with(GroupHealth::UnderReplicated));
         let help = "Groups without a leader; 0 unless this node leads the control group";
         self.gauge("unavailable_groups", help, groups_with(GroupHealth::Unavailable));
-        self.gauge(
+        self.counter(
             "balancer_changes",
             "Changes made by the balancer since the start",
             balancer.finished_tasks,
         );
-        self.gauge(
+        self.counter(
             "balancer_failures",
             "Failed attempts of the balancer since the start",
             balancer.failed_tasks,
@@ -110,6 +150,16 @@ impl Page {
     fn read_node(&mut self, node: &Node) {
         let (access, certificates) = node.authorizer.invalid_files();
         self.gauge("ready", "1 if the node can serve requests", node.reasons().is_empty());
+        let build = Family::<[(&str, &str); 2], Gauge>::default();
+        build.get_or_create(&[("version", build::VERSION), ("commit", build::SHA)]).set(1);
+        self.registry.register("build_info", "1, with the version of this node as labels", build);
+        self.gauge("members", "Number of members of the cluster", node.store.members().len());
+        self.gauge("users", "Number of users that this node knows", node.authorizer.users().count());
+        self.gauge(
+            "disk_size_bytes",
+            "Size of the file system of the data directory",
+            node.space.space().total,
+        );
         let help = "Free bytes on the file system of the data directory";
         self.gauge("disk_free_bytes", help, node.space.space().free);
         let help = "When the certificate of this node expires, in Unix seconds; 0 without a certificate";
@@ -119,10 +169,11 @@ impl Page {
         let help = "1 if the certificate files are invalid and the previous ones remain in use";
         self.gauge("certificates_refused", help, certificates);
         let help = "How far the system clock is ahead of the time of a majority of the voters";
-        self.gauge("clock_skew_ms", help, node.store.groups().control().clock().skew_ms());
+        let skew_ms = node.store.groups().control().clock().skew_ms();
+        self.registry.register("clock_skew_seconds", help, ConstGauge::new(skew_ms as f64 / 1000.0));
         let help = "1 while writes are rejected because the disk is nearly full";
         self.gauge("disk_full", help, node.space.is_full());
-        self.gauge(
+        self.counter(
             "sent_calls",
             "Calls to other members since the start, without Raft",
             node.store.sent_calls(),
@@ -151,22 +202,29 @@ impl Page {
         let help = "Index of the last log entry known to be committed";
         self.group_gauge("raft_committed_index", help, index(status.committed));
         self.group_gauge("raft_applied_index", "Index of the last applied log entry", index(status.applied));
+        let help = "Index of the first entry that the log still contains";
+        self.group_gauge("raft_first_log_index", help, status.first_log_index.get());
+        self.group_gauge("store_bytes", "Disk space used by the store", group.store_bytes().unwrap_or(0));
         self.group_gauge("raft_last_log_index", "Index of the last log entry", index(status.last_log));
         let help = "Index of the last log entry in the current snapshot";
         self.group_gauge("raft_snapshot_index", help, index(status.snapshot));
-        self.group_gauge("log_fsyncs", "fdatasync calls for the log since the start", status.log.fsyncs);
+        self.group_counter("log_fsyncs", "fdatasync calls for the log since the start", status.log.fsyncs);
         self.group_gauge("log_disk_bytes", "Disk space used by the log", status.log.disk_bytes);
         let help = "Bytes of snapshots received from other members since the start";
-        self.group_gauge("snapshot_received_bytes", help, group.snapshot_bytes_received());
+        self.group_counter("snapshot_received_bytes", help, group.snapshot_bytes_received());
         self.group_gauge("waiting_writes", "Writes waiting to be proposed", coordinator.pending_writes());
         let help = "Highest timestamp that the leader may currently assign";
-        self.group_gauge("ceiling_unix_ms", help, timestamps.ceiling.unix_ms());
+        self.group_gauge("ceiling_unix_seconds", help, timestamps.ceiling.unix_ms() / 1000);
         let help = "Oldest readable timestamp; older reads fail";
-        self.group_gauge("oldest_readable_unix_ms", help, timestamps.oldest.unix_ms());
-        self.group_gauge("held_moments", "Number of timestamps that long scans keep readable", holds.count);
+        self.group_gauge("oldest_readable_unix_seconds", help, timestamps.oldest.unix_ms() / 1000);
+        self.group_gauge(
+            "held_timestamps",
+            "Number of timestamps that long scans keep readable",
+            holds.count,
+        );
         let oldest = holds.oldest.map_or(0, |oldest| oldest.unix_ms());
         let help = "Oldest timestamp that long scans keep readable; 0 if there is none";
-        self.group_gauge("oldest_held_unix_ms", help, oldest);
+        self.group_gauge("oldest_held_unix_seconds", help, oldest / 1000);
         self.group_gauge("locked_keys", "Keys locked by transactions", coordinator.locked().keys);
         let transactions = group.applied().state.transactions.clone();
         let help = "Transactions across groups that are prepared and wait for their outcome";
@@ -175,15 +233,15 @@ impl Page {
         self.group_gauge("transaction_records", help, transactions.records.len());
         let help =
             "Transactions across groups that this node has committed as their coordinator since the start";
-        self.group_gauge("cross_group_commits", help, coordinator.cross_group_commits());
+        self.group_counter("cross_group_commits", help, coordinator.cross_group_commits());
         let help = "Commits across groups that needed only one round of replication, since the start";
-        self.group_gauge("parallel_commits", help, coordinator.parallel_commits());
+        self.group_counter("parallel_commits", help, coordinator.parallel_commits());
         let help = "Requests of clients and calls of other members that this node has executed for the group";
-        self.group_gauge("executed_calls", help, coordinator.executed_calls());
+        self.group_counter("executed_calls", help, coordinator.executed_calls());
         let help = "Rows examined by garbage collection since the start";
-        self.group_gauge("gc_visited_rows", help, gc.visited);
+        self.group_counter("gc_visited_rows", help, gc.visited);
         let help = "Old versions removed by garbage collection since the start";
-        self.group_gauge("gc_collected_rows", help, gc.deleted);
+        self.group_counter("gc_collected_rows", help, gc.deleted);
         let help =
             "Written rows that are older than the retention and wait for garbage collection (an estimate)";
         self.group_gauge("gc_pending_rows", help, gc.pending);

@@ -37,6 +37,7 @@ pub struct ServingState {
     draining: AtomicBool,
     drains_replicas: AtomicBool,
     stopping: AtomicBool,
+    awaits_encryption: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -84,8 +85,19 @@ impl ServingState {
         Arc::new(move |disk_use| match (serving_state.is_stopping(), space.admits(disk_use)) {
             (true, _) => Err(AdmissionError::Draining),
             (_, false) => Err(AdmissionError::StorageFull),
+            _ if serving_state.awaits_encryption() => Err(AdmissionError::NotEncrypted),
             _ => Ok(()),
         })
+    }
+
+    /// While this is set, the node accepts no writes.
+    pub fn set_awaits_encryption(&self, awaits: bool) {
+        self.awaits_encryption
+            .store(awaits && !SafetyRule::RequiredEncryption.is_disabled(), Ordering::SeqCst);
+    }
+
+    pub fn awaits_encryption(&self) -> bool {
+        self.awaits_encryption.load(Ordering::SeqCst)
     }
 
     pub fn set_serving(&self) {
@@ -127,6 +139,12 @@ impl Node {
     /// The group that stores the membership and the encryption state of the cluster.
     pub fn control_group(&self) -> &GroupHandle {
         self.store.groups().control().group()
+    }
+
+    /// Whether new values and new log entries are encrypted, as far as this node knows.
+    pub fn encrypts_new_data(&self) -> bool {
+        let control = self.control_group().applied().state.control.clone();
+        control.is_some_and(|control| control.stage.storage().is_some() && control.stage.raft().is_some())
     }
 
     pub fn refusal(&self, error: StoreError) -> Status {

@@ -55,7 +55,9 @@ pub fn accept<F: Future<Output = ()> + Send + 'static>(
 ) -> JoinHandle<()> {
     let limit = Arc::new(ConnectionLimit::new(max_connections, None, node.clock.clone(), None));
     let listener = Listener { socket, certificates: node.authorizer.certificates(), tls_config, limit };
+    let store = node.store.clone();
     task::spawn(async move {
+        store.wait_for_users().await;
         let mut connections = pin!(listener.connections());
         while let Some(Ok(connection)) = connections.next().await {
             let (stream, info, permit) = connection.into_parts();

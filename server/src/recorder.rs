@@ -92,6 +92,13 @@ impl MetricsRecorder {
             rewritten: Mutex::default(),
             clients: ClientLatency::default(),
         };
+        // If a counter appears with its first event, `increase` misses that event.
+        for check in GateCheck::ALL.into_iter().chain(GateCheck::KEY_CHECKS) {
+            drop(recorder.gate_refusals.get_or_create(&[("check", check.name())]));
+        }
+        for reason in ["Busy", "NotPermitted", "NotReady", "Unauthenticated"] {
+            drop(recorder.refused.get_or_create(&[("reason", reason.to_owned())]));
+        }
         let registry = &mut recorder.registry;
         registry.register("write_stage_seconds", "Duration of each stage of a write", stages);
         let help = "How long writes were paused to enable log encryption";

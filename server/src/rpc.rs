@@ -24,6 +24,7 @@ mod slow_requests;
 mod startup;
 mod transactional_kv;
 mod txn;
+mod users;
 mod wire;
 
 use std::sync::Arc;
@@ -41,6 +42,7 @@ use elastickv_proto::v1::jobs_server::JobsServer;
 use elastickv_proto::v1::peer_server::PeerServer;
 use elastickv_proto::v1::ranges_server::RangesServer;
 use elastickv_proto::v1::txn_server::TxnServer;
+use elastickv_proto::v1::users_server::UsersServer;
 use tokio::sync::watch;
 
 use crate::logging::Logs;
@@ -86,6 +88,7 @@ pub fn start_services(
             node: node.clone(),
             operations: operations.clone(),
         }))
+        .with(large!(UsersServer::from_arc(node.clone())))
         .with(AdminServer::from_arc(node.clone()))
         .with(DistributionServer::from_arc(node.clone()))
         .with(large!(RangesServer::from_arc(node.clone())))

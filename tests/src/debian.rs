@@ -1,12 +1,13 @@
 //! Programs and sources from Debian's packages.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
 use crate::process::run;
+use crate::workspace;
 
 /// Fails unless `program` is in the `PATH`. Add the package to tests/second-tier, which installs it.
 pub fn require(program: &str, package: &str) -> Result<()> {
@@ -14,6 +15,16 @@ pub fn require(program: &str, package: &str) -> Result<()> {
     let is_installed = std::env::split_paths(&paths).any(|dir| dir.join(program).is_file());
     ensure!(is_installed, "{program} is not installed. Run `apt-get install {package}`");
     Ok(())
+}
+
+/// Unpack a package without installing it, so that no service starts. Returns the directory of its programs.
+pub fn unpack(package: &str) -> Result<PathBuf> {
+    let root = workspace::install_once(&format!("debian-{package}"), package, |root| {
+        fs::create_dir_all(root)?;
+        let script = r#"apt-get update -qq && apt-get download -qq "$0" && dpkg-deb -x ./*.deb ."#;
+        run(Command::new("sh").args(["-c", script, package]).current_dir(root)).map(drop)
+    })?;
+    Ok(root.join("usr/bin"))
 }
 
 /// Download the files of a source package into `dir`. This function uses the repositories of the system, with a private

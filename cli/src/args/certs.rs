@@ -14,7 +14,7 @@ client authentication. The common name (CN) identifies the client.
 
 The files of the CA are ca.crt and ca.key. A certificate is written to NAME.crt
 and NAME.key, a token to NAME.token, and the secret of an access key to
-NAME.secret. Existing files are never overwritten. Only the owner can read the
+NAME.secret. Existing files are never overwritten, except by `certs renew`. Only the owner can read the
 key, token and secret files.
 
 Examples:
@@ -43,13 +43,13 @@ Examples:
   elastickv-admin certs node n1 --cluster-name prod --host 10.0.0.11,n1.example.com --days 90")]
     Node(NodeCertificateArgs),
 
-    /// Create a client certificate, and print an entry for the servers' list of users (the access file)
+    /// Create a client certificate, and print an entry for the access file
     #[command(after_help = "\
 Examples:
   elastickv-admin certs client alice --dir certs")]
     Client(ClientCertificateArgs),
 
-    /// Create a token, and print an entry for the servers' list of users (the access file)
+    /// Create a token, and print an entry for the access file
     #[command(after_help = "\
 Servers store only the hash of a token. Anyone who can read the token file can
 use the token.
@@ -66,6 +66,27 @@ Every node needs a copy of the file, beside its access file.
 Examples:
   elastickv-admin certs access-key orders --dir certs")]
     AccessKey(TokenArgs),
+
+    /// Replace all certificates in the directory of a CA, with the same names and keys
+    #[command(after_help = "\
+The command also renews the certificates in the node directories of `cluster
+init`. The old certificates stay valid until they expire. To replace a key,
+create a new certificate instead.
+
+Examples:
+  elastickv-admin certs renew --dir prod
+  elastickv-admin certs renew --dir certs --days 90")]
+    Renew(RenewArgs),
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct RenewArgs {
+    /// Directory of the CA
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath, default_value = ".")]
+    pub dir: PathBuf,
+    /// Days until the new certificates expire
+    #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    pub days: u32,
 }
 
 #[derive(Args, Debug, Clone)]

@@ -8,6 +8,7 @@ use clap::{Args, Subcommand, ValueEnum, ValueHint};
 use elastickv_types::{LogIndex, NodeName, PeerAddress};
 
 use super::rebalance::{self, RebalanceArgs};
+use super::setup::{self, AddNodeArgs, InitArgs};
 use super::{ChangeArgs, ExpectArgs, SafetyOptions, WatchArgs};
 
 const LEGEND: &str = "\
@@ -23,14 +24,18 @@ Terms:
   digest    a hash of all data at one log index, to compare replicas
 
 Examples:
+  elastickv-admin cluster init prod n1=10.0.0.11 n2=10.0.0.12 n3=10.0.0.13 --generate-kek
   elastickv-admin cluster status
-  elastickv-admin cluster add-learner n4 10.0.0.14:50051
-  elastickv-admin cluster wait --for learner-caught-up=n4 && elastickv-admin cluster promote n4
+  elastickv-admin cluster add n4=10.0.0.14 --dir prod
   elastickv-admin cluster drain n2 --leaders-only && elastickv-admin cluster wait --for leader";
 
 #[derive(Subcommand, Debug, Clone)]
 #[command(after_help = LEGEND)]
 pub enum ClusterCommand {
+    /// Write the files of a new cluster with TLS and encryption: certificates, settings and your context
+    #[command(after_help = setup::INIT_HELP)]
+    Init(InitArgs),
+
     /// Show all members with their role, health, progress, disk space and build
     #[command(after_help = "\
 Examples:
@@ -48,6 +53,10 @@ Examples:
   elastickv-admin cluster members
   elastickv-admin cluster members -o short | while read name address part; do ...; done")]
     Members,
+
+    /// Add a node in one step: write its files, wait for it, and give it a vote if one is needed
+    #[command(after_help = setup::ADD_HELP)]
+    Add(AddNodeArgs),
 
     /// Add a node as a learner (a member without a vote); the node must be running with --join
     #[command(after_help = "\
@@ -172,6 +181,7 @@ Examples:
 impl ClusterCommand {
     pub fn safety(&self) -> Option<SafetyOptions<'_>> {
         match self {
+            Self::Add(args) => Some(SafetyOptions::of_change(&args.change)),
             Self::AddLearner(args) => Some(SafetyOptions::of_change(&args.change)),
             Self::Promote(args) => Some(SafetyOptions::of_change(&args.change)),
             Self::Remove(args) => Some(SafetyOptions::of_change(&args.change).asking()),

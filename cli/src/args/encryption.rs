@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum, ValueHint};
 use elastickv_types::NodeName;
 
-use super::rewrite::{RewriteArgs, RewriteCommand};
+use super::rewrite::{RateLimit, RewriteArgs, RewriteCommand};
 use super::{ChangeArgs, ExpectArgs, SafetyOptions, WatchArgs};
 
 const LEGEND: &str = "\
@@ -26,6 +26,8 @@ Terms:
   stage     which of the encryption steps below the cluster has completed
 
 To encrypt a cluster:
+  encryption enable                     run all of the next four steps
+
   encryption check storage-envelope     check whether all members are prepared
   encryption enable-storage-envelope    encrypt new values; also creates the DEKs
   encryption enable-raft-envelope       encrypt new log entries
@@ -37,7 +39,7 @@ To replace all DEKs later:
 
 Examples:
   elastickv-admin encryption status
-  elastickv-admin encryption check storage-envelope && elastickv-admin encryption enable-storage-envelope
+  elastickv-admin encryption enable
   elastickv-admin encryption rotate-dek --purpose storage
   elastickv-admin encryption probe-node-id n1 n2 n3";
 
@@ -55,6 +57,17 @@ Examples:
   elastickv-admin encryption status --verify         checks all values; exits with 9 if there is a problem
   elastickv-admin encryption status -o json | jq -r '.data.stage'")]
     Status(EncryptionStatusArgs),
+
+    /// Encrypt a running cluster completely: new values, new log entries and older data
+    #[command(after_help = "\
+The command checks all members, asks once, and then runs enable-storage-envelope,
+enable-raft-envelope and rewrite. Each node must run with --encryption-enabled and
+the same --kek. If the command is interrupted, run it again. This cannot be undone.
+
+Examples:
+  elastickv-admin encryption enable
+  elastickv-admin encryption enable --rate 20MiB/s --yes --expect-cluster prod-tokyo")]
+    Enable(EnableArgs),
 
     /// Create the DEKs of the cluster; this does not encrypt anything yet
     #[command(after_help = "\
@@ -302,6 +315,7 @@ impl EncryptionCommand {
             }
             Self::RewrapDeks(step) => step.safety(),
             Self::RotateDek(rotate) => rotate.step.safety(),
+            Self::Enable(enable) => Some(SafetyOptions::of_many(&enable.expect).asking()),
             Self::ReplaceDeks(replace) => Some(SafetyOptions::of_many(&replace.expect).asking()),
             Self::RetireDek(retire) if retire.simulate => None,
             Self::RetireDek(retire) => retire.step.safety().map(SafetyOptions::asking),
@@ -321,7 +335,7 @@ impl EncryptionCommand {
             },
             Self::Status(status) => status.verify || status.watching.watch,
             Self::RetireDek(retire) => retire.prepare,
-            Self::ReplaceDeks(_) => true,
+            Self::Enable(_) | Self::ReplaceDeks(_) => true,
             _ => false,
         }
     }
@@ -391,6 +405,18 @@ pub struct RotateArgs {
     pub purpose: KeyPurpose,
     #[command(flatten)]
     pub step: OperationArgs,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct EnableArgs {
+    /// Limit for the rewrite on each member, such as 20MiB/s (default: the setting of the context, or no limit)
+    #[arg(long, value_name = "RATE")]
+    pub rate: Option<RateLimit>,
+    /// Do not ask for confirmation; requires --expect-cluster. The preflight checks still run
+    #[arg(long, help_heading = "Safety")]
+    pub yes: bool,
+    #[command(flatten)]
+    pub expect: ExpectArgs,
 }
 
 #[derive(Args, Debug, Clone)]

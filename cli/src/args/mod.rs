@@ -22,8 +22,10 @@ pub mod recover;
 pub mod redis;
 pub mod rewrite;
 pub mod scan;
+pub mod setup;
 pub mod support;
 pub mod tools;
+pub mod user;
 pub mod watch;
 
 use std::ffi::OsString;
@@ -55,6 +57,7 @@ pub use redis::RedisCommand;
 pub use scan::ScanCommand;
 pub use support::SupportArgs;
 pub use tools::{CompletionsArgs, ExplainArgs, ManArgs, SchemaArgs};
+pub use user::UserCommand;
 pub use watch::WatchArgs;
 
 pub const PROGRAM: &str = "elastickv-admin";
@@ -131,9 +134,12 @@ fn without_global_options(command: Command) -> Command {
 
 #[derive(Subcommand, Debug, Clone)]
 pub enum AdminCommand {
-    /// Manage members, leadership, snapshots and the placement of data
+    /// Create a cluster, and manage members, leadership, snapshots and placement
     #[command(subcommand)]
     Cluster(ClusterCommand),
+    /// Manage users and what they may do
+    #[command(subcommand)]
+    User(UserCommand),
     /// List, split, merge and move ranges of keys
     #[command(subcommand)]
     Range(RangeCommand),
@@ -152,7 +158,7 @@ pub enum AdminCommand {
     /// Create and test key encryption keys (KEKs)
     #[command(subcommand)]
     Kms(KmsCommand),
-    /// Create certificates, tokens and access keys
+    /// Create and renew certificates, and create entries for the access file
     #[command(subcommand)]
     Certs(CertsCommand),
     /// Create, verify and restore backups
@@ -191,6 +197,7 @@ impl AdminCommand {
     pub fn safety(&self) -> Option<SafetyOptions<'_>> {
         match self {
             AdminCommand::Cluster(command) => command.safety(),
+            AdminCommand::User(command) => command.safety(),
             AdminCommand::Range(command) => command.safety(),
             AdminCommand::Kv(command) => command.safety(),
             AdminCommand::Redis(RedisCommand::Import(args)) => Some(SafetyOptions::of_many(&args.expect)),
@@ -222,7 +229,8 @@ impl AdminCommand {
 
     pub fn reaches_a_cluster(&self) -> bool {
         match self {
-            AdminCommand::Cluster(_)
+            AdminCommand::Cluster(command) => !matches!(command, ClusterCommand::Init(_)),
+            AdminCommand::User(_)
             | AdminCommand::Range(_)
             | AdminCommand::Kv(_)
             | AdminCommand::Redis(_)

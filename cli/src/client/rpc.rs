@@ -10,6 +10,7 @@ use elastickv_proto::v1::encryption_client::EncryptionClient;
 use elastickv_proto::v1::jobs_client::JobsClient;
 use elastickv_proto::v1::ranges_client::RangesClient;
 use elastickv_proto::v1::txn_client::TxnClient;
+use elastickv_proto::v1::users_client::UsersClient;
 use elastickv_proto::{self as wire, v1};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
@@ -48,6 +49,9 @@ calls! {
     raise_version: ClusterClient(v1::RaiseVersionRequest) -> v1::RaiseVersionResponse;
     inspect: ClusterClient(v1::InspectRequest) -> v1::InspectResponse;
     list_tables: DynamodbClient(v1::ListTablesRequest) -> v1::ListTablesResponse;
+    list_users: UsersClient(v1::ListUsersRequest) -> v1::ListUsersResponse;
+    change_user: UsersClient(v1::ChangeUserRequest) -> v1::ChangeUserResponse;
+    check_access: UsersClient(v1::CheckAccessRequest) -> v1::CheckAccessResponse;
 }
 
 pub mod backup_rpc {

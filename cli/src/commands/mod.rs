@@ -22,6 +22,7 @@ mod redis;
 mod scan_leak;
 pub mod support_bundle;
 mod tools;
+mod user;
 mod watch;
 
 use std::fmt::Display;
@@ -112,6 +113,7 @@ pub async fn run(cli: &Cli, settings: &ContextSettings, session: &Session, ui: &
     let runner = CommandRunner { session, ui, settings, guard, path: &cli.path, strictness };
     match &cli.command {
         AdminCommand::Cluster(command) => cluster::run(runner, command).await,
+        AdminCommand::User(command) => user::run(runner, command).await,
         AdminCommand::Range(command) => range::run(runner, command).await,
         AdminCommand::Kv(command) => kv::run(runner, command).await,
         AdminCommand::Redis(RedisCommand::Import(args)) => redis::import(runner, args).await,

@@ -91,6 +91,7 @@ mod tests {
         "backup",
         "certs",
         "cluster digest",
+        "cluster init",
         "cluster members",
         "cluster status",
         "cluster wait",
@@ -123,11 +124,15 @@ mod tests {
         "scan",
         "schema",
         "support-bundle",
+        "user can",
+        "user list",
+        "user show",
         "version",
     ];
 
     /// All other commands, with arguments.
     const CHANGES: &[&str] = &[
+        "cluster add n4=a",
         "cluster add-learner n4 a:1",
         "cluster drain n1",
         "cluster finalize-upgrade",
@@ -139,6 +144,7 @@ mod tests {
         "cluster transfer-leader",
         "cluster undrain n1",
         "encryption bootstrap",
+        "encryption enable",
         "encryption enable-raft-envelope",
         "encryption enable-storage-envelope",
         "encryption register-writer n4",
@@ -161,6 +167,12 @@ mod tests {
         "range move 1 --to n1",
         "range split k",
         "redis import --from a:1 --to b:1",
+        "user add u",
+        "user grant u monitor",
+        "user limit u --rate 1",
+        "user remove u",
+        "user revoke u monitor",
+        "user rotate u",
     ];
 
     fn collect_commands(command: &clap::Command, path: &str, found: &mut Vec<String>) {

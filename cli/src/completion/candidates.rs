@@ -10,7 +10,7 @@ use elastickv_proto::v1;
 use super::bash::TypedLine;
 use crate::args::{Cli, ContextName, GlobalArgs};
 use crate::client::{
-    CallPlan, CallTarget, Deadlines, MemberRow, Session, SurveyedMember, encryption_rpc, ranges_rpc,
+    CallPlan, CallTarget, Deadlines, MemberRow, Session, SurveyedMember, encryption_rpc, ranges_rpc, rpc,
 };
 use crate::contexts::{ContextEntry, ContextSettings, Environment};
 use crate::error::{CliError, Code};
@@ -31,6 +31,15 @@ pub fn members(typed: &OsStr) -> Vec<CompletionCandidate> {
     });
     let row = |member: MemberRow| (member.id, format!("{} at {}", member.role, member.address));
     beginning_with(members.into_iter().flatten().map(row), typed)
+}
+
+pub fn users(typed: &OsStr) -> Vec<CompletionCandidate> {
+    let users = query_cluster(async |session| {
+        let (plan, request) = (CallPlan::read(CallTarget::Anyone), v1::ListUsersRequest::default());
+        Ok(session.call(plan, &request, rpc::list_users).await?.message.users)
+    });
+    let row = |user: v1::User| (user.name, [user.roles, user.grants].concat().join(" "));
+    beginning_with(users.into_iter().flatten().map(row), typed)
 }
 
 pub fn ranges(typed: &OsStr) -> Vec<CompletionCandidate> {

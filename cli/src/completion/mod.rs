@@ -55,6 +55,7 @@ fn with_completers(command: Command) -> Command {
         let completer: fn(&OsStr) -> Vec<CompletionCandidate> = match (name.as_str(), arg.get_id().as_str()) {
             (_, "context") | ("use" | "remove" | "show" | "test", "name") => candidates::contexts,
             (_, "member") | ("log-level" | "list", "node") | ("move", "to") => candidates::members,
+            (command, "user") if command != "add" => candidates::users,
             (_, "range_id" | "left_range_id" | "right_range_id") => candidates::ranges,
             ("register-writer", "key_id") => candidates::keys,
             // The option `range show --key` takes a user's key, not a DEK.
@@ -101,10 +102,13 @@ mod tests {
         visit(&with_completers(Cli::command()), &mut found);
         found.sort();
         let expected = [
+            "can user",
             "check key_id",
             "drain member",
             "elastickv-admin context",
             "explain code",
+            "grant user",
+            "limit user",
             "list node",
             "log-level node",
             "merge left_range_id",
@@ -115,11 +119,15 @@ mod tests {
             "register-writer key_id",
             "remove member",
             "remove name",
+            "remove user",
             "retire-dek key_id",
+            "revoke user",
+            "rotate user",
             "schema kind",
             "show key",
             "show name",
             "show range_id",
+            "show user",
             "snapshot member",
             "test name",
             "transfer-leader member",

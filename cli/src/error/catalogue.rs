@@ -77,7 +77,8 @@ codes! {
         MemberUnreachable Partial ServerFault TlsFailed
     }
     permission {
-        Unauthenticated NotPermitted BadCredentials CredentialExists
+        Unauthenticated NotPermitted BadCredentials CredentialExists UnknownUser UserExists BadGrant LastAdministrator
+        NotGranted UsersUnprotected
     }
     refusals {
         GateRefused GateWarns MemberSilent ForeignCluster WrongNode NodeNameUsed NotAVoter AlreadyAMember
@@ -113,7 +114,7 @@ codes! {
         TargetNotEmpty
     }
     findings {
-        DigestsDiffer LeakFound BadCanaries StageFailed PatientIll ClocksApart CertificateEnds JobStands
+        DigestsDiffer LeakFound BadCanaries StageFailed SeriousFinding ClocksApart CertificateEnds JobStands
         OperationStands BackupOld NoSpareVoter NotAllEncrypted NotLookedAt FilesRejected ClusterTimeWrong
     }
     ranges {

@@ -89,6 +89,10 @@ reasons! {
     BadExpiry: BadExpiry;
     Unauthenticated: Unauthenticated;
     NotPermitted: NotPermitted;
+    UnknownUser: UnknownUser;
+    UserExists: UserExists;
+    BadGrant: BadGrant;
+    LastAdministrator: LastAdministrator;
     GateRefused: GateRefused;
     UnknownOperation: UnknownOperation OperationNotRunning;
     KekMismatch: KekMismatch;

@@ -23,11 +23,13 @@ pub mod placement;
 mod ranges;
 mod recover;
 mod redis;
+mod setup;
 mod snapshot;
 mod status;
 mod support;
 mod tools;
 mod txn;
+mod users;
 mod wait;
 mod warnings;
 
@@ -58,6 +60,7 @@ pub use node_ids::{NodeIdRow, NodeIdsReport};
 pub use ranges::{RangeChangeReport, RangeListReport, RangeReport, RangeView};
 pub use recover::{RecoverReport, SurvivorRow};
 pub use redis::{RedisImportReport, RejectedKey};
+pub use setup::{AddNodeReport, BundleView, InitReport, RenewReport};
 pub use snapshot::{SnapshotReport, SnapshotRow};
 pub use status::{GroupView, MemberView, StatusReport};
 pub use support::{BundledFile, LeftOut, SupportReport};
@@ -65,6 +68,7 @@ pub use tools::{
     CompletionsReport, ExplainReport, PagesReport, SchemaReport, SchemaRow, SchemasReport, VersionReport,
 };
 pub use txn::{TxnReport, TxnRow, TxnVerb};
+pub use users::{AccessReport, UserChangeReport, UserReport, UserStep, UserView, UsersReport};
 pub use wait::WaitReport;
 pub use warnings::{silent_members, warnings as status_warnings};
 

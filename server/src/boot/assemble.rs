@@ -176,6 +176,7 @@ pub async fn assemble(environment: Environment, startup: Arc<Startup>) -> Result
         keys.writers.start(group.clone());
     }
     let serving_state = Arc::new(ServingState::default());
+    serving_state.set_awaits_encryption(config.encryption.required);
     let admission = serving_state.admission(&space);
     let hybrid_clock = config.testing.hybrid_clock(clock.clone());
     let services = ReplicaServices {

@@ -92,7 +92,7 @@ pub fn check_certificate(config: &Config, identity: &LocalIdentity, own: &NodeUr
     let Some(cluster) = cluster else { return Ok(()) };
     own.check_cluster(&cluster).map_err(|what| {
         let command = format!("elastickv-admin certs node {} --cluster-name {cluster}", own.name);
-        StopReason::refused("DoorsUnusable", what, format!("create a certificate with `{command}`"))
+        StopReason::refused("TlsFilesUnusable", what, format!("create a certificate with `{command}`"))
     })
 }
 

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::config::dev::DevDirectory;
-use crate::config::{Config, PortConfig, ServerSettings, SettingName};
+use crate::config::{Config, ConfigError, PortConfig, ServerSettings, SettingName};
 use crate::exit::{ServerExitCode, StopReason};
 use crate::testing::TestingSettings;
 
@@ -18,6 +18,9 @@ const EXAMPLES: &str = "\
 Examples:
   A node for development, with its files in ./elastickv-dev:
     elastickv dev
+
+  A node of a cluster that `elastickv-admin cluster init` has prepared:
+    elastickv --config /etc/elastickv/elastickv.yaml
   A single node:
     elastickv --node-name n1 --data-dir d1 --cluster-name demo --bootstrap
   The first of three nodes (use the same list on each):
@@ -60,7 +63,7 @@ enum Command {
 
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
-    /// Show all settings and the source of each value.
+    /// Show all settings and the source of each value, and open each file that they name.
     Check(Box<Flags>),
 }
 
@@ -81,6 +84,9 @@ struct DevFlags {
     /// Port for DynamoDB clients [default: 8000, or any free port if 8000 is in use].
     #[arg(long, value_name = "PORT")]
     dynamodb_port: Option<u16>,
+    /// Encrypt all data from the first write on. An existing directory is encrypted too.
+    #[arg(long)]
+    encrypted: bool,
 }
 
 impl DevFlags {
@@ -96,6 +102,7 @@ impl DevFlags {
             (SettingName::HttpListen, &http_listen),
             (SettingName::Bootstrap, "true"),
             (SettingName::EncryptionEnabled, "true"),
+            (SettingName::RequireEncryption, if self.encrypted { "true" } else { "false" }),
             (SettingName::Kek, &files.kek.to_string()),
             (SettingName::LogLevel, "warn"),
             // The default would cause a warning if the limit for open files is low.
@@ -183,7 +190,7 @@ pub struct Flags {
     /// Wait until a running cluster adds this node with `elastickv-admin cluster add-learner`.
     #[arg(long, env = "ELASTICKV_JOIN")]
     pub join: bool,
-    /// Configuration file (YAML, with the same names as the flags).
+    /// Configuration file (YAML, with the same names as the flags). Relative paths in it start at its directory.
     #[arg(long, env = "ELASTICKV_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Allow other machines to connect without TLS and authentication.
@@ -244,6 +251,9 @@ pub struct Flags {
     /// Allow this node to encrypt data; requires --kek. `elastickv-admin encryption` starts the encryption.
     #[arg(long, env = "ELASTICKV_ENCRYPTION_ENABLED")]
     pub encryption_enabled: bool,
+    /// Accept no write until the cluster encrypts it, and enable encryption when this node leads. This cannot be undone.
+    #[arg(long, env = "ELASTICKV_REQUIRE_ENCRYPTION")]
+    pub require_encryption: bool,
     /// Key encryption key (KEK), which encrypts the data encryption keys (DEKs). Use file:/path, env:NAME (for tests),
     /// or a KMS URI (aws-kms://, gcp-kms://, vault-transit://, azure-kv://, pkcs11:).
     #[arg(long, alias = "kekUri", env = "ELASTICKV_KEK", value_name = "URI")]
@@ -271,7 +281,7 @@ pub struct Flags {
 #[derive(Debug)]
 pub enum ServerCommand {
     Run(Box<Config>),
-    Check(ServerSettings),
+    Check(Box<Config>),
 }
 
 pub fn parse(args: impl Iterator<Item: Into<OsString> + Clone>) -> Result<ServerCommand, StopReason> {
@@ -291,9 +301,15 @@ pub fn parse(args: impl Iterator<Item: Into<OsString> + Clone>) -> Result<Server
         exit: ServerExitCode::Usage,
         name: "Settings",
         what: error.to_string(),
-        remedy: "run `elastickv config check` to see each setting and its source".to_owned(),
+        remedy: match error {
+            ConfigError::Missing(SettingName::NodeName) => {
+                "try `elastickv dev`, or create the files of a cluster with `elastickv-admin cluster init`"
+            }
+            _ => "run `elastickv config check` to see each setting and its source",
+        }
+        .to_owned(),
     })?;
-    Ok(if check { ServerCommand::Check(settings) } else { ServerCommand::Run(Box::new(config)) })
+    Ok(if check { ServerCommand::Check } else { ServerCommand::Run }(Box::new(config)))
 }
 
 #[cfg(test)]

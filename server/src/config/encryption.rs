@@ -1,5 +1,4 @@
-//! The encryption settings of a node. They only make encryption possible. The replicated state of the cluster
-//! determines which data is encrypted.
+//! The encryption settings of a node. The replicated state of the cluster determines which data is encrypted.
 
 use elastickv_crypto::Compression;
 use elastickv_kek::KekUri;
@@ -9,6 +8,8 @@ use super::{ConfigError, ServerSettings, SettingName};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EncryptionConfig {
     pub enabled: bool,
+    /// The node accepts no write until the cluster encrypts it. As the leader, it enables encryption by itself.
+    pub required: bool,
     pub kek: Option<KekUri>,
     pub kek_previous: Option<KekUri>,
     pub compression: Compression,
@@ -29,6 +30,7 @@ impl EncryptionConfig {
         let is_uncompressed = settings.parse(SettingName::NoCompression)?;
         Ok(Self {
             enabled: settings.parse(SettingName::EncryptionEnabled)?,
+            required: settings.parse(SettingName::RequireEncryption)?,
             kek: kek_uri(settings, SettingName::Kek)?,
             kek_previous: kek_uri(settings, SettingName::KekPrevious)?,
             compression: if is_uncompressed { Compression::Never } else { Compression::IfSmaller },
@@ -45,6 +47,7 @@ impl EncryptionConfig {
         }
         let dependent = [
             (SettingName::Kek, self.kek.is_some()),
+            (SettingName::RequireEncryption, self.required),
             (SettingName::RotateOnStartup, self.rotate_on_startup),
             (SettingName::AcceptExhaustedEpoch, self.accept_exhausted_epoch),
         ];

@@ -75,6 +75,7 @@ names! {
     MemoryBudget "memory-budget" Some("1GiB"),
     WorkerThreads "worker-threads" None,
     EncryptionEnabled "encryption-enabled" Some("false"),
+    RequireEncryption "require-encryption" Some("false"),
     Kek "kek" None,
     KekPrevious "kek-previous" None,
     NoCompression "no-compression" Some("false"),
@@ -152,7 +153,7 @@ impl ServerSettings {
             let text = scalar(&value).ok_or_else(|| {
                 StopReason::usage(format!("{key} in the configuration file {shown} must be a single value"))
             })?;
-            self.values.insert(*name, (text, "file"));
+            self.values.insert(*name, (resolve_path(*name, text, path), "file"));
         }
         Ok(())
     }
@@ -221,6 +222,19 @@ impl Display for ServerSettings {
         }
         Ok(())
     }
+}
+
+/// Makes a relative path start at the directory of the configuration file, so that this directory can be moved.
+fn resolve_path(name: SettingName, text: String, file: &Path) -> String {
+    use SettingName::{AccessFile, DataDir, Kek, KekPrevious, TlsCa, TlsCert, TlsKey};
+    let (scheme, path) = match (name, text.strip_prefix("file:./")) {
+        (DataDir | TlsCert | TlsKey | TlsCa | AccessFile, _) if !text.is_empty() => ("", text.as_str()),
+        // Without the dot, the text could be the key itself, and an error must not show it as a part of a path.
+        (Kek | KekPrevious, Some(path)) => ("file:", path),
+        _ => return text,
+    };
+    let resolved = std::path::absolute(file.with_file_name("").join(path));
+    resolved.map_or_else(|_| text.clone(), |path| format!("{scheme}{}", path.display()))
 }
 
 fn scalar(value: &serde_yaml::Value) -> Option<String> {

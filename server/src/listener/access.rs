@@ -95,6 +95,7 @@ const CLASSES: &[(&str, AccessClass, &str)] = &[
     ("elastickv.v1.Jobs", AccessClass::State, "Get Watch"),
     ("elastickv.v1.Jobs", AccessClass::Operate, "StartRewrite Change Verify"),
     ("elastickv.v1.Backup", AccessClass::Operate, "Prepare Fetch"),
+    ("elastickv.v1.Users", AccessClass::Admin, "ListUsers ChangeUser CheckAccess"),
     ("grpc.health.v1.Health", AccessClass::Open, "Check Watch List"),
     ("grpc.reflection.v1.ServerReflection", AccessClass::Open, "ServerReflectionInfo"),
     ("grpc.reflection.v1alpha.ServerReflection", AccessClass::Open, "ServerReflectionInfo"),

@@ -49,6 +49,14 @@ struct AccessFileContent {
     refused_nodes: BTreeSet<String>,
 }
 
+impl AccessFileContent {
+    fn entries(&self) -> impl Iterator<Item = (&String, &Roles)> {
+        let certificates = self.certificates.iter().map(|entry| (&entry.name, &entry.roles));
+        let tokens = self.tokens.iter().map(|entry| (&entry.name, &entry.roles));
+        certificates.chain(tokens).chain(self.access_keys.iter().map(|entry| (&entry.name, &entry.roles)))
+    }
+}
+
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct CertificateEntry {
@@ -125,13 +133,11 @@ impl AccessFile {
     }
 
     fn parse(bytes: &[u8], dir: &Path) -> Result<Self, String> {
+        check_sections(bytes)?;
         let file: AccessFileContent =
             serde_yaml::from_slice(bytes).map_err(|error| describe_yaml_error(&error))?;
-        let certificates = file.certificates.iter().map(|entry| (&entry.name, &entry.roles));
-        let tokens = file.tokens.iter().map(|entry| (&entry.name, &entry.roles));
-        let access_keys = file.access_keys.iter().map(|entry| (&entry.name, &entry.roles));
         let mut names = BTreeSet::new();
-        for (name, roles) in certificates.chain(tokens).chain(access_keys) {
+        for (name, roles) in file.entries() {
             check_name(name)?;
             if roles.is_empty() {
                 return Err(format!("{name} has no roles"));
@@ -150,6 +156,11 @@ impl AccessFile {
         let secrets = access_keys.iter().map(|key| Sha256::digest(key.secret.as_slice()));
         let digest = secrets.fold(Sha256::new_with_prefix(bytes), Sha256::chain_update).finalize().into();
         Ok(Self { file, access_keys, digest })
+    }
+
+    /// The name and the roles of each caller.
+    pub fn entries(&self) -> impl Iterator<Item = (&String, &Roles)> {
+        self.file.entries()
     }
 
     pub fn access_key(&self, id: &str) -> Option<&AccessKey> {
@@ -177,6 +188,20 @@ impl AccessFile {
     }
 }
 
+/// The YAML library would report a repeated section at the start of the file.
+fn check_sections(bytes: &[u8]) -> Result<(), String> {
+    for section in ["certificates:", "tokens:", "access_keys:", "refused_nodes:"] {
+        let lines = (1..).zip(bytes.split(|byte| *byte == b'\n'));
+        let mut starts = lines.filter(|(_, line)| line.starts_with(section.as_bytes()));
+        if let (Some((first, _)), Some((second, _))) = (starts.next(), starts.next()) {
+            return Err(format!(
+                "line {second}: `{section}` is repeated; delete this line, and move its entries below line {first}"
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Describes an error in the file without using the message of the YAML library. That message could quote a secret
 /// token that the operator pasted into the file.
 fn describe_yaml_error(error: &serde_yaml::Error) -> String {
@@ -187,7 +212,7 @@ fn describe_yaml_error(error: &serde_yaml::Error) -> String {
         "{at}invalid content; expected `certificates`, `tokens` and `access_keys`, which are lists of \
          {{ name, roles }}, and `refused_nodes`, a list of names; each token also needs `sha256` with \
          64 hexadecimal digits, and each access key needs `secret_file`; \
-         the roles are read, write, operate and admin; no key may be repeated"
+         the roles are read, write, monitor, operate and admin; no key may be repeated"
     )
 }
 
@@ -261,7 +286,9 @@ mod tests {
                 .contains("more than once")
         );
         assert!(refused("certificate: []").contains("expected `certificates`"));
-        assert!(refused("tokens: []\ncertificates: []\ntokens: []").contains("no key may be repeated"));
+        assert!(
+            refused("tokens: []\ncertificates: []\ntokens: []").starts_with("line 3: `tokens:` is repeated")
+        );
         assert!(refused("certificates: [{name: \"a\\nb\", roles: [read]}]").contains("invalid name"));
         let twice = format!(
             "tokens: [{{name: a, sha256: {0}, roles: [read]}}, {{name: b, sha256: {0}, roles: [write]}}]",

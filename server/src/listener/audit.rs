@@ -31,7 +31,8 @@ pub fn authorize(
         let actor = refusal.facts.get("actor").map_or("unknown", String::as_str);
         let address = request.extensions().get::<ConnectionInfo>().map(|info| info.address);
         let (call, result) = (request.uri().path(), &*refusal.reason);
-        AuditLine { actor, address, call, request_id, result, reason: "" }.write_refusal(authorizer);
+        AuditLine { actor, address, call, request_id, result, ..AuditLine::default() }
+            .write_refusal(authorizer);
     }
     authorized
 }
@@ -97,7 +98,8 @@ impl Drop for PendingAudit {
 
 fn line<'a>(caller: &'a Caller, actor: &'a str, result: &'a str) -> AuditLine<'a> {
     let Caller { address, path, request_id, reason, .. } = caller;
-    AuditLine { actor, address: *address, call: path, request_id, result, reason }
+    let subject = caller.subject.get().map_or("", String::as_str);
+    AuditLine { actor, address: *address, call: path, subject, request_id, result, reason }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
-use elastickv_store::{AUDIT_TARGET, AccessKey, AuthenticationError, Authenticator, Identity, Role};
+use elastickv_store::{AUDIT_TARGET, AccessKey, AuthenticationError, Authenticator, Identity, Role, Users};
 use elastickv_sys::clock::SharedClock;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_tls::{PresentedCertificate, ReloadingCertificates};
@@ -69,6 +69,7 @@ impl<'a> AuthorizationRequest<'a> {
 pub struct Authentication {
     pub certificates: Arc<ReloadingCertificates>,
     pub access: ArcSwap<AccessFile>,
+    /// Signals the changes of the access file and of the users.
     pub access_changes: watch::Sender<()>,
     pub access_file: PathBuf,
     /// The access file has changed and is invalid, so the previous version is in use.
@@ -80,15 +81,17 @@ pub struct Authorizer {
     pub clock: SharedClock,
     /// `None` without authentication.
     pub authentication: Option<Authentication>,
+    users: Users,
     /// By actor and subject.
     audit_limits: Mutex<HashMap<(String, String), LogLimit>>,
 }
 
 impl Authorizer {
     pub fn new(config: &Config, clock: SharedClock) -> Result<Self, StopReason> {
-        let load = |files| Authentication::new(files, &config.node_name, &clock);
+        let changes = watch::Sender::new(());
+        let load = |files| Authentication::new(files, &config.node_name, &clock, changes.clone());
         let authentication = config.tls.as_ref().map(load).transpose()?;
-        Ok(Self { clock, authentication, audit_limits: Mutex::default() })
+        Ok(Self { clock, authentication, users: Users::new(changes), audit_limits: Mutex::default() })
     }
 
     pub fn certificates(&self) -> Option<Arc<ReloadingCertificates>> {
@@ -109,14 +112,18 @@ impl Authorizer {
         let certificate = call.connection.and_then(|info| info.certificate.as_deref());
         let token = call.headers.get(header::AUTHORIZATION).map(|value| value.to_str().ok().and_then(bearer));
         let token = token.map(|token| token.ok_or_else(unknown_token)).transpose()?;
-        let actor = authentication.identify(certificate, token, self.clock.unix_ms())?;
+        let actor = authentication.identify(&self.users, certificate, token, self.clock.unix_ms())?;
         if let Some(info) = call.connection {
             info.set_authenticated();
         }
         if call.is_allowed_for(&actor) || SafetyRule::Roles.is_disabled() {
             return Ok(actor);
         }
-        let needs = call.class.role().map_or("a node certificate", Role::requirement);
+        let needs = match (&actor, call.class.role()) {
+            (Identity::User(_), Some(Role::Read)) => "a grant to read",
+            (Identity::User(_), Some(Role::Write)) => "a grant to write",
+            (_, role) => role.map_or("a node certificate", Role::requirement),
+        };
         Err(ErrorResponse::not_permitted(&actor, format!("permission denied: {actor} needs {needs}"))
             .with("needs", needs))
     }
@@ -133,11 +140,26 @@ impl Authenticator for Authorizer {
         token: Option<&str>,
     ) -> Result<Identity, AuthenticationError> {
         let Some(authentication) = &self.authentication else { return Ok(Identity::Anonymous) };
-        authentication.identify(certificate, token, self.clock.unix_ms())
+        authentication.identify(&self.users, certificate, token, self.clock.unix_ms())
     }
 
     fn access_key(&self, id: &str) -> Option<AccessKey> {
-        self.authentication.as_ref()?.access.load().access_key(id).cloned()
+        let in_file = self.authentication.as_ref()?.access.load().access_key(id).cloned();
+        in_file.or_else(|| self.users.by_access_key(id, self.clock.unix_ms()))
+    }
+
+    fn users(&self) -> &Users {
+        &self.users
+    }
+
+    fn file_lists(&self, name: &str) -> bool {
+        self.authentication.iter().any(|it| it.access.load().entries().any(|(listed, _)| listed == name))
+    }
+
+    fn file_has_administrator(&self) -> bool {
+        self.authentication
+            .iter()
+            .any(|it| it.access.load().entries().any(|(_, roles)| roles.contains(&Role::Admin)))
     }
 
     fn changes(&self) -> Option<watch::Receiver<()>> {
@@ -158,9 +180,14 @@ impl Authenticator for Authorizer {
 }
 
 impl Authentication {
-    fn new(files: &TlsSettings, me: &NodeName, clock: &SharedClock) -> Result<Self, StopReason> {
+    fn new(
+        files: &TlsSettings,
+        me: &NodeName,
+        clock: &SharedClock,
+        access_changes: watch::Sender<()>,
+    ) -> Result<Self, StopReason> {
         let remedy = "correct the file in the message, then start the node again";
-        let refused = |error: String| StopReason::refused("DoorsUnusable", error, remedy);
+        let refused = |error: String| StopReason::refused("TlsFilesUnusable", error, remedy);
         let certificates =
             ReloadingCertificates::load(files.certificates.clone(), me.clone(), clock.unix_ms())
                 .map_err(|error| refused(error.to_string()))?;
@@ -168,7 +195,7 @@ impl Authentication {
         Ok(Self {
             certificates: Arc::new(certificates),
             access: ArcSwap::from_pointee(access),
-            access_changes: watch::Sender::new(()),
+            access_changes,
             access_file: files.access.clone(),
             access_file_invalid: AtomicBool::new(false),
         })
@@ -177,14 +204,16 @@ impl Authentication {
     /// Identifies the caller. A token takes precedence over the certificate of the connection.
     fn identify(
         &self,
+        users: &Users,
         certificate: Option<&PresentedCertificate>,
         token: Option<&str>,
         now_ms: u64,
     ) -> Result<Identity, AuthenticationError> {
         let access = self.access.load();
         if let Some(token) = token {
-            let (name, roles) = access.token(token).ok_or_else(unknown_token)?;
-            return Ok(Identity::Token(name.into(), roles.clone()));
+            let in_file =
+                || access.token(token).map(|(name, roles)| Identity::Token(name.into(), roles.clone()));
+            return users.by_token(token, now_ms).or_else(in_file).ok_or_else(unknown_token);
         }
         let Some(certificate) = certificate else {
             return Err(unauthenticated("NoCredentials", "a client certificate or a token is required"));
@@ -210,12 +239,15 @@ impl Authentication {
             return Ok(actor);
         }
         let common = certificate.names.common.as_deref().unwrap_or_default();
-        let Some(roles) = access.certificate(common) else {
-            let text = format!("the access file does not list the certificate name {common:?}");
+        let in_file =
+            access.certificate(common).map(|roles| Identity::Certificate(common.into(), roles.clone()));
+        in_file.or_else(|| users.by_certificate(common)).ok_or_else(|| {
+            let text = format!(
+                "the certificate name {common:?} belongs to no user, and the access file does not list it"
+            );
             let actor = Some(format!("certificate:{common}"));
-            return Err(AuthenticationError { actor, ..unauthenticated("UnknownCertificate", text) });
-        };
-        Ok(Identity::Certificate(common.into(), roles.clone()))
+            AuthenticationError { actor, ..unauthenticated("UnknownCertificate", text) }
+        })
     }
 }
 
@@ -234,7 +266,12 @@ fn unknown_token() -> AuthenticationError {
 
 /// The error for a node that is not a member. Only members may call procedures and request snapshots.
 pub fn not_a_member(actor: &Identity) -> ErrorResponse {
-    ErrorResponse::not_permitted(actor, format!("{actor} is not a member of this cluster"))
+    let node = if actor.name().is_some() {
+        actor.to_string()
+    } else {
+        "the node that forwarded this call".to_owned()
+    };
+    ErrorResponse::not_permitted(actor, format!("{node} is not a member of this cluster"))
         .with("needs", "cluster membership")
 }
 

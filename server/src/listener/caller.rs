@@ -1,10 +1,10 @@
 //! What handlers know about their callers.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use elastickv_fsm::ActorName;
-use elastickv_store::{Identity, Requester};
+use elastickv_store::{Action, Identity, Requester, Resource, ResourceKind, StoreError};
 use http::{HeaderMap, HeaderName};
 use tonic::metadata::MetadataMap;
 
@@ -14,6 +14,8 @@ use crate::testing;
 const REASON_HEADER: &str = "x-reason-bin";
 /// The maximum length of the reason that a caller gives. The history of encryption operations has the same limit.
 const MAX_REASON_BYTES: usize = 512;
+/// This is enough for a user with the highest number of grants.
+const MAX_SUBJECT_BYTES: usize = 24 << 10;
 
 /// The caller and the metadata of an authorized call.
 #[derive(Default, Debug)]
@@ -26,6 +28,8 @@ pub struct Caller {
     pub is_internal: bool,
     /// The reason given by the caller, or empty.
     pub reason: String,
+    /// See [`Self::set_subject`].
+    pub subject: OnceLock<String>,
 }
 
 impl Caller {
@@ -37,7 +41,19 @@ impl Caller {
             request_id,
             is_internal: testing::is_internal(request.headers()),
             reason: reason(request.headers()).unwrap_or_default(),
+            subject: OnceLock::new(),
         }
+    }
+
+    /// Tells the audit log what the call is about. The text must contain no secret.
+    pub fn set_subject(&self, mut subject: String) {
+        subject.truncate(subject.floor_char_boundary(MAX_SUBJECT_BYTES));
+        self.subject.get_or_init(|| subject);
+    }
+
+    /// For a call whose response depends on the data of all users.
+    pub fn check_reads_all(&self, kind: ResourceKind) -> Result<(), StoreError> {
+        self.actor.permissions().check(Action::Read, Resource::all(kind))
     }
 
     pub fn with_message<T>(request: tonic::Request<T>) -> (Arc<Self>, T) {

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use elastickv_store::ConnectionSlot;
 use elastickv_tls::PresentedCertificate;
 use futures_util::future::{BoxFuture, Fuse, FusedFuture, FutureExt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -34,6 +35,7 @@ pub struct ConnectionInfo {
     /// True after a call on this connection was authenticated.
     authenticated: Arc<AtomicBool>,
     pub calls: Arc<CallCounter>,
+    pub user_slot: Arc<ConnectionSlot>,
 }
 
 impl ConnectionInfo {
@@ -42,7 +44,14 @@ impl ConnectionInfo {
         certificate: Option<Arc<PresentedCertificate>>,
         memory: Option<Arc<ConnectionMemory>>,
     ) -> Self {
-        Self { address, certificate, memory, authenticated: Arc::default(), calls: Arc::default() }
+        Self {
+            address,
+            certificate,
+            memory,
+            authenticated: Arc::default(),
+            calls: Arc::default(),
+            user_slot: Arc::default(),
+        }
     }
 
     pub fn set_authenticated(&self) {

@@ -68,6 +68,10 @@ impl Node {
             reasons.push(NotReadyReason::waiting(waiting, self.keys.as_ref()));
         } else if let Some(key) = self.missing_key() {
             reasons.push(NotReadyReason::new("Waiting", key));
+        } else if state.awaits_encryption() {
+            let text = "require-encryption is set, and the cluster is still enabling encryption; \
+                        `elastickv-admin encryption check storage-envelope` shows what prevents it";
+            reasons.push(NotReadyReason::new("Waiting", text));
         } else if lag > MAX_LAG {
             let text = format!("{lag} committed log entries are not applied yet");
             reasons.push(NotReadyReason::new("CatchingUp", text));

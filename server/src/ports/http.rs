@@ -9,6 +9,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
+use elastickv_store::Role;
 use futures_util::StreamExt;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
@@ -67,7 +68,7 @@ async fn readyz(State(startup): State<Arc<Startup>>) -> impl IntoResponse {
     (StatusCode::SERVICE_UNAVAILABLE, lines)
 }
 
-/// Callers need the same permissions as for reading the cluster status.
+/// Callers need the role `monitor` or `operate`.
 async fn metrics(
     State(startup): State<Arc<Startup>>,
     ConnectInfo(info): ConnectInfo<ConnectionInfo>,
@@ -75,13 +76,17 @@ async fn metrics(
 ) -> Response {
     let (class, connection) = (AccessClass::State, Some(&info));
     let request = AuthorizationRequest { class, path: "/metrics", connection, headers: &headers };
-    if let Err(refusal) = startup.authorizer.authorize(&request) {
-        return (StatusCode::UNAUTHORIZED, format!("{}\n", refusal.message)).into_response();
+    match startup.authorizer.authorize(&request) {
+        Ok(actor) if actor.has(Role::Monitor) || actor.has(Role::Operate) => {}
+        Ok(actor) => {
+            return (StatusCode::FORBIDDEN, format!("{actor} needs the role monitor\n")).into_response();
+        }
+        Err(refusal) => return (StatusCode::UNAUTHORIZED, format!("{}\n", refusal.message)).into_response(),
     }
     let Some(node) = startup.node() else {
         return (StatusCode::SERVICE_UNAVAILABLE, "the node is still starting\n").into_response();
     };
-    let content_type = [("content-type", "application/openmetrics-text; version=1.0.0; charset=utf-8")];
+    let content_type = [("content-type", "text/plain; version=0.0.4; charset=utf-8")];
     match metrics::render(node) {
         Ok(text) => (content_type, text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, content_type, error.to_string()).into_response(),

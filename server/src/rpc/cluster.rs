@@ -18,6 +18,7 @@ use crate::convert::{self, index, millis, role};
 use crate::error_response::ErrorResponse;
 use crate::hosting::LeadershipObstacle;
 use crate::hosting::disk_space::delete_floor;
+use crate::listener::Caller;
 use crate::logging::Logs;
 use crate::metrics;
 use crate::node::{Node, NotReadyReason};
@@ -127,7 +128,10 @@ impl Cluster for ClusterService {
     }
 
     async fn digest(&self, request: Request<v1::DigestRequest>) -> RpcResult<v1::DigestResponse> {
-        let request = request.into_inner();
+        let (caller, request) = Caller::with_message(request);
+        caller
+            .check_reads_all(elastickv_store::ResourceKind::Everything)
+            .map_err(|error| self.node.refusal(error))?;
         let replica = wire::group(&self.node, request.group_id)?;
         let at = match (request.at_index, request.at_ts) {
             (0, 0) => None,

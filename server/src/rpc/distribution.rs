@@ -11,7 +11,7 @@ use elastickv_proto::catalog_watch_event::Payload;
 use elastickv_proto::distribution_server::Distribution;
 use elastickv_proto::*;
 use elastickv_ranges::RangesError;
-use elastickv_store::{Store, StoreError};
+use elastickv_store::{ResourceKind, Store, StoreError};
 use elastickv_types::{LogIndex, RangeId};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
@@ -144,7 +144,8 @@ impl Distribution for Node {
         &self,
         request: Request<CatalogWatchRequest>,
     ) -> RpcResult<Self::WatchCatalogStream> {
-        let request = request.into_inner();
+        let (caller, request) = Caller::with_message(request);
+        caller.check_reads_all(ResourceKind::Kv).map_err(|error| self.refusal(error))?;
         if request.protocol_version != WATCH_PROTOCOL {
             let text =
                 format!("protocol version {} is unknown; use {WATCH_PROTOCOL}", request.protocol_version);

@@ -11,6 +11,7 @@ use tonic::{Code, Request, Response};
 
 use super::RpcResult;
 use crate::error_response::ErrorResponse;
+use crate::listener::Caller;
 
 #[derive(Debug)]
 pub struct TableService(pub Arc<DynamodbService>);
@@ -21,8 +22,9 @@ impl Dynamodb for TableService {
         &self,
         request: Request<v1::ListTablesRequest>,
     ) -> RpcResult<v1::ListTablesResponse> {
-        let after = Some(request.into_inner().after).filter(|after| !after.is_empty());
-        let page = self.0.list_tables(after.as_deref()).await.map_err(refusal)?;
+        let (caller, request) = Caller::with_message(request);
+        let after = Some(request.after).filter(|after| !after.is_empty());
+        let page = self.0.list_tables(caller.actor.permissions(), after.as_deref()).await.map_err(refusal)?;
         let tables = page.tables.iter().map(table).collect();
         Ok(Response::new(v1::ListTablesResponse { tables, next: page.next.unwrap_or_default() }))
     }

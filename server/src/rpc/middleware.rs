@@ -83,6 +83,12 @@ impl AccessMiddleware {
             }
             return Err(refusal);
         }
+        if let (AccessClass::Read | AccessClass::Write, Some(info)) =
+            (class, request.extensions().get::<ConnectionInfo>())
+        {
+            let admitted = info.user_slot.admit(&caller.actor);
+            admitted.map_err(|limit| ErrorResponse::store(self.node.control_group(), limit))?;
+        }
         // The sender of a peer call is checked only after its message has arrived. Until then, a node that is not a
         // member must not use the memory for replication.
         let is_stranger = class == AccessClass::Peer
@@ -111,7 +117,7 @@ impl AccessMiddleware {
                 return Box::pin(async move { Ok(response) });
             }
         };
-        let revalidation = revalidation(&self.node, class, &request);
+        let revalidation = revalidation(&self.node, class, &caller.actor, &request);
         let audit = audit::PendingAudit::begin(&self.node.authorizer, class, &caller);
         request.extensions_mut().insert(caller.clone());
         let timer = RequestTimer::start(self.node.clone(), class, caller.clone());

@@ -21,6 +21,7 @@ use super::{RpcResult, wire};
 use crate::convert::index;
 use crate::error_response::ErrorResponse;
 use crate::identity::RequiredSnapshots;
+use crate::listener::Caller;
 use crate::node::Node;
 
 /// A learner can only become a voter if it is at most this many entries behind the leader.
@@ -380,7 +381,8 @@ impl RaftAdmin for RaftAdminService {
     }
 
     async fn add_voter(&self, request: Request<RaftAdminAddVoterRequest>) -> Result<Changed, Status> {
-        let request = request.into_inner();
+        let (caller, request) = Caller::with_message(request);
+        caller.set_subject(request.id.clone());
         let name = wire::node_name(&request.id)?;
         let status = self.require_leader()?;
         if status.membership.is_voter(name.full_id()) {
@@ -392,7 +394,8 @@ impl RaftAdmin for RaftAdminService {
     }
 
     async fn add_learner(&self, request: Request<RaftAdminAddLearnerRequest>) -> Result<Changed, Status> {
-        let request = request.into_inner();
+        let (caller, request) = Caller::with_message(request);
+        caller.set_subject(request.id.clone());
         Ok(self.add(&request.id, &request.address, request.previous_index).await?)
     }
 
@@ -400,7 +403,8 @@ impl RaftAdmin for RaftAdminService {
         &self,
         request: Request<RaftAdminPromoteLearnerRequest>,
     ) -> Result<Changed, Status> {
-        let request = request.into_inner();
+        let (caller, request) = Caller::with_message(request);
+        caller.set_subject(request.id.clone());
         let status = self.require_leader()?;
         let name = wire::node_name(&request.id)?;
         status.membership.by_name(&name).ok_or_else(|| unknown_member(&name))?;
@@ -415,7 +419,8 @@ impl RaftAdmin for RaftAdminService {
     }
 
     async fn remove_server(&self, request: Request<RaftAdminRemoveServerRequest>) -> Result<Changed, Status> {
-        let request = request.into_inner();
+        let (caller, request) = Caller::with_message(request);
+        caller.set_subject(request.id.clone());
         let status = self.require_leader()?;
         let name = wire::node_name(&request.id)?;
         if status.membership.by_name(&name).is_none() {
@@ -435,7 +440,8 @@ impl RaftAdmin for RaftAdminService {
         &self,
         request: Request<RaftAdminTransferLeadershipRequest>,
     ) -> RpcResult<RaftAdminTransferLeadershipResponse> {
-        let request = request.into_inner();
+        let (caller, request) = Caller::with_message(request);
+        caller.set_subject(request.target_id.clone());
         let status = self.require_leader()?;
         let named = std::iter::once(request.target_id.as_str())
             .chain(request.target_candidates.iter().map(|target| target.target_id.as_str()))

@@ -11,7 +11,7 @@ use elastickv_ranges::{
     ActivityKind, ControlLeader, DEFAULT_SETTINGS, GroupHealth, GroupPlacement, MoveTarget, RangesError,
     Survey, Usage,
 };
-use elastickv_store::{Role, StoreError};
+use elastickv_store::{ResourceKind, Role, StoreError};
 use elastickv_types::{GroupId, KeySpan, RangeId};
 use tonic::{Code, Request, Response, Status};
 
@@ -76,10 +76,11 @@ fn rejection_response(rejection: RangeRejection) -> ErrorResponse {
 /// The boundaries between ranges are user keys. So only callers that can read data may see them. The role `operate` can
 /// read data through a backup.
 pub(super) fn check_may_see(caller: &Caller, catalog: &Catalog) -> Result<(), StoreError> {
-    match catalog.ranges().len() == 1 || caller.actor.has(Role::Read) || caller.actor.has(Role::Operate) {
-        true => Ok(()),
-        false => Err(StoreError::Denied { identity: caller.actor.to_string(), needs: Role::Read }),
+    if catalog.ranges().len() == 1 || caller.actor.has(Role::Operate) {
+        return Ok(());
     }
+    caller.actor.require(Role::Read)?;
+    caller.check_reads_all(ResourceKind::Kv)
 }
 
 fn list(leader: &ControlLeader, survey: &Survey, request: &v1::ListRangesRequest) -> v1::ListRangesResponse {
@@ -226,7 +227,8 @@ impl Ranges for Node {
     }
 
     async fn move_range(&self, request: Request<v1::MoveRangeRequest>) -> RpcResult<v1::MoveRangeResponse> {
-        let request = request.into_inner();
+        let (caller, request) = Caller::with_message(request);
+        caller.set_subject(format!("range {}", request.range_id));
         let target = move_target(&request).map_err(Status::from)?;
         self.as_control_leader(|leader| async move {
             let before = leader.move_range(RangeId::new(request.range_id), target).await?;

@@ -1,13 +1,14 @@
 //! Repeats the authorization of long response streams.
 //!
-//! A stream can last for hours. In the meantime, its caller may lose a role, or the caller's
-//! certificate may expire. So the node checks the authorization again before it sends a message, at most once per
+//! A stream can last for hours. In the meantime, its caller may lose a role or a grant, or its
+//! certificate may expire. So the node checks the authorization again before it sends a message, at most twice per
 //! second. If the check fails, the stream ends with an error.
 
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_store::Identity;
 use elastickv_sys::clock::SharedClock;
 use futures_util::StreamExt;
 use http::{HeaderMap, Request, header};
@@ -21,7 +22,7 @@ use crate::listener::access::AccessClass;
 use crate::listener::{AuthorizationRequest, ConnectionInfo};
 use crate::node::Node;
 
-const INTERVAL: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Whether the response is a stream to a client.
 pub fn is_client_stream(path: &str) -> bool {
@@ -40,6 +41,7 @@ pub fn is_client_stream(path: &str) -> bool {
 pub fn revalidation(
     node: &Arc<Node>,
     class: AccessClass,
+    actor: &Identity,
     request: &Request<Body>,
 ) -> Option<impl FnOnce(Body) -> Body + use<>> {
     let path = request.uri().path();
@@ -49,10 +51,18 @@ pub fn revalidation(
     let (clock, node) = (node.authorizer.clock.clone(), node.clone());
     let (path, headers) = (path.to_owned(), request.headers().clone());
     let info = request.extensions().get::<ConnectionInfo>().cloned();
+    let permissions = actor.permissions().clone();
     let authorize = move || {
         let request =
             AuthorizationRequest { class, path: &path, connection: info.as_ref(), headers: &headers };
-        node.authorizer.authorize(&request).map(drop)
+        let actor = node.authorizer.authorize(&request)?;
+        if class != AccessClass::Read || actor.permissions().includes(&permissions) {
+            return Ok(());
+        }
+        Err(ErrorResponse::not_permitted(
+            &actor,
+            format!("a grant of {actor} was revoked after this call began"),
+        ))
     };
     Some(move |body| revalidated(body, clock, authorize))
 }
@@ -122,7 +132,7 @@ mod tests {
         clock.advance(INTERVAL);
         assert!(next().await.unwrap().is_ok(), "still allowed");
         allowed.store(false, Ordering::SeqCst);
-        assert!(next().await.unwrap().is_ok(), "the last check was less than a second ago");
+        assert!(next().await.unwrap().is_ok(), "the last check was too recent");
         clock.advance(INTERVAL);
         let last = next().await.unwrap().unwrap_err().into_trailers().unwrap();
         assert_eq!(last["grpc-status"], "7");

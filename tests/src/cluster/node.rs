@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 
+use crate::canaries::CanarySearch;
 use crate::client::Client;
 use crate::dynamodb::DynamoClient;
 use crate::fault_points::FaultPoints;
@@ -64,6 +65,12 @@ impl Node {
 
     pub fn is_running(&self) -> bool {
         self.process.id().is_some() && self.process.ended().is_none()
+    }
+
+    /// Whether a file in the data directory contains the end of this text. The node must be stopped.
+    pub fn disk_contains(&self, text: &str) -> Result<bool> {
+        let canary = text.as_bytes().last_chunk().context("the text is too short")?;
+        Ok(CanarySearch::of(&[*canary])?.below(&self.data_dir)?.canaries() > 0)
     }
 
     /// Delete the stores of all groups, but keep their logs and snapshots. Returns the number of stores.

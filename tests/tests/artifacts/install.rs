@@ -1,6 +1,5 @@
 //! The installation: programs, man pages, shell completions, and a systemd unit that starts a node.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
@@ -41,6 +40,7 @@ async fn an_installation_works_with_man_and_systemd() -> Result<()> {
     let installer = workspace::root().join("install.sh");
     let mut install = Command::new(&installer);
     install.args(["--prefix", &prefix.to_string_lossy(), "--binaries"]).arg(binaries(scratch.path())?);
+    install.arg("--sysconfdir").arg(scratch.path().join("etc"));
     run(&mut install)?;
     run(&mut install).context("second installation")?;
     for program in ["elastickv", "elastickv-admin"] {
@@ -63,7 +63,6 @@ async fn an_installation_works_with_man_and_systemd() -> Result<()> {
         ensure!(prefix.join(file).is_file(), "{file} is missing");
     }
     check_unit(&prefix)?;
-    check_drop_in(&prefix)?;
     check_start(&prefix, scratch.path()).await?;
     let destdir = scratch.path().join("package");
     run(install.env("DESTDIR", &destdir))?;
@@ -71,7 +70,7 @@ async fn an_installation_works_with_man_and_systemd() -> Result<()> {
     Ok(())
 }
 
-/// The warnings of systemd about the unit and its drop-ins. Other units of this machine are ignored.
+/// The warnings of systemd about the unit. Other units of this machine are ignored.
 fn systemd_warnings(unit: &Path) -> Result<Vec<String>> {
     let verified = Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(unit).output()?;
     Ok(output_text(&verified).lines().filter(|line| line.contains("elastickv")).map(str::to_owned).collect())
@@ -91,76 +90,30 @@ fn check_unit(prefix: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Check the drop-in that the operator guide describes for a KEK change.
-fn check_drop_in(prefix: &Path) -> Result<()> {
-    let guide = fs::read_to_string(workspace::root().join("docs/operator-guide/install.md"))?;
-    let (_, text) = guide.split_once("drop-in adds ").context("the guide describes no drop-in")?;
-    let text = text.split("\n\n").next().unwrap_or(text);
-    let lines: Vec<&str> = text.split('`').skip(1).step_by(2).collect();
-    ensure!(lines.len() == 2 && lines.iter().all(|line| line.contains('=')), "{lines:?}");
-    let dir = unit_path(prefix).with_added_extension("d");
-    fs::create_dir(&dir)?;
-    let file = dir.join("wrapping-keys.conf");
-    fs::write(&file, format!("[Service]\n{}\n", lines.join("\n")))?;
-    let warnings = systemd_warnings(&unit_path(prefix))?;
-    ensure!(warnings.is_empty(), "{warnings:?}");
-    // Control: an unknown setting must cause a warning.
-    fs::write(&file, "[Service]\nLoadCredentials=kek-previous:/etc/elastickv/kek\n")?;
-    ensure!(systemd_warnings(&unit_path(prefix))?.len() == 1, "the drop-in was not checked");
-    Ok(fs::remove_dir_all(dir)?)
-}
-
 fn settings<'a>(unit: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {
     unit.lines().filter_map(move |line| line.strip_prefix(name)?.strip_prefix('='))
 }
 
-/// Returns the command of the unit, with its environment, its settings file and its credential. The unit's user and
+/// Returns the command of the unit, after copying the files of `cluster init` to their place. The unit's user and
 /// sandbox settings are omitted, because they need a running systemd.
 fn node_from_unit(prefix: &Path, scratch: &Path, socket: &Path) -> Result<ProcessConfig> {
+    let node = format!("n1={}", ports::free()?);
+    let mut init = Command::new(prefix.join("bin/elastickv-admin"));
+    init.args(["cluster", "init", "prod", &node, "--generate-kek", "--redis-port=0", "--dynamodb-port=0"]);
+    run(init.arg("--http-port=0").current_dir(scratch).env("XDG_CONFIG_HOME", scratch))?;
+    fs::create_dir(scratch.join("etc"))?;
+    fs::rename(scratch.join("prod/nodes/n1"), scratch.join("etc/elastickv"))?;
     let unit = fs::read_to_string(unit_path(prefix))?;
-    let (state, credentials) = (scratch.join("state"), scratch.join("credentials"));
-    let directories = settings(&unit, "StateDirectory").map(|name| state.join(name));
-    directories.chain([credentials.clone()]).try_for_each(fs::create_dir_all)?;
-    for credential in settings(&unit, "LoadCredential") {
-        let (name, _) = credential.split_once(':').context(credential.to_owned())?;
-        let admin = prefix.join("bin/elastickv-admin");
-        run(Command::new(admin).args(["kms", "generate"]).arg(credentials.join(name)))?;
-    }
-    let file = fs::read_to_string(prefix.join("share/elastickv/elastickv.env"))?;
-    let from_file = file.lines().filter(|line| !line.starts_with('#'));
-    let from_unit = settings(&unit, "Environment").flat_map(|line| line.split(' '));
-    let expanded = |value: &str| {
-        value.replace("%S", &state.to_string_lossy()).replace("%d", &credentials.to_string_lossy())
-    };
-    let mut environment: BTreeMap<String, String> = from_unit
-        .chain(from_file)
-        .filter_map(|line| line.split_once('='))
-        .map(|(name, value)| (name.to_owned(), expanded(value)))
-        .collect();
-    ensure!(environment.values().all(|value| !value.contains('%')), "{environment:?}");
-    // Add the settings that an operator adds before the first start. Use free ports for this test.
-    for (name, value) in [("LISTEN", ports::free()?), ("HTTP_LISTEN", ports::free()?)] {
-        let before = environment.insert(format!("ELASTICKV_{name}"), value.to_string());
-        ensure!(before.is_some(), "ELASTICKV_{name} is missing in the settings file");
-    }
-    let options = environment.insert("ELASTICKV_OPTIONS".to_owned(), "--bootstrap".to_owned());
-    ensure!(options.as_deref() == Some(""), "{options:?}");
-    environment.insert("ELASTICKV_STORAGE_RESERVE".to_owned(), "16MiB".to_owned());
     let line = settings(&unit, "ExecStart").next().context("no ExecStart")?;
-    let mut line = line.split(' ').flat_map(|word| match word.strip_prefix('$') {
-        Some(name) => environment.get(name).map_or(Vec::new(), |value| value.split(' ').collect()),
-        None => vec![word],
-    });
-    let binary = line.next().context("no program in ExecStart")?.into();
-    let arguments = line.map(Into::into).collect();
-    let mut environment: Vec<(String, std::ffi::OsString)> =
-        environment.iter().map(|(name, value)| (name.clone(), value.into())).collect();
-    environment.push(("NOTIFY_SOCKET".to_owned(), socket.into()));
+    let mut line = line.split(' ').filter(|word| !word.starts_with('$'));
     Ok(ProcessConfig {
         name: "prod".to_owned(),
-        binary,
-        arguments,
-        environment,
+        binary: line.next().context("no program in ExecStart")?.into(),
+        arguments: line.map(Into::into).collect(),
+        environment: vec![
+            ("NOTIFY_SOCKET".to_owned(), socket.into()),
+            ("ELASTICKV_STORAGE_RESERVE".to_owned(), "16MiB".into()),
+        ],
         log: scratch.join("unit.log"),
     })
 }

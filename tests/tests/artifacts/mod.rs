@@ -7,4 +7,5 @@ mod monitoring;
 mod pitfalls;
 mod readme;
 mod released;
+mod setup;
 mod transcripts;

@@ -6,4 +6,5 @@ mod peers;
 mod permissions;
 mod revocation;
 mod secrets;
+mod teams;
 mod unauthenticated;

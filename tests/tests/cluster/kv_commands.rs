@@ -184,7 +184,7 @@ async fn interrupted_exports_and_imports_can_be_resumed() -> Result<()> {
     ensure!(admin.get("other").await?.as_deref() == Some("stays"));
 
     std::fs::write(&file, &whole[..whole.len() / 2])?;
-    let import = ["kv", "import", "--file", &path];
+    let import = ["kv", "import", &path];
     let told = admin.json(7, &import, "").await?;
     ensure!(told["error"]["code"] == "EK-1921" && told["changed"] == true, "{told}");
     std::fs::write(&file, &whole)?;
@@ -235,7 +235,7 @@ async fn the_timestamp_of_a_slow_export_remains_readable() -> Result<()> {
     let last_key = format!("big/{}/999", PAGES - 1);
     let overwrite = || put(&client, &last_key, "overwritten");
     let holds = async |count: u8| {
-        let metric = format!("elastickv_held_moments{{group=\"1\"}} {count}");
+        let metric = format!("elastickv_held_timestamps{{group=\"1\"}} {count}");
         ensure!(leader.http("/metrics").await?.body.contains(&metric), "no {metric}");
         Ok(())
     };

@@ -249,7 +249,7 @@ async fn a_watch_on_a_follower_ends_during_a_partition_and_resumes_across_a_snap
     cluster.links()?.heal();
     let leader = cluster.node(cluster.settle(TIMEOUT).await?);
     let metrics = cluster.node(follower).http("/metrics").await?.body;
-    ensure!(!metrics.contains("snapshot_received_bytes{group=\"1\"} 0"), "no snapshot was needed");
+    ensure!(!metrics.contains("snapshot_received_bytes_total{group=\"1\"} 0"), "no snapshot was needed");
     put(&leader.client(), "in-log", "1").await?;
     let mut stream = watch_all(&cluster.node(follower).client(), later).await?;
     ensure!(read_changes(&mut stream, 2).await? == ["in-snapshot", "in-log"]);

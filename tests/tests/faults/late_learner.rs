@@ -105,7 +105,7 @@ async fn check_resumed_transfer(node: &Node, bytes_before: u64) -> Result<()> {
     let durable = bytes_before.saturating_sub(1) / CHUNK_BYTES * CHUNK_BYTES;
     ensure!(durable >= CHUNK_BYTES && continued_at == durable, "{bytes_before} bytes existed, but: {offer}");
     let page = node.http("/metrics").await?.body;
-    let received = page.lines().find(|line| line.starts_with("elastickv_snapshot_received_bytes{"));
+    let received = page.lines().find(|line| line.starts_with("elastickv_snapshot_received_bytes_total{"));
     let received = received.and_then(|line| line.rsplit(' ').next()).context("the metric is missing")?;
     ensure!(
         received.parse() == Ok(total_bytes - continued_at),

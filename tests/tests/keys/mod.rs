@@ -20,6 +20,7 @@ mod nonces;
 mod operator;
 mod registration;
 mod rejected_starts;
+mod required;
 mod retire;
 mod rewrite;
 mod runbooks;

@@ -117,7 +117,7 @@ impl Counters {
         };
         Ok(Self {
             executed: sum("executed_calls")?,
-            executed_in_control_group: sum(&format!("executed_calls{{group=\"{CONTROL_GROUP}\"}}"))?,
+            executed_in_control_group: sum(&format!("executed_calls_total{{group=\"{CONTROL_GROUP}\"}}"))?,
             sent: sum("sent_calls")?,
             entries: sum("raft_applied_index")?,
         })

@@ -33,8 +33,8 @@ sent in batches. A retried batch is never applied twice. --deadline applies to
 each batch, not to the whole import.
 
 Examples:
-  elastickv-admin kv import --file all.ndjson
-  elastickv-admin kv import --file all.ndjson --resume
+  elastickv-admin kv import all.ndjson
+  elastickv-admin kv import all.ndjson --resume
   zstd -dc all.ndjson.zst | elastickv-admin kv import";
 
 pub const DELETE_RANGE_HELP: &str = "\
@@ -68,10 +68,13 @@ pub struct ExportArgs {
 #[derive(Args, Debug, Clone)]
 pub struct ImportArgs {
     /// File to read; - means standard input (default)
-    #[arg(short, long, value_hint = ValueHint::FilePath)]
+    #[arg(value_name = "FILE", group = "source", value_hint = ValueHint::FilePath)]
+    pub path: Option<PathBuf>,
+    /// Another way to name the file, as in `kv export`
+    #[arg(short, long, group = "source", value_hint = ValueHint::FilePath)]
     pub file: Option<PathBuf>,
     /// Continue an earlier import of this file
-    #[arg(long, requires = "file")]
+    #[arg(long, requires = "source")]
     pub resume: bool,
     #[command(flatten)]
     pub expect: ExpectArgs,

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use elastickv_sys::private_files::{self, OthersAccess};
+use elastickv_sys::random::SystemRandom;
 use elastickv_tls::NodeUri;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
@@ -30,12 +31,28 @@ pub fn authority(args: &CaArgs, now_ms: u64) -> Result<CredentialReport, CliErro
     Ok(issued(Credential::Authority, &args.name, files, args.days, now_ms))
 }
 
-pub fn node(args: &NodeCertificateArgs, now_ms: u64) -> Result<CredentialReport, CliError> {
-    let mut params = params(args.name.as_str(), args.days, now_ms);
-    let text = |text: &str| text.try_into().map_err(creation_error);
+/// Writes the files `NAME.crt` and `NAME.key` into the given directory.
+pub fn node(
+    args: &NodeCertificateArgs,
+    (dir, name): (&Path, &str),
+    now_ms: u64,
+) -> Result<CredentialReport, CliError> {
     let uri = NodeUri { cluster: args.cluster_name.clone(), name: args.name.clone() };
+    let params = node_params(&uri, &args.host, args.days, now_ms)?;
+    let files = Authority::load(&args.dir)?.issue(params, dir, name)?;
+    Ok(issued(Credential::Node, args.name.as_str(), files, args.days, now_ms))
+}
+
+pub(super) fn node_params(
+    uri: &NodeUri,
+    hosts: &[String],
+    days: u32,
+    now_ms: u64,
+) -> Result<CertificateParams, CliError> {
+    let mut params = params(uri.name.as_str(), days, now_ms);
+    let text = |text: &str| text.try_into().map_err(creation_error);
     params.subject_alt_names = vec![SanType::URI(text(&uri.to_string())?)];
-    for host in &args.host {
+    for host in hosts {
         params.subject_alt_names.push(match host.parse() {
             Ok(address) => SanType::IpAddress(address),
             Err(_) => SanType::DnsName(text(host_name(host)?)?),
@@ -43,15 +60,19 @@ pub fn node(args: &NodeCertificateArgs, now_ms: u64) -> Result<CredentialReport,
     }
     params.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    let files = sign(&args.dir, args.name.as_str(), params)?;
-    Ok(issued(Credential::Node, args.name.as_str(), files, args.days, now_ms))
+    Ok(params)
+}
+
+pub(super) fn client_params(name: &str, days: u32, now_ms: u64) -> CertificateParams {
+    let mut params = params(name, days, now_ms);
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    params
 }
 
 pub fn client(args: &ClientCertificateArgs, now_ms: u64) -> Result<CredentialReport, CliError> {
     check_name(&args.name)?;
-    let mut params = params(&args.name, args.days, now_ms);
-    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-    let files = sign(&args.dir, &args.name, params)?;
+    let params = client_params(&args.name, args.days, now_ms);
+    let files = Authority::load(&args.dir)?.issue(params, &args.dir, &args.name)?;
     Ok(CredentialReport {
         access_list: Some("certificates"),
         access_entry: Some(format!("- name: {}\n  roles: [read]", args.name)),
@@ -79,32 +100,53 @@ fn params(common_name: &str, days: u32, now_ms: u64) -> CertificateParams {
     params
 }
 
-fn issued(kind: Credential, name: &str, files: Vec<String>, days: u32, now_ms: u64) -> CredentialReport {
-    let span = u64::try_from((DAY * days).as_millis()).unwrap_or(u64::MAX);
-    let valid_until = Some(utc(now_ms.saturating_add(span)));
-    CredentialReport { valid_until, ..report(kind, name, files) }
+pub(super) fn valid_until(days: u32, now_ms: u64) -> u64 {
+    now_ms.saturating_add(elastickv_types::millis(DAY * days))
 }
 
-/// Creates a certificate and signs it with the CA in `dir`.
-fn sign(dir: &Path, name: &str, mut params: CertificateParams) -> Result<Vec<String>, CliError> {
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    let (certificate, key) = (dir.join("ca.crt"), dir.join("ca.key"));
-    let unusable = |path: &Path, cause: &dyn std::fmt::Display| {
-        CliError::new(Code::BadCredentials, format!("{}: {cause}", path.display()))
-            .hint(format!("elastickv-admin certs ca --dir {}", dir.display()))
-    };
-    let text = |path: &Path, others| {
-        let bytes =
-            private_files::read(path, others, MAX_FILE_BYTES).map_err(|error| unusable(path, &error))?;
-        String::from_utf8(bytes).map_err(|error| unusable(path, &error))
-    };
-    let signing =
-        KeyPair::from_pem(&text(&key, OthersAccess::Nothing)?).map_err(|error| unusable(&key, &error))?;
-    let authority = Issuer::from_ca_cert_pem(&text(&certificate, OthersAccess::Read)?, signing)
-        .map_err(|error| unusable(&certificate, &error))?;
-    let own_key = KeyPair::generate().map_err(creation_error)?;
-    let issued = params.signed_by(&own_key, &authority).map_err(creation_error)?;
-    write_pair(dir, name, issued.pem(), &own_key)
+fn issued(kind: Credential, name: &str, files: Vec<String>, days: u32, now_ms: u64) -> CredentialReport {
+    CredentialReport { valid_until: Some(utc(valid_until(days, now_ms))), ..report(kind, name, files) }
+}
+
+fn unusable(path: &Path, cause: impl std::fmt::Display) -> CliError {
+    CliError::new(Code::BadCredentials, format!("{}: {cause}", path.display()))
+}
+
+pub(super) fn read_text(path: &Path, others: OthersAccess) -> Result<String, CliError> {
+    let bytes = private_files::read(path, others, MAX_FILE_BYTES).map_err(|error| unusable(path, error))?;
+    String::from_utf8(bytes).map_err(|error| unusable(path, error))
+}
+
+pub(super) fn read_key(path: &Path) -> Result<KeyPair, CliError> {
+    KeyPair::from_pem(&read_text(path, OthersAccess::Nothing)?).map_err(|error| unusable(path, error))
+}
+
+pub(super) struct Authority(Issuer<'static, KeyPair>);
+
+impl Authority {
+    pub fn load(dir: &Path) -> Result<Self, CliError> {
+        let load = || {
+            let (key, path) = (read_key(&dir.join("ca.key"))?, dir.join("ca.crt"));
+            Issuer::from_ca_cert_pem(&read_text(&path, OthersAccess::Read)?, key)
+                .map_err(|error| unusable(&path, error))
+        };
+        load().map(Self).map_err(|error: CliError| {
+            error.hint(format!("elastickv-admin certs ca --dir {}", dir.display()))
+        })
+    }
+
+    /// Returns the certificate as PEM.
+    pub fn sign(&self, mut params: CertificateParams, key: &KeyPair) -> Result<String, CliError> {
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        // By default, the serial number depends only on the key, so a renewal would repeat it.
+        params.serial_number = Some(SystemRandom::shared().bytes16().to_vec().into());
+        Ok(params.signed_by(key, &self.0).map_err(creation_error)?.pem())
+    }
+
+    fn issue(&self, params: CertificateParams, dir: &Path, name: &str) -> Result<Vec<String>, CliError> {
+        let key = KeyPair::generate().map_err(creation_error)?;
+        write_pair(dir, name, self.sign(params, &key)?, &key)
+    }
 }
 
 fn write_pair(dir: &Path, name: &str, certificate: String, key: &KeyPair) -> Result<Vec<String>, CliError> {

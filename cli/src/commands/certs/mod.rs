@@ -1,6 +1,7 @@
 //! `certs …`
 
-mod issue;
+pub(super) mod issue;
+mod renew;
 
 use std::path::{Path, PathBuf};
 
@@ -19,14 +20,19 @@ use crate::model::{CommandOutput, Credential, CredentialReport};
 
 pub async fn run(runner: CommandRunner<'_>, command: &CertsCommand) -> ExitStatus {
     let now_ms = SystemClock::shared().unix_ms();
-    let create = || match command {
-        CertsCommand::Ca(args) => issue::authority(args, now_ms),
-        CertsCommand::Node(args) => issue::node(args, now_ms),
-        CertsCommand::Client(args) => issue::client(args, now_ms),
-        CertsCommand::Token(args) => token(args),
-        CertsCommand::AccessKey(args) => access_key(args),
+    let created = async |create: &dyn Fn() -> Result<CredentialReport, CliError>| {
+        runner.show(async { Ok(CommandOutput::changed(create()?, true)) }).await
     };
-    runner.show(async { Ok(CommandOutput::changed(create()?, true)) }).await
+    match command {
+        CertsCommand::Renew(args) => runner.show(async { renew::run(runner.session, args) }).await,
+        CertsCommand::Ca(args) => created(&|| issue::authority(args, now_ms)).await,
+        CertsCommand::Node(args) => {
+            created(&|| issue::node(args, (&args.dir, args.name.as_str()), now_ms)).await
+        }
+        CertsCommand::Client(args) => created(&|| issue::client(args, now_ms)).await,
+        CertsCommand::Token(args) => created(&|| token(args)).await,
+        CertsCommand::AccessKey(args) => created(&|| access_key(args)).await,
+    }
 }
 
 /// Creates the files. If any of them already exists, no file is created.

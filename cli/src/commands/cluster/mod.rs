@@ -1,8 +1,11 @@
 //! `cluster …`
 
+mod add;
+mod bundles;
 mod digest;
 mod drain;
 mod finalize_upgrade;
+mod init;
 mod log_level;
 mod membership;
 mod rebalance;
@@ -20,6 +23,8 @@ pub async fn run(runner: CommandRunner<'_>, command: &ClusterCommand) -> ExitSta
     let CommandRunner { session, ui, .. } = runner;
     match command {
         ClusterCommand::Status(args) => watch(runner, &args.watching, || status::run(session)).await,
+        ClusterCommand::Init(args) => runner.show(init::run(session, args)).await,
+        ClusterCommand::Add(args) => runner.show(add::run(session, args)).await,
         ClusterCommand::Members => runner.show(status::members(session)).await,
         ClusterCommand::AddLearner(args) => runner.show(membership::add_learner(session, args)).await,
         ClusterCommand::Promote(args) => runner.show(membership::promote(session, args)).await,

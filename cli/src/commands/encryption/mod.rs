@@ -1,6 +1,7 @@
 //! `encryption …`
 
 pub(super) mod check;
+mod enable;
 mod epochs;
 mod follow;
 pub(super) mod history;
@@ -35,6 +36,9 @@ pub async fn run(runner: CommandRunner<'_>, command: &EncryptionCommand) -> Exit
     let CommandRunner { session, .. } = runner;
     match command {
         EncryptionCommand::Status(args) => watch(runner, &args.watching, || status::run(session, args)).await,
+        EncryptionCommand::Enable(args) => {
+            runner.show(enable::run(session, runner.ui, args, runner.default_rate())).await
+        }
         EncryptionCommand::Bootstrap(args) => step(runner, EncryptionStep::Bootstrap, args).await,
         EncryptionCommand::EnableStorageEnvelope(args) => {
             step(runner, EncryptionStep::EnableStorage, args).await

@@ -86,7 +86,7 @@ impl EncryptionStep {
     }
 
     /// Whether the cluster has already completed this step.
-    fn is_reached(self, stage: &v1::EncryptionStage) -> bool {
+    pub fn is_reached(self, stage: &v1::EncryptionStage) -> bool {
         match self {
             Self::Bootstrap => stage.bootstrap_index.is_some(),
             Self::EnableStorage => stage.storage_index.is_some(),
@@ -104,6 +104,13 @@ impl EncryptionStep {
             Self::Rotate(_) => None,
         }
     }
+}
+
+pub async fn query_stage(session: &Session, survey: &Survey) -> Result<v1::EncryptionStage, CliError> {
+    session.progress().say("querying the encryption stage");
+    let (plan, request) = (CallPlan::read(leader_target(survey)), v1::EncryptionStatusRequest {});
+    let response = session.call(plan, &request, encryption_rpc::status).await?.message;
+    Ok(response.facts.and_then(|facts| facts.stage).unwrap_or_default())
 }
 
 /// Makes the leader run the preflight checks.
@@ -199,7 +206,9 @@ impl<'a> OperationRun<'a> {
     /// Runs the preflight checks and asks for confirmation. Skips both steps if the operation needs no confirmation or
     /// is already done. If the checks fail, this method returns the refused operation.
     async fn check_and_confirm(&self, ui: &Ui, survey: &Survey) -> Result<Option<OperationView>, CliError> {
-        if self.step.consequences().is_empty() || self.is_reached(survey).await? {
+        if self.step.consequences().is_empty()
+            || self.step.is_reached(&query_stage(self.session, survey).await?)
+        {
             return Ok(None);
         }
         let judgement = run_preflight_checks(self.session, survey, self.step).await?;
@@ -215,15 +224,6 @@ impl<'a> OperationRun<'a> {
         let step = IrreversibleStep::of_operation(survey, self.args, lines, self.step.command());
         confirm(self.session, ui, &step).await?;
         Ok(None)
-    }
-
-    async fn is_reached(&self, survey: &Survey) -> Result<bool, CliError> {
-        self.session.progress().say("querying the encryption stage");
-        let plan = CallPlan::read(leader_target(survey));
-        let request = v1::EncryptionStatusRequest {};
-        let response = self.session.call(plan, &request, encryption_rpc::status).await?.message;
-        let stage = response.facts.and_then(|facts| facts.stage);
-        Ok(stage.is_some_and(|stage| self.step.is_reached(&stage)))
     }
 
     /// Starts the operation, and follows it until it has ended.

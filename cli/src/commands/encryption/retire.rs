@@ -97,7 +97,7 @@ pub async fn prepare(
     let resume_command = format!("{{cli}} {command}   # continues");
     session.set_unknown_outcome_hint(&resume_command);
     session.set_interruption_error(interrupted.hint(resume_command));
-    let (job, is_new) = match start_or_find_rewrite(session, survey, rate).await {
+    let (job, is_new) = match start_or_find_rewrite(session, survey, rate, "retirement of a DEK").await {
         // The cluster does not encrypt values yet. So only log entries can need the key. Purge these entries.
         Err(error) if error.code() == Code::RowsNotEncrypted => return purge_logs(session).await,
         job => job?,
@@ -131,13 +131,14 @@ async fn count(session: &Session, survey: &Survey) -> Result<(), CliError> {
 }
 
 /// Starts a rewrite, or finds the running rewrite. The returned flag is true if the rewrite is new.
-async fn start_or_find_rewrite(
+pub async fn start_or_find_rewrite(
     session: &Session,
     survey: &Survey,
     rate: RateLimit,
+    default_reason: &str,
 ) -> Result<(v1::Job, bool), CliError> {
     let reason = match session.reason() {
-        "" => "retirement of a DEK".to_owned(),
+        "" => default_reason.to_owned(),
         given => given.to_owned(),
     };
     match rewrite::begin(session, survey, session.new_request_id(), reason, rate).await {

@@ -1,6 +1,6 @@
 //! `kms …`
 
-mod check;
+pub(super) mod check;
 
 use std::io::ErrorKind;
 

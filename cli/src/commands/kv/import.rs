@@ -12,7 +12,7 @@ use crate::error::{CliError, Code};
 use crate::model::{CommandOutput, Decimal, ImportReport};
 
 pub async fn run(session: &Session, args: &ImportArgs) -> CommandResult<ImportReport> {
-    let path = args.file.as_deref().filter(|path| path.as_os_str() != "-");
+    let path = args.path.as_deref().or(args.file.as_deref()).filter(|path| path.as_os_str() != "-");
     let mut source = match path {
         Some(path) => ExportReader::file(path)?,
         None => ExportReader::standard(),

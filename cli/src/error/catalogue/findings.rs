@@ -35,7 +35,7 @@ super::entries! {
         story: "The demo checks the result of each stage. The message names the stage and shows what was wrong. \
                 Without --keep, the directories and logs of the demo nodes are deleted.",
     }
-    PatientIll 2010 FaultFound {
+    SeriousFinding 2010 FaultFound {
         title: "the doctor command has found a serious problem",
         state: "the report shows how each problem affects the data",
         hint: "{cli} doctor",

@@ -4,21 +4,20 @@ super::entries! {
     Unauthenticated 1101 NotPermitted {
         title: "not authenticated",
         state: "nothing was changed",
-        hint: "use --tls-cert and --tls-key, or --token-file; the servers' access file must list you",
-        story: "A node accepts only the identities in its access file. The file lists certificates by their common \
-                name, and tokens by their hash. You sent no credentials, or the file does not list them, or your \
-                certificate has expired. If you send both a token and a certificate, the node identifies you by the \
-                token.",
+        hint: "use --tls-cert and --tls-key, or --token-file; you must be a user, or be listed in the access file",
+        story: "A node accepts only the users of the cluster and the identities in its access file. You sent no \
+            credentials, or they belong to neither, or they have expired. If you send both a token and a certificate, \
+            the node identifies you by the token.",
     }
     NotPermitted 1102 NotPermitted {
         title: "not permitted",
         state: "nothing was changed",
-        hint: "ask the administrator to add the required role to your entry in the access file",
-        story: "The node knows who you are, but your roles do not allow this call. The roles named `read` and `write` \
-                give access to keys and values. The role `operate` allows maintenance: snapshots, backups, `encryption \
-                rewrite`, `cluster drain` and leadership transfers. The role `admin` allows you to manage members and \
-                encryption keys. Roles are independent: for example, `admin` does not include `read`. Servers reload \
-                the access file automatically. Calls between nodes need a node certificate.",
+        hint: "ask an administrator for the role or the grant; `user can` explains a decision",
+        story: "The node knows who you are, but you may not make this call. For data, a user needs a grant, and an entry \
+            of the access file needs the role `read` or `write`. The role `operate` allows maintenance: snapshots, \
+            backups, `encryption rewrite`, `cluster drain` and leadership transfers. The role `admin` allows you to \
+            manage users, members and encryption keys. Roles are independent: for example, `admin` does not include \
+            `read`. Calls between nodes need a node certificate.",
     }
     BadCredentials 1103 Usage {
         title: "a certificate, key or token cannot be used",
@@ -37,5 +36,55 @@ super::entries! {
         story: "`certs` never overwrites a file, because an overwritten key is lost. To replace a certificate, create \
                 a new certificate in another directory, and move the new file to the old path. Servers load the new \
                 certificate without a restart.",
+    }
+
+    UnknownUser 1105 Usage {
+        title: "there is no such user",
+        state: "nothing was changed",
+        hint: "{cli} user list",
+        story: "The cluster has no user with this name. The `user` commands do not manage the operators in the access \
+            file. To change those, edit the file on each node.",
+    }
+
+    UserExists 1106 Refused {
+        title: "the name of the user is taken",
+        state: "nothing was changed",
+        hint: "choose another name; to get new secrets for a user, run `user rotate`",
+        story: "A user or an entry of the access file already has this name. Names must be unique, because the audit \
+            log and client certificates identify a caller by its name.",
+    }
+
+    BadGrant 1107 Usage {
+        title: "a name, role or grant is invalid",
+        state: "nothing was changed",
+        hint: "elastickv-admin user --help",
+        story: "A grant has the form ACTIONS=RESOURCE, such as `write=redis:shop:*`. A name may end with `*`, and has no \
+            other wildcards. Quote a grant, so that the shell does not expand it. There are no exceptions to a grant: \
+            to revoke a part, revoke the whole grant and add the remaining parts.",
+    }
+
+    LastAdministrator 1108 Refused {
+        title: "the last administrator cannot be removed",
+        state: "nothing was changed",
+        hint: "{cli} user add NAME admin   # then try again",
+        story: "No other user has the role `admin`, and the access file of the node lists no administrator. After this \
+            change, no caller could manage users, members or encryption keys.",
+    }
+
+    NotGranted 1109 FaultFound {
+        title: "the user may not do this",
+        state: "nothing was changed",
+        hint: "{cli} user grant NAME ACTION=RESOURCE",
+        story: "`user can` found no grant that contains both the action and the whole resource. `redis:NAME` means the \
+            key in all databases. To ask about one database, use `redis/0:NAME`.",
+    }
+
+    UsersUnprotected 1110 Warnings {
+        title: "the cluster does not protect its users",
+        state: "the change was made",
+        hint: "set up TLS, run `encryption enable`, and then `user rotate`",
+        story: "A node without TLS identifies no client, so every client may do everything. A cluster without \
+            encryption stores the secrets of access keys as plaintext, like any other value. Tokens are always stored \
+            as hashes.",
     }
 }

@@ -113,7 +113,7 @@ impl DoctorReport {
             0 => String::new(),
             more => format!(", and {more} more"),
         };
-        let error = CliError::new(Code::PatientIll, format!("{}{more}", first.message))
+        let error = CliError::new(Code::SeriousFinding, format!("{}{more}", first.message))
             .state(&first.means)
             .hint(&first.r#try)
             .caused_by(first.code);
@@ -217,7 +217,7 @@ mod tests {
     fn only_faults_are_errors() {
         assert!(report(&[Code::MixedBuilds]).problem().is_none());
         let problem = report(&[Code::StorageFull, Code::KeyNotUnwrapped]).problem().unwrap();
-        assert_eq!((problem.code(), problem.exit().code()), (Code::PatientIll, 9));
+        assert_eq!((problem.code(), problem.exit().code()), (Code::SeriousFinding, 9));
         assert_eq!(problem.blocking().len(), 2);
         let worst = problem.code_to_explain();
         assert_eq!((worst, problem.state_text()), (Code::StorageFull, Code::StorageFull.entry().state));

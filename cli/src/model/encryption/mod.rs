@@ -1,6 +1,7 @@
 //! Reports about encryption.
 
 mod disable;
+mod enable;
 mod enum_names;
 mod evidence;
 mod evidence_markdown;
@@ -20,6 +21,7 @@ mod status_warnings;
 mod verification;
 
 pub use disable::DisableReport;
+pub use enable::EnableReport;
 pub use enum_names::{key_hex, kind_word, operation_text, purpose_word, stage_text};
 pub use evidence::{EvidenceReport, Gathered, LeakEvidence};
 pub use forecast::{ForecastReport, GivenRates};

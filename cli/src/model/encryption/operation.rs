@@ -157,6 +157,19 @@ impl OperationView {
 
     pub fn progress(&self) -> String {
         let phase = self.phase.as_deref().filter(|_| self.state == "running").unwrap_or(self.state);
+        let phase = match phase {
+            "gate" => "running the preflight checks",
+            "wrap" => "wrapping keys with the KEK",
+            "install" => "distributing keys",
+            "unwrap" => "unwrapping the key",
+            "activate" => "activating the key",
+            "apply" | "marker" => "switching to encryption",
+            "close" | "floor" => "ending the use of the key",
+            "retire" => "removing the key",
+            "groups" => "updating the data groups",
+            "open" => "starting",
+            other => other,
+        };
         format!("{}: {phase}{}", self.kind, self.waiting_suffix(";"))
     }
 
@@ -425,7 +438,7 @@ mod tests {
         let running =
             v1::Operation { phase: "unwrap".into(), waiting, ..operation(v1::OperationState::Running) };
         let view = OperationView::from(&running);
-        assert_eq!(view.progress(), "rotate-dek: unwrap; waiting for n3: no key");
+        assert_eq!(view.progress(), "rotate-dek: unwrapping the key; waiting for n3: no key");
         assert_eq!(view.problem("again").unwrap().blocking().len(), 1);
     }
 }

@@ -68,7 +68,7 @@ impl EncryptionStatusReport {
                 "leader" => Cell::new(Tone::Good, "leader"),
                 role => Cell::from(role),
             })
-            .left("CAPABLE", Always, capable_cell)
+            .left("HAS KEK", Always, capable_cell)
             .left("SIDECAR", IfRoom(1), sidecar_cell)
             .right("EPOCH", IfRoom(4), |member| epoch_cell(member.local_epoch))
             .right("APPLIED", IfRoom(2), |member| Cell::maybe(member.applied_index))

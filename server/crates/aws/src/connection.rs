@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_store::{
-    AuthenticationError, Identity, MEMORY_UNIT_BYTES, MemoryAccount, MemoryCharge, RequestNumber, Store,
+    AuthenticationError, ConnectionSlot, Identity, MEMORY_UNIT_BYTES, MemoryAccount, MemoryCharge,
+    RequestNumber, Store,
 };
 use elastickv_sys::clock::SharedClock;
 use elastickv_sys::random::SharedRandom;
@@ -64,6 +65,7 @@ pub struct Connection {
     session: [u8; 16],
     /// The current request and the unsent responses.
     memory: MemoryAccount,
+    slot: ConnectionSlot,
     state: Mutex<ConnectionState>,
 }
 
@@ -100,7 +102,8 @@ impl Port {
         };
         let session = self.random.bytes16();
         let memory = self.store.memory().new_account();
-        let connection = &Connection { port: self, address, session, memory, state: Mutex::new(state) };
+        let slot = ConnectionSlot::default();
+        let connection = &Connection { port: self, address, session, memory, slot, state: Mutex::new(state) };
         connection.extend_deadline();
         let handler = service_fn(|request| async move {
             connection.extend_deadline();
@@ -173,7 +176,11 @@ impl Connection {
             drop(store.authorize_identified(Err(refusal), &[], call, self.address));
         }
         verified?;
-        key.map(|key| key.identity).ok_or_else(|| Refusal::new(RefusalKind::UnrecognizedClient, ""))
+        let identity = key.ok_or_else(|| Refusal::new(RefusalKind::UnrecognizedClient, ""))?.identity;
+        self.slot
+            .admit(&identity)
+            .map_err(|limit| Refusal::new(RefusalKind::Throttled, limit.to_string()))?;
+        Ok(identity)
     }
 
     pub fn next_number(&self) -> RequestNumber {

@@ -23,6 +23,8 @@ pub enum RefusalKind {
     InvalidSignature,
     UnrecognizedClient,
     AccessDenied,
+    /// The user has reached a limit. The SDKs retry after a pause.
+    Throttled,
 }
 
 impl Refusal {

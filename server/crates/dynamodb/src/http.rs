@@ -45,6 +45,7 @@ impl From<Refusal> for Error {
             RefusalKind::InvalidSignature => Exception::InvalidSignature,
             RefusalKind::UnrecognizedClient => Exception::UnrecognizedClient,
             RefusalKind::AccessDenied => Exception::AccessDenied,
+            RefusalKind::Throttled => Exception::Throttling,
         };
         Self::new(exception, message)
     }
@@ -105,7 +106,13 @@ impl Exchange<'_> {
             return plain_response(StatusCode::NOT_FOUND, "<UnknownOperationException/>\n", &exception);
         }
         match self.admit(body) {
-            Ok((call, access)) => self.service.executor.call(call, access).await,
+            Ok((call, access, identity)) => {
+                let response = self.service.executor.call(call, access).await;
+                if let Some(operation) = self.operation.filter(|_| response.is(Exception::AccessDenied)) {
+                    self.service.store.audit_refusal(&identity, self.connection.address, operation.name);
+                }
+                response
+            }
             // AWS reports invalid JSON first. For an admitted call, the leader finds this error.
             Err(_) if !body.is_empty() && serde_json::from_slice::<IgnoredAny>(body).is_err() => {
                 Error::serialization("").into()
@@ -114,14 +121,14 @@ impl Exchange<'_> {
         }
     }
 
-    fn admit(&self, body: &Bytes) -> Result<(Call, Access)> {
+    fn admit(&self, body: &Bytes) -> Result<(Call, Access, Identity)> {
         let operation = self.operation.ok_or_else(|| Error::new(Exception::UnknownOperation, ""))?;
         let signature = Signature::parse(SERVICE, self.request)?;
         let region = signature.region()?.to_owned();
         let identity = self.connection.authenticate(&signature, body, operation.name)?;
         let access =
             if operation.access == Access::Statements { statement_access(body) } else { operation.access };
-        self.authorize(identity, operation.name, access)?;
+        self.authorize(identity.clone(), operation.name, access)?;
         let body = match operation.name {
             DESCRIBE_ENDPOINTS => serde_json::json!(aws::header(self.request, "host")).to_string().into(),
             _ => body.clone(),
@@ -131,8 +138,9 @@ impl Exchange<'_> {
             body,
             region,
             number: self.connection.next_number(),
+            permissions: identity.permissions().clone(),
         };
-        Ok((call, access))
+        Ok((call, access, identity))
     }
 
     /// A write also needs the role `read`, because conditions and return values reveal data.

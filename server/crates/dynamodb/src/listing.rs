@@ -1,5 +1,6 @@
 //! The list of tables for operators. It uses the same operations as any client.
 
+use elastickv_store::Permissions;
 use futures_util::future::try_join_all;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -61,35 +62,53 @@ pub struct AttributeDescription {
 
 impl DynamodbService {
     /// The caller must have checked that the client has the role `read`.
-    pub async fn list_tables(&self, after: Option<&str>) -> Result<TablePage, ListingError> {
-        let list =
-            self.read("ListTables", json!({"Limit": PAGE_TABLES, "ExclusiveStartTableName": after})).await?;
+    pub async fn list_tables(
+        &self,
+        permissions: &Permissions,
+        after: Option<&str>,
+    ) -> Result<TablePage, ListingError> {
+        let list = self
+            .read(permissions, "ListTables", json!({"Limit": PAGE_TABLES, "ExclusiveStartTableName": after}))
+            .await?;
         let names: Vec<String> = member(&list, "/TableNames").unwrap_or_default();
-        let tables = try_join_all(names.iter().map(|name| self.describe(name))).await?;
+        let tables = try_join_all(names.iter().map(|name| self.describe(permissions, name))).await?;
         Ok(TablePage {
             tables: tables.into_iter().flatten().collect(),
             next: member(&list, "/LastEvaluatedTableName"),
         })
     }
 
-    async fn describe(&self, name: &str) -> Result<Option<TableDescription>, ListingError> {
-        let table = self.read("DescribeTable", json!({"TableName": name})).await?;
-        let ttl = self.read("DescribeTimeToLive", json!({"TableName": name})).await?;
+    async fn describe(
+        &self,
+        permissions: &Permissions,
+        name: &str,
+    ) -> Result<Option<TableDescription>, ListingError> {
+        let table = self.read(permissions, "DescribeTable", json!({"TableName": name})).await?;
+        let ttl = self.read(permissions, "DescribeTimeToLive", json!({"TableName": name})).await?;
         let ttl_attribute = member(&ttl, "/TimeToLiveDescription/AttributeName");
         Ok(member(&table, "/Table").map(|table| TableDescription { ttl_attribute, ..table }))
     }
 
     /// The response has no members if the table was deleted in the meantime.
-    async fn read(&self, operation: &str, body: Json) -> Result<Json, ListingError> {
-        let call = Call { operation: operation.to_owned(), body: body.to_string().into(), ..Call::default() };
+    async fn read(
+        &self,
+        permissions: &Permissions,
+        operation: &str,
+        body: Json,
+    ) -> Result<Json, ListingError> {
+        let call = Call {
+            operation: operation.to_owned(),
+            body: body.to_string().into(),
+            permissions: permissions.clone(),
+            ..Call::default()
+        };
         let response = self.executor.call(call, Access::Read).await;
         let body = serde_json::from_slice(&response.body).unwrap_or_default();
-        let is = |exception: Exception| response.exception == exception.name();
-        if response.status == 200 || is(Exception::ResourceNotFound) {
+        if response.status == 200 || response.is(Exception::ResourceNotFound) {
             return Ok(body);
         }
         Err(ListingError {
-            is_temporary: is(Exception::ServiceUnavailable) || is(Exception::Throttling),
+            is_temporary: response.is(Exception::ServiceUnavailable) || response.is(Exception::Throttling),
             message: member(&body, "/message").unwrap_or(response.exception),
         })
     }

@@ -76,6 +76,8 @@ pub struct ControlLeader {
 pub struct BalancerMetrics {
     pub finished_tasks: u64,
     pub failed_tasks: u64,
+    /// The keys in the measured ranges that this node leads. Asking for the metrics keeps the measurement running.
+    pub led_keys: u64,
     /// The health of each group in the last round. Empty unless this node leads the control group.
     pub health: Vec<GroupHealth>,
 }
@@ -118,6 +120,7 @@ impl Balancer {
         BalancerMetrics {
             finished_tasks: self.parts.finished_tasks.load(Ordering::Relaxed),
             failed_tasks: self.parts.failed_tasks.load(Ordering::Relaxed),
+            led_keys: self.parts.reporter.statistics.ranges().iter().map(|range| range.keys).sum(),
             health: self
                 .leader
                 .lock()

@@ -11,6 +11,7 @@ use elastickv_sys::pause_point;
 use crate::commands::Command;
 use crate::error::{CommandError, Result};
 use crate::executor::SharedState;
+use crate::grants;
 use crate::notifications::events_of;
 use crate::pubsub::PublishedMessage;
 use crate::reply::{Protocol, Reply};
@@ -60,6 +61,7 @@ impl<'t> Context<'t> {
         let (command, mut args) = Command::find(words)?;
         let handler =
             command.data.ok_or(CommandError::fixed("ERR This Redis command is not allowed from script"))?;
+        grants::check_command(self.storage.permissions, command, self.database.get())?;
         self.storage.rows.meter().release();
         // The store limits the time of plain reads.
         if self.scripts.is_some() {

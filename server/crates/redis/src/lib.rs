@@ -16,6 +16,7 @@ mod context;
 mod error;
 mod executor;
 mod glob;
+mod grants;
 mod notifications;
 mod number;
 mod pubsub;

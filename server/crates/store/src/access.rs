@@ -12,24 +12,29 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
-use crate::{Store, StoreError};
+use crate::{Action, ActiveUser, Permissions, Store, StoreError, UNRESTRICTED, Users};
 
 /// The log target of audit lines. They are written at any log level.
 pub const AUDIT_TARGET: &str = "audit";
 
 /// No role includes another role. For example, `admin` can manage keys but cannot read data.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, derive_more::Display, Serialize, Deserialize,
+)]
 #[serde(rename_all = "lowercase")]
+#[display(rename_all = "lowercase")]
 pub enum Role {
     Read,
     Write,
     Operate,
     Admin,
+    /// Reads metrics.
+    Monitor,
 }
 
 pub type Roles = BTreeSet<Role>;
 
-#[derive(Clone, PartialEq, Eq, Debug, Default, derive_more::Display)]
+#[derive(Clone, Debug, Default, derive_more::Display)]
 pub enum Identity {
     /// The node does not require authentication.
     #[default]
@@ -44,6 +49,9 @@ pub enum Identity {
     Token(Arc<str>, Roles),
     #[display("access-key:{_0}")]
     AccessKey(Arc<str>, Roles),
+    /// A user that the cluster stores. The three identities above come from the access file.
+    #[display("user:{}", _0.name)]
+    User(Arc<ActiveUser>),
 }
 
 /// A key with which DynamoDB clients sign their requests.
@@ -89,7 +97,7 @@ pub struct AuthenticationError {
     pub actor: Option<String>,
 }
 
-/// Identifies callers with the current certificates and the current access file.
+/// Identifies callers with the current certificates, access file and users.
 pub trait Authenticator: Debug + Send + Sync {
     fn is_required(&self) -> bool;
 
@@ -101,7 +109,14 @@ pub trait Authenticator: Debug + Send + Sync {
 
     fn access_key(&self, id: &str) -> Option<AccessKey>;
 
-    /// Signals each change of the access file. `None` without authentication.
+    fn users(&self) -> &Users;
+
+    /// Whether the access file has an entry with this name.
+    fn file_lists(&self, name: &str) -> bool;
+
+    fn file_has_administrator(&self) -> bool;
+
+    /// Signals each change of the access file or of the users. `None` without authentication.
     fn changes(&self) -> Option<watch::Receiver<()>>;
 
     /// Applies a rate limit to the audit lines of one actor about one subject.
@@ -114,6 +129,8 @@ pub struct AuditLine<'a> {
     pub actor: &'a str,
     pub address: Option<SocketAddr>,
     pub call: &'a str,
+    /// What the call is about, such as a member or a user. May be empty.
+    pub subject: &'a str,
     pub request_id: &'a str,
     pub result: &'a str,
     /// The reason that the caller has given, or empty.
@@ -139,10 +156,10 @@ impl AuditLine<'_> {
 
     /// Has no rate limit. Use it only if the caller has a privileged role.
     pub fn write(self) {
-        let Self { actor, address, call, request_id, result, reason } = self;
+        let Self { actor, address, call, subject, request_id, result, reason } = self;
         let address = address.map(|address| address.to_string()).unwrap_or_default();
-        let reason = Some(reason).filter(|reason| !reason.is_empty());
-        tracing::info!(target: AUDIT_TARGET, actor, address, call, request_id, result, reason, "audit");
+        let [subject, reason] = [subject, reason].map(|text| Some(text).filter(|text| !text.is_empty()));
+        tracing::info!(target: AUDIT_TARGET, actor, address, call, subject, request_id, result, reason, "audit");
     }
 }
 
@@ -152,6 +169,9 @@ impl Requester<'_> {
 }
 
 impl Role {
+    /// For data, a user has grants instead of roles.
+    pub const OF_USERS: [Self; 3] = [Self::Monitor, Self::Operate, Self::Admin];
+
     /// The role as text for error messages.
     pub fn requirement(self) -> &'static str {
         match self {
@@ -159,6 +179,7 @@ impl Role {
             Role::Write => "the role write",
             Role::Operate => "the role operate",
             Role::Admin => "the role admin",
+            Role::Monitor => "the role monitor",
         }
     }
 
@@ -178,6 +199,7 @@ impl Identity {
         match self {
             Identity::Anonymous => None,
             Identity::Node(name) => Some(name.as_str()),
+            Identity::User(user) => Some(&user.name),
             Identity::Certificate(name, _) | Identity::Token(name, _) | Identity::AccessKey(name, _) => {
                 Some(name)
             }
@@ -185,10 +207,18 @@ impl Identity {
     }
 
     /// Without authentication, every caller has all roles. A node has no role of its own.
+    ///
+    /// A user has `Read` and `Write` if any of its grants may apply. So the caller must also check
+    /// [`Self::permissions`].
     pub fn has(&self, role: Role) -> bool {
         match self {
             Identity::Anonymous => true,
             Identity::Node(_) => false,
+            Identity::User(user) => match role {
+                Role::Read => user.permissions.allows_anything(),
+                Role::Write => user.permissions.allows_changes(),
+                _ => user.roles.contains(&role),
+            },
             Identity::Certificate(_, roles) | Identity::Token(_, roles) | Identity::AccessKey(_, roles) => {
                 roles.contains(&role)
             }
@@ -199,7 +229,18 @@ impl Identity {
         if self.has(needs) || SafetyRule::Roles.is_disabled() {
             return Ok(());
         }
-        Err(StoreError::Denied { identity: self.to_string(), needs })
+        Err(match (self, needs) {
+            (Identity::User(user), Role::Read) => user.permissions.refusal(Action::Read, "data"),
+            (Identity::User(user), Role::Write) => user.permissions.refusal(Action::Write, "data"),
+            _ => StoreError::Denied { identity: self.to_string(), needs },
+        })
+    }
+
+    pub fn permissions(&self) -> &Permissions {
+        match self {
+            Identity::User(user) => &user.permissions,
+            _ => &UNRESTRICTED,
+        }
     }
 }
 
@@ -216,8 +257,15 @@ impl Store {
     /// Logs an accepted call that deletes many keys, or that changes tables or stored code.
     pub fn audit_change(&self, identity: &Identity, address: SocketAddr, call: &str, request_id: &str) {
         let (actor, address) = (&identity.to_string(), Some(address));
-        AuditLine { actor, address, call, request_id, result: "Accepted", reason: "" }
+        AuditLine { actor, address, call, request_id, result: "Accepted", ..AuditLine::default() }
             .write_change(&*self.parts.authenticator);
+    }
+
+    /// Logs a call for which a user has no grant.
+    pub fn audit_refusal(&self, identity: &Identity, address: SocketAddr, call: &str) {
+        let (actor, address) = (&identity.to_string(), Some(address));
+        AuditLine { actor, address, call, result: "NotPermitted", ..AuditLine::default() }
+            .write_refusal(&*self.parts.authenticator);
     }
 
     /// Identifies a client, and checks that it has all roles in `needs`. Refusals and privileged calls are written to

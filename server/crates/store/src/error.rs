@@ -1,6 +1,7 @@
 //! The errors of the store. Their texts contain no keys and no values.
 
 use std::borrow::Cow;
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use elastickv_consensus::GroupError;
@@ -8,7 +9,7 @@ use elastickv_txn::{LimitError, MemoryExhausted, ReadFailure, WriteError};
 use elastickv_types::FullNodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::{Role, StepRejection};
+use crate::{Action, Role, StepRejection};
 
 /// What a client can do about an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -72,6 +73,10 @@ pub enum StoreError {
     /// Another member does not accept calls from this node. `reason` is the stable name of the cause.
     #[error("{message}")]
     Refused { reason: String, message: String },
+    #[error("permission denied: the user {user} has no grant to {action} {what}")]
+    NotGranted { user: String, action: Action, what: String },
+    #[error("the user {user} has reached its limit of {limit} {unit} on this node")]
+    UserLimit { user: String, limit: NonZeroU32, unit: String },
 }
 
 impl StoreError {
@@ -86,7 +91,7 @@ impl StoreError {
             Self::Limit(_) | Self::ReservedKey => ErrorKind::Invalid,
             Self::Rejected(rejections) if rejections.iter().all(|each| each.retryable) => ErrorKind::Conflict,
             Self::Rejected(_) => ErrorKind::Invalid,
-            Self::Denied { .. } => ErrorKind::Denied,
+            Self::Denied { .. } | Self::NotGranted { .. } => ErrorKind::Denied,
             Self::NoLeader
             | Self::DataGroupUnavailable
             | Self::ReadInterrupted(_)
@@ -96,7 +101,9 @@ impl StoreError {
             | Self::Unreachable
             | Self::Refused { .. } => ErrorKind::Unavailable,
             Self::WriteInterrupted(_) => ErrorKind::OutcomeUnknown,
-            Self::TooManyCalls | Self::TooManyLongReads | Self::Memory(_) => ErrorKind::Busy,
+            Self::TooManyCalls | Self::TooManyLongReads | Self::UserLimit { .. } | Self::Memory(_) => {
+                ErrorKind::Busy
+            }
             Self::MalformedMessage => ErrorKind::Damaged,
         }
     }

@@ -1,13 +1,15 @@
 //! The interface between client protocols and the replicated data (ADR 42).
 //!
 //! A [`Store`] finds the group of a request, forwards the request to the leader of that group, and retries if that is
-//! safe. It also checks the roles of callers. This crate knows no client protocol and no RPC message.
+//! safe. It also checks the roles and grants of callers. This crate knows no client protocol and no RPC message.
 
 mod access;
 mod across_groups;
+mod client_keys;
 mod cluster_clock;
 mod error;
 mod executor;
+mod grants;
 mod groups;
 mod leaders;
 mod locking;
@@ -16,11 +18,11 @@ mod names;
 mod new_group_encryption;
 mod procedure;
 mod reads;
-mod reserved_keys;
 mod routing;
 mod scans;
 mod snapshot;
 mod transaction;
+mod users;
 mod watch;
 mod writes;
 
@@ -54,6 +56,7 @@ pub use executor::{
     Batch, Executor, Home, Job, MAX_AWAITED_KEYS, Progress, ReadPace, RequestNumber, Wait, Work,
     WriterFailure, WriterFailures,
 };
+pub use grants::{Action, Grant, Permissions, Resource, ResourceKind, UNRESTRICTED};
 pub use groups::{Group, Groups, SAMPLE_EVERY, Sample, replica_store_id};
 pub use locking::StepRejection;
 pub use meter::Meter;
@@ -61,6 +64,10 @@ pub use names::NameHash;
 pub use procedure::{Call, EncodedCall, Procedure, Transport, TransportError};
 pub use routing::{CallKind, CallOrigin, REPEAT_WINDOW};
 pub use transaction::{Freshness, Row, RowPage, Transaction, WriteSize};
+pub use users::{
+    ActiveUser, ChangedUser, ConnectionSlot, NewSecrets, Privileges, Secrets, User, UserChange, UserError,
+    UserLimits, Users,
+};
 pub use watch::ChangeBatch;
 pub use writes::{Change, Expiry, Write};
 
@@ -166,6 +173,7 @@ impl Store {
         names::register(&store);
         snapshot::register(&store);
         executor::register(&store);
+        users::start(&store);
         store.start_transactions();
         store
     }

@@ -13,7 +13,7 @@ use elastickv_types::{GroupId, Timestamp};
 use futures_util::future::join_all;
 
 use crate::across_groups::{Plan, Share, split_write};
-use crate::{Call, CallKind, Procedure, Requester, Role, Store, StoreError};
+use crate::{Action, Call, CallKind, Procedure, Requester, Role, Store, StoreError};
 
 /// Why a step had no effect. Fields that do not apply are empty or zero.
 #[derive(Clone, Default, derive_more::Debug)]
@@ -139,7 +139,8 @@ impl Store {
         ttl: Option<Duration>,
         mutations: &Mutations,
     ) -> Result<(), StoreError> {
-        requester.check_keys(mutations.iter().map(|mutation| mutation.key()))?;
+        requester.check_may_lock()?;
+        requester.check_keys(Action::Write, mutations.iter().map(|mutation| mutation.key()))?;
         self.with_catalog(requester, Role::Write, |catalog| async move {
             self.groups().control().check_prewrite(mutations, ttl)?;
             let request = WriteRequest { mutations: mutations.clone(), ..WriteRequest::default() };
@@ -168,7 +169,8 @@ impl Store {
         keys: &[Bytes],
     ) -> Result<CommittedWrite, StoreError> {
         requester.identity.require(Role::Write)?;
-        requester.check_keys(keys)?;
+        requester.check_may_lock()?;
+        requester.check_keys(Action::Write, keys)?;
         self.groups().control().check_commit(keys)?;
         self.route_to_control(requester, CallKind::Write).run(&Commit, &(start_ts, keys.to_vec())).await
     }
@@ -176,6 +178,7 @@ impl Store {
     /// Later steps of the transaction are rejected.
     pub async fn roll_back(&self, requester: Requester<'_>, start_ts: Timestamp) -> Result<(), StoreError> {
         requester.identity.require(Role::Write)?;
+        requester.check_may_lock()?;
         self.route_to_control(requester, CallKind::Write).run(&RollBack, &start_ts).await
     }
 }

@@ -12,7 +12,7 @@ use elastickv_txn::{Consistency, ReadAt, ReadOutput};
 use elastickv_types::{GroupId, LogIndex, Timestamp};
 use futures_util::future::try_join_all;
 
-use crate::{Call, CallKind, Procedure, Requester, Role, Store, StoreError};
+use crate::{Action, Call, CallKind, Procedure, Requester, Role, Store, StoreError};
 
 type Values = ReadOutput<Vec<Option<ReadValue>>>;
 
@@ -150,7 +150,7 @@ impl Store {
         at: ReadAt,
         consistency: Consistency,
     ) -> Result<ReadOutput<Option<ReadValue>>, StoreError> {
-        requester.check_keys([key])?;
+        requester.check_keys(Action::Read, [key])?;
         self.run_at_key(requester, key, CallKind::read(consistency), &Get, &(key.clone(), at, consistency))
             .await
     }
@@ -162,7 +162,7 @@ impl Store {
         keys: &[Bytes],
         at: ReadAt,
     ) -> Result<Values, StoreError> {
-        requester.check_keys(keys)?;
+        requester.check_keys(Action::Read, keys)?;
         self.groups().control().limits().check_keys(keys)?;
         self.with_catalog(requester, Role::Read, |catalog| async move {
             let first = keys.first().map_or(GroupId::CONTROL, |key| catalog.range_of(key).group);
@@ -214,7 +214,7 @@ impl Store {
         from: ReadAt,
         limit: Option<usize>,
     ) -> Result<(KeyHistory, LogIndex), StoreError> {
-        requester.check_keys([key])?;
+        requester.check_keys(Action::Read, [key])?;
         self.run_at_key(requester, key, CallKind::Read, &History, &(key.clone(), from, limit)).await
     }
 }

@@ -10,7 +10,7 @@ use elastickv_txn::{Consistency, HoldId, RangeScan, ReadAt, ReadFailure, ReadOut
 use elastickv_types::{LogIndex, Span, Timestamp};
 use futures_util::future::join_all;
 
-use crate::{Call, CallKind, Procedure, Requester, Role, Store, StoreError};
+use crate::{Action, Call, CallKind, Procedure, Requester, Role, Store, StoreError};
 
 /// A page ends after this many calls to groups, if the client supports tokens.
 const MAX_SEGMENTS_PER_PAGE: usize = 32;
@@ -61,7 +61,8 @@ impl Store {
         scan: &RangeScan,
         consistency: Consistency,
     ) -> Result<ReadOutput<ScanPage>, StoreError> {
-        let scan = &RangeScan { end: requester.range_end(&scan.start, &scan.end)?, ..scan.clone() };
+        let scan =
+            &RangeScan { end: requester.range_end(Action::Read, &scan.start, &scan.end)?, ..scan.clone() };
         self.with_catalog(requester, Role::Read, |catalog| async move {
             let rest = scan.remaining();
             let first = catalog.range_of(rest.start).group;

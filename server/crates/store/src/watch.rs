@@ -24,7 +24,7 @@ use futures_util::future::{select_all, try_join_all};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::time::{Instant, sleep};
 
-use crate::{ChangedVersion, ReadAt, Requester, Role, Store, StoreError};
+use crate::{Action, ChangedVersion, ReadAt, Requester, Role, Store, StoreError};
 pub(crate) use source::ReadChanges;
 use source::Source;
 
@@ -49,7 +49,7 @@ impl Store {
         after: ReadAt,
     ) -> Result<BoxStream<'static, Result<ChangeBatch, StoreError>>, StoreError> {
         requester.identity.require(Role::Read)?;
-        let end = &requester.range_end(start, end)?;
+        let end = &requester.range_end(Action::Read, start, end)?;
         let (span, request_id) = (KeySpan { start, end }.to_span(), requester.request_id.to_owned());
         let (after, closed) = match self.spans_by_group(&span).keys().eq([&GroupId::CONTROL]) {
             true => self.catch_up(&request_id, after).await.map(|at| (at, at))?,

@@ -12,7 +12,7 @@ use elastickv_txn::{DeleteRangeResult, KeyCondition, LimitError, WriteError, Wri
 use elastickv_types::RequestId;
 
 use crate::across_groups::{Plan, Share, first_key, split_write};
-use crate::{Call, CallKind, ErrorKind, Group, Procedure, Requester, Role, Store, StoreError};
+use crate::{Action, Call, CallKind, ErrorKind, Group, Procedure, Requester, Role, Store, StoreError};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Expiry {
@@ -136,8 +136,8 @@ impl Store {
         write: &Write<'_>,
     ) -> Result<CommittedWrite, StoreError> {
         requester.identity.require(Role::Write)?;
-        requester.check_keys(write.changes.iter().map(Change::key))?;
-        requester.check_keys(write.conditions.iter().map(|condition| &condition.key))?;
+        requester.check_keys(Action::Write, write.changes.iter().map(Change::key))?;
+        requester.check_keys(Action::Read, write.conditions.iter().map(|condition| &condition.key))?;
         let reads = write.reads.as_ref().map(|reads| requester.read_set(reads)).transpose()?;
         let mutations =
             Mutations::of(write.changes.iter().map(Change::mutation)).map_err(LimitError::from)?;
@@ -198,7 +198,7 @@ impl Store {
         start: &Bytes,
         end: &Bytes,
     ) -> Result<DeleteRangeResult, StoreError> {
-        let end = &requester.range_end(start, end)?;
+        let end = &requester.range_end(Action::Drop, start, end)?;
         self.with_catalog(requester, Role::Write, |catalog| async move {
             let id = catalog.range_of(start).group;
             let mut ranges =

@@ -1,9 +1,10 @@
 //! Functions for the current process and its children.
 
 use std::io;
+use std::time::Duration;
 
 use rustix::fs::Mode;
-use rustix::process::{Pid, Signal};
+use rustix::process::{Pid, Resource, Signal};
 
 /// Makes the kernel kill this process when its parent ends, for any reason. This stays in effect after
 /// `exec`. Fails if `parent` is not the current parent of this process. On other systems than Linux, the process can
@@ -37,6 +38,21 @@ pub fn resident_bytes() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     line.strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
+}
+
+/// The CPU time that this process has used. `None` if the system does not report it.
+pub fn cpu_time() -> Option<Duration> {
+    const TICK: Duration = Duration::from_millis(10);
+    let status = std::fs::read_to_string("/proc/self/stat").ok()?;
+    // The name of the program ends with a parenthesis, and may contain spaces.
+    let user_and_system = status.rsplit_once(") ")?.1.split(' ').skip(11).take(2);
+    user_and_system.map(|ticks| Some(TICK * ticks.parse().ok()?)).sum()
+}
+
+/// The number of open files and sockets, and its limit. `None` if the system does not report them.
+pub fn open_files() -> Option<(usize, u64)> {
+    let limit = rustix::process::getrlimit(Resource::Nofile).current?;
+    Some((std::fs::read_dir("/proc/self/fd").ok()?.count(), limit))
 }
 
 pub fn host_name() -> String {

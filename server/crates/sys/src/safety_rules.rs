@@ -25,6 +25,10 @@ pub enum SafetyRule {
     EraseAfterRewrite,
     /// A caller must have the role that an RPC requires.
     Roles,
+    /// A user needs a grant for each key, channel and table that it uses.
+    Grants,
+    /// With `require-encryption`, a node accepts no write until the cluster encrypts it.
+    RequiredEncryption,
     /// The memory of incomplete requests is limited.
     RequestLimits,
     /// The commit of a local transaction checks that the rows which the transaction has read are unchanged.

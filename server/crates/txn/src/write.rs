@@ -64,6 +64,8 @@ pub enum DiskUse<'a> {
 pub enum AdmissionError {
     StorageFull,
     Draining,
+    /// The node requires encryption, and the cluster is still enabling it.
+    NotEncrypted,
 }
 
 #[derive(Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
@@ -153,6 +155,9 @@ impl From<AdmissionError> for WriteError {
     fn from(refused: AdmissionError) -> Self {
         match refused {
             AdmissionError::StorageFull => WriteError::StorageFull,
+            AdmissionError::NotEncrypted => {
+                WriteError::NoKey("the cluster is still enabling encryption".to_owned())
+            }
             AdmissionError::Draining => GroupError::NotLeader { leader: None }.into(),
         }
     }

@@ -17,13 +17,15 @@ pub const REDIS_KEYS: &[u8] = b"\xff\xffr";
 pub const REDIS_CODE: &[u8] = b"\xff\xffs";
 /// The tokens of DynamoDB transactions. Each row is independent of all others.
 pub const DYNAMODB_TOKENS: &[u8] = b"\xff\xfft";
+/// One partition with the users of the cluster.
+pub const USERS: &[u8] = b"\xff\xffu";
 
 /// In any partition, this byte after the prefix marks the stored response to a request.
 pub const RESPONSE_TAG: u8 = b'r';
 
 /// The length of a partition's name in each key space that has partitions.
-const PARTITIONED: [(&[u8], usize); 4] =
-    [(DYNAMODB_DEFINITIONS, 0), (DYNAMODB_DATASETS, 9), (REDIS_KEYS, 3), (REDIS_CODE, 0)];
+const PARTITIONED: [(&[u8], usize); 5] =
+    [(DYNAMODB_DEFINITIONS, 0), (DYNAMODB_DATASETS, 9), (REDIS_KEYS, 3), (REDIS_CODE, 0), (USERS, 0)];
 
 /// The first possible key of the partition that contains a key. Outside of partitions, this is the key itself.
 pub fn partition_of(key: &[u8]) -> &[u8] {
@@ -36,9 +38,10 @@ pub fn tag_of(key: &[u8]) -> Option<u8> {
     key.get(partition_of(key).len()).copied()
 }
 
-/// Whether the store itself may have to write this row for a request that only reads or deletes.
+/// Whether the store itself may have to write this row for a request that only reads or deletes. An operator must be
+/// able to revoke a grant even if the disk is nearly full.
 pub fn is_bookkeeping(key: &[u8]) -> bool {
-    key == NAME_SECRET || tag_of(key) == Some(RESPONSE_TAG)
+    key == NAME_SECRET || key.starts_with(USERS) || tag_of(key) == Some(RESPONSE_TAG)
 }
 
 #[cfg(test)]

@@ -216,7 +216,11 @@ async fn check_node_certificates(cluster: &Cluster) -> Result<()> {
     let wrong = prepare_node(&certificate, authority);
     wrong.start()?;
     let exit = describe_exit(wrong.wait_for_exit(TIMEOUT).await?);
-    ensure!(exit == "exit code 3" && wrong.log().contains("DoorsUnusable"), "{exit}\n{}", wrong.log_tail());
+    ensure!(
+        exit == "exit code 3" && wrong.log().contains("TlsFilesUnusable"),
+        "{exit}\n{}",
+        wrong.log_tail()
+    );
     let other = TestCa::new(&authority.dir().join("elsewhere"))?;
     let foreign = prepare_node(&other.issue("n4", &CertificateSpec::node("n4"))?, &other);
     foreign.start()?;

@@ -23,7 +23,7 @@ const SNAPSHOT: &str = "/elastickv.v1.Cluster/Snapshot";
 const INVITE: &str = "/elastickv.v1.Peer/Invite";
 
 /// Returns what each RPC requires according to the table: a role, or one of the words `nothing`, `known` and `node`.
-fn documented_requirements() -> Result<BTreeMap<String, String>> {
+pub fn documented_requirements() -> Result<BTreeMap<String, String>> {
     let page = std::fs::read_to_string(workspace::root().join("docs/security.md"))?;
     let (_, table) = page.split_once("| call | needs |").context("the table is missing")?;
     let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));

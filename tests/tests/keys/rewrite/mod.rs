@@ -146,7 +146,7 @@ async fn collect_old_versions(test: &RewriteTest, ts: u64) -> Result<HoldRenewer
     // versions.
     wait::until("old versions to be collected", scale::pick(TIMEOUT, TIMEOUT * 6), || async {
         let page = test.cluster.nodes()[0].http("/metrics").await?.body;
-        let line = page.lines().find(|line| line.starts_with("elastickv_gc_collected_rows{"));
+        let line = page.lines().find(|line| line.starts_with("elastickv_gc_collected_rows_total{"));
         let collected: f64 = line.and_then(|line| line.split(' ').nth(1)).context("no value")?.parse()?;
         ensure!(collected > 0.0, "no version was collected yet");
         Ok(())

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_store::{
-    Batch, CallKind, Executor, Freshness, Home, Job, Procedure, Progress, ReadPace, RequestNumber, Store,
-    StoreError, Transaction,
+    Batch, CallKind, Executor, Freshness, Home, Job, Permissions, Procedure, Progress, ReadPace,
+    RequestNumber, Store, StoreError, Transaction,
 };
 use elastickv_sys::random::SharedRandom;
 use elastickv_types::Span;
@@ -22,7 +22,7 @@ use crate::storage::{Database, SharedState};
 use parsing::ParsedBody;
 use routing::{Route, TableCache};
 
-/// What a node sends to a leader. The node has already checked the roles of the client.
+/// What a node sends to a leader. The node has already checked the roles of the client, but not its grants.
 #[derive(Clone, PartialEq, derive_more::Debug, Default, Serialize, Deserialize)]
 #[debug("Call({operation})")]
 pub struct Call {
@@ -30,6 +30,7 @@ pub struct Call {
     pub body: Bytes,
     pub region: String,
     pub number: RequestNumber,
+    pub permissions: Permissions,
 }
 
 #[derive(derive_more::Debug, Serialize, Deserialize)]
@@ -71,6 +72,12 @@ struct ParsedCall {
 /// The response, and whether the route was made with an outdated definition of the table. There is no response if the
 /// home of a write belongs to a deleted table, because the cleanup of that table would delete the stored response.
 type Answer = (Option<Response>, bool);
+
+impl Response {
+    pub fn is(&self, exception: Exception) -> bool {
+        self.status != 200 && self.exception == exception.name()
+    }
+}
 
 impl From<Result<Bytes>> for Response {
     fn from(result: Result<Bytes>) -> Self {
@@ -174,7 +181,8 @@ impl RunOperation {
 impl ParsedCall {
     fn answer(&self, rows: &Transaction) -> Answer {
         let RoutedCall { call, route, .. } = &*self.routed;
-        let (mut db, mut is_outdated) = (Database::for_client(rows, &self.shared, &call.region), false);
+        let (mut db, mut is_outdated) =
+            (Database::for_client(rows, &self.shared, &call.region, &call.permissions), false);
         let mut run = || {
             if let Some(revision) = route.revision {
                 is_outdated = db.use_copy_in(&route.home)? != Some(revision);

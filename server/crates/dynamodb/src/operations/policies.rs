@@ -1,4 +1,4 @@
-//! Resource-based policies. They are stored, but only the roles of the access file decide who may use a table.
+//! Resource-based policies. They are stored, but only grants and roles decide who may use a table.
 //!
 //! A cluster has no AWS principals, so a statement that allows something grants nothing. A statement that denies
 //! something is refused, because the cluster would not enforce it.
@@ -76,7 +76,7 @@ fn check_document(document: &str) -> Result<()> {
         true => Ok(()),
         false => Err(Error::validation(
             "elastickv does not enforce policies, so the Effect of each statement must be Allow. To limit access, \
-             use the roles of the access file",
+             use `elastickv-admin user grant`",
         )),
     }
 }

@@ -125,7 +125,7 @@ fn batch_response(table: Option<&Table>, result: Result<Option<JsonText>>) -> Re
 
 fn execute_transaction(db: &Database<'_>, body: &Json) -> Result<JsonText> {
     let request = Request::new(body);
-    let token = RequestToken::read(&request, "TransactStatements");
+    let token = RequestToken::read(db, &request, "TransactStatements");
     let elements =
         request.structures("TransactStatements", "ParameterizedStatement").length(1..=100).required();
     let (sources, mut capacity) =

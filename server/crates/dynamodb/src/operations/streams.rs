@@ -1,5 +1,6 @@
 //! DynamoDB Streams. Each stream has one shard, which contains the changes of its table in the order of their commits.
 
+use elastickv_store::Action;
 use serde_json::json;
 
 use super::tables::description::{seconds, without_nulls};
@@ -158,6 +159,7 @@ fn record(db: &Database<'_>, stream: &Stream, number: u64, change: StreamChange)
 
 fn find(db: &Database<'_>, arn: &str) -> Result<StreamDescription> {
     let message = || format!("Requested resource not found: Stream: {arn} not found");
+    db.check(Action::Read, resource_of(arn))?;
     db.stream(resource_of(arn))?.ok_or_else(|| Error::new(Exception::ResourceNotFound, message()))
 }
 

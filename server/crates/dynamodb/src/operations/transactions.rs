@@ -86,7 +86,7 @@ fn transact_write_items(db: &Database<'_>, body: &Json) -> Result<JsonText> {
     let elements =
         request.structures("TransactItems", "TransactWriteItem").length(1..=MAX_ACTIONS).required();
     let actions: Vec<_> = elements.iter().take(MAX_ACTIONS).map(Action::read).collect();
-    let token = RequestToken::read(&request, "TransactItems");
+    let token = RequestToken::read(db, &request, "TransactItems");
     let (mut capacity, mut collections) = (Capacity::read(&request), CollectionMetrics::read(&request));
     request.finish()?;
     let mut actions = actions.into_iter().collect::<Result<Vec<_>>>()?;
@@ -231,12 +231,13 @@ pub fn check_total_size(bytes: usize) -> Result<()> {
 }
 
 impl RequestToken {
-    /// A repeated request must have the same content in `member`. Tokens for different members are independent.
-    pub fn read(request: &Request<'_>, member: &str) -> Option<Self> {
+    /// A repeated request must have the same content in `member`. Tokens for different members are independent,
+    /// and so are those of different users.
+    pub fn read(db: &Database<'_>, request: &Request<'_>, member: &str) -> Option<Self> {
         let hash = |text: String| hex::encode(digest::digest(&digest::SHA256, text.as_bytes()));
         let token = request.string("ClientRequestToken").length(1..=36).optional()?;
         Some(Self {
-            name: hash(format!("{member} {token}")),
+            name: hash(format!("{member} {} {token}", db.permissions.user().unwrap_or_default())),
             parameters: hash(request.get(member)?.to_string()),
         })
     }

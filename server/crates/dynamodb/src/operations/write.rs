@@ -73,6 +73,9 @@ impl Write {
 
     /// The caller must have called [`Self::check_size`].
     pub fn execute(&self, db: &Database<'_>, table: &Table) -> Result<Written> {
+        if !matches!(self.change, Change::Check) {
+            db.check(elastickv_store::Action::Write, &table.name)?;
+        }
         self.check_keys(table)?;
         let old = db.get_item(table, &self.item)?;
         self.check_condition(old.as_ref())?;

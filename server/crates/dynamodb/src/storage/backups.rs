@@ -1,5 +1,6 @@
 //! A backup is a dataset with a copy of a table's items, and a record with the definition of that table.
 
+use elastickv_store::Action;
 use serde::{Deserialize, Serialize};
 
 use super::{Database, DatasetId, RecordKind};
@@ -28,11 +29,13 @@ impl Backup {
 
 impl Database<'_> {
     pub fn backup(&self, resource: &str) -> Result<Option<Backup>> {
+        self.check_visible(resource)?;
         self.record(RecordKind::Backup, resource)
     }
 
     /// Deletes the record. The items are deleted in the background.
     pub fn delete_backup(&self, backup: &Backup) -> Result<()> {
+        self.check(Action::Drop, &backup.source.name)?;
         self.drop_dataset(backup.dataset)?;
         self.delete_record(RecordKind::Backup, &backup.resource())
     }

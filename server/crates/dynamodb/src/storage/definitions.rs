@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use elastickv_store::Row;
+use elastickv_store::{Action, Row};
 use parking_lot::RwLock;
 
 use super::layout::{BUCKETS, DEFINITION_TAG};
@@ -50,12 +50,14 @@ impl Database<'_> {
         Ok(self.copy.as_ref().map(|copy| copy.revision))
     }
 
-    /// Returns `None` for a table that is still being restored.
+    /// For an operation on items. Returns `None` for a table that is still being restored.
     pub fn table(&self, name: &str) -> Result<Option<Arc<Table>>> {
+        self.check(Action::Read, name)?;
         Ok(self.definition(name)?.filter(|table| !table.is_restoring()))
     }
 
     pub fn definition(&self, name: &str) -> Result<Option<Arc<Table>>> {
+        self.check_visible(name)?;
         match self.copy.as_ref().filter(|copy| copy.name == name) {
             Some(copy) => Ok(Some(copy.clone())),
             None => self.read_table(&RecordKind::Table.key(self.rows, name)),
@@ -68,12 +70,14 @@ impl Database<'_> {
     }
 
     pub fn save_table(&self, table: &Table) -> Result<()> {
+        self.check(Action::Manage, &table.name)?;
         self.replace_copies(self.definition(&table.name)?.as_deref(), Some(table))?;
         self.save_record(RecordKind::Table, &table.name, table, None)
     }
 
     /// Deletes the definition. The items and the index entries are deleted in the background.
     pub fn delete_table(&self, table: &Table) -> Result<()> {
+        self.check(Action::Drop, &table.name)?;
         let mut global_indexes = table.indexes.iter().filter(|index| index.is_global);
         global_indexes.try_for_each(|index| self.drop_dataset(index.dataset))?;
         self.drop_dataset(table.dataset)?;

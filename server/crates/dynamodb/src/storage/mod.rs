@@ -13,7 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::{Direction, Row, Transaction};
+use elastickv_store::{
+    Action, Direction, Permissions, Resource, ResourceKind, Row, Transaction, UNRESTRICTED,
+};
 use elastickv_sys::random::SharedRandom;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -52,6 +54,7 @@ pub struct Database<'a> {
     pub shared: &'a SharedState,
     /// The region in the signature of the request.
     pub region: &'a str,
+    pub permissions: &'a Permissions,
     deadline: Deadline,
     /// The definition in the home of the request.
     copy: Option<Arc<Table>>,
@@ -78,11 +81,17 @@ impl Deadline {
 }
 
 impl<'a> Database<'a> {
-    pub fn for_client(rows: &'a Transaction, shared: &'a SharedState, region: &'a str) -> Self {
+    pub fn for_client(
+        rows: &'a Transaction,
+        shared: &'a SharedState,
+        region: &'a str,
+        permissions: &'a Permissions,
+    ) -> Self {
         Self {
             rows,
             shared,
             region,
+            permissions,
             deadline: Deadline(Instant::now().checked_add(shared.time_limit)),
             copy: None,
         }
@@ -90,7 +99,21 @@ impl<'a> Database<'a> {
 
     /// Background work has no deadline. Its steps are small, and they must succeed on a slow cluster too.
     pub fn for_background(rows: &'a Transaction, shared: &'a SharedState) -> Self {
-        Self { rows, shared, region: "", deadline: Deadline(None), copy: None }
+        Self { rows, shared, region: "", permissions: &UNRESTRICTED, deadline: Deadline(None), copy: None }
+    }
+
+    /// `name` is the name of a table, or the end of the ARN of one of its backups or streams.
+    pub fn check(&self, action: Action, name: &str) -> Result<()> {
+        Ok(self.permissions.check(action, table_of(name.as_bytes()))?)
+    }
+
+    /// A client may describe a table if it has any grant for it. The result does not reveal whether the table exists.
+    pub fn check_visible(&self, name: &str) -> Result<()> {
+        if self.permissions.shows(table_of(name.as_bytes())) {
+            Ok(())
+        } else {
+            self.check(Action::Read, name)
+        }
     }
 
     pub fn now_ms(&self) -> u64 {
@@ -126,7 +149,8 @@ impl<'a> Database<'a> {
         self.rows.get(&kind.key(self.rows, name))?.map(|row| parse_record(&row.value)).transpose()
     }
 
-    /// The records whose names sort after `after`. The rows are not in that order, so this reads all of them.
+    /// The records that the client may see, and whose names sort after `after`. The rows are not in that order, so this
+    /// reads all of them.
     pub fn records<T: DeserializeOwned>(
         &self,
         kind: RecordKind,
@@ -137,7 +161,11 @@ impl<'a> Database<'a> {
             let value =
                 row.and_then(|(_, value)| Ok(self.rows.meter().charge(value.len()).map(|()| value)?));
             let name = value.as_ref().ok().and_then(|value| Some(value.slice_ref(split_record(value)?.0)));
-            found.extend(name.as_ref().is_none_or(|name| *name > after).then_some((name, value)));
+            found.extend(
+                name.as_ref()
+                    .is_none_or(|name| *name > after && self.permissions.shows(table_of(name)))
+                    .then_some((name, value)),
+            );
         }
         found.sort_by(|(left, _), (right, _)| left.cmp(right));
         found.into_iter().map(|(_, value)| parse_record(&value?))
@@ -209,6 +237,11 @@ impl ScanOptions {
     fn forward(expected: usize) -> Self {
         Self { direction: Direction::Forward, expected, is_validated: true, only: None }
     }
+}
+
+fn table_of(name: &[u8]) -> Resource<'_> {
+    let in_arn = name.strip_prefix(b"table/").and_then(|rest| rest.split(|byte| *byte == b'/').next());
+    Resource::named(ResourceKind::Table, in_arn.unwrap_or(name))
 }
 
 /// The name, a line break, and the record as JSON, which has no line break.

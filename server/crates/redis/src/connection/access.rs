@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_store::{AccessError, Credentials, Identity, Role, Store};
+use elastickv_store::{AccessError, ConnectionSlot, Credentials, Identity, Permissions, Role, Store};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -25,6 +25,9 @@ pub struct Access {
     credentials: Credentials,
     /// The result of the last successful check.
     identity: Identity,
+    /// The permissions with which the last request or subscription began.
+    used_permissions: Permissions,
+    slot: ConnectionSlot,
     /// While this is set, `identity` is reused for the commands of one request.
     is_checked: bool,
     /// Set while the client is not authenticated.
@@ -50,6 +53,8 @@ impl Access {
             client,
             credentials: Credentials::default(),
             identity: Identity::default(),
+            used_permissions: Permissions::default(),
+            slot: ConnectionSlot::default(),
             is_checked: false,
             deadline: None,
             failed_logins: 0,
@@ -76,7 +81,7 @@ impl Access {
         self.is_checked = false;
     }
 
-    /// Waits until the access file changes. This method is cancel safe.
+    /// Waits until the access file or the users change. This method is cancel safe.
     pub async fn changed(&mut self) {
         match &mut self.changes {
             Some(changes) if changes.has_changed().is_ok() => drop(changes.changed().await),
@@ -87,6 +92,30 @@ impl Access {
     /// Writes the audit line for an authorized command.
     pub fn audit(&self, command: &str) {
         self.store.audit_change(&self.identity, self.client.origin.address, command, "");
+    }
+
+    pub fn audit_refusal(&self, command: &str) {
+        self.store.audit_refusal(&self.identity, self.client.origin.address, command);
+    }
+
+    pub fn permissions(&self) -> &Permissions {
+        self.identity.permissions()
+    }
+
+    /// The permissions for a request or subscription that begins now.
+    pub fn use_permissions(&mut self) -> Permissions {
+        self.used_permissions = self.permissions().clone();
+        self.used_permissions.clone()
+    }
+
+    /// Whether a grant was revoked after the last request or subscription began.
+    pub fn has_lost_grant(&self) -> bool {
+        !self.permissions().includes(&self.used_permissions)
+    }
+
+    /// Counts a command. If the user has reached its rate limit, returns how long the command must wait.
+    pub fn rate_limit_pause(&self) -> Option<Duration> {
+        self.identity.admit_request().err().map(|(pause, _)| pause)
     }
 
     pub fn has_role(&self, role: Role) -> bool {
@@ -105,10 +134,7 @@ impl Access {
         let Credentials { certificate, token } = &self.credentials;
         let is_anonymous = certificate.is_none() && token.is_none() && self.store.requires_authentication();
         match (!is_anonymous).then(|| self.ask_store(&self.credentials, roles, call)) {
-            Some(Ok(identity)) => {
-                self.accept(identity);
-                Ok(())
-            }
+            Some(Ok(identity)) => self.accept(identity),
             Some(Err(AccessError::Denied(reason))) if !roles.is_empty() => Err(CommandError::new(format!(
                 "NOPERM User {} has no permissions to run the '{call}' command: {reason}",
                 self.client.labels.lock().user
@@ -123,7 +149,7 @@ impl Access {
 
     /// Returns whether the token is valid for the user. The user `default` matches any token. After a failure, the
     /// client keeps its identity.
-    pub fn log_in(&mut self, user: &[u8], token: &[u8]) -> bool {
+    pub fn log_in(&mut self, user: &[u8], token: &[u8]) -> Result<bool> {
         let credentials =
             Credentials { certificate: None, token: Some(String::from_utf8_lossy(token).into_owned()) };
         let is_user =
@@ -133,12 +159,12 @@ impl Access {
             if self.failed_logins >= MAX_FAILED_LOGINS {
                 self.client.kill();
             }
-            return false;
+            return Ok(false);
         };
         self.failed_logins = 0;
+        self.accept(identity)?;
         self.credentials = credentials;
-        self.accept(identity);
-        true
+        Ok(true)
     }
 
     fn ask_store(
@@ -150,8 +176,17 @@ impl Access {
         self.store.authorize(credentials, roles, call, self.client.origin.address)
     }
 
-    fn accept(&mut self, identity: Identity) {
+    fn accept(&mut self, identity: Identity) -> Result<()> {
+        if let Err(limit) = self.slot.claim(&identity) {
+            self.deadline.get_or_insert_with(|| Instant::now() + AUTHENTICATION_TIMEOUT);
+            self.is_checked = false;
+            return Err(CommandError::new(format!("ERR max number of clients reached: {limit}")));
+        }
+        if identity.permissions() != self.permissions() {
+            self.client.mailbox.set_permissions(identity.permissions().clone());
+        }
         user_name(Some(&identity)).clone_into(&mut self.client.labels.lock().user);
         (self.identity, self.is_checked, self.deadline) = (identity, true, None);
+        Ok(())
     }
 }

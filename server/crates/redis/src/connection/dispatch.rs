@@ -17,6 +17,7 @@ use super::{Connection, Disconnect};
 use crate::commands::{Command, Scheduling};
 use crate::error::{CommandError, Result};
 use crate::executor::{Invocation, Outcome, Request, RequestKind, Response};
+use crate::grants;
 use crate::slots::slot_of;
 
 /// A pipeline is sent to the leader when it reaches one of these sizes.
@@ -147,6 +148,14 @@ impl<S: Transport> Connection<S> {
             Err(error) => return self.reject(None, error).await,
         };
         self.session.last_command = Some(command.name);
+        // A Redis client does not expect an error for a rate limit, so the connection slows down instead.
+        while let Some(pause) = self.session.access.rate_limit_pause() {
+            self.execute_pipeline().await?;
+            self.socket.transfer().now_or_never().transpose().map_err(|_| Disconnect::Immediate)?;
+            tokio::time::sleep(pause).await;
+            self.session.access.expire_identity();
+            self.check_memory()?;
+        }
         if let Err(error) = self.admit(command) {
             return self.reject(Some(command), error).await;
         }
@@ -190,6 +199,11 @@ impl<S: Transport> Connection<S> {
     fn admit(&mut self, command: &Command) -> Result<()> {
         let session = &mut self.session;
         session.access.authorize(command)?;
+        // In a transaction, the database may still change. The leader checks the command in any case.
+        if session.transaction.is_none() || command.kills_script() {
+            grants::check_command(session.access.permissions(), command, session.database)
+                .inspect_err(|_| session.access.audit_refusal(command.name))?;
+        }
         if session.is_in_subscribed_mode()
             && !command.session.is_some_and(|handler| handler.runs_while_subscribed)
         {
@@ -303,6 +317,9 @@ impl<S: Transport> Connection<S> {
             let Some((command, words)) = self.pipeline.commands.pop_front() else { break };
             self.pipeline.bytes -= memory_of(&words);
             self.session.record_call(command, &words, share, reply);
+            if reply.starts_with(b"-NOPERM") {
+                self.session.access.audit_refusal(command.name);
+            }
             self.write_reply(reply);
         }
         Ok(replies.len())

@@ -226,7 +226,9 @@ impl<S: Transport> Connection<S> {
                     Some(command) => access.authorize(command),
                     None => access.check(&[Role::Read], "wait for data"),
                 };
-                allowed.map_err(|_| Disconnect::Immediate)?;
+                if allowed.is_err() || access.has_lost_grant() {
+                    return Err(Disconnect::Immediate);
+                }
                 self.next_authorization = Instant::now() + REAUTHORIZATION_INTERVAL;
             }
             return Ok(Some(self.next_authorization));

@@ -106,6 +106,7 @@ impl Session {
             kind,
             resp3: self.protocol == Protocol::Resp3,
             number: RequestNumber { session: self.client.session_id, sequence: self.sequence },
+            permissions: self.access.use_permissions(),
             ..Request::default()
         }
     }

@@ -89,7 +89,7 @@ impl<'t> Execution<'t> {
     }
 
     pub fn step(&mut self) -> Result<StepEffects, Interruption> {
-        let storage = Storage::new(self.rows);
+        let storage = Storage::new(self.rows, &self.request.permissions);
         let context = Context {
             storage: &storage,
             shared: self.shared,

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::{RequestNumber, Transaction};
+use elastickv_store::{Permissions, RequestNumber, Transaction};
 use elastickv_types::key_spaces::REDIS_CODE;
 use elastickv_types::{FullNodeId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -22,6 +22,7 @@ pub struct Request {
     pub commands: Vec<Invocation>,
     pub watched: Vec<WatchedKey>,
     pub number: RequestNumber,
+    pub permissions: Permissions,
     /// The partition that decides the group.
     pub home: Bytes,
     /// For a command that may wait: the node of the client, and the Unix time in milliseconds at which it was sent.

@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use elastickv_store::{Action, Permissions};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
 use super::PublishedMessage;
 use super::patterns::{PatternIndex, wildcard_bytes};
+use crate::grants;
 use crate::reply::Reply;
 
 const MAX_MAILBOX_BYTES: usize = 64 << 20;
@@ -55,9 +57,19 @@ pub struct Mailbox {
     contents: Mutex<(Vec<Arc<Reply>>, usize)>,
     /// Wakes the task of the connection.
     pub signal: Notify,
+    permissions: Mutex<Permissions>,
 }
 
 impl Mailbox {
+    /// From now on, the client gets only the published messages that it may read.
+    pub fn set_permissions(&self, permissions: Permissions) {
+        *self.permissions.lock() = permissions;
+    }
+
+    fn accepts(&self, message: &PublishedMessage) -> bool {
+        self.permissions.lock().allows(Action::Read, grants::of_message(&message.channel, &message.payload))
+    }
+
     pub fn push(&self, message: Arc<Reply>) {
         let (messages, bytes) = &mut *self.contents.lock();
         *bytes = bytes.saturating_add(message.size());
@@ -99,8 +111,10 @@ impl Subscribers {
             };
             let body = [message.channel.clone().into(), message.payload.clone().into()];
             let push = Arc::new(Reply::Push(header.into_iter().chain(body).collect()));
-            mailboxes.values().for_each(|mailbox| mailbox.push(push.clone()));
-            count += mailboxes.len() as u64;
+            for mailbox in mailboxes.values().filter(|mailbox| mailbox.accepts(message)) {
+                mailbox.push(push.clone());
+                count += 1;
+            }
         });
         count
     }
@@ -108,7 +122,9 @@ impl Subscribers {
     /// The number of deliveries that the message would cause.
     pub fn count_receivers(&self, message: &PublishedMessage) -> usize {
         let mut count = 0;
-        self.for_each_match(message, |_, mailboxes| count += mailboxes.len());
+        self.for_each_match(message, |_, mailboxes| {
+            count += mailboxes.values().filter(|mailbox| mailbox.accepts(message)).count();
+        });
         count
     }
 

@@ -4,7 +4,7 @@ use std::num::NonZeroUsize;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use elastickv_store::Row;
+use elastickv_store::{Action, Row};
 use elastickv_types::Span;
 use elastickv_types::key_spaces::tag_of;
 
@@ -12,6 +12,7 @@ use super::collection::{Collection, save_root, set_owner};
 use super::layout::{self, ROOT_TAG, RootValue, TREES};
 use super::{KeyType, RootKey, Storage};
 use crate::error::{Result, WRONG_TYPE};
+use crate::grants;
 use crate::slots::SLOTS;
 
 const ALL_SLOTS: &[RangeInclusive<u16>] = &[0..=SLOTS - 1];
@@ -172,7 +173,7 @@ impl<'t> Database<'t> {
             .try_for_each(|index| copy.tree(index).insert_at(0, source.tree(index).entries(0..u64::MAX)?))
     }
 
-    /// Reads about `limit` rows, starting at the position `from`, and returns the keys among them.
+    /// Reads about `limit` rows, starting at the position `from`, and returns the keys that the client may read.
     pub fn scan(&self, from: Option<&Bytes>, limit: usize, mode: ScanMode) -> Result<KeyPage> {
         self.storage.check_time()?;
         let Some(Span { start, end }) = self.next_span(from) else {
@@ -192,7 +193,9 @@ impl<'t> Database<'t> {
         });
         let next = page.next.map_or(end, |next| layout::skip_to(ROOT_TAG, next));
         let next = self.next_span(Some(&next)).map(|span| span.start);
-        Ok(KeyPage { keys: keys.collect::<Result<_>>()?, next })
+        let mut keys: Vec<_> = keys.collect::<Result<_>>()?;
+        keys.retain(|key| self.storage.permissions.allows(Action::Read, grants::key(self.index, &key.name)));
+        Ok(KeyPage { keys, next })
     }
 
     fn next_span(&self, from: Option<&Bytes>) -> Option<Span> {
@@ -210,6 +213,7 @@ impl<'t> Database<'t> {
 
     fn row(&self, key: &Bytes) -> Result<Option<Row>> {
         self.storage.check_time()?;
+        self.storage.permissions.check(Action::Read, grants::key(self.index, key))?;
         Ok(self.storage.rows.get(&self.root_key(key).row)?)
     }
 }

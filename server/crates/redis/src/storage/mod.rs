@@ -17,7 +17,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::{Row, StoreError, Transaction};
+use elastickv_store::{Action, Permissions, Row, StoreError, Transaction};
 use elastickv_types::Span;
 use elastickv_types::key_spaces::tag_of;
 use tokio::time::Instant;
@@ -32,6 +32,7 @@ pub use layout::{
 pub use orphans::collect_orphans;
 
 use crate::error::{CommandError, Result};
+use crate::grants;
 
 /// The largest argument. A string or an element must be slightly smaller, because its row has further data.
 pub const MAX_VALUE_BYTES: usize = 16 << 20;
@@ -50,6 +51,7 @@ pub fn root_type(rows: &Transaction, root_key: &Bytes) -> Result<Option<KeyType>
 #[derive(Clone, derive_more::Debug)]
 #[debug("RootKey")]
 struct RootKey {
+    database: u8,
     name: Bytes,
     row: Bytes,
 }
@@ -72,21 +74,23 @@ pub struct KeyChange {
 #[debug("Storage({rows:?})")]
 pub struct Storage<'t> {
     pub rows: &'t Transaction,
+    /// Each access to a key is checked here, so a script or an option such as `SORT BY` cannot avoid the check.
+    pub permissions: &'t Permissions,
     /// When the time limit began, and its length.
     time_limit: OnceCell<(Instant, Duration)>,
     time_checks: Cell<u64>,
     /// Root rows of collections that may have no elements.
     maybe_empty: RefCell<Vec<Bytes>>,
-    /// The last key and its database. Most commands use their key several times.
-    last_key: Cell<Option<(u8, RootKey)>>,
+    /// Most commands use their key several times.
+    last_key: Cell<Option<RootKey>>,
     /// The written keys with their earlier states, if someone wants to know them.
     written: RefCell<Option<Vec<(RootKey, KeyState)>>>,
 }
 
 impl<'t> Storage<'t> {
-    pub fn new(rows: &'t Transaction) -> Self {
+    pub fn new(rows: &'t Transaction, permissions: &'t Permissions) -> Self {
         let (time_limit, time_checks, maybe_empty, last_key, written) = Default::default();
-        Self { rows, time_limit, time_checks, maybe_empty, last_key, written }
+        Self { rows, permissions, time_limit, time_checks, maybe_empty, last_key, written }
     }
 
     pub fn database(&'t self, index: u8) -> Database<'t> {
@@ -94,10 +98,10 @@ impl<'t> Storage<'t> {
     }
 
     fn root_key(&self, database: u8, name: &Bytes) -> RootKey {
-        let last = self.last_key.take().filter(|(index, key)| *index == database && key.name == name);
-        let new = || RootKey { name: name.clone(), row: root_key(self.rows, database, name) };
-        let key = last.map_or_else(new, |(_, key)| key);
-        self.last_key.set(Some((database, key.clone())));
+        let last = self.last_key.take().filter(|key| key.database == database && key.name == name);
+        let new = || RootKey { database, name: name.clone(), row: root_key(self.rows, database, name) };
+        let key = last.unwrap_or_else(new);
+        self.last_key.set(Some(key.clone()));
         key
     }
 
@@ -119,6 +123,7 @@ impl<'t> Storage<'t> {
     }
 
     fn note_write(&self, key: &RootKey) -> Result<()> {
+        self.permissions.check(Action::Write, grants::key(key.database, &key.name))?;
         let mut written = self.written.borrow_mut();
         if let Some(written) =
             written.as_mut().filter(|it| it.last().is_none_or(|(last, _)| last.row != key.row))
@@ -138,8 +143,8 @@ impl<'t> Storage<'t> {
         let written =
             self.written.take().into_iter().flatten().filter(|(key, _)| seen.insert(key.row.clone()));
         let change = |(key, before): (RootKey, _)| {
-            let (database, after) = (database_of_root(&key.row).unwrap_or(0), self.state(&key)?);
-            Ok(KeyChange { database, name: key.name, before, after })
+            let after = self.state(&key)?;
+            Ok(KeyChange { database: key.database, name: key.name, before, after })
         };
         written.map(change).collect()
     }

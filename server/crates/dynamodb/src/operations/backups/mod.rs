@@ -4,6 +4,7 @@
 mod recovery;
 mod restore;
 
+use elastickv_store::Action;
 use serde_json::json;
 
 use super::tables::capacity::describe_on_demand;
@@ -44,6 +45,7 @@ fn create_backup(db: &Database<'_>, body: &Json) -> Result<Json> {
     request.finish()?;
 
     let source = source_table(db, table)?;
+    db.check(Action::Manage, &source.name)?;
     let backup = Backup { name, dataset: db.new_dataset(), created_ms: db.now_ms(), source };
     copy::start(db, &backup.source, None, &backup.contents(), Owner::Backup(backup.resource()))?;
     db.save_record(RecordKind::Backup, &backup.resource(), &backup, None)?;

@@ -1,5 +1,6 @@
 //! A restore creates a new table. As on AWS, that table has no stream, TTL, tags, policy or deletion protection.
 
+use elastickv_store::Action;
 use elastickv_types::Timestamp;
 use serde_json::json;
 
@@ -68,6 +69,7 @@ fn start(
     (source, source_backup): (&Table, Option<String>),
     (source_time_ms, at): (u64, Option<Timestamp>),
 ) -> Result<Json> {
+    db.check(Action::Read, &source.name)?;
     let is_running = copy::start(db, source, at, &table, Owner::Table(table.name.clone()))?;
     table.settings.restore =
         Some(Restore { source_table: source.name.clone(), source_backup, source_time_ms, is_running });

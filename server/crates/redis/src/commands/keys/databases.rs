@@ -8,6 +8,7 @@ use super::listing::for_each_key;
 use crate::args::Args;
 use crate::context::Context;
 use crate::error::{CommandError, Result};
+use crate::grants;
 use crate::reply::Reply;
 use crate::storage::{DATABASES, ScanMode};
 
@@ -40,6 +41,9 @@ pub fn swapdb(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
     let first = args.integer().map_err(|_| CommandError::fixed("ERR invalid first DB index"))?;
     let second = args.integer().map_err(|_| CommandError::fixed("ERR invalid second DB index"))?;
     let (first, second) = (database(context, first)?, database(context, second)?);
+    for db in [first, second] {
+        grants::check_flush(context.storage.permissions, Some(db.index()))?;
+    }
     if first.index() == second.index() {
         return Ok(Reply::OK);
     }

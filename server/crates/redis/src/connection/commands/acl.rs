@@ -1,4 +1,4 @@
-//! The part of `ACL` that only reads. Users and their roles are defined in the access file.
+//! The part of `ACL` that only reads. Users are managed with `elastickv-admin user`.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +37,12 @@ fn list(session: &mut Session, _: &mut Args<'_>) -> Result<Reply> {
     let rules = [(Role::Read, " +@read"), (Role::Write, " +@write"), (Role::Operate, " +@admin")];
     let granted = rules.into_iter().filter(|(role, _)| session.access.has_role(*role));
     let granted: String = granted.map(|(_, rule)| rule).collect();
-    Ok(Reply::array([format!("user {} on ~* &* +@connection{granted}", session.client.labels.lock().user)]))
+    // Grants have no exact equivalent among the rules of Redis.
+    let patterns = if session.access.permissions().user().is_none() { " ~* &*" } else { "" };
+    Ok(Reply::array([format!(
+        "user {} on{patterns} +@connection{granted}",
+        session.client.labels.lock().user
+    )]))
 }
 
 fn cat(_: &mut Session, args: &mut Args<'_>) -> Result<Reply> {

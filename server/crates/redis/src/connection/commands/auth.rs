@@ -22,7 +22,7 @@ pub const COMMANDS: &[Command] = &[
         "auth",
         -2,
         SessionHandler::asynchronous(|session, args| Box::pin(auth(session, args))).before_authentication(),
-        "Authenticate with a token from the access file",
+        "Authenticate with a token",
     ),
     Command::session(
         "hello",
@@ -62,7 +62,7 @@ async fn log_in(session: &mut Session, user: &[u8], token: &[u8]) -> Result<()> 
     if session.client.is_killed() {
         return Err(NO_AUTH);
     }
-    if session.access.log_in(user, token) {
+    if session.access.log_in(user, token)? {
         return Ok(());
     }
     tokio::time::sleep(FAILURE_DELAY).await;

@@ -4,7 +4,7 @@ use std::fmt::{Display, Write};
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use elastickv_store::Role;
+use elastickv_store::{Action, Permissions, Resource, ResourceKind, Role};
 
 use super::{ACCEPT, REDIS_VERSION, plain_text};
 use crate::args::Args;
@@ -89,9 +89,17 @@ async fn info(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
     }
     if is_named("keyspace") {
         session.access.check(&[Role::Read], "info")?;
-        keyspace(session.service.key_counter.count(session.store()).await?, &mut report);
+        keyspace(
+            session.service.key_counter.count(session.store()).await?,
+            session.access.permissions(),
+            &mut report,
+        );
     } else if (wants_all || wants_default) && session.access.has_role(Role::Read) {
-        keyspace(session.service.key_counter.recent(session.store()).await, &mut report);
+        keyspace(
+            session.service.key_counter.recent(session.store()).await,
+            session.access.permissions(),
+            &mut report,
+        );
     }
     Ok(session.encode(plain_text(report.0)))
 }
@@ -174,11 +182,14 @@ fn error_stats(service: &RedisService, report: &mut Report) {
     }
 }
 
-fn keyspace(counts: Counts, report: &mut Report) {
+/// Shows only the databases that the client may read as a whole.
+fn keyspace(counts: Counts, permissions: &Permissions, report: &mut Report) {
     report.title("Keyspace");
-    for (database, KeyCount { keys, expiring, time_left }) in
-        counts.into_iter().enumerate().filter(|(_, it)| it.keys > 0)
-    {
+    let is_shown = |(database, count): &(u8, KeyCount)| {
+        count.keys > 0
+            && permissions.allows(Action::Read, Resource::all(ResourceKind::Redis(Some(*database))))
+    };
+    for (database, KeyCount { keys, expiring, time_left }) in (0..).zip(counts).filter(is_shown) {
         let average = time_left / expiring.max(1);
         report.field(
             format_args!("db{database}"),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use elastickv_store::Role;
+use elastickv_store::{Action, Permissions, Role};
 
 use super::help_command;
 use crate::args::Args;
@@ -12,10 +12,10 @@ use crate::commands::{Command, DataAccess};
 use crate::connection::{Session, SessionHandler};
 use crate::context::Context;
 use crate::error::{CommandError, Result};
-use crate::glob;
 use crate::pubsub::SubscriptionKind::{self, Channel, Pattern, ShardChannel};
 use crate::pubsub::{MAX_CHANNEL_BYTES, PublishedMessage, Subscribers, wildcard_bytes};
 use crate::reply::Reply;
+use crate::{glob, grants};
 
 const READ: &[Role] = &[Role::Read];
 const MAX_WILDCARD_BYTES_PER_NODE: usize = 16 << 10;
@@ -110,22 +110,24 @@ fn subscribers(session: &Session) -> &Subscribers {
     &session.service.executor.shared.pubsub.subscribers
 }
 
-fn parse_message(args: &mut Args<'_>) -> Result<PublishedMessage> {
+fn parse_message(permissions: &Permissions, args: &mut Args<'_>) -> Result<PublishedMessage> {
     let (channel, payload) = (args.bytes()?.clone(), args.bytes()?.clone());
     if channel.len() > MAX_CHANNEL_BYTES {
         return Err(CommandError::fixed("ERR the channel name is longer than 1 KiB"));
     }
+    permissions.check(Action::Write, grants::channel(&channel))?;
     Ok(PublishedMessage { channel, payload, is_sharded: args.name == "spublish" })
 }
 
 async fn publish(session: &mut Session, mut args: Args<'_>) -> Result<Bytes> {
-    let receivers = session.service.executor.shared.pubsub.publish(parse_message(&mut args)?).await;
+    let message = parse_message(session.access.permissions(), &mut args)?;
+    let receivers = session.service.executor.shared.pubsub.publish(message).await;
     Ok(session.encode(receivers))
 }
 
 /// The message is sent after the commit. So the reply can count only the subscribers on the leader.
 fn publish_nested(context: &Context<'_>, args: &mut Args<'_>) -> Result<Reply> {
-    let message = parse_message(args)?;
+    let message = parse_message(context.storage.permissions, args)?;
     context.storage.check_time()?;
     let bytes = size_of_val(&message) + message.channel.len() + message.payload.len();
     context.storage.rows.meter().charge_result(bytes)?;
@@ -140,7 +142,10 @@ fn subscribe(session: &mut Session, args: &mut Args<'_>, kind: SubscriptionKind)
         let subscribed = session.subscriptions.names(kind);
         check_patterns(subscribed, names)?;
         check_wildcards(subscribers(session), subscribed, names)?;
+    } else {
+        names.iter().try_for_each(|name| grants::check_subscription(session.access.permissions(), name))?;
     }
+    session.access.use_permissions();
     for name in names {
         // The confirmation must be in the mailbox before the first message.
         let added = usize::from(!session.subscriptions.names(kind).contains(name));
@@ -216,6 +221,7 @@ fn channels(session: &Session, args: &mut Args<'_>, kind: SubscriptionKind) -> R
     let pattern = args.optional();
     args.end()?;
     let mut names = subscribers(session).names(kind);
+    names.retain(|name| grants::check_subscription(session.access.permissions(), name).is_ok());
     if let Some(pattern) = pattern {
         names = glob::Matcher::new(pattern.clone())?.filter(names, Bytes::clone)?;
     }
@@ -223,9 +229,11 @@ fn channels(session: &Session, args: &mut Args<'_>, kind: SubscriptionKind) -> R
 }
 
 fn count_subscribers(session: &Session, args: &mut Args<'_>, kind: SubscriptionKind) -> Result<Reply> {
+    let names = args.rest();
+    names.iter().try_for_each(|name| grants::check_subscription(session.access.permissions(), name))?;
     let entry =
         |name: &Bytes| [Reply::from(name.clone()), subscribers(session).count_subscribers(kind, name).into()];
-    Ok(Reply::array(args.rest().iter().flat_map(entry)))
+    Ok(Reply::array(names.iter().flat_map(entry)))
 }
 
 #[cfg(test)]

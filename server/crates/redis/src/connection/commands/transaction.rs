@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use elastickv_store::{CallKind, Role, StoreError};
+use elastickv_store::{Action, CallKind, Role, StoreError};
 use tokio::time::Instant;
 
 use crate::args::Args;
@@ -15,6 +15,7 @@ use crate::connection::dispatch::call_kind;
 use crate::connection::{Session, SessionHandler};
 use crate::error::{CommandError, Result};
 use crate::executor::{Invocation, Outcome, Request, RequestKind, Response, WatchedKey};
+use crate::grants;
 use crate::reply::{Reply, put_line};
 
 const MAX_WATCHED_BYTES: usize = 4 << 20;
@@ -136,6 +137,8 @@ async fn add_watches(session: &mut Session, keys: &[Bytes]) -> Result<()> {
     if session.watches.bytes + memory_of(keys) > MAX_WATCHED_BYTES {
         return Err(CommandError::fixed("ERR the watched keys are larger than 4 MiB"));
     }
+    let permissions = session.access.permissions();
+    keys.iter().try_for_each(|key| permissions.check(Action::Read, grants::key(session.database, key)))?;
     let database = session.database.into();
     let watched = keys.iter().map(|key| WatchedKey { database, key: key.clone(), ..WatchedKey::default() });
     let request = Request { watched: watched.collect(), ..session.new_request(RequestKind::Watch) };

@@ -1,0 +1,57 @@
+//! The resources that Redis commands need. The storage checks each key when a command reads or writes it.
+
+use elastickv_store::{Action, Permissions, Resource, ResourceKind, StoreError};
+
+use crate::commands::{Command, Scheduling};
+
+pub fn key(database: u8, name: &[u8]) -> Resource<'_> {
+    Resource::named(ResourceKind::Redis(Some(database)), name)
+}
+
+pub fn channel(name: &[u8]) -> Resource<'_> {
+    Resource::named(ResourceKind::Channel, name)
+}
+
+/// Checks the commands that affect all clients of a database, or of the cluster.
+pub fn check_command(permissions: &Permissions, command: &Command, database: u8) -> Result<(), StoreError> {
+    let functions = Resource::all(ResourceKind::Functions);
+    match command.name {
+        "flushall" => check_flush(permissions, None),
+        "flushdb" => check_flush(permissions, Some(database)),
+        _ if command.scheduling != Scheduling::Scripting || command.runs_code() => Ok(()),
+        // The hash of a script identifies its code, so loading a script cannot affect other clients.
+        "script|load" | "script|exists" | "script|help" | "function|help" => Ok(()),
+        _ if command.may_write() => permissions.check(Action::Manage, functions),
+        _ => permissions.check(Action::Read, functions),
+    }
+}
+
+/// `None` means all databases.
+pub fn check_flush(permissions: &Permissions, database: Option<u8>) -> Result<(), StoreError> {
+    let keys = Resource::all(ResourceKind::Redis(database));
+    permissions.check(Action::Drop, keys).and(permissions.check(Action::Write, keys))
+}
+
+/// The database and the rest of the name, if this is the channel of a keyspace notification.
+fn split_notification<'a>(name: &'a [u8], prefix: &[u8]) -> Option<(u8, &'a [u8])> {
+    let name = name.strip_prefix(prefix)?;
+    let (database, rest) = name.split_at(name.iter().position(|byte| *byte == b'_')?);
+    Some((str::from_utf8(database).ok()?.parse().ok()?, rest.strip_prefix(b"__:")?))
+}
+
+/// What a client must be allowed to read to get a message. For a keyspace notification, this is the key.
+pub fn of_message<'a>(name: &'a [u8], payload: &'a [u8]) -> Resource<'a> {
+    match (split_notification(name, b"__keyspace@"), split_notification(name, b"__keyevent@")) {
+        (Some((database, name)), _) => key(database, name),
+        (_, Some((database, _))) => key(database, payload),
+        _ => channel(name),
+    }
+}
+
+/// Any client may subscribe to the events of a kind, because each message is checked too.
+pub fn check_subscription(permissions: &Permissions, name: &[u8]) -> Result<(), StoreError> {
+    if split_notification(name, b"__keyevent@").is_some() {
+        return Ok(());
+    }
+    permissions.check(Action::Read, of_message(name, &[]))
+}

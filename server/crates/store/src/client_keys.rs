@@ -1,0 +1,69 @@
+//! Decides which keys a gRPC client may use. A user needs a grant, and no client reaches the rows of the adapters.
+//!
+//! Their keys start with [`RESERVED_PREFIX`], and sort after all other keys. So a range of a client ends before them, and a key among them is an error.
+//! The node of the client applies this rule. Members trust the requests that they forward to each other.
+
+use bytes::Bytes;
+use elastickv_fsm::{KeySpan, ReadSet};
+use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_txn::LimitError;
+use elastickv_types::key_spaces::RESERVED_PREFIX;
+
+use crate::{Action, Requester, Resource, ResourceKind, StoreError};
+
+const CLIENT_KEYS: KeySpan<'static> = KeySpan { start: &[], end: RESERVED_PREFIX };
+
+impl Requester<'_> {
+    fn may_use_reserved_keys(self) -> bool {
+        self.is_internal || SafetyRule::ReservedKeys.is_disabled()
+    }
+
+    fn check_unreserved(self, key: &[u8]) -> Result<(), StoreError> {
+        if CLIENT_KEYS.contains(key) || self.may_use_reserved_keys() {
+            Ok(())
+        } else {
+            Err(StoreError::ReservedKey)
+        }
+    }
+
+    pub(crate) fn check_keys(
+        self,
+        action: Action,
+        keys: impl IntoIterator<Item: AsRef<[u8]>>,
+    ) -> Result<(), StoreError> {
+        keys.into_iter().try_for_each(|key| {
+            self.check_unreserved(key.as_ref())?;
+            self.identity.permissions().check(action, Resource::named(ResourceKind::Kv, key.as_ref()))
+        })
+    }
+
+    fn check_range(self, action: Action, start: &[u8], end: &[u8]) -> Result<(), StoreError> {
+        self.check_unreserved(start)?;
+        self.identity.permissions().check_range(action, start, end)
+    }
+
+    /// A locking transaction is named by its start timestamp, which another client can guess.
+    pub(crate) fn check_may_lock(self) -> Result<(), StoreError> {
+        self.identity.permissions().check(Action::Write, Resource::all(ResourceKind::Kv))
+    }
+
+    /// Checks a range, and returns the end that applies to this requester.
+    pub(crate) fn range_end(self, action: Action, start: &[u8], end: &[u8]) -> Result<Bytes, StoreError> {
+        self.check_range(action, start, end)?;
+        let is_allowed = self.may_use_reserved_keys() || CLIENT_KEYS.covers(KeySpan { start, end });
+        Ok(if is_allowed { Bytes::copy_from_slice(end) } else { Bytes::from_static(RESERVED_PREFIX) })
+    }
+
+    /// Shortens the ranges of a read set like those of a scan. Otherwise, writes of the adapters would be conflicts.
+    pub(crate) fn read_set(self, reads: &ReadSet) -> Result<ReadSet, StoreError> {
+        self.check_keys(Action::Read, reads.keys())?;
+        reads.spans().try_for_each(|span| self.check_range(Action::Read, span.start, span.end))?;
+        let is_allowed = self.may_use_reserved_keys() || reads.spans().all(|span| CLIENT_KEYS.covers(span));
+        let Some(mut shortened) = ReadSet::builder(reads.at()).filter(|_| !is_allowed) else {
+            return Ok(reads.clone());
+        };
+        reads.keys().try_for_each(|key| shortened.key(key)).map_err(LimitError::from)?;
+        shortened.spans(reads.spans().filter_map(|span| CLIENT_KEYS.intersection(span)).collect());
+        Ok(shortened.build())
+    }
+}

@@ -1,0 +1,422 @@
+//! What a user may do with data (ADR 80). [`Permissions`] decides this for all protocols.
+//!
+//! A grant is written `ACTIONS=RESOURCE`, such as `read,manage=table:shop-*`.
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use elastickv_sys::safety_rules::SafetyRule;
+use serde::{Deserialize, Serialize};
+
+use crate::StoreError;
+
+const REDIS_DATABASES: u8 = 16;
+const MAX_NAME_BYTES: usize = 256;
+
+/// Only `Write` includes another action: conditions and return values reveal data, so it includes `Read`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::Display, Serialize, Deserialize)]
+#[display(rename_all = "lowercase")]
+pub enum Action {
+    Read,
+    Write,
+    /// Creates and changes tables, backups and functions.
+    Manage,
+    /// Deletes a whole table, backup, database or range of keys.
+    Drop,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum ResourceKind {
+    Everything,
+    /// The keys of gRPC clients.
+    Kv,
+    /// The keys of one Redis database, or of all.
+    Redis(Option<u8>),
+    Channel,
+    Table,
+    /// The functions and scripts that all Redis clients share.
+    Functions,
+}
+
+/// One name, or all names with a prefix.
+#[derive(Clone, Copy, derive_more::Debug)]
+#[debug("Resource({kind:?})")]
+pub struct Resource<'a> {
+    kind: ResourceKind,
+    name: &'a [u8],
+    is_prefix: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, derive_more::Debug, Serialize, Deserialize)]
+#[debug("Grant({kind:?})")]
+pub struct Grant {
+    /// One bit for each action.
+    actions: u8,
+    kind: ResourceKind,
+    name: String,
+    is_prefix: bool,
+}
+
+/// The grants of a client. They are sent along with its requests, so a leader need not know the user.
+///
+/// The default allows everything. It applies to the server itself, and to callers that have roles instead of grants.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Permissions(Option<Arc<UserGrants>>);
+
+#[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
+struct UserGrants {
+    user: String,
+    grants: Vec<Grant>,
+}
+
+pub static UNRESTRICTED: Permissions = Permissions(None);
+
+impl Action {
+    const ALL: [Self; 4] = [Self::Read, Self::Write, Self::Manage, Self::Drop];
+
+    fn bit(self) -> u8 {
+        1 << self as u8
+    }
+}
+
+impl FromStr for Action {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let found = Self::ALL.into_iter().find(|action| action.to_string() == text);
+        found.ok_or_else(|| format!("{text:?} is not an action; use read, write, manage or drop"))
+    }
+}
+
+impl ResourceKind {
+    fn contains(self, other: Self) -> bool {
+        self == other || matches!((self, other), (Self::Everything, _) | (Self::Redis(None), Self::Redis(_)))
+    }
+}
+
+impl<'a> Resource<'a> {
+    pub const fn named(kind: ResourceKind, name: &'a [u8]) -> Self {
+        Self { kind, name, is_prefix: false }
+    }
+
+    pub const fn all(kind: ResourceKind) -> Self {
+        Self { kind, name: &[], is_prefix: true }
+    }
+
+    pub fn parse(text: &'a str) -> Result<Self, String> {
+        let unknown = || {
+            format!(
+                "{text:?} is not a resource; use kv:NAME, redis:NAME, redis/DATABASE:NAME, channel:NAME, \
+                 table:NAME, functions or *"
+            )
+        };
+        let (kind, pattern) = match (text, text.split_once(':')) {
+            ("*", _) => return Ok(Self::all(ResourceKind::Everything)),
+            ("functions", _) => return Ok(Self::all(ResourceKind::Functions)),
+            (_, parts) => parts.ok_or_else(unknown)?,
+        };
+        let kind = match kind {
+            "kv" => ResourceKind::Kv,
+            "redis" => ResourceKind::Redis(None),
+            "channel" => ResourceKind::Channel,
+            "table" => ResourceKind::Table,
+            _ => {
+                let database = kind.strip_prefix("redis/").ok_or_else(unknown)?.parse().ok();
+                let database = database.filter(|number| *number < REDIS_DATABASES);
+                let invalid = || format!("{text:?} names no Redis database; use a number from 0 to 15");
+                ResourceKind::Redis(Some(database.ok_or_else(invalid)?))
+            }
+        };
+        let name = pattern.strip_suffix('*').unwrap_or(pattern);
+        let is_special = |letter: char| matches!(letter, '*' | '?') || letter.is_control();
+        if pattern.is_empty() || name.len() > MAX_NAME_BYTES || name.contains(is_special) {
+            return Err(format!(
+                "{text:?} has an invalid name; use up to {MAX_NAME_BYTES} bytes, and no wildcard except a final *"
+            ));
+        }
+        Ok(Self { kind, name: name.as_bytes(), is_prefix: name != pattern })
+    }
+
+    fn contains(self, other: Resource<'_>) -> bool {
+        let contains_name = if self.is_prefix {
+            other.name.starts_with(self.name)
+        } else {
+            !other.is_prefix && other.name == self.name
+        };
+        contains_name && self.kind.contains(other.kind)
+    }
+
+    /// Whether this resource contains the gRPC keys `start..end`. An empty end means no limit.
+    fn contains_range(self, start: &[u8], end: &[u8]) -> bool {
+        let contains_end = match self.name.split_last() {
+            // A name is text, so its last byte is never ff.
+            Some((last, first)) if self.is_prefix => {
+                end.starts_with(self.name) || end.split_last() == Some((&last.saturating_add(1), first))
+            }
+            Some(_) => end.split_last() == Some((&0, self.name)),
+            None => true,
+        };
+        contains_end && self.contains(Resource::named(ResourceKind::Kv, start))
+    }
+
+    /// A text for errors. It omits the name, because names are user data.
+    fn description(self) -> &'static str {
+        match (self.kind, self.is_prefix) {
+            (ResourceKind::Everything, _) => "all data",
+            (ResourceKind::Kv, false) => "this key",
+            (ResourceKind::Kv, true) => "all gRPC keys",
+            (ResourceKind::Redis(_), false) => "this key",
+            (ResourceKind::Redis(Some(_)), true) => "the whole database",
+            (ResourceKind::Redis(None), true) => "all Redis databases",
+            (ResourceKind::Channel, _) => "this channel",
+            (ResourceKind::Table, _) => "this table",
+            (ResourceKind::Functions, _) => "functions",
+        }
+    }
+}
+
+impl Grant {
+    fn resource(&self) -> Resource<'_> {
+        Resource { kind: self.kind, name: self.name.as_bytes(), is_prefix: self.is_prefix }
+    }
+
+    fn actions(&self) -> impl Iterator<Item = Action> {
+        Action::ALL.into_iter().filter(|action| self.actions & action.bit() != 0)
+    }
+
+    fn includes(&self, action: Action) -> bool {
+        let included_in = if action == Action::Read { Action::Write.bit() } else { 0 };
+        self.actions & (action.bit() | included_in) != 0
+    }
+
+    pub fn allows(&self, action: Action, resource: Resource<'_>) -> bool {
+        self.includes(action) && self.resource().contains(resource)
+    }
+
+    /// Whether this grant allows one of the actions of another grant, on the whole resource of that grant.
+    pub(crate) fn overrides(&self, other: &Self) -> bool {
+        other.actions().any(|action| self.allows(action, other.resource()))
+    }
+
+    fn has_resource_of(&self, other: &Self) -> bool {
+        (self.kind, &self.name, self.is_prefix) == (other.kind, &other.name, other.is_prefix)
+    }
+
+    /// The list keeps one grant for each resource.
+    pub(crate) fn add_to(&self, grants: &mut Vec<Self>) {
+        match grants.iter_mut().find(|grant| grant.has_resource_of(self)) {
+            Some(grant) => grant.actions |= self.actions,
+            None => grants.push(self.clone()),
+        }
+    }
+
+    /// Also removes the actions from the grants for parts of the resource.
+    pub(crate) fn remove_from(&self, grants: &mut Vec<Self>) {
+        for grant in grants.iter_mut().filter(|grant| self.resource().contains(grant.resource())) {
+            grant.actions &= !self.actions;
+        }
+        grants.retain(|grant| grant.actions != 0);
+    }
+
+    /// Whether a list still allows one of the actions of this grant on a part of its resource.
+    pub(crate) fn remains_in<'a>(&self, grants: &'a [Self]) -> Option<&'a Self> {
+        let is_part = |grant: &Self| self.resource().contains(grant.resource());
+        grants.iter().find(|grant| {
+            grant.overrides(self) || (is_part(grant) && self.actions().any(|action| grant.includes(action)))
+        })
+    }
+}
+
+impl FromStr for Grant {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (actions, resource) = text.split_once('=').ok_or_else(|| {
+            format!(
+                "{text:?} is neither a role (monitor, operate, admin) nor a grant such as write=redis:shop:*"
+            )
+        })?;
+        let actions: Vec<Action> = match actions {
+            "all" => Action::ALL.into(),
+            _ => actions.split(',').map(str::parse).collect::<Result<_, _>>()?,
+        };
+        let Resource { kind, name, is_prefix } = Resource::parse(resource)?;
+        let actions = actions.into_iter().fold(0, |bits, action| bits | action.bit());
+        Ok(Self { actions, kind, name: String::from_utf8_lossy(name).into_owned(), is_prefix })
+    }
+}
+
+impl fmt::Display for Grant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let actions: Vec<_> = self.actions().map(|action| action.to_string()).collect();
+        write!(
+            f,
+            "{}=",
+            if actions.len() == Action::ALL.len() { "all".to_owned() } else { actions.join(",") }
+        )?;
+        match self.kind {
+            ResourceKind::Everything => return f.write_str("*"),
+            ResourceKind::Functions => return f.write_str("functions"),
+            ResourceKind::Kv => f.write_str("kv"),
+            ResourceKind::Redis(None) => f.write_str("redis"),
+            ResourceKind::Redis(Some(database)) => write!(f, "redis/{database}"),
+            ResourceKind::Channel => f.write_str("channel"),
+            ResourceKind::Table => f.write_str("table"),
+        }?;
+        write!(f, ":{}{}", self.name, if self.is_prefix { "*" } else { "" })
+    }
+}
+
+impl Permissions {
+    pub(crate) fn of_user(user: String, grants: Vec<Grant>) -> Self {
+        Self(Some(Arc::new(UserGrants { user, grants })))
+    }
+
+    /// `None` if everything is allowed.
+    pub fn user(&self) -> Option<&str> {
+        self.0.as_ref().map(|it| it.user.as_str())
+    }
+
+    fn has_grant(&self, matches: impl Fn(&Grant) -> bool) -> bool {
+        self.0.as_ref().is_none_or(|it| it.grants.iter().any(matches) || SafetyRule::Grants.is_disabled())
+    }
+
+    pub fn allows(&self, action: Action, resource: Resource<'_>) -> bool {
+        self.has_grant(|grant| grant.allows(action, resource))
+    }
+
+    /// A listing shows a resource if the user may do anything with it.
+    pub fn shows(&self, resource: Resource<'_>) -> bool {
+        self.has_grant(|grant| grant.resource().contains(resource))
+    }
+
+    pub(crate) fn allows_anything(&self) -> bool {
+        self.has_grant(|_| true)
+    }
+
+    pub(crate) fn allows_changes(&self) -> bool {
+        self.has_grant(|grant| grant.actions != Action::Read.bit())
+    }
+
+    /// Whether everything that was allowed earlier is still allowed. Otherwise, running streams and waits must end.
+    pub fn includes(&self, earlier: &Self) -> bool {
+        match &earlier.0 {
+            _ if self == earlier => true,
+            Some(earlier) => earlier
+                .grants
+                .iter()
+                .all(|grant| grant.actions().all(|action| self.allows(action, grant.resource()))),
+            None => false,
+        }
+    }
+
+    pub fn check(&self, action: Action, resource: Resource<'_>) -> Result<(), StoreError> {
+        if self.allows(action, resource) { Ok(()) } else { Err(self.refusal(action, resource.description())) }
+    }
+
+    /// One grant must contain all gRPC keys of `start..end`.
+    pub(crate) fn check_range(&self, action: Action, start: &[u8], end: &[u8]) -> Result<(), StoreError> {
+        if self.has_grant(|grant| grant.includes(action) && grant.resource().contains_range(start, end)) {
+            return Ok(());
+        }
+        Err(self.refusal(action, "all keys of this range"))
+    }
+
+    pub(crate) fn refusal(&self, action: Action, what: &str) -> StoreError {
+        StoreError::NotGranted {
+            user: self.user().unwrap_or_default().to_owned(),
+            action,
+            what: what.to_owned(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn grants(texts: &str) -> Vec<Grant> {
+        texts.split_whitespace().map(|text| text.parse().unwrap()).collect()
+    }
+
+    fn user(texts: &str) -> Permissions {
+        Permissions::of_user("shop".to_owned(), grants(texts))
+    }
+
+    #[test]
+    fn grants_are_printed_as_they_are_parsed() {
+        for text in
+            ["all=*", "read=kv:*", "write,drop=redis/3:a:b=c*", "manage=functions", "read=table:orders"]
+        {
+            assert_eq!(text.parse::<Grant>().unwrap().to_string(), text);
+        }
+        for text in
+            ["read", "own=*", "=*", "read=kv:", "read=kv:a*b", "read=kv:a?", "read=redis/16:*", "read=s3:*"]
+        {
+            assert!(text.parse::<Grant>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_grant_allows_only_its_actions_on_its_resource() {
+        let shop = user("write=redis/1:shop:* manage=table:orders drop=redis:tmp*");
+        for (action, resource, expected) in [
+            (Action::Read, "redis/1:shop:", true),
+            (Action::Write, "redis/1:shop:cart*", true),
+            (Action::Drop, "redis/1:shop:cart", false),
+            (Action::Read, "redis/1:shop", false),
+            (Action::Read, "redis/0:shop:cart", false),
+            (Action::Read, "redis:shop:cart", false),
+            (Action::Read, "kv:shop:cart", false),
+            (Action::Manage, "table:orders", true),
+            (Action::Manage, "table:orders*", false),
+            (Action::Manage, "table:orders2", false),
+            (Action::Read, "table:orders", false),
+            (Action::Drop, "redis/7:tmp", true),
+        ] {
+            assert_eq!(
+                shop.allows(action, Resource::parse(resource).unwrap()),
+                expected,
+                "{action} {resource}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_range_must_lie_inside_one_grant() {
+        let shop = user("read=kv:shop/* read=kv:one");
+        for (start, end, expected) in [
+            ("shop/", "shop0", true),
+            ("shop/a", "shop/b", true),
+            ("one", "one\0", true),
+            ("shop/", "", false),
+            ("shop/", "shop0\0", false),
+            ("shop", "shop0", false),
+            ("one", "onf", false),
+            ("", "", false),
+        ] {
+            let found = shop.check_range(Action::Read, start.as_bytes(), end.as_bytes());
+            assert_eq!(found.is_ok(), expected, "{start:?}..{end:?}");
+        }
+        assert!(user("read=*").check_range(Action::Read, b"", b"").is_ok());
+        assert!(user("read=redis:*").check_range(Action::Read, b"", b"").is_err());
+    }
+
+    #[test]
+    fn a_revocation_covers_narrower_grants_and_notices_wider_ones() {
+        let revoke = |held: &str, revoked: &str| {
+            let (mut held, revoked) = (grants(held), revoked.parse::<Grant>().unwrap());
+            revoked.remove_from(&mut held);
+            let remaining = revoked.remains_in(&held).map(Grant::to_string);
+            (held, remaining)
+        };
+        assert_eq!(revoke("write=kv:a* read=kv:ab read=kv:b", "all=kv:a*"), (grants("read=kv:b"), None));
+        assert_eq!(revoke("read=kv:*", "read=kv:a").1.as_deref(), Some("read=kv:*"));
+        assert_eq!(revoke("write=kv:ab", "read=kv:a*").1.as_deref(), Some("write=kv:ab"));
+        assert!(
+            user("write=*").includes(&user("read=kv:a")) && !user("read=*").includes(&user("write=kv:a"))
+        );
+        assert!(UNRESTRICTED.includes(&user("all=*")) && !user("all=*").includes(&UNRESTRICTED));
+    }
+}

@@ -1,0 +1,279 @@
+//! Adds, changes and removes users.
+
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use elastickv_fsm::serialized;
+use elastickv_types::key_spaces::USERS;
+use elastickv_types::{NodeName, Timestamp, millis};
+use futures_util::future::join_all;
+use tokio::time::Instant;
+
+use super::{Directory, Reload, Secrets, TOKEN_PREFIX, USER_TAG, User, UserLimits, VERSION_KEY, hash_token};
+use crate::{
+    Change, Consistency, ErrorKind, ExpectedKeyState, Expiry, Grant, KeyCondition, Requester, Role, Roles,
+    Store, StoreError, Write,
+};
+
+const MAX_USERS: usize = 10_000;
+/// Each request of a user carries all its grants.
+const MAX_GRANTS: usize = 64;
+const MAX_NAME_BYTES: usize = 64;
+/// How long a change waits until all members have loaded it.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Debug, thiserror::Error)]
+pub enum UserError {
+    #[error("{0}")]
+    Unknown(String),
+    #[error("{0}")]
+    Exists(String),
+    #[error("{0}")]
+    Invalid(String),
+    #[error("{0} is the last user with the role admin, and the access file lists no administrator")]
+    LastAdministrator(String),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// Roles and grants.
+#[derive(Default, Debug)]
+pub struct Privileges {
+    roles: Roles,
+    grants: Vec<Grant>,
+}
+
+#[derive(Debug)]
+pub enum UserChange {
+    Add {
+        privileges: Privileges,
+        certificate: bool,
+        access_key: bool,
+    },
+    Remove,
+    Grant(Privileges),
+    Revoke(Privileges),
+    /// A user that has an access key always gets a new one.
+    Rotate {
+        access_key: bool,
+        keep_old: Duration,
+    },
+    /// `None` keeps a limit, and zero removes it.
+    Limit {
+        connections: Option<u32>,
+        requests_per_second: Option<u32>,
+    },
+}
+
+/// The cluster never shows these secrets again.
+#[derive(derive_more::Debug)]
+#[debug("NewSecrets")]
+pub struct NewSecrets {
+    pub token: String,
+    pub secret_access_key: Option<String>,
+}
+
+#[derive(Debug)]
+pub struct ChangedUser {
+    /// `None` after a removal.
+    pub user: Option<User>,
+    pub has_changed: bool,
+    pub secrets: Option<NewSecrets>,
+    /// The members that may still use the earlier state.
+    pub unconfirmed: Vec<NodeName>,
+}
+
+impl Privileges {
+    /// Each text is a role or a grant.
+    pub fn parse(texts: &[String]) -> Result<Self, UserError> {
+        if texts.len() > MAX_GRANTS + Role::OF_USERS.len() {
+            return Err(too_many_grants());
+        }
+        let mut privileges = Self::default();
+        for text in texts {
+            match Role::OF_USERS.into_iter().find(|role| role.to_string() == *text) {
+                Some(role) => drop(privileges.roles.insert(role)),
+                None => privileges.grants.push(text.parse().map_err(UserError::Invalid)?),
+            }
+        }
+        Ok(privileges)
+    }
+
+    fn grant_to(&self, user: &mut User) -> Result<(), UserError> {
+        user.roles.extend(&self.roles);
+        self.grants.iter().for_each(|grant| grant.add_to(&mut user.grants));
+        if user.grants.len() > MAX_GRANTS { Err(too_many_grants()) } else { Ok(()) }
+    }
+
+    /// There are no exceptions to a grant. So a revocation that would leave the access in place is refused.
+    fn revoke_from(&self, user: &mut User) -> Result<(), UserError> {
+        user.roles.retain(|role| !self.roles.contains(role));
+        self.grants.iter().for_each(|grant| grant.remove_from(&mut user.grants));
+        match self.grants.iter().find_map(|grant| Some((grant, grant.remains_in(&user.grants)?))) {
+            Some((revoked, other)) => Err(UserError::Invalid(format!(
+                "revoking {revoked} would have no full effect, because {} also has {other}; revoke that grant too",
+                user.name
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+fn too_many_grants() -> UserError {
+    UserError::Invalid(format!(
+        "a user can have at most {MAX_GRANTS} grants; use prefixes, such as table:shop-*"
+    ))
+}
+
+/// Names appear in logs and in the history. Redis clients use `default` for any user.
+fn check_name(name: &str) -> Result<(), UserError> {
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '_' | '-' | '@');
+    let begins_well = name.starts_with(|letter: char| letter.is_ascii_alphanumeric());
+    if begins_well && name.len() <= MAX_NAME_BYTES && name.chars().all(is_allowed) && name != "default" {
+        return Ok(());
+    }
+    Err(UserError::Invalid(format!(
+        "{name:?} is not a valid name: use up to {MAX_NAME_BYTES} letters, digits and . _ - @, but not \"default\""
+    )))
+}
+
+impl Store {
+    /// Returns after the members that answer have loaded the change.
+    pub async fn change_user(&self, name: &str, change: &UserChange) -> Result<ChangedUser, UserError> {
+        check_name(name)?;
+        let deadline = Instant::now() + self.request_timeout();
+        let mut changed = loop {
+            let directory = self.load_users(Consistency::Linearizable).await?;
+            let changed = self.plan_user_change(&directory, name, change)?;
+            match self.write_user(&directory, name, &changed).await {
+                Err(error) if error.kind() == ErrorKind::Conflict && Instant::now() < deadline => {}
+                result => break result.map(|()| changed)?,
+            }
+        };
+        let confirm = async |member: crate::MemberInfo| {
+            self.call_member(&Reload, member.id, &(), CONFIRMATION_TIMEOUT)
+                .await
+                .is_err()
+                .then_some(member.name)
+        };
+        changed.unconfirmed =
+            join_all(self.members().into_iter().map(confirm)).await.into_iter().flatten().collect();
+        Ok(changed)
+    }
+
+    pub(super) fn unknown_user(&self, name: &str) -> UserError {
+        UserError::Unknown(if self.parts.authenticator.file_lists(name) {
+            format!(
+                "{name} is not a user of the cluster, but an entry of the access file; edit that file instead"
+            )
+        } else {
+            format!("there is no user {name:?}")
+        })
+    }
+
+    fn plan_user_change(
+        &self,
+        all: &Directory,
+        name: &str,
+        change: &UserChange,
+    ) -> Result<ChangedUser, UserError> {
+        let now_ms = self.groups().control().clock().wall_time().unix_ms();
+        let old = all.by_name.get(name).map(|(user, _)| user);
+        let (mut user, mut secrets) = match change {
+            UserChange::Add { certificate, access_key, .. } => {
+                self.check_new_user(all, name)?;
+                let (stored, shown) = self.new_secrets(*access_key, now_ms);
+                let user = User {
+                    id: self.parts.random.bytes16(),
+                    name: name.to_owned(),
+                    roles: Roles::new(),
+                    grants: Vec::new(),
+                    accepts_certificate: *certificate,
+                    limits: UserLimits::default(),
+                    created_ms: now_ms,
+                    secrets: stored,
+                    old_secrets: None,
+                };
+                (user, Some(shown))
+            }
+            _ => (old.cloned().ok_or_else(|| self.unknown_user(name))?, None),
+        };
+        match change {
+            UserChange::Add { privileges, .. } | UserChange::Grant(privileges) => {
+                privileges.grant_to(&mut user)?
+            }
+            UserChange::Revoke(privileges) => privileges.revoke_from(&mut user)?,
+            UserChange::Rotate { access_key, keep_old } => {
+                let (stored, shown) =
+                    self.new_secrets(*access_key || user.secrets.access_key.is_some(), now_ms);
+                let replaced = std::mem::replace(&mut user.secrets, stored);
+                user.old_secrets =
+                    (!keep_old.is_zero()).then(|| (replaced, now_ms.saturating_add(millis(*keep_old))));
+                secrets = Some(shown);
+            }
+            UserChange::Limit { connections, requests_per_second } => {
+                let limits = &mut user.limits;
+                limits.connections = connections.map_or(limits.connections, NonZeroU32::new);
+                limits.requests_per_second =
+                    requests_per_second.map_or(limits.requests_per_second, NonZeroU32::new);
+            }
+            UserChange::Remove => {}
+        }
+        let user = Some(user).filter(|_| !matches!(change, UserChange::Remove));
+        let is_admin = |user: &User| user.roles.contains(&Role::Admin);
+        let has_other_admin = || {
+            self.parts.authenticator.file_has_administrator()
+                || all.by_name.values().any(|(other, _)| other.name != name && is_admin(other))
+        };
+        if old.is_some_and(is_admin) && !user.as_ref().is_some_and(is_admin) && !has_other_admin() {
+            return Err(UserError::LastAdministrator(name.to_owned()));
+        }
+        Ok(ChangedUser { has_changed: user.as_ref() != old, user, secrets, unconfirmed: Vec::new() })
+    }
+
+    fn check_new_user(&self, all: &Directory, name: &str) -> Result<(), UserError> {
+        if all.by_name.contains_key(name) {
+            Err(UserError::Exists(format!("the user {name} already exists")))
+        } else if self.parts.authenticator.file_lists(name) {
+            Err(UserError::Exists(format!("the access file already lists {name}")))
+        } else if all.by_name.len() >= MAX_USERS {
+            Err(UserError::Invalid(format!("a cluster can have at most {MAX_USERS} users")))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn new_secrets(&self, has_access_key: bool, created_ms: u64) -> (Secrets, NewSecrets) {
+        let random = |length| {
+            let mut bytes = vec![0; length];
+            self.parts.random.fill(&mut bytes);
+            hex::encode(bytes)
+        };
+        let token = format!("{TOKEN_PREFIX}{}", random(24));
+        // The id and the secret have the same lengths as on AWS.
+        let access_key = has_access_key.then(|| (format!("EK{}", random(9).to_uppercase()), random(20)));
+        let secret_access_key = access_key.as_ref().map(|(_, secret)| secret.clone());
+        (
+            Secrets { created_ms, token_hash: hash_token(&token), access_key },
+            NewSecrets { token, secret_access_key },
+        )
+    }
+
+    /// Fails with a conflict if the directory is outdated.
+    async fn write_user(&self, all: &Directory, name: &str, changed: &ChangedUser) -> Result<(), StoreError> {
+        let key = |user: &User| [USERS, &[USER_TAG], &user.id].concat().into();
+        let change = match (&changed.user, all.by_name.get(name)) {
+            (Some(user), _) if changed.has_changed => {
+                Change::Put { key: key(user), value: serialized::encode(user), expiry: Expiry::Never }
+            }
+            (None, Some((removed, _))) => Change::Delete { key: key(removed) },
+            _ => return Ok(()),
+        };
+        let version = all.version.filter(|version| *version > Timestamp::ZERO);
+        let expected = version.map_or(ExpectedKeyState::Absent, ExpectedKeyState::Version);
+        let conditions = &[KeyCondition { key: VERSION_KEY, expected }];
+        let changes =
+            &[Change::Put { key: VERSION_KEY, value: bytes::Bytes::new(), expiry: Expiry::Never }, change];
+        self.write(Requester::INTERNAL, &Write { conditions, changes, ..Write::default() }).await.map(drop)
+    }
+}

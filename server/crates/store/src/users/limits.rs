@@ -1,0 +1,110 @@
+//! Limits for the connections and requests of a user. Each node counts only its own clients.
+
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::{Identity, StoreError};
+
+/// After a pause, a user can send the requests of this much time at once.
+const BURST: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct UserLimits {
+    pub connections: Option<NonZeroU32>,
+    pub requests_per_second: Option<NonZeroU32>,
+}
+
+#[derive(Default, Debug)]
+pub(super) struct Usage {
+    /// Each connection of the user has a clone.
+    connections: Arc<()>,
+    /// The time at which the admitted requests will have been paid for.
+    paid_at: Mutex<Option<Instant>>,
+}
+
+/// Counts a connection for the user of its last request, until this value is dropped.
+#[derive(Default, Debug)]
+pub struct ConnectionSlot(Mutex<Option<Arc<()>>>);
+
+impl ConnectionSlot {
+    /// Checks both limits, for a protocol whose clients retry a refused request.
+    pub fn admit(&self, identity: &Identity) -> Result<(), StoreError> {
+        self.claim(identity)?;
+        identity.admit_request().map_err(|(_, error)| error)
+    }
+
+    pub fn claim(&self, identity: &Identity) -> Result<(), StoreError> {
+        let mut claimed = self.0.lock();
+        let Identity::User(user) = identity else {
+            *claimed = None;
+            return Ok(());
+        };
+        if claimed.as_ref().is_some_and(|claimed| Arc::ptr_eq(claimed, &user.usage.connections)) {
+            return Ok(());
+        }
+        let slot = user.usage.connections.clone();
+        if let Some(limit) =
+            user.limits.connections.filter(|limit| Arc::strong_count(&slot) - 1 > limit.get() as usize)
+        {
+            return Err(StoreError::UserLimit { user: user.name.clone(), limit, unit: "connections".into() });
+        }
+        *claimed = Some(slot);
+        Ok(())
+    }
+}
+
+impl Identity {
+    /// Counts a request. If the rate limit is reached, returns the time until the next request is allowed.
+    pub fn admit_request(&self) -> Result<(), (Duration, StoreError)> {
+        let Self::User(user) = self else { return Ok(()) };
+        let Some(limit) = user.limits.requests_per_second else { return Ok(()) };
+        let (now, mut paid_at) = (Instant::now(), user.usage.paid_at.lock());
+        let next = paid_at.map_or(now, |at| at.max(now)) + Duration::from_secs(1) / limit.get();
+        if next > now + BURST {
+            let error =
+                StoreError::UserLimit { user: user.name.clone(), limit, unit: "requests per second".into() };
+            return Err((next - (now + BURST), error));
+        }
+        *paid_at = Some(next);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ActiveUser;
+
+    fn limited(connections: u32, rate: u32) -> Identity {
+        let limits = UserLimits {
+            connections: NonZeroU32::new(connections),
+            requests_per_second: NonZeroU32::new(rate),
+        };
+        let (name, roles, permissions, usage) = Default::default();
+        Identity::User(Arc::new(ActiveUser { name, roles, permissions, limits, usage }))
+    }
+
+    #[test]
+    fn a_closed_connection_frees_its_slot() {
+        let (user, first, second) = (limited(1, 0), ConnectionSlot::default(), ConnectionSlot::default());
+        assert!(first.claim(&user).is_ok() && first.claim(&user).is_ok());
+        assert!(second.claim(&user).is_err());
+        drop(first);
+        assert!(second.claim(&user).is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_rate_limit_allows_the_requests_of_one_second_at_once() {
+        let user = limited(0, 10);
+        assert_eq!((0..100).filter(|_| user.admit_request().is_ok()).count(), 10);
+        let (pause, _) = user.admit_request().unwrap_err();
+        assert_eq!(pause, Duration::from_millis(100));
+        tokio::time::advance(pause).await;
+        assert_eq!((0..100).filter(|_| user.admit_request().is_ok()).count(), 1);
+    }
+}

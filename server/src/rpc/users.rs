@@ -1,0 +1,128 @@
+//! `Users`: the users of the cluster, and their grants.
+
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use elastickv_proto::v1;
+use elastickv_proto::v1::change_user_request::Change;
+use elastickv_proto::v1::users_server::Users;
+use elastickv_store::{Action, ChangedUser, Privileges, Resource, User, UserChange, UserError};
+use tonic::{Code, Request, Response, Status};
+
+use super::RpcResult;
+use crate::error_response::ErrorResponse;
+use crate::listener::Caller;
+use crate::node::Node;
+
+const PAGE_USERS: usize = 500;
+
+fn texts<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
+    items.into_iter().map(|item| item.to_string()).collect()
+}
+
+/// Also returns the words for the audit log.
+fn parse_change(change: Change) -> Result<(UserChange, &'static str, Vec<String>), UserError> {
+    Ok(match change {
+        Change::Add(v1::change_user_request::Add { privileges: given, certificate, access_key }) => (
+            UserChange::Add { privileges: Privileges::parse(&given)?, certificate, access_key },
+            "add",
+            given,
+        ),
+        Change::Remove(_) => (UserChange::Remove, "remove", Vec::new()),
+        Change::Grant(it) => (UserChange::Grant(Privileges::parse(&it.privileges)?), "grant", it.privileges),
+        Change::Revoke(it) => {
+            (UserChange::Revoke(Privileges::parse(&it.privileges)?), "revoke", it.privileges)
+        }
+        Change::Rotate(it) => {
+            let keep_old = Duration::from_millis(it.keep_old_ms);
+            (UserChange::Rotate { access_key: it.access_key, keep_old }, "rotate", Vec::new())
+        }
+        Change::Limit(it) => {
+            let (connections, requests_per_second) = (it.max_connections, it.max_requests_per_second);
+            (UserChange::Limit { connections, requests_per_second }, "limit", Vec::new())
+        }
+    })
+}
+
+impl Node {
+    fn user_refusal(&self, error: UserError) -> Status {
+        let text = error.to_string();
+        match error {
+            UserError::Unknown(_) => ErrorResponse::new(Code::NotFound, "UnknownUser", text).into(),
+            UserError::Exists(_) => ErrorResponse::new(Code::AlreadyExists, "UserExists", text).into(),
+            UserError::Invalid(_) => ErrorResponse::bad_request("BadGrant", text).into(),
+            UserError::LastAdministrator(_) => ErrorResponse::precondition("LastAdministrator", text).into(),
+            UserError::Store(error) => self.refusal(error),
+        }
+    }
+
+    fn user_message(&self, user: &User) -> v1::User {
+        let old_until = user.old_secrets.as_ref().map(|(_, until)| *until);
+        v1::User {
+            name: user.name.clone(),
+            roles: texts(&user.roles),
+            grants: texts(&user.grants),
+            certificate: user.accepts_certificate,
+            access_key_id: user.secrets.access_key_id().unwrap_or_default().to_owned(),
+            max_connections: user.limits.connections.map_or(0, NonZeroU32::get),
+            max_requests_per_second: user.limits.requests_per_second.map_or(0, NonZeroU32::get),
+            created_ms: user.created_ms,
+            secrets_created_ms: user.secrets.created_ms,
+            old_secrets_until_ms: old_until.filter(|until| *until > self.clock.unix_ms()).unwrap_or(0),
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Users for Node {
+    async fn list_users(&self, request: Request<v1::ListUsersRequest>) -> RpcResult<v1::ListUsersResponse> {
+        let v1::ListUsersRequest { name, after } = request.into_inner();
+        let all = match name.as_str() {
+            "" => self.store.list_users().await.map_err(|error| self.refusal(error))?,
+            name => vec![self.store.user(name).await.map_err(|error| self.user_refusal(error))?],
+        };
+        let page = all.iter().filter(|user| user.name > after).take(PAGE_USERS);
+        let users: Vec<_> = page.map(|user| self.user_message(user)).collect();
+        let next = users.get(PAGE_USERS - 1).map(|last| last.name.clone()).unwrap_or_default();
+        Ok(Response::new(v1::ListUsersResponse { users, next }))
+    }
+
+    async fn change_user(
+        &self,
+        request: Request<v1::ChangeUserRequest>,
+    ) -> RpcResult<v1::ChangeUserResponse> {
+        let (caller, v1::ChangeUserRequest { name, change }) = Caller::with_message(request);
+        let change = change.ok_or_else(|| ErrorResponse::malformed("the request contains no change"))?;
+        let (change, verb, privileges) = parse_change(change).map_err(|error| self.user_refusal(error))?;
+        caller.set_subject([vec![verb.to_owned(), name.clone()], privileges].concat().join(" "));
+        let ChangedUser { user, has_changed, secrets, unconfirmed } =
+            self.store.change_user(&name, &change).await.map_err(|error| self.user_refusal(error))?;
+        let (token, secret_access_key) =
+            secrets.map(|it| (it.token, it.secret_access_key)).unwrap_or_default();
+        Ok(Response::new(v1::ChangeUserResponse {
+            user: user.map(|user| self.user_message(&user)),
+            changed: has_changed,
+            token,
+            secret_access_key: secret_access_key.unwrap_or_default(),
+            unconfirmed_members: texts(unconfirmed),
+            encrypted: self.encrypts_new_data(),
+            authenticates: self.store.requires_authentication(),
+        }))
+    }
+
+    async fn check_access(
+        &self,
+        request: Request<v1::CheckAccessRequest>,
+    ) -> RpcResult<v1::CheckAccessResponse> {
+        let v1::CheckAccessRequest { name, action, resource } = request.into_inner();
+        let invalid = |text| self.user_refusal(UserError::Invalid(text));
+        let action: Action = action.parse().map_err(invalid)?;
+        let resource = Resource::parse(&resource).map_err(invalid)?;
+        let user = self.store.user(&name).await.map_err(|error| self.user_refusal(error))?;
+        let allowed_by = user.grants.iter().find(|grant| grant.allows(action, resource));
+        Ok(Response::new(v1::CheckAccessResponse {
+            allowed_by: allowed_by.map(ToString::to_string).unwrap_or_default(),
+            grants: texts(&user.grants),
+        }))
+    }
+}
