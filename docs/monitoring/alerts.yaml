@@ -3,6 +3,14 @@
 groups:
   - name: elastickv-availability
     rules:
+      # `up` has no label that tells the product. So the rule takes the jobs that have reported a node within a day.
+      - alert: ElastickvNodeDown
+        expr: up == 0 and on (job) max_over_time(elastickv_build_info[1d])
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer, or rejects the credentials of Prometheus"
+          action: "See which members answer: elastickv-admin cluster status"
       - alert: ElastickvNodeNotReady
         expr: elastickv_ready == 0
         for: 2m
@@ -24,7 +32,33 @@ groups:
         annotations:
           summary: "a member of group {{ $labels.group }} cannot reach a majority"
           action: "See which members answer: elastickv-admin cluster status"
-      - alert: ElastickvDoorFilesRefused
+      - alert: ElastickvRangesUnavailable
+        expr: max by (job) (elastickv_unavailable_groups) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} data groups have no leader, so their keys cannot be read or written"
+          action: "See the ranges and the next step: elastickv-admin doctor"
+      - alert: ElastickvRangesUnderReplicated
+        expr: max by (job) (elastickv_under_replicated_groups) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} data groups have too few working replicas"
+          action: "See the ranges and the next step: elastickv-admin doctor"
+      - alert: ElastickvCertificateExpiresSoon
+        expr: (elastickv_certificate_expires_unix_seconds > 0) - time() < 30 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "the certificate of {{ $labels.instance }} expires in less than 30 days"
+          action: "Renew it, and copy it to the node: elastickv-admin certs renew --dir DIR"
+      - alert: ElastickvCertificateExpires
+        expr: (elastickv_certificate_expires_unix_seconds > 0) - time() < 3 * 86400
+        labels: {severity: critical}
+        annotations:
+          summary: "the certificate of {{ $labels.instance }} expires in less than 3 days; then no client or member can connect"
+          action: "Renew it, and copy it to the node: elastickv-admin certs renew --dir DIR"
+      - alert: ElastickvAccessFilesRefused
         expr: elastickv_access_file_refused == 1 or elastickv_certificates_refused == 1
         for: 5m
         labels: {severity: warning}
@@ -75,7 +109,7 @@ groups:
           summary: "the disk of {{ $labels.instance }} will be full within a day, based on the last six hours"
           action: "Add disk space, or delete data: elastickv-admin kv delete-range"
       - alert: ElastickvClockMoved
-        expr: abs(elastickv_clock_skew_ms) > 1000
+        expr: abs(elastickv_clock_skew_seconds) > 1
         for: 5m
         labels: {severity: warning}
         annotations:

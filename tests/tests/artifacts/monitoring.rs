@@ -32,7 +32,9 @@ fn page(name: &str) -> Result<String> {
 
 #[test]
 fn alerts_and_dashboard_use_existing_metrics() -> Result<()> {
-    let sources = source("metrics.rs")? + &source("metrics/encryption.rs")? + &source("recorder.rs")?;
+    let files =
+        ["metrics.rs", "metrics/encryption.rs", "metrics/redis.rs", "recorder.rs", "recorder/dynamodb.rs"];
+    let sources: String = files.into_iter().map(source).collect::<Result<_>>()?;
     let exists = |name: &str| {
         let name = base_name(name);
         [format!("\"{name}\""), format!("\"encryption_{name}\"")]
