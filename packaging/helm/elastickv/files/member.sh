@@ -1,0 +1,90 @@
+#!/bin/sh
+# Makes a pod a member. `prepare` runs before the server, and `manage` runs beside it. Only these two see the CA key.
+#
+# The cluster never accepts a member again that has lost its data. So a pod with an empty volume gets a new name, and
+# replaces the member at its address.
+set -eu
+umask 077
+data=/var/lib/elastickv node=/run/elastickv/node private=/run/manager/ca
+host=$POD.$DOMAIN
+endpoints=$(seq 0 $((VOTERS - 1)) | sed "s/.*/$CLUSTER-&.$DOMAIN:50051/" | paste -s -d ,)
+if [ "${POD##*-}" -lt "$VOTERS" ]; then part=voter; else part=learner; fi
+
+admin() {
+    elastickv-admin --endpoint "$endpoints" --progress off \
+        --tls-ca $private/ca.crt --tls-cert $private/manager.crt --tls-key $private/manager.key "$@"
+}
+
+prepare() {
+    rm -rf $node $private
+    mkdir $node $private
+    cp /secret/ca.crt /secret/ca.key $private
+    elastickv-admin certs client manager --dir $private >/dev/null
+    # Each name has its own directory. A directory without a cluster id has never stored data.
+    identity=$(grep -ls '"cluster_id"' $data/*/identity.json | tail -n 1)
+    start="join: true"
+    if [ -n "$identity" ]; then
+        name=$(basename "$(dirname "$identity")")
+    elif [ $part = voter ] && ! admin cluster members >/dev/null 2>&1; then
+        name=$POD
+    else
+        name=$POD-$(date +%s)
+    fi
+    # If the cluster exists but is down, the server itself refuses to create a second one.
+    if [ "$name" = "$POD" ]; then
+        start="bootstrap-members: $(echo "$endpoints" | sed -E 's/([^,.]+)[^,]*/\1=&/g')"
+    fi
+    elastickv-admin certs node "$name" --cluster-name "$CLUSTER" --dir $private --host "$host,$HOSTS" >/dev/null
+    cp "$private/$name.crt" $node/node.crt
+    cp "$private/$name.key" $node/node.key
+    cp $private/ca.crt $node
+    [ -n "$KEK_URI" ] || cp /secret/kek $node
+    cat >$node/access.yaml <<END
+certificates:
+  - { name: operator, roles: [read, write, monitor, operate, admin] }
+  - { name: manager, roles: [operate, admin] }
+END
+    cat >$node/elastickv.yaml <<END
+node-name: $name
+cluster-name: $CLUSTER
+data-dir: $data/$name
+advertise: $host:50051
+listen: 0.0.0.0:50051
+redis-listen: 0.0.0.0:6379
+dynamodb-listen: 0.0.0.0:8000
+http-listen: 0.0.0.0:50080
+$start
+tls-ca: ca.crt
+tls-cert: node.crt
+tls-key: node.key
+access-file: access.yaml
+encryption-enabled: true
+require-encryption: true
+kek: "${KEK_URI:-file:./kek}"
+END
+    echo "this pod is the member $name"
+}
+
+become_member() {
+    members=$(admin cluster members) || return
+    lost=$(echo "$members" | awk -v address="$host:50051" -v name="$name" '$2 == address && $1 != name { print $1 }')
+    if [ -n "$lost" ]; then
+        admin cluster remove "$lost" --yes --expect-cluster "$CLUSTER" --reason "$POD has lost its volume" || return
+    fi
+    admin cluster add "$name=$host:50051" --$part
+}
+
+manage() {
+    trap 'exit 0' TERM
+    name=$(sed -n 's/^node-name: //p' $node/elastickv.yaml)
+    until become_member; do sleep 2; done
+    while true; do
+        sleep 86400 &
+        wait $!
+        elastickv-admin certs renew --dir $private >/dev/null
+        cp "$private/$name.crt" $node/new.crt
+        mv $node/new.crt $node/node.crt
+    done
+}
+
+"$1"

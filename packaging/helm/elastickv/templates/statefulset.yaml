@@ -1,0 +1,97 @@
+{{- if lt (int .Values.replicas) (int .Values.voters) }}
+{{- fail "replicas must be at least as large as voters" }}
+{{- end }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- include "elastickv.labels" . | nindent 4 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ .Release.Name }}-nodes
+  # No node is ready without a majority, so all must start at once. Updates still restart one pod at a time.
+  podManagementPolicy: Parallel
+  minReadySeconds: 10
+  selector:
+    matchLabels: {{- include "elastickv.labels" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "elastickv.labels" . | nindent 8 }}
+    spec:
+      automountServiceAccountToken: false
+      # The server would read the variables of a service named elastickv as its settings.
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 40
+      imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        # Otherwise, each start would make all data files writable for the group.
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      {{- if .Values.separateMachines }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{- include "elastickv.labels" . | nindent 18 }}
+      {{- end }}
+      initContainers:
+        - name: prepare
+          command: [sh, /script/member.sh, prepare]
+          {{- include "elastickv.manager" . | nindent 10 }}
+      containers:
+        - name: elastickv
+          command: [elastickv, --config, /run/elastickv/node/elastickv.yaml]
+          {{- include "elastickv.container" . | nindent 10 }}
+          resources: {{ toJson .Values.resources }}
+          {{- with .Values.settings }}
+          env:
+            {{- range $name, $value := . }}
+            - { name: ELASTICKV_{{ $name | upper | replace "-" "_" }}, value: {{ toJson $value | trimAll "\"" | quote }} }
+            {{- end }}
+          {{- end }}
+          {{- with .Values.environmentSecret }}
+          envFrom: [{ secretRef: { name: {{ quote . }} } }]
+          {{- end }}
+          ports:
+            - { name: grpc, containerPort: 50051 }
+            - { name: redis, containerPort: 6379 }
+            - { name: dynamodb, containerPort: 8000 }
+            - { name: https, containerPort: 50080 }
+          readinessProbe:
+            httpGet: { path: /readyz, port: https, scheme: HTTPS }
+            periodSeconds: 3
+            timeoutSeconds: 3
+          livenessProbe:
+            httpGet: { path: /healthz, port: https, scheme: HTTPS }
+            timeoutSeconds: 5
+            failureThreshold: 12
+          volumeMounts:
+            - { name: node, mountPath: /run/elastickv, readOnly: true }
+            - { name: data, mountPath: /var/lib/elastickv }
+        - name: manage
+          command: [sh, /script/member.sh, manage]
+          {{- include "elastickv.manager" . | nindent 10 }}
+      volumes:
+        - { name: script, configMap: { name: {{ .Release.Name }} } }
+        - name: secret
+          secret:
+            secretName: {{ required "set `secret` to a Secret with ca.crt, ca.key and kek; see docs/operator-guide/kubernetes.md" .Values.secret }}
+        # The keys stay in memory, and never reach the data volume.
+        - { name: node, emptyDir: { medium: Memory } }
+        - { name: manager, emptyDir: { medium: Memory } }
+  volumeClaimTemplates:
+    - metadata: { name: data }
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ . }}
+        {{- end }}
+        resources:
+          requests: { storage: {{ .Values.storage.size }} }
