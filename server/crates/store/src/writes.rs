@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_fsm::{CommittedWrite, KeySet, KeySpan, Mutation, Mutations, ReadSet};
+use elastickv_fsm::{
+    CommittedWrite, KeySet, KeySpan, Mutation, Mutations, ReadSet, UnixMillis, request_created_at,
+};
 use elastickv_mvcc::{ValueExpiry, expiry};
 use elastickv_sys::pause_point;
 use elastickv_txn::{DeleteRangeResult, KeyCondition, LimitError, WriteError, WriteRequest};
@@ -13,6 +15,10 @@ use elastickv_types::RequestId;
 
 use crate::across_groups::{Plan, Share, first_key, split_write};
 use crate::{Action, Call, CallKind, ErrorKind, Group, Procedure, Requester, Role, Store, StoreError};
+
+/// A group refuses all request ids that are older than the last one that it has evicted. So with many ids from the
+/// future, one user could block the writes of all others. A group cannot fill its table of ids within this time.
+const MAX_USER_CLOCK_LEAD_MS: u64 = 5_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Expiry {
@@ -136,6 +142,7 @@ impl Store {
         write: &Write<'_>,
     ) -> Result<CommittedWrite, StoreError> {
         requester.identity.require(Role::Write)?;
+        self.check_request_time(requester, write.request_id)?;
         requester.check_keys(Action::Write, write.changes.iter().map(Change::key))?;
         requester.check_keys(Action::Read, write.conditions.iter().map(|condition| &condition.key))?;
         let reads = write.reads.as_ref().map(|reads| requester.read_set(reads)).transpose()?;
@@ -150,6 +157,16 @@ impl Store {
         self.groups().control().check_limits(&request)?;
         let request = &(request, write.changes.iter().map(Change::ttl).collect());
         self.run_at_key(requester, first_key(&request.0), CallKind::Write, &Commit, request).await
+    }
+
+    fn check_request_time(&self, requester: Requester<'_>, id: Option<RequestId>) -> Result<(), WriteError> {
+        let id = id.filter(|_| requester.identity.permissions().user().is_some());
+        let Some(created) = id.as_ref().and_then(request_created_at) else { return Ok(()) };
+        let at = UnixMillis::new(self.groups().control().clock().wall_time().unix_ms());
+        if created > at.saturating_add(MAX_USER_CLOCK_LEAD_MS) {
+            return Err(WriteError::RequestAhead { created, at });
+        }
+        Ok(())
     }
 
     /// Commits a write whose first key belongs to `group`.
@@ -198,6 +215,7 @@ impl Store {
         start: &Bytes,
         end: &Bytes,
     ) -> Result<DeleteRangeResult, StoreError> {
+        self.check_request_time(requester, request_id)?;
         let end = &requester.range_end(Action::Drop, start, end)?;
         self.with_catalog(requester, Role::Write, |catalog| async move {
             let id = catalog.range_of(start).group;

@@ -99,6 +99,11 @@ pub async fn attack(red: &Team<'_>, blue: &Team<'_>) -> Result<Vec<String>> {
     let (owner, attacker) = (blue.grpc(&nodes[0])?, red.grpc(&nodes[nodes.len() - 1])?);
     put(&owner, "blue/key", "secret").await?;
     put(&attacker, "red/key", "own").await?;
+    // Many such ids would make the group refuse the ids of all other clients.
+    let in_an_hour = u64::try_from(jiff::Timestamp::now().as_millisecond())? + 3_600_000;
+    let id = uuid::Builder::from_unix_timestamp_millis(in_an_hour, &[0; 10]).into_uuid();
+    let written = attacker.put("red/key".into(), Bytes::new(), id.as_bytes().to_vec().into()).await;
+    let is_accepted_from_the_future = !written.is_err_and(|error| error.is("RequestAhead"));
     let (mut breaches, mut count) = (Vec::new(), 0);
     for (path, _) in
         documented_requirements()?.iter().filter(|(_, role)| ["read", "write"].contains(&&role[..]))
@@ -113,6 +118,7 @@ pub async fn attack(red: &Team<'_>, blue: &Team<'_>) -> Result<Vec<String>> {
     let (path, request) = ("/elastickv.v1.Dynamodb/ListTables".to_owned(), v1::ListTablesRequest::default());
     let tables = call::<_, v1::ListTablesResponse>(attacker, path, request).await?.tables;
     breaches.extend(tables.into_iter().map(|table| table.name).filter(|name| name.contains(blue.name)));
+    breaches.extend(is_accepted_from_the_future.then(|| "a request id from the future".to_owned()));
     let value = get(&owner, "blue/key").await?;
     breaches.extend((value != Some("secret".into())).then(|| format!("the value is now {value:?}")));
     println!("gRPC: {count} attacks");
