@@ -10,6 +10,8 @@ host=$POD.$DOMAIN
 endpoints=$(seq 0 $((VOTERS - 1)) | sed "s/.*/$CLUSTER-&.$DOMAIN:50051/" | paste -s -d ,)
 if [ "${POD##*-}" -lt "$VOTERS" ]; then part=voter; else part=learner; fi
 
+fail() { echo "$*" >&2 && exit 1; }
+
 admin() {
     elastickv-admin --endpoint "$endpoints" --progress off \
         --tls-ca $private/ca.crt --tls-cert $private/manager.crt --tls-key $private/manager.key "$@"
@@ -21,16 +23,25 @@ prepare() {
     cp /secret/ca.crt /secret/ca.key $private
     elastickv-admin certs client manager --dir $private >/dev/null
     # Each name has its own directory. A directory without a cluster id has never stored data.
-    identity=$(grep -ls '"cluster_id"' $data/*/identity.json | tail -n 1)
-    start="join: true"
-    if [ -n "$identity" ]; then
-        name=$(basename "$(dirname "$identity")")
-    elif [ $part = voter ] && ! admin cluster members >/dev/null 2>&1; then
+    name=""
+    [ -r $data ] || fail "$data is not readable"
+    for dir in "$data/$POD"*; do
+        [ -e "$dir" ] || continue
+        # An unreadable volume is not an empty one.
+        files=$(ls "$dir")
+        case $files in *identity.json*) identity=$(cat "$dir/identity.json") ;; *) continue ;; esac
+        case $identity in *'"cluster_id"'*) ;; *) continue ;; esac
+        [ -z "$name" ] || fail "the volume has the data of two members, $name and ${dir##*/}; delete the removed one"
+        name=${dir##*/}
+    done
+    if [ -z "$name" ] && [ $part = voter ] && ! admin cluster members >/dev/null 2>&1; then
         name=$POD
-    else
+    elif [ -z "$name" ]; then
         name=$POD-$(date +%s)
+        touch $private/is-new
     fi
     # If the cluster exists but is down, the server itself refuses to create a second one.
+    start="join: true"
     if [ "$name" = "$POD" ]; then
         start="bootstrap-members: $(echo "$endpoints" | sed -E 's/([^,.]+)[^,]*/\1=&/g')"
     fi
@@ -68,7 +79,8 @@ END
 become_member() {
     members=$(admin cluster members) || return
     lost=$(echo "$members" | awk -v address="$host:50051" -v name="$name" '$2 == address && $1 != name { print $1 }')
-    if [ -n "$lost" ]; then
+    # An old volume that comes back must not displace its successor.
+    if [ -n "$lost" ] && [ -e $private/is-new ]; then
         admin cluster remove "$lost" --yes --expect-cluster "$CLUSTER" --reason "$POD has lost its volume" || return
     fi
     admin cluster add "$name=$host:50051" --$part

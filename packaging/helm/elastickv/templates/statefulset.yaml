@@ -1,6 +1,9 @@
 {{- if lt (int .Values.replicas) (int .Values.voters) }}
 {{- fail "replicas must be at least as large as voters" }}
 {{- end }}
+{{- if and (eq (int .Values.voters) 1) (gt (int .Values.replicas) 1) }}
+{{- fail "several replicas need more than one voter: a single voter that loses its volume would create a second cluster" }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
