@@ -198,6 +198,11 @@ impl Report for UserChangeReport {
         };
         let table = Table::new().line(title).lines(self.user.iter().flat_map(UserView::lines));
         let Some(token) = &self.token else { return table };
+        let has_certificate = self.user.as_ref().is_some_and(|user| user.certificate);
+        let reminder = "Its certificates still work. If one has leaked, remove the user, and use a new name.";
+        let table = table.lines(
+            (has_certificate && self.step == UserStep::Rotate).then(|| Cell::new(Tone::Warn, reminder)),
+        );
         let key_id = self.user.as_ref().and_then(|user| user.access_key_id.as_ref());
         table
             .line(field("Token", token))
