@@ -268,7 +268,10 @@ impl<'a> Route<'a> {
         let group = &self.store.groups().by_id(self.id).ok_or(StoreError::NoLeader)?;
         let term = group.group().leading_term();
         let may_follow = self.kind == CallKind::StaleRead || SafetyRule::FreshReads.is_disabled();
-        if term.is_none() && !may_follow {
+        // A leader that has lost its quorum refuses a long call at once. If it were interrupted later, the caller could
+        // not tell whether it has written.
+        let is_refused = term.is_none() || (self.kind.is_long() && !group.group().has_quorum());
+        if is_refused && !may_follow {
             return Err(ReadFailure::from(GroupError::NotLeader { leader: group.group().leader() }).into());
         }
         group.executed_calls.fetch_add(1, Ordering::Relaxed);
@@ -277,7 +280,11 @@ impl<'a> Route<'a> {
         let result = tokio::select! {
             biased;
             result = attempt => result,
-            () = group.quorum_lost() => Err(self.interrupted("the quorum was lost")),
+            () = group.quorum_lost() => Err(match self.kind.is_read() && self.id != GroupId::CONTROL {
+                // The read starts again, because the group may be back before the deadline.
+                true => ReadFailure::from(GroupError::NoQuorum).into(),
+                false => self.interrupted("the quorum was lost"),
+            }),
             () = self.time_limit() => Err(self.interrupted("the deadline passed")),
         };
         match result {
@@ -310,6 +317,12 @@ impl<'a> Route<'a> {
             tracing::debug!(why, "a forwarded request got no answer");
             Failure::Unanswered(self.interrupted(why))
         };
+        // A leader without a quorum stops its heartbeats, but still refuses calls. Its answer may be on the way.
+        let contact_lost = async {
+            let control = self.store.groups().control();
+            control.quorum_lost().await;
+            sleep(control.group().config().election_timeout / 2).await;
+        };
         let failure = tokio::select! {
             biased;
             answer = self.store.send(&leader, call) => match answer {
@@ -323,7 +336,7 @@ impl<'a> Route<'a> {
                 Err(TransportError::ConnectionLost) => unanswered("the connection to the leader was lost"),
             },
             () = self.store.leader_lost(self.id, asked, is_lost) => unanswered("the leader changed"),
-            () = self.store.groups().control().quorum_lost(), if is_control && self.kind.is_long() => unanswered("the quorum was lost"),
+            () = contact_lost, if is_control && self.kind.is_long() => unanswered("the quorum was lost"),
             () = self.time_limit() => unanswered("the leader did not answer in time"),
         };
         match &failure {
