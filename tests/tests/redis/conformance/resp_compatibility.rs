@@ -50,6 +50,11 @@ impl Case {
             }
             ensure!(self.matches(&expected, &reply), "{line}: expected {expected}, got {reply}");
         }
+        // The server notices a closed connection only later. Until then, the next case would see its subscriptions.
+        if self.command.last().is_some_and(|line| line.contains("subscribe")) {
+            connection.send(&["RESET"]).await?;
+            while connection.receive().await? != Reply::Status("RESET".into()) {}
+        }
         Ok(())
     }
 

@@ -122,6 +122,8 @@ fn reset(session: &mut Session, _: &mut Args<'_>) -> Result<Reply> {
 }
 
 fn quit(session: &mut Session, _: &mut Args<'_>) -> Result<Reply> {
+    // After the reply, `PUBLISH` must not count this client any more.
+    session.subscriptions.clear();
     session.client.kill();
     Ok(Reply::OK)
 }
