@@ -88,7 +88,7 @@ impl MembersFile {
     }
 }
 
-fn is_loopback(address: &PeerAddress) -> bool {
+pub fn is_loopback(address: &PeerAddress) -> bool {
     let host = address.as_str().rsplit_once(':').map_or("", |(host, _)| host);
     let ip = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
     host.eq_ignore_ascii_case("localhost") || ip.is_ok_and(|ip| ip.to_canonical().is_loopback())

@@ -11,7 +11,7 @@ mod similar;
 mod store;
 
 pub use document::{ContextDocument, ContextEntry};
-pub use members::{KnownCluster, MembersFile};
+pub use members::{KnownCluster, MembersFile, is_loopback};
 pub use settings::{ContextSettings, Environment, Setting, SettingSource, unknown as unknown_context};
 pub use similar::did_you_mean;
 pub use store::ContextStore;

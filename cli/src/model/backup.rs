@@ -10,6 +10,7 @@ use serde::Serialize;
 use super::encryption::key_hex;
 use super::kms::kek_text;
 use super::{Decimal, Report, bytes_text, kek_label};
+use crate::contexts::is_loopback;
 use crate::output::ColumnVisibility::{Always, IfRoom};
 use crate::output::{Cell, Grid, Table, Tone};
 
@@ -204,11 +205,18 @@ impl Report for RestoreReport {
         let Self { directory, node, address, cluster_id, cluster_name, rows, .. } = self;
         let kek = self.kek.as_ref().filter(|_| self.encrypted);
         let keys = kek.map(|kek| format!(" --encryption-enabled --kek {kek}")).unwrap_or_default();
+        let is_remote = !address.parse().is_ok_and(|address| is_loopback(&address));
+        let tls = " --tls-cert FILE --tls-key FILE --tls-ca FILE --access-file FILE";
+        let tls = if is_remote { tls } else { "" };
+        let certificate = format!(
+            "The certificate must name the new node and cluster: elastickv-admin certs node {node} --cluster-name {cluster_name} --host HOST"
+        );
         Table::new()
             .line(Cell::new(Tone::Good, format!("{directory}: {rows} versions, {}", bytes_text(self.bytes.0))))
             .line(format!("cluster {cluster_name} ({cluster_id}), its only node is {node}"))
             .line(format!(
-                "Next: elastickv --node-name {node} --data-dir {directory} --listen {address} --cluster-name {cluster_name}{keys}"
+                "Next: elastickv --node-name {node} --data-dir {directory} --listen {address} --cluster-name {cluster_name}{keys}{tls}"
             ))
+            .lines(is_remote.then_some(certificate))
     }
 }

@@ -32,6 +32,8 @@ pub struct RestoreParameters {
     pub made_at: UnixMillis,
     /// The only member of the new cluster. It is registered to encrypt with the new keys.
     pub writer: EncryptionWriter,
+    /// Whether a value in the backup is not encrypted.
+    pub has_plaintext: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -53,8 +55,11 @@ impl GroupState {
         (self.ownership, self.transactions) = Default::default();
         let mut control = self.control.as_deref().cloned().unwrap_or_default();
         control.running = None;
-        // The job refers to members that do not exist in the new cluster.
-        control.job = None;
+        // An unfinished job refers to members that do not exist in the new cluster. A finished one is the record that no
+        // plaintext is left.
+        if restoring.has_plaintext || control.rewritten().is_none() {
+            control.job = None;
+        }
         control.writers = WriterRegistry::default();
         let has_keys = control.stage.bootstrap().is_some();
         for purpose in Purpose::ALL {
@@ -120,8 +125,8 @@ mod tests {
     use elastickv_types::{GroupId, LoadToken, LocalEpoch};
 
     use super::*;
-    use crate::state::{ClusterVersion, ControlState, EncryptionStage};
-    use crate::tests::fixtures::{at, key, key_row, log_id, wrapping, writer};
+    use crate::state::{ClusterVersion, ControlState, EncryptionStage, JobPhase, RewriteJob};
+    use crate::tests::fixtures::{at, key, key_row, log_id, origin, wrapping, writer};
 
     /// Storage key 1 is active, 2 is retiring and 3 is retired. Raft key 4 is active and 5 is closed.
     fn source() -> GroupState {
@@ -158,7 +163,24 @@ mod tests {
             fresh: vec![fresh(6, Purpose::Storage), fresh(7, Purpose::Raft)],
             made_at: UnixMillis::new(8),
             writer: writer("n1", 0),
+            has_plaintext: false,
         }
+    }
+
+    #[test]
+    fn a_restored_cluster_is_fully_encrypted_only_if_its_source_and_the_backup_were() {
+        let stage = |phase, has_plaintext| {
+            let job = RewriteJob { origin: origin(1), begun: at(7), rate: None, phase, changed: at(8) };
+            let mut source = source();
+            Arc::make_mut(source.control.as_mut().unwrap()).job = Some(job);
+            let state = source.restored(&RestoreParameters { has_plaintext, ..restoring() }).unwrap();
+            let control = state.control.unwrap();
+            (control.stage_name(), control.job.is_some())
+        };
+        let finished = JobPhase::Finished { log_encrypted: true, under: key(1) };
+        assert_eq!(stage(finished, false), ("fully-encrypted", true));
+        assert_eq!(stage(finished, true), ("new-data-encrypted", false));
+        assert_eq!(stage(JobPhase::Running, false), ("new-data-encrypted", false));
     }
 
     #[test]

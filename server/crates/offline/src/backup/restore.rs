@@ -276,6 +276,7 @@ fn new_head(
         fresh: rekeyed.fresh.clone(),
         made_at: UnixMillis::new(node.unix_ms),
         writer: EncryptionWriter { node: node.name.full_id(), epoch: LocalEpoch::ZERO, token },
+        has_plaintext: verified.counts.clear > 0,
     };
     let state = applied.state.restored(&restoring)?;
     let keyring_version = state.keyring_version();
