@@ -70,19 +70,26 @@ step() {
 }
 
 # again FUNCTION COMMAND...: calls `change` or `step` up to five times. Retries if there is no leader (exit status 5),
-# after a conflict (11), and after a lost response (13).
+# after a conflict (11), and after a lost response (13). Only the last attempt prints its error.
 again() {
     tries=0
     while :; do
-        ended=0
-        "$@" || ended=$?
-        tries=$((tries + 1))
-        case $ended in
-        5 | 11 | 13) [ "$tries" -lt 5 ] || return "$ended" ;;
-        *) return "$ended" ;;
+        { held=$({ "$@" 2>&1 >&3 && echo "exit 0" || echo "exit $?"; } | hold_error); } 3>&1
+        ended=${held##*exit } tries=$((tries + 1))
+        case $tries:$ended in
+        [1-4]:5 | [1-4]:11 | [1-4]:13) say "not possible yet (exit status $ended), retrying in 3 s" ;;
+        *) printf '%s' "${held%exit *}" >&2 && return "${ended:-1}" ;;
         esac
-        say "exit status $ended, retrying in 3 s"
         sleep 3
+    done
+}
+
+# hold_error: copies its input to standard error, until an error or the exit status begins. The rest goes to standard
+# output.
+hold_error() {
+    while IFS= read -r line; do
+        case $line in 'error EK-'* | 'exit '*) printf '%s\n' "$line" && cat && return ;; esac
+        printf '%s\n' "$line" >&2
     done
 }
 

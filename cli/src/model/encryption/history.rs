@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::OperationView;
+use super::{JudgementView, OperationView};
 use crate::model::{Decimal, Report, non_empty};
 use crate::output::ColumnVisibility::{Always, IfRoom};
 use crate::output::{Cell, Grid, Table, Tone};
@@ -32,7 +32,7 @@ impl Report for OperationHistoryReport {
                 Cell::maybe(time.map(to_the_second))
             })
             .left("OPERATION", Always, |operation| &operation.kind)
-            .left("RESULT", Always, result_cell)
+            .left("RESULT", Always, brief_result_cell)
             .may_be_cut(24)
             .right("INDEX", IfRoom(2), |operation| {
                 Cell::maybe(operation.ended_index.or(operation.begun_index))
@@ -54,6 +54,22 @@ impl Report for OperationHistoryReport {
 /// Converts 2026-11-01T08:14:03.007Z to 2026-11-01 08:14:03.
 fn to_the_second(time: &str) -> String {
     time.get(..19).unwrap_or(time).replace('T', " ")
+}
+
+/// A refusal can have a reason for each member and check. The JSON output has them all.
+fn brief_result_cell(operation: &OperationView) -> Cell {
+    let Some(refusal) = &operation.refusal else { return result_cell(operation) };
+    // This is the regular first step of `replace-deks` and of `retire-dek --prepare`.
+    let is_needed = |checks: &JudgementView| !checks.passed && checks.is_resolved_by_prepare();
+    if operation.kind == "retire-dek" && operation.judgement.as_ref().is_some_and(is_needed) {
+        return "key closed; its data had to be rewritten first".into();
+    }
+    let mut reasons = refusal.message.split("; ");
+    let first = reasons.next().unwrap_or_default();
+    match reasons.count() {
+        0 => result_cell(operation),
+        more => Cell::new(Tone::Warn, format!("refused: {first} (and {more} more)")),
+    }
 }
 
 pub(super) fn result_cell(operation: &OperationView) -> Cell {
