@@ -58,10 +58,12 @@ put() {
 put 755 "$root$prefix/bin" "$binaries/elastickv" "$binaries/elastickv-admin"
 put 644 "$share/man/man1" "$source"/man/*.1
 put 644 "$share/man/man7" "$source"/man/*.7
-as=elastickv-admin put 644 "$share/bash-completion/completions" "$source/completions/elastickv-admin.bash"
-put 644 "$share/zsh/site-functions" "$source/completions/_elastickv-admin"
-put 644 "$share/fish/vendor_completions.d" "$source/completions/elastickv-admin.fish"
-put 755 "$share/elastickv/runbooks" "$source"/docs/runbooks/*.sh
+for program in elastickv elastickv-admin; do
+    as=$program put 644 "$share/bash-completion/completions" "$source/completions/$program.bash"
+    put 644 "$share/zsh/site-functions" "$source/completions/_$program"
+    put 644 "$share/fish/vendor_completions.d" "$source/completions/$program.fish"
+done
+put 755 "$share/elastickv/runbooks" "$source"/docs/runbooks/*.sh "$source/docs/runbooks/on-node"
 put 644 "$share/elastickv/runbooks" "$source"/docs/runbooks/README.md "$source"/docs/runbooks/common.sh
 put 644 "$share/elastickv/monitoring" "$source"/docs/monitoring/*
 # The guides link to each other, so they keep their places.

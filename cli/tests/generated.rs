@@ -23,8 +23,14 @@ fn generated_files_are_up_to_date() {
         let found = std::fs::read(root().join(&page.name)).unwrap_or_default();
         assert!(found == page.bytes, "{} is stale; {UPDATE_HINT}", page.name);
     }
-    // The server's own tests check its manual page.
-    let is_wanted = |name: &str| pages.iter().any(|page| page.name == name) || name == "man/elastickv.1";
+    // The server's own tests check its files.
+    let of_server = [
+        "man/elastickv.1",
+        "completions/_elastickv",
+        "completions/elastickv.bash",
+        "completions/elastickv.fish",
+    ];
+    let is_wanted = |name: &str| pages.iter().any(|page| page.name == name) || of_server.contains(&name);
     for directory in ["completions", "man"] {
         for entry in std::fs::read_dir(root().join(directory)).unwrap() {
             let name = format!("{directory}/{}", entry.unwrap().file_name().to_string_lossy());
@@ -65,6 +71,8 @@ fn bash_completes_commands_options_and_values() {
     offers(&["elastickv-admin", "cluster", "wait", "--output", ""], "ndjson");
     offers(&["elastickv-admin", "kv", "get", "--keys", "b"], "base64");
     offers(&["elastickv-admin", "explain", "EK-1003"], "EK-1003");
+    offers(&["elastickv-admin", ""], "cluster");
+    assert!(!offered_by_bash(&["elastickv-admin", ""]).iter().any(|word| word.starts_with('-')));
     // Global options are offered once the user has typed the start of their name.
     offers(&["elastickv-admin", "kv", "get", "--endp"], "--endpoint");
     let offered = offered_by_bash(&["elastickv-admin", "kv", "get", "--"]);

@@ -60,7 +60,13 @@ impl EnvCompleter for BashCompletion {
         buf: &mut dyn io::Write,
     ) -> io::Result<()> {
         let Some(line) = TypedLine::of(&words) else { return Ok(()) };
-        let candidates = complete(command, line.words, line.cursor, dir)?;
+        let mut candidates = complete(command, line.words, line.cursor, dir)?;
+        // Bash shows one plain list. So options appear only after a dash, or if nothing else can follow.
+        let is_option =
+            |candidate: &CompletionCandidate| candidate.get_value().to_string_lossy().starts_with('-');
+        if !candidates.iter().all(is_option) {
+            candidates.retain(|candidate| !is_option(candidate));
+        }
         let lists = std::env::var("COMP_TYPE").is_ok_and(|kind| LISTING_COMP_TYPES.contains(&kind.as_str()));
         let explains = lists && candidates.len() > 1;
         let value = |candidate: &CompletionCandidate| {

@@ -19,10 +19,10 @@ use crate::model::encryption::KeyView;
 use crate::notation::Notation;
 use crate::schema::KINDS;
 
-/// Time limit for all queries. The goal is to complete within 250 ms, including program startup.
-const TIME_LIMIT: Duration = Duration::from_millis(180);
+/// Time limit for all queries. A busy machine needs several hundred milliseconds for the TLS handshakes.
+const TIME_LIMIT: Duration = Duration::from_secs(1);
 /// Time limit for one call. If one member hangs, there is still time to return the other members.
-const CALL_TIME_LIMIT: Duration = Duration::from_millis(90);
+const CALL_TIME_LIMIT: Duration = Duration::from_millis(450);
 
 pub fn members(typed: &OsStr) -> Vec<CompletionCandidate> {
     let members = query_cluster(async |session| {

@@ -316,12 +316,31 @@ pub fn parse(args: impl Iterator<Item: Into<OsString> + Clone>) -> Result<Server
 mod tests {
     use std::path::Path;
 
+    use clap_complete::{Generator, Shell};
+
     use super::*;
+
+    fn is_hidden(arg: &clap::Arg) -> bool {
+        arg.is_hide_set() || arg.get_long().is_some_and(|flag| flag.starts_with("testing"))
+    }
+
+    /// The generators of completion scripts would also list hidden flags.
+    fn without_hidden(command: &clap::Command) -> clap::Command {
+        let bare = |arg: &clap::Arg| {
+            let help = arg.get_help().cloned().unwrap_or_default();
+            let flag = clap::Arg::new(arg.get_id()).long(arg.get_long().unwrap().to_owned()).help(help);
+            flag.action(arg.get_action().clone()).value_hint(arg.get_value_hint())
+        };
+        clap::Command::new(command.get_name().to_owned())
+            .about(command.get_about().cloned().unwrap_or_default())
+            .args(command.get_arguments().filter(|arg| !is_hidden(arg)).map(bare))
+            .subcommands(command.get_subcommands().map(without_hidden))
+    }
 
     /// Renders the manual page. The page omits the subcommands and the flags for tests.
     fn manual() -> Vec<u8> {
         let shown = |arg: clap::Arg| {
-            let hidden = arg.is_hide_set() || arg.get_long().is_some_and(|flag| flag.starts_with("testing"));
+            let hidden = is_hidden(&arg);
             arg.hide(hidden)
         };
         let command = Cli::command().version(env!("CARGO_PKG_VERSION")).mut_args(shown);
@@ -346,12 +365,20 @@ mod tests {
 
     #[test]
     #[expect(clippy::disallowed_methods, reason = "a test reads the files of the source tree")]
-    fn the_manual_page_is_up_to_date() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../man/elastickv.1");
-        if std::env::var_os("UPDATE_GOLDEN").is_some() {
-            std::fs::write(&path, manual()).unwrap();
+    fn the_manual_page_and_the_completions_are_up_to_date() {
+        let script = |shell: Shell| {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut without_hidden(&Cli::command()), "elastickv", &mut script);
+            (format!("completions/{}", shell.file_name("elastickv")), script)
+        };
+        let scripts = [Shell::Bash, Shell::Fish, Shell::Zsh].map(script);
+        for (name, bytes) in scripts.into_iter().chain([("man/elastickv.1".to_owned(), manual())]) {
+            let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(&name);
+            if std::env::var_os("UPDATE_GOLDEN").is_some() {
+                std::fs::write(&path, &bytes).unwrap();
+            }
+            let found = std::fs::read(&path).unwrap_or_default();
+            assert!(found == bytes, "{name} is stale; run this test with UPDATE_GOLDEN=1");
         }
-        let found = std::fs::read(&path).unwrap_or_default();
-        assert!(found == manual(), "man/elastickv.1 is stale; run this test with UPDATE_GOLDEN=1");
     }
 }

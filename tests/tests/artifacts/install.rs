@@ -56,6 +56,8 @@ async fn an_installation_works_with_man_and_systemd() -> Result<()> {
         "share/bash-completion/completions/elastickv-admin",
         "share/zsh/site-functions/_elastickv-admin",
         "share/fish/vendor_completions.d/elastickv-admin.fish",
+        "share/bash-completion/completions/elastickv",
+        "share/elastickv/runbooks/on-node",
         "share/elastickv/runbooks/rolling-upgrade.sh",
         "share/elastickv/monitoring/alerts.yaml",
         "lib/sysusers.d/elastickv.conf",
