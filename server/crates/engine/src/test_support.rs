@@ -96,9 +96,9 @@ pub fn temp_dir() -> tempfile::TempDir {
     dir.expect("cannot create a temporary directory")
 }
 
-/// Options with limits so small that a few batches cause flushes and compactions.
+/// Options with limits so small that a few batches cause flushes and compactions, and that many values get a file.
 pub fn small_options() -> LsmOptions {
-    options_with_memtable(4 * 1024)
+    LsmOptions { value_file_bytes: 512, ..options_with_memtable(4 * 1024) }
 }
 
 pub fn options_with_memtable(memtable_bytes: u64) -> LsmOptions {

@@ -15,11 +15,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::Bytes;
 use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
 use parking_lot::Mutex;
 
 use super::incremental_sync::{IncrementalSync, TableDir};
+use super::value_files::StoredValue;
 use crate::{KeyspaceName, SharedValueRewriter};
 
 /// How often a throttled compaction checks whether it was cancelled.
@@ -155,7 +155,10 @@ impl CompactionFilter for ControlFilter {
         if self.erases {
             self.throttle(rewriter)?;
         }
-        let rewritten = rewriter.rewrite(self.keyspace.as_str(), item.key(), &Bytes::from(value));
-        Ok(rewritten.map_or(Verdict::Keep, |value| Verdict::ReplaceValue(value.into())))
+        // The erasure rewrites the value files after the tables.
+        let StoredValue::Inline(value) = StoredValue::decode(value.into())? else { return Ok(Verdict::Keep) };
+        let rewritten = rewriter.rewrite(self.keyspace.as_str(), item.key(), &value);
+        Ok(rewritten
+            .map_or(Verdict::Keep, |value| Verdict::ReplaceValue(StoredValue::Inline(value).encode().into())))
     }
 }

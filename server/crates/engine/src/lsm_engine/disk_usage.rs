@@ -9,7 +9,8 @@ use elastickv_sys::files::Files;
 /// The unit of `st_blocks`, independent of the file system's block size.
 const BLOCK: u64 = 512;
 
-/// Adds up the allocated blocks of all files. Ignores files that are deleted during the scan.
+/// Adds up the allocated blocks of all files. Ignores files that are deleted during the scan, and value files, of
+/// which there may be millions.
 pub(super) fn bytes_below(files: &dyn Files, dir: &Path) -> io::Result<u64> {
     let mut bytes = 0;
     for name in or_if_missing(files.list(dir), Vec::new())? {
@@ -18,7 +19,7 @@ pub(super) fn bytes_below(files: &dyn Files, dir: &Path) -> io::Result<u64> {
             continue;
         };
         bytes += metadata.blocks() * BLOCK;
-        if metadata.is_dir() {
+        if metadata.is_dir() && !path.ends_with(super::tree::VALUES) {
             bytes += bytes_below(files, &path)?;
         }
     }

@@ -6,10 +6,11 @@
 //! 1. Wait until all older views and scans are closed, and flush the memtables.
 //! 2. Compact all tables of each keyspace into new tables without the overwritten values
 //!    ([`super::full_compaction`]).
-//! 3. Wait until the old tables are removed.
+//! 3. Wait until the old tables and the dead value files are removed.
 //!
 //! Other tasks keep reading and writing during all steps. The erasure does not cover values that these tasks overwrite.
-//! The same compaction can also rewrite values, so that each value is read and written only once.
+//! The same compaction can also rewrite values, so that each value is read and written only once. Value files are
+//! rewritten one by one.
 
 use std::io;
 use std::sync::Arc;
@@ -58,7 +59,12 @@ impl LsmStore {
             let largest = self.trees().values().map(|tree| tree.lsm.disk_space()).max();
             self.disk_reserve.require(largest.unwrap_or_default())?;
         }
-        let old_tables = self.compact_all(cancellation, rewriter);
+        let dead_values: Vec<_> =
+            self.trees().values().map(|tree| (tree.id, tree.values.list().dead)).collect();
+        let old_tables = self.compact_all(cancellation, rewriter.clone()).and_then(|old_tables| {
+            rewriter.map_or(Ok(()), |rewriter| self.rewrite_value_files(cancellation, &rewriter))?;
+            Ok(old_tables)
+        });
         // A compaction rewrites values without a write, so the cache cannot notice these changes by itself.
         self.row_cache.invalidate_before(self.sequence.next() + 1);
         self.start_compaction();
@@ -70,7 +76,7 @@ impl LsmStore {
         };
         self.wait_until(&finishing, || {
             self.record_compactions()?;
-            self.remaining_files(&old_tables)
+            self.remaining_files(&old_tables, &dead_values)
                 .map_err(|error| self.context.system("listing its files", &error))
         })
     }
@@ -100,9 +106,38 @@ impl LsmStore {
         old_tables
     }
 
-    /// Describes the old tables and dropped keyspaces that are still on the disk.
-    fn remaining_files(&self, old_tables: &[(u64, TableIds)]) -> io::Result<Option<String>> {
+    fn rewrite_value_files(
+        &self,
+        cancellation: CancellationCheck<'_>,
+        rewriter: &SharedValueRewriter,
+    ) -> Result<()> {
         for tree in self.trees().values() {
+            for number in tree.values.numbers().map_err(|error| self.value_error(&error))? {
+                self.check_cancelled(cancellation)?;
+                while let Some(delay) = Some(rewriter.throttle_delay()).filter(|delay| !delay.is_zero()) {
+                    std::thread::sleep(delay.min(CHECK_INTERVAL));
+                    self.check_cancelled(cancellation)?;
+                }
+                let rewritten = tree
+                    .values
+                    .rewrite(number, |key, value| rewriter.rewrite(tree.name.as_str(), key, value));
+                rewritten.map_err(|error| self.value_error(&error))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Describes the old tables, dead value files and dropped keyspaces that are still on the disk.
+    fn remaining_files(
+        &self,
+        old_tables: &[(u64, TableIds)],
+        dead_values: &[(u64, Vec<u64>)],
+    ) -> io::Result<Option<String>> {
+        for tree in self.trees().values() {
+            let (dead, old) = (tree.values.list().dead, dead_values.iter().find(|(id, _)| *id == tree.id));
+            if old.is_some_and(|(_, old)| old.iter().any(|number| dead.binary_search(number).is_ok())) {
+                return Ok(Some(format!("value files of {} to be removed", tree.name)));
+            }
             let Some((_, old)) = old_tables.iter().find(|(id, _)| *id == tree.id) else { continue };
             let left = tree.unlisted_tables()?.intersection(old).count();
             if left > 0 {

@@ -10,11 +10,12 @@ use bytes::{Buf, BufMut};
 use elastickv_sys::files::{Files, OpenMode};
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::value_files::ValueFileList;
 use crate::KeyspaceName;
 
 pub(super) const FILE: &str = "manifest";
 pub(super) const TEMPORARY_FILE: &str = "manifest.tmp";
-const MAGIC: &[u8] = b"EKVS\x01";
+const MAGIC: &[u8] = b"EKVS\x02";
 const MAX_BYTES: u64 = 256 << 20;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -22,6 +23,7 @@ pub(super) struct ManifestEntry {
     pub(super) id: u64,
     pub(super) name: KeyspaceName,
     pub(super) list: TableList,
+    pub(super) values: ValueFileList,
 }
 
 /// The file `v<version>` of lsm-tree, which lists the tables of one tree.
@@ -52,10 +54,13 @@ pub(super) fn overwrite(files: &dyn Files, path: &Path, bytes: &[u8]) -> io::Res
 
 pub(super) fn encode(entries: &[ManifestEntry]) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
-    for ManifestEntry { id, name, list } in entries {
+    for ManifestEntry { id, name, list, values } in entries {
         bytes.put_u64(*id);
         bytes.put_u64(list.version);
-        for part in [name.as_str().as_bytes(), &list.bytes] {
+        bytes.put_u64(values.next);
+        bytes.put_u64(values.live);
+        let dead: Vec<u8> = values.dead.iter().flat_map(|number| number.to_be_bytes()).collect();
+        for part in [name.as_str().as_bytes(), &list.bytes, &dead] {
             bytes.put_u32(part.len() as u32);
             bytes.put_slice(part);
         }
@@ -71,12 +76,11 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Vec<ManifestEntry>> {
     let mut entries = Vec::new();
     while !rest.is_empty() {
         let (id, version) = (rest.try_get_u64().ok()?, rest.try_get_u64().ok()?);
+        let (next, live) = (rest.try_get_u64().ok()?, rest.try_get_u64().ok()?);
         let name = KeyspaceName::new(str::from_utf8(take_part(&mut rest)?).ok()?).ok()?;
-        entries.push(ManifestEntry {
-            id,
-            name,
-            list: TableList { version, bytes: take_part(&mut rest)?.to_vec() },
-        });
+        let list = TableList { version, bytes: take_part(&mut rest)?.to_vec() };
+        let dead = take_part(&mut rest)?.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect();
+        entries.push(ManifestEntry { id, name, list, values: ValueFileList { next, live, dead } });
     }
     Some(entries)
 }

@@ -5,6 +5,7 @@
 //!
 //! - `store` holds the trees and writes checkpoints. `manifest` is the file that defines the last checkpoint.
 //! - `tree` opens and verifies one tree.
+//! - `value_files` keeps large values outside of the trees.
 //! - `background` runs flushes and compactions, and slows down writers if these fall behind.
 //! - `erase` removes overwritten values from the files, and can rewrite values on the way. `full_compaction`
 //!   does the main part without blocking writers.
@@ -29,6 +30,7 @@ mod table_checksums;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod value_files;
 mod view;
 
 use std::io;
@@ -127,7 +129,8 @@ impl Engine for LsmEngine {
 
     fn disk_bytes(&self) -> Result<u64> {
         let counted = disk_usage::bytes_below(&*self.store.options.files, &self.store.dir);
-        counted.map_err(|error| self.store.context.system("counting its bytes", &error))
+        let values: u64 = self.store.trees().values().map(|tree| tree.values.bytes()).sum();
+        Ok(values + counted.map_err(|error| self.store.context.system("counting its bytes", &error))?)
     }
 }
 

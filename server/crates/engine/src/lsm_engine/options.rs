@@ -32,6 +32,8 @@ pub struct LsmOptions {
     /// Writers wait if this many bytes are not flushed yet. Below this limit, writes succeed even on a full disk. So
     /// after a crash, a node can always apply the lost writes again.
     pub max_memtable_bytes: u64,
+    /// A value of at least this size gets a file of its own.
+    pub value_file_bytes: usize,
     pub caches: StoreCaches,
     /// The number of table files that each keyspace keeps open.
     pub open_files: usize,
@@ -49,6 +51,7 @@ impl Default for LsmOptions {
         Self {
             memtable_bytes: 16 * MIB,
             max_memtable_bytes: 80 * MIB,
+            value_file_bytes: 256 * 1024,
             caches: StoreCaches::new(32 * MIB, 32 * MIB),
             open_files: 256,
             reserve_bytes: 128 * MIB,

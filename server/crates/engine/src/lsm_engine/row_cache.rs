@@ -22,6 +22,8 @@ const TYPICAL_PAIR_BYTES: u64 = 1024;
 const MAX_VALUE_BYTES: usize = 16 * 1024;
 /// The table of writes has one slot for this many bytes of the cache.
 const BYTES_PER_SLOT: u64 = 512;
+/// Each store has its own table, of up to 2 MiB.
+const MAX_SLOTS: u64 = 1 << 18;
 
 static NEXT_STORE: AtomicU64 = AtomicU64::new(0);
 
@@ -64,7 +66,9 @@ impl RowCache {
     pub(super) fn new(pairs: SharedPairs) -> Self {
         Self {
             store: NEXT_STORE.fetch_add(1, Ordering::Relaxed),
-            last_writes: (0..=pairs.capacity() / BYTES_PER_SLOT).map(|_| AtomicU64::new(0)).collect(),
+            last_writes: (0..=MAX_SLOTS.min(pairs.capacity() / BYTES_PER_SLOT))
+                .map(|_| AtomicU64::new(0))
+                .collect(),
             valid_from: AtomicU64::new(0),
             pairs,
         }

@@ -20,11 +20,14 @@ use super::error_context::ErrorContext;
 use super::options::LsmOptions;
 use super::row_cache::RowCache;
 use super::tree::{KEYSPACES, KeyspaceTree, PinnedTree, TreesByName};
+use super::value_files::{StoredValue, ValueFileList};
 use super::view::OpenViews;
 use super::{POLL_INTERVAL, manifest};
 use crate::{Batch, BatchOp, EngineError, KeyspaceName, Result};
 
 pub(super) const LOCK_FILE: &str = "lock";
+/// If this file exists, a read has found damage. The next start then verifies all files.
+pub(super) const DAMAGE_MARK: &str = "damaged";
 const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 /// The memory that a change needs in addition to its key and value.
 const OP_BYTES: u64 = 80;
@@ -98,13 +101,18 @@ impl LsmStore {
                 .and_then(|()| files.sync_dir(&self.dir))
                 .map_err(failed)?;
         }
-        let (mut budget, mut trees) = (VERIFY_BUDGET_BYTES, TreesByName::new());
+        let is_suspect = names.iter().any(|name| name == DAMAGE_MARK);
+        let (mut budget, mut trees) =
+            (if is_suspect { u64::MAX } else { VERIFY_BUDGET_BYTES }, TreesByName::new());
         for entry in manifest::read(files, &self.dir).map_err(failed)? {
             let tree = self.restore_tree(&entry, &mut budget)?;
             self.checkpoint.lock().push(tree.pin().map_err(failed)?);
             trees.insert(entry.name, tree);
         }
         *self.trees.write() = Arc::new(trees);
+        if is_suspect {
+            files.remove(&self.dir.join(DAMAGE_MARK)).map_err(failed)?;
+        }
         self.remove_leftovers().map_err(failed)
     }
 
@@ -168,7 +176,9 @@ impl LsmStore {
                 let (BatchOp::Put { key, .. } | BatchOp::Delete { key, .. }) = &op;
                 self.row_cache.record_write(*id, key, number);
                 match op {
-                    BatchOp::Put { key, value, .. } => lsm.insert(key, value, number),
+                    BatchOp::Put { key, value, .. } => {
+                        lsm.insert(key, StoredValue::Inline(value).encode(), number)
+                    }
                     BatchOp::Delete { key, .. } => lsm.remove(key, number),
                 };
             }
@@ -197,7 +207,7 @@ impl LsmStore {
     fn create_tree(&self, name: &KeyspaceName) -> lsm_tree::Result<Arc<KeyspaceTree>> {
         let files = &*self.options.files;
         let id = self.highest_id.fetch_add(1, Ordering::Relaxed) + 1;
-        let created = self.open_tree(id, name.clone()).and_then(|tree| {
+        let created = self.open_tree(id, name.clone(), &ValueFileList::default()).and_then(|tree| {
             files.sync_dir(&self.dir.join(KEYSPACES))?;
             Ok(tree)
         });
@@ -224,17 +234,18 @@ impl LsmStore {
     fn flush_locked(&self, checkpoint: &mut Vec<PinnedTree>) -> Result<()> {
         let flushed = self.change(|| {
             // A failed flush may have left files that use the space that this flush needs.
-            self.remove_unused_tables(checkpoint)?;
+            self.remove_unused_files(checkpoint)?;
             let (trees, bytes) = self.seal_memtables();
             let watermark = self.watermark();
             for tree in trees.values() {
-                tree.flush(watermark).map_err(|error| self.context.runtime_error(&error))?;
+                tree.flush(watermark, self.options.value_file_bytes)
+                    .map_err(|error| self.flush_error(tree, &error))?;
             }
             self.write_manifest(&trees, checkpoint)?;
             self.memtable_bytes.fetch_sub(bytes, Ordering::Relaxed);
             Ok(())
         });
-        flushed.and(self.change(|| self.remove_unused_tables(checkpoint)))
+        flushed.and(self.change(|| self.remove_unused_files(checkpoint)))
     }
 
     /// Starts new memtables for all trees at the same batch. Returns the trees, and the size of the old memtables.
@@ -254,7 +265,7 @@ impl LsmStore {
             let is_consistent = trees.values().all(|tree| tree.lsm.sealed_memtable_count() == 0)
                 && trees.values().map(|tree| tree.id).eq(checkpoint.iter().map(|pinned| pinned.tree.id));
             let written = if is_consistent { self.write_manifest(&trees, &mut checkpoint) } else { Ok(()) };
-            self.remove_unused_tables(&checkpoint).and(written)
+            self.remove_unused_files(&checkpoint).and(written)
         })
     }
 
@@ -274,16 +285,16 @@ impl LsmStore {
         // lsm-tree releases old tables under a lock that blocks all reads and writes. If `replaced` has the last
         // references, the files are deleted after that lock. The caller repeats the removal and reports any error.
         let replaced = std::mem::replace(checkpoint, pinned);
-        let _ = self.remove_unused_tables(checkpoint);
+        let _ = self.remove_unused_files(checkpoint);
         drop(replaced);
         Ok(())
     }
 
-    fn remove_unused_tables(&self, checkpoint: &[PinnedTree]) -> Result<()> {
+    fn remove_unused_files(&self, checkpoint: &[PinnedTree]) -> Result<()> {
         let watermark = self.watermark();
         self.trees().values().try_for_each(|tree| {
             let pinned = checkpoint.iter().find(|pinned| pinned.tree.id == tree.id);
-            let removed = tree.remove_unused_tables(watermark, pinned.map_or(&[], |pinned| &pinned.tables));
+            let removed = tree.remove_unused_files(watermark, pinned);
             removed.map_err(|error| self.context.runtime_error(&error))
         })
     }

@@ -12,7 +12,7 @@ use lsm_tree::{AbstractTree, AnyTree};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::compaction_filter::is_cancellation;
-use super::store::LsmStore;
+use super::store::{DAMAGE_MARK, LsmStore};
 use super::tree::KeyspaceTree;
 use crate::EngineError;
 
@@ -45,6 +45,27 @@ impl LsmStore {
         })
     }
 
+    /// A flush reads tables too. An error of the system is no reason to verify them all.
+    pub(super) fn flush_error(&self, tree: &KeyspaceTree, error: &lsm_tree::Error) -> EngineError {
+        match error {
+            lsm_tree::Error::Io(_) => self.context.runtime_error(error),
+            _ => self.table_error(tree, error),
+        }
+    }
+
+    pub(super) fn value_error(&self, error: &io::Error) -> EngineError {
+        match error.kind() {
+            io::ErrorKind::InvalidData | io::ErrorKind::NotFound => self.report_damage(error),
+            _ => self.context.system("using a value file", error),
+        }
+    }
+
+    fn report_damage(&self, reason: impl ToString) -> EngineError {
+        // This fails if the mark exists. After any other failure, a later read tries again.
+        drop(self.options.files.open(&self.dir.join(DAMAGE_MARK), OpenMode::New));
+        self.context.fault(reason)
+    }
+
     /// Calls `otherwise` if all current tables are intact.
     fn find_damage(
         &self,
@@ -58,7 +79,7 @@ impl LsmStore {
         }
         let mut budget = u64::MAX;
         match first_damaged(&*self.options.files, &tree.lsm, &mut budget) {
-            Ok(Some(damage)) => self.context.fault(format!("{error}: {damage}")),
+            Ok(Some(damage)) => self.report_damage(format!("{error}: {damage}")),
             Ok(None) => otherwise(converted),
             Err(cause) => self.context.fault(format!("{error}, and its tables cannot be read: {cause}")),
         }

@@ -40,7 +40,7 @@ impl LsmEngine {
         let tree = &self.store.trees()[keyspace];
         let _locked = tree.compaction_lock.lock();
         tree.seal_memtable();
-        tree.flush(self.store.watermark()).unwrap();
+        tree.flush(self.store.watermark(), usize::MAX).unwrap();
         tree.lsm.major_compact(u64::MAX, self.store.watermark()).unwrap();
     }
 
@@ -83,7 +83,8 @@ pub(super) struct PausedCompactions {
 #[test]
 fn a_manifest_matches_the_documented_bytes() {
     let list = TableList { version: 7, bytes: b"list".to_vec() };
-    let entries = [ManifestEntry { id: 2, name: KeyspaceName::new("rows").unwrap(), list }];
+    let values = super::value_files::ValueFileList { next: 5, live: 3, dead: vec![4] };
+    let entries = [ManifestEntry { id: 2, name: KeyspaceName::new("rows").unwrap(), list, values }];
     let documented = crate::tests::documented_bytes("The manifest");
     assert_eq!(manifest::encode(&entries), documented, "{:02x?}", manifest::encode(&entries));
     assert_eq!(manifest::decode(&documented).unwrap(), entries);

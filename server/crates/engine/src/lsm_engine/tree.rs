@@ -4,6 +4,7 @@
 //! current       version u64 | xxh3-128 of v<version> u128 | 00        little-endian
 //! v<version>    the list of tables
 //! tables/<id>   blocks … | toc | "SFA!" 01 00 | xxh3-128 of the toc u128 | its offset u64 | length u64
+//! large/<n>     one large value
 //! ```
 
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use lsm_tree::compaction::CompactionStrategy;
 use lsm_tree::config::{BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry};
 use lsm_tree::merge::Merger;
 use lsm_tree::mvcc_stream::MvccStream;
+use lsm_tree::table::filter::standard_bloom::Builder as BloomBuilder;
 use lsm_tree::{AbstractTree, AnyTree, DescriptorTable, Memtable, SeqNo, SequenceNumberCounter, Table};
 use parking_lot::{Mutex, RwLock};
 use xxhash_rust::xxh3::xxh3_128;
@@ -26,11 +28,14 @@ use super::incremental_sync::{IncrementalSync, TableDir};
 use super::levels::TableIds;
 use super::manifest::{self, ManifestEntry, TableList};
 use super::store::LsmStore;
+use super::value_files::{FlushedValues, StoredValue, ValueFileList, ValueFiles};
 use super::view::OpenViews;
 use crate::{KeyspaceName, Result};
 
 pub(super) const KEYSPACES: &str = "keyspaces";
 const TABLES: &str = "tables";
+/// This name must not start with `v`, like the lists of tables.
+pub(super) const VALUES: &str = "large";
 const CURRENT: &str = "current";
 const CURRENT_BYTES: u64 = 25;
 const MAX_LIST_BYTES: u64 = 64 * 1024 * 1024;
@@ -43,6 +48,7 @@ pub(super) struct KeyspaceTree {
     pub(super) id: u64,
     pub(super) name: KeyspaceName,
     pub(super) lsm: AnyTree,
+    pub(super) values: ValueFiles,
     /// Only one task compacts a keyspace at a time. That task may also compact newly flushed tables in parallel.
     pub(super) compaction_lock: Mutex<()>,
     /// Whether the keyspace was dropped. Its directory is then removed together with the last reference to this tree.
@@ -73,7 +79,12 @@ impl LsmStore {
     }
 
     /// Opens a tree, or creates it if its directory does not exist.
-    pub(super) fn open_tree(&self, id: u64, name: KeyspaceName) -> lsm_tree::Result<Arc<KeyspaceTree>> {
+    pub(super) fn open_tree(
+        &self,
+        id: u64,
+        name: KeyspaceName,
+        values: &ValueFileList,
+    ) -> lsm_tree::Result<Arc<KeyspaceTree>> {
         let (dir, dropped) = (self.tree_dir(id), Arc::<AtomicBool>::default());
         let filter_tables = Arc::new(OnceLock::new());
         let filter = ControlFilterFactory {
@@ -106,6 +117,7 @@ impl LsmStore {
             id,
             name,
             lsm,
+            values: ValueFiles::open(files.clone(), dir.join(VALUES), values)?,
             compaction_lock,
             dropped,
             writing_tables,
@@ -119,7 +131,7 @@ impl LsmStore {
     }
 
     /// Returns a tree to the state in the manifest, opens it and verifies its tables. `budget` limits the verification
-    /// of large tables, in bytes.
+    /// of large tables and of value files, in bytes.
     pub(super) fn restore_tree(&self, entry: &ManifestEntry, budget: &mut u64) -> Result<Arc<KeyspaceTree>> {
         let (files, dir) = (&*self.options.files, self.tree_dir(entry.id));
         let part = format!("{KEYSPACES}/{}", entry.id);
@@ -136,10 +148,10 @@ impl LsmStore {
             write_current_list(files, &dir, &entry.list).map_err(failed)?;
         }
         let tree = self
-            .open_tree(entry.id, entry.name.clone())
+            .open_tree(entry.id, entry.name.clone(), &entry.values)
             .map_err(|error| self.context.opening(&part, error))?;
         match super::table_checksums::first_damaged(files, &tree.lsm, budget).map_err(failed)? {
-            None => Ok(tree),
+            None => tree.values.verify(budget).map(|()| tree).map_err(failed),
             Some(damage) => Err(self.context.unopenable(damage)),
         }
     }
@@ -155,25 +167,60 @@ impl KeyspaceTree {
     ///
     /// lsm-tree's own flush has no place for an [`IncrementalSync`]. Only the newest value of each key is written,
     /// because the open views keep reading the memtables.
-    pub(super) fn flush(&self, watermark: SeqNo) -> lsm_tree::Result<()> {
+    pub(super) fn flush(&self, watermark: SeqNo, value_file_bytes: usize) -> lsm_tree::Result<()> {
         let mut sealed = self.sealed.lock();
         if sealed.is_empty() {
             return Ok(());
         }
-        let mut sync = IncrementalSync::new(self.tables.clone());
-        let merged = Merger::new(sealed.iter().map(|memtable| memtable.iter().map(Ok)).collect());
-        let newest = MvccStream::new(merged).map(|item| {
-            let item = item?;
-            sync.count(&item.key.user_key, &item.value)?;
-            Ok(item)
-        });
+        let (mut sync, mut values) = (IncrementalSync::new(self.tables.clone()), FlushedValues::default());
+        let has_value_files = self.values.bytes() > 0;
         let ids: Vec<_> = sealed.iter().map(|memtable| memtable.id()).collect();
-        self.write_tables(|| {
+        let flushed = self.write_tables(|| {
+            let merged = Merger::new(sealed.iter().map(|memtable| memtable.iter().map(Ok)).collect());
+            let newest = MvccStream::new(merged).map(|item| {
+                let mut item = item?;
+                let key = &item.key.user_key;
+                if has_value_files && let Some(replaced) = self.value_file_in_tables(key)? {
+                    values.dead.push((replaced, item.key.seqno));
+                }
+                if item.value.len() >= value_file_bytes {
+                    let value = self.values.resolve(item.value.into())?;
+                    item.value =
+                        StoredValue::File(self.values.add(&mut values, key, &value)?).encode().into();
+                }
+                sync.count(key, &item.value)?;
+                Ok(item)
+            });
             let (tables, _) = self.lsm.flush_to_tables(newest)?.ok_or(lsm_tree::Error::Unrecoverable)?;
+            self.values.sync(&values)?;
             self.lsm.register_tables(&tables, None, None, &ids, watermark)
-        })?;
+        });
+        if flushed.is_err() {
+            self.values.abandon(&values)?;
+            return flushed;
+        }
+        self.values.finish(values);
         sealed.clear();
         Ok(())
+    }
+
+    /// The file of the newest flushed value of a key. lsm-tree has no lookup that skips the memtables.
+    fn value_file_in_tables(&self, key: &[u8]) -> lsm_tree::Result<Option<u64>> {
+        let (version, hash) = (self.lsm.current_version(), BloomBuilder::get_hash(key));
+        let runs = version.iter_levels().flat_map(|level| level.iter());
+        for table in runs.filter_map(|run| run.get_for_key(key)) {
+            // The value of a tombstone is empty.
+            match table
+                .get(key, SeqNo::MAX, hash)?
+                .map(|item| StoredValue::decode(item.value.into()))
+                .transpose()?
+            {
+                Some(StoredValue::File(number)) => return Ok(Some(number)),
+                Some(StoredValue::Inline(_)) => break,
+                None => {}
+            }
+        }
+        Ok(None)
     }
 
     /// Runs a compaction on the current thread. lsm-tree does nothing if one of the tables is already being compacted.
@@ -198,7 +245,12 @@ impl KeyspaceTree {
                 Err(_) if self.lsm.current_version().id() != version.id() => {}
                 bytes => {
                     let list = TableList { version: version.id(), bytes: bytes? };
-                    let entry = ManifestEntry { id: self.id, name: self.name.clone(), list };
+                    let entry = ManifestEntry {
+                        id: self.id,
+                        name: self.name.clone(),
+                        list,
+                        values: self.values.list(),
+                    };
                     return Ok(PinnedTree {
                         tree: self.clone(),
                         entry,
@@ -209,8 +261,17 @@ impl KeyspaceTree {
         }
     }
 
-    /// Removes the tables that neither a view nor the last checkpoint needs. `pinned` are the checkpoint's tables.
-    pub(super) fn remove_unused_tables(&self, watermark: SeqNo, pinned: &[Table]) -> lsm_tree::Result<()> {
+    /// Removes the tables and value files that neither a view nor the last checkpoint needs.
+    pub(super) fn remove_unused_files(
+        &self,
+        watermark: SeqNo,
+        checkpoint: Option<&PinnedTree>,
+    ) -> lsm_tree::Result<()> {
+        if let Some(checkpoint) = checkpoint {
+            let oldest_scan = self.scans.lock().oldest().unwrap_or(SeqNo::MAX);
+            self.values.remove_dead(&checkpoint.entry.values, watermark.min(oldest_scan))?;
+        }
+        let pinned = checkpoint.map_or(&[][..], |checkpoint| &checkpoint.tables);
         if self.lsm.version_free_list_len() > 0 {
             self.lsm.get_version_history_lock().maintenance(&self.dir, watermark)?;
         }

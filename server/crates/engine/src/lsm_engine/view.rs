@@ -76,7 +76,7 @@ impl View for LsmView {
         self.store.context.guard(|| {
             let value =
                 tree.lsm.get(key, self.sequence).map_err(|error| self.store.read_error(tree, &error))?;
-            Ok(value.map(Bytes::from))
+            value.map(|value| self.store.resolve(tree, value.into())).transpose()
         })
     }
 
@@ -148,6 +148,10 @@ impl Drop for LsmScan {
 }
 
 impl LsmStore {
+    fn resolve(&self, tree: &KeyspaceTree, stored: Bytes) -> Result<Bytes> {
+        tree.values.resolve(stored).map_err(|error| self.value_error(&error))
+    }
+
     /// Reads the next pair of an iterator. Sets `ended` at the end of the iterator, and after an error.
     fn read_pair(
         &self,
@@ -161,7 +165,7 @@ impl LsmStore {
         let pair = self.context.guard(|| {
             let Some(next) = next() else { return Ok(None) };
             let (key, value) = next.into_inner().map_err(|error| self.read_error(tree, &error))?;
-            Ok(Some((Bytes::from(key), Bytes::from(value))))
+            Ok(Some((Bytes::from(key), self.resolve(tree, value.into())?)))
         });
         *ended = !matches!(pair, Ok(Some(_)));
         pair.transpose()

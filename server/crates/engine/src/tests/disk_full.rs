@@ -156,9 +156,14 @@ fn writes_resume_when_there_is_free_space() {
 #[test]
 #[ignore = "second tier: needs root"]
 fn a_full_disk_during_a_flush_loses_nothing() {
+    fill_the_disk_during_flushes(options(0));
+    fill_the_disk_during_flushes(LsmOptions { value_file_bytes: 512, ..options(0) });
+}
+
+fn fill_the_disk_during_flushes(store_options: LsmOptions) {
     const BYTES: usize = 9_000;
     let small = SmallFileSystem::new(96 * MIB);
-    let engine = small.open_store(options(0));
+    let engine = small.open_store(store_options);
     let mut next = 0;
     for leave in [0, 20_000, 600_000] {
         (next..next + 300).for_each(|number| write(&engine, number, BYTES).unwrap());

@@ -10,6 +10,7 @@ mod killed_process;
 mod random;
 mod row_cache;
 mod scans;
+mod value_files;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
