@@ -62,7 +62,7 @@ _elastickv() {
 
     case "${cmd}" in
         elastickv)
-            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --tls-cert --tls-key --tls-ca --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --keep-log-entries --storage-reserve --gc-retention --gc-rate --request-timeout --max-connections --memory-budget --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --no-compression --rotate-on-startup --accept-exhausted-epoch --help run dev config help"
+            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --tls-cert --tls-key --tls-ca --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --snapshot-copy-limit --keep-log-entries --storage-reserve --gc-retention --gc-rate --request-timeout --max-connections --memory --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --no-compression --rotate-on-startup --accept-exhausted-epoch --help run dev config help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -176,6 +176,10 @@ _elastickv() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
+                --snapshot-copy-limit)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --keep-log-entries)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -200,7 +204,7 @@ _elastickv() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --memory-budget)
+                --memory)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -238,7 +242,7 @@ _elastickv() {
             return 0
             ;;
         elastickv__subcmd__config__subcmd__check)
-            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --tls-cert --tls-key --tls-ca --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --keep-log-entries --storage-reserve --gc-retention --gc-rate --request-timeout --max-connections --memory-budget --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --no-compression --rotate-on-startup --accept-exhausted-epoch --help"
+            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --tls-cert --tls-key --tls-ca --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --snapshot-copy-limit --keep-log-entries --storage-reserve --gc-retention --gc-rate --request-timeout --max-connections --memory --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --no-compression --rotate-on-startup --accept-exhausted-epoch --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 3 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -352,6 +356,10 @@ _elastickv() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
+                --snapshot-copy-limit)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --keep-log-entries)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -376,7 +384,7 @@ _elastickv() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --memory-budget)
+                --memory)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -560,7 +568,7 @@ _elastickv() {
             return 0
             ;;
         elastickv__subcmd__run)
-            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --tls-cert --tls-key --tls-ca --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --keep-log-entries --storage-reserve --gc-retention --gc-rate --request-timeout --max-connections --memory-budget --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --no-compression --rotate-on-startup --accept-exhausted-epoch --help"
+            opts="-h --node-name --data-dir --cluster-name --listen --advertise --locality --http-listen --redis-listen --redis-advertise --redis-cluster-listen --redis-cluster-advertise --redis-scripts --dynamodb-listen --tls-cert --tls-key --tls-ca --access-file --bootstrap --bootstrap-members --join --config --allow-insecure --log-format --log-level --slow-request --heartbeat-interval --election-timeout --read-lease --snapshot-entries --snapshot-log-size --snapshot-copy-limit --keep-log-entries --storage-reserve --gc-retention --gc-rate --request-timeout --max-connections --memory --worker-threads --encryption-enabled --require-encryption --kek --kek-previous --no-compression --rotate-on-startup --accept-exhausted-epoch --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -674,6 +682,10 @@ _elastickv() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
+                --snapshot-copy-limit)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --keep-log-entries)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -698,7 +710,7 @@ _elastickv() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
-                --memory-budget)
+                --memory)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

@@ -14,6 +14,8 @@ x-node: &node
   restart: unless-stopped
   stop_grace_period: 40s
   ulimits: { memlock: -1 }
+  # The nodes share the memory of the machine.
+  environment: { ELASTICKV_MEMORY: 15% }
   depends_on:
     init: { condition: service_completed_successfully }
 

@@ -19,6 +19,7 @@ use crate::testing::TestingSettings;
 
 pub use encryption::{EncryptionConfig, MissingRequiredSetting};
 pub use settings::{ServerSettings, SettingName};
+pub use size::MemoryShares;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
@@ -104,6 +105,7 @@ pub struct Config {
     pub read_lease: Option<Duration>,
     pub snapshot_entries: Option<u64>,
     pub snapshot_log_size: u64,
+    pub snapshot_copy_limit: u64,
     pub keep_log_entries: u64,
     pub storage_reserve: u64,
     pub gc_retention: Duration,
@@ -111,7 +113,7 @@ pub struct Config {
     pub gc_rate: Option<NonZeroU32>,
     pub request_timeout: Duration,
     pub max_connections: usize,
-    pub memory_budget: usize,
+    pub memory: MemoryShares,
     /// `None` means one worker per core.
     pub worker_threads: Option<NonZeroUsize>,
     pub encryption: EncryptionConfig,
@@ -165,13 +167,16 @@ impl Config {
             snapshot_entries: Some(settings.parse(SettingName::SnapshotEntries)?)
                 .filter(|entries| *entries > 0),
             snapshot_log_size: settings.parse_as(SettingName::SnapshotLogSize, size::parse)?,
+            snapshot_copy_limit: settings.parse_as(SettingName::SnapshotCopyLimit, size::parse)?,
             keep_log_entries: settings.parse(SettingName::KeepLogEntries)?,
             storage_reserve: settings.parse_as(SettingName::StorageReserve, size::parse)?,
             gc_retention: duration(SettingName::GcRetention)?,
             gc_rate: NonZeroU32::new(settings.parse(SettingName::GcRate)?),
             request_timeout: duration(SettingName::RequestTimeout)?,
             max_connections: settings.parse::<NonZeroUsize>(SettingName::MaxConnections)?.get(),
-            memory_budget: settings.parse_as(SettingName::MemoryBudget, size::parse_memory_budget)?,
+            memory: settings.parse_as(SettingName::Memory, |text| {
+                MemoryShares::parse(text, elastickv_sys::process::memory_limit())
+            })?,
             worker_threads: settings.optional(SettingName::WorkerThreads)?,
             encryption: EncryptionConfig::new(settings)?,
             dev_dir: None,

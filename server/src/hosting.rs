@@ -10,6 +10,7 @@ mod founding;
 mod leadership;
 mod lifetime;
 mod opener;
+mod repair;
 mod replica;
 mod time_sync;
 
@@ -73,6 +74,7 @@ impl Hosting {
             directory::clean_and_list(&*opener.environment.files, &opener.config.data_dir)
         })?;
         store.register(Arc::new(catalog::CommittedIndex));
+        repair::register(&store);
         let hosting = Arc::new(Self {
             control: services.replica(&store, None, store.groups().control().clone()),
             store,

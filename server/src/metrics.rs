@@ -111,7 +111,7 @@ impl Page {
 
     fn read_memory(&mut self, node: &Node) {
         let memory = node.store.memory().statistics();
-        self.gauge("memory_budget_bytes", "The value of --memory-budget", memory.limit);
+        self.gauge("memory_budget_bytes", "The share of --memory for requests and responses", memory.limit);
         self.gauge(
             "memory_used_bytes",
             "Memory of requests, running reads and unsent responses",

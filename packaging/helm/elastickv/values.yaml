@@ -15,7 +15,7 @@ replicas: 3
 voters: 3
 # Further names under which clients reach the nodes.
 alsoHosts: []
-# Settings of the server, as in `man elastickv`. Example: {memory-budget: 2GiB}
+# Settings of the server, as in `man elastickv`. Example: {gc-retention: 1h}
 settings: {}
 
 storage:
@@ -23,6 +23,8 @@ storage:
   className: ""
 resources:
   requests: { cpu: "1", memory: 4Gi }
+  # A node uses half of this limit, unless the setting `memory` says otherwise.
+  limits: { memory: 4Gi }
 # Two pods on one machine would fail together. Turn this off only for trials.
 separateMachines: true
 nodeSelector: {}

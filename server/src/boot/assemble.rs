@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_consensus::{GroupHandle, GroupWaitReason, NodeKeys, PreparedGroup};
-use elastickv_engine::LsmOptions;
+use elastickv_engine::StoreCaches;
 use elastickv_lifecycle::NodeRewrite;
 use elastickv_ranges::Balancer;
 use elastickv_store::{Groups, Store, StoreParts};
@@ -80,6 +80,10 @@ impl BootContext<'_> {
         let dir = opener.dir(group);
         let key_startup = KeyStartup { context: self, group_dir: &dir, engine: &engine, log: &log };
         let keys = keys.get_or_try_init(|| key_startup.start()).await?.clone();
+        if let Some(lost) = opener.find_lost_store(group, &engine, &log) {
+            self.startup.set_waiting(Some(GroupWaitReason::Copy));
+            opener.repair(group, lost, |member| Some(member.clone())).await;
+        }
         Ok((in_place(|| opener.prepare(group, engine, log, self.node_keys(keys.as_ref())))?, keys))
     }
 
@@ -141,7 +145,7 @@ pub async fn assemble(environment: Environment, startup: Arc<Startup>) -> Result
         environment,
         peers: peers.clone(),
         stopwatch: Stopwatch::new(clock.clone(), metrics.stages.clone()),
-        caches: LsmOptions::default().caches,
+        caches: StoreCaches::new(config.memory.block_cache, config.memory.row_cache),
     };
     let context = BootContext {
         config: &config,

@@ -51,7 +51,7 @@ impl Startup {
     pub fn new(authorizer: Arc<Authorizer>, config: &Config) -> Self {
         Self {
             authorizer,
-            memory: MemoryBudget::new(config.memory_budget),
+            memory: MemoryBudget::new(config.memory.budget),
             supervisor: Supervisor::default(),
             config: config.clone(),
             versions: config.testing.versions(),

@@ -218,11 +218,15 @@ pub struct Flags {
     /// Take a snapshot and purge the Raft log after this many entries; 0 disables it [default: 500000].
     #[arg(long, env = "ELASTICKV_SNAPSHOT_ENTRIES", value_name = "N")]
     pub snapshot_entries: Option<String>,
-    /// Also take a snapshot when the new log entries are larger than both this size and the last snapshot [default:
-    /// 1GiB].
+    /// Also take a snapshot when the new log entries are larger than both this size and a tenth of the store [default:
+    /// 256MiB].
     #[arg(long, env = "ELASTICKV_SNAPSHOT_LOG_SIZE", value_name = "SIZE")]
     pub snapshot_log_size: Option<String>,
-    /// Raft log entries to keep after a snapshot, up to a total size of --snapshot-log-size [default: 50000].
+    /// The snapshots of a smaller store contain a copy of its data. If a larger store is damaged, the node gets the data
+    /// from another member [default: 64MiB].
+    #[arg(long, env = "ELASTICKV_SNAPSHOT_COPY_LIMIT", value_name = "SIZE")]
+    pub snapshot_copy_limit: Option<String>,
+    /// Raft log entries to keep after a snapshot, up to the size that causes a snapshot [default: 50000].
     #[arg(long, env = "ELASTICKV_KEEP_LOG_ENTRIES", value_name = "N")]
     pub keep_log_entries: Option<String>,
     /// Free disk space below which writes are rejected [default: 256MiB].
@@ -241,10 +245,10 @@ pub struct Flags {
     /// DynamoDB port each have a separate limit of the same size [default: 10000].
     #[arg(long, env = "ELASTICKV_MAX_CONNECTIONS", value_name = "N")]
     pub max_connections: Option<String>,
-    /// Memory for the requests, running reads and unsent responses of all protocols; at least 256MiB. If it runs out,
-    /// the node ends the connections and reads that use the most [default: 1GiB].
-    #[arg(long, env = "ELASTICKV_MEMORY_BUDGET", value_name = "SIZE")]
-    pub memory_budget: Option<String>,
+    /// Memory for caches, requests and responses: at least 512MiB, or a share of the memory of the machine or the
+    /// container [default: 50%].
+    #[arg(long, env = "ELASTICKV_MEMORY", value_name = "SIZE|PERCENT")]
+    pub memory: Option<String>,
     /// Number of threads that handle connections and replication [default: the number of cores].
     #[arg(long, env = "ELASTICKV_WORKER_THREADS", value_name = "N")]
     pub worker_threads: Option<String>,

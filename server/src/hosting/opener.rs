@@ -41,8 +41,8 @@ impl GroupOpener {
         elastickv_datadir::group_dir(&self.config.data_dir, group)
     }
 
-    /// A store that cannot be opened is renamed, and a new store is built from the last snapshot and the log. The
-    /// snapshot and the log together contain everything that was acknowledged.
+    /// A store that cannot be opened is renamed, and a new store is built from a snapshot and the log. If the
+    /// last snapshot has no rows, the caller must [repair](Self::repair) the replica.
     pub fn open_store(&self, group: GroupId) -> Result<SharedEngine, StopReason> {
         let Self { config, environment: Environment { files, machine, .. }, .. } = self;
         let group_dir = self.dir(group);
@@ -54,7 +54,7 @@ impl GroupOpener {
                 let aside = aside.map_err(|error| refusal::cannot_set_aside(&dir, &error))?;
                 tracing::error!(
                     store = %dir.display(), aside = %aside.display(), reason,
-                    "cannot open the store; it was set aside and is rebuilt from the last snapshot and the log"
+                    "cannot open the store; it was set aside and is rebuilt from a snapshot and the log"
                 );
                 machine.open_store(&dir, options)
             }
@@ -123,6 +123,7 @@ impl GroupOpener {
             read_lease: self.config.read_lease.unwrap_or_default(),
             snapshot_entries: self.config.snapshot_entries,
             snapshot_bytes: self.config.snapshot_log_size,
+            snapshot_copy_limit: self.config.snapshot_copy_limit,
             keep_log_entries: self.config.keep_log_entries,
             storage_reserve: self.config.storage_reserve,
             rules: self.config.testing.planning_rules(),

@@ -85,9 +85,11 @@ impl Plan {
     }
 
     fn settings(&self, options: &RunOptions) -> Vec<String> {
-        let mut settings = vec!["--gc-retention=15s".to_owned()];
+        let mut settings = vec!["--gc-retention=15s".to_owned(), "--memory=4GiB".to_owned()];
         if self.has_short_log {
             settings.extend(["--snapshot-entries=100", "--keep-log-entries=10"].map(String::from));
+            // The stores of a simulation are small, but their snapshots should be those of large stores.
+            settings.push("--snapshot-copy-limit=0".to_owned());
         }
         settings.extend(options.server_flags());
         settings

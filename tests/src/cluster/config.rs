@@ -175,6 +175,10 @@ impl ClusterConfig {
             arguments.push(argument("heartbeat-interval", format!("{}ms", heartbeat.as_millis())));
             arguments.push(argument("election-timeout", format!("{}ms", election.as_millis())));
             arguments.push(argument("storage-reserve", &self.storage_reserve));
+            // Otherwise, the limits of a node would depend on the machine.
+            arguments.extend(
+                self.settings.iter().all(|(name, _)| name != "memory").then(|| argument("memory", "4GiB")),
+            );
             arguments.extend(self.traceable.then(|| "--testing-traceable".into()));
         }
         arguments.extend(self.settings.iter().map(|(name, value)| argument(name, value)));

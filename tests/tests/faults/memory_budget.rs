@@ -43,7 +43,8 @@ fn config(label: &str) -> ClusterConfig {
     let config = ClusterConfig::on_tmpfs(label).encrypted().with_redis().with_dynamodb();
     // The nodes are debug builds, and share their cores with each other and with the attackers.
     let config = config.election_timeout(Duration::from_secs(5)).setting("request-timeout", "15s");
-    config.setting("memory-budget", "512MiB")
+    // A quarter of this is the budget.
+    config.setting("memory", "2GiB")
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,6 +5,7 @@ mod damaged_transfer;
 mod deletes;
 mod full_disk;
 mod full_leader;
+mod large_stores;
 mod late_learner;
 mod memory_budget;
 mod snapshot_transfer;

@@ -19,11 +19,12 @@ pub struct GroupConfig {
     pub read_lease: Duration,
     /// A snapshot is built after this many applied entries. With `None`, snapshots are built only on request.
     pub snapshot_entries: Option<u64>,
-    /// A snapshot is also built when the new entries reach this size in bytes. If the last snapshot is larger than this
-    /// value, the new entries must reach the size of the last snapshot.
+    /// A snapshot is also built when the new entries reach this size in bytes, and a tenth of the size of the store.
     pub snapshot_bytes: u64,
-    /// How many old entries stay in the log after a snapshot, so that slow followers can catch up. The total size of
-    /// these entries is limited to `snapshot_bytes`.
+    /// The snapshots of a smaller store contain its rows, so that the node can rebuild the store by itself.
+    pub snapshot_copy_limit: u64,
+    /// How many old entries stay in the log after a snapshot, so that slow followers can catch up. Their total size has
+    /// the same limit as that of the new entries.
     pub keep_log_entries: u64,
     /// Time limit for applying entries. If the limit is exceeded, the node stops with a fault. Reported waits, such as
     /// a wait for disk space, do not count towards the limit.
@@ -46,7 +47,8 @@ impl Default for GroupConfig {
             election_timeout: Duration::from_secs(1),
             read_lease: Duration::from_millis(200),
             snapshot_entries: Some(500_000),
-            snapshot_bytes: 1 << 30,
+            snapshot_bytes: 256 << 20,
+            snapshot_copy_limit: 64 << 20,
             keep_log_entries: 50_000,
             apply_deadline: Duration::from_secs(30),
             storage_reserve: 256 << 20,

@@ -3,6 +3,7 @@
 mod backup;
 mod erase;
 mod inbound;
+mod lost_store;
 mod membership;
 mod new_member;
 mod open;
@@ -49,6 +50,7 @@ use crate::status::{GroupRole, GroupStatus, MemberProgress};
 pub use backup::SnapshotForBackup;
 pub use erase::EraseError;
 pub use inbound::{InboundError, SnapshotOfferAnswer};
+pub use lost_store::LostStore;
 pub use membership::{LeaderTransferError, MemberAdmission, MembershipChangeError};
 pub use open::{GroupParts, OpenGroupError, PreparedGroup, StartProgress, open_log};
 pub use propose::{ProposalAnswer, ProposalCallback, ProposeError};

@@ -41,7 +41,7 @@ pub use config::GroupConfig;
 pub use convert::ApplyResult;
 pub use group::{
     EraseError, GroupError, GroupHandle, GroupParts, GroupReplay, GroupTimestamps, InboundError,
-    LeaderTransferError, MemberAdmission, MembershipChangeError, OpenGroupError, PreparedGroup,
+    LeaderTransferError, LostStore, MemberAdmission, MembershipChangeError, OpenGroupError, PreparedGroup,
     ProposalAnswer, ProposalCallback, ProposeError, ReplayError, ReplayParts, SnapshotForBackup,
     SnapshotOfferAnswer, SnapshotTaken, StartProgress, TakeSnapshotError, open_log,
 };

@@ -190,6 +190,15 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let peers = self.peers.clone();
+        // A member that is down must not make this node copy or verify its store.
+        let is_running = self.is_running(convert::vote(&vote)).await;
+        if !is_running || !snapshot.snapshot.has_rows() {
+            if is_running && !peers.snapshots.current().is_some_and(|current| current.has_rows()) {
+                peers.snapshot_wanted.notify_one();
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            return Err(snapshot_error("the member does not answer, or a snapshot with rows is not ready"));
+        }
         let is_listed = snapshot.meta.last_membership.get_node(&self.member.id().get()) == Some(&self.member);
         if !is_listed && (peers.group != GroupId::CONTROL || peers.replica.applied().state.is_encrypted()) {
             peers.snapshot_wanted.notify_one();
@@ -273,6 +282,20 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
 }
 
 impl PeerClient {
+    /// Sends a heartbeat.
+    async fn is_running(&self, vote: Vote) -> bool {
+        let PeerClients { group, transport, append_timeout, .. } = &self.peers;
+        let probe = AppendCall {
+            vote,
+            previous: None,
+            previous_acknowledged: false,
+            entries: Vec::new(),
+            committed: None,
+        };
+        let answer = transport.append(*group, &self.member, probe, *append_timeout).await;
+        matches!(answer, Ok(_) | Err(PeerError::NeedsSnapshot { .. }))
+    }
+
     /// Converts the vote in a response. The Raft library adopts its term, so the term has the same limit as in a request.
     fn checked_vote(&self, vote: Vote) -> Result<RaftVote, PeerError> {
         check_term(&self.peers.replica.clock, vote.term).map_err(|error| PeerError::Refused {

@@ -54,6 +54,8 @@ pub enum GroupWaitReason {
     /// The node must rebuild its store. It first waits until a majority of the members has acknowledged its restart.
     #[display("waiting for a majority of the members, in order to rebuild the store")]
     Majority,
+    #[display("waiting for a copy of the data from another member, because the store is lost or damaged")]
+    Copy,
 }
 
 /// A consistent view of the group's rows.

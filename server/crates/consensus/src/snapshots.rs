@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! snapshots/<index>-<id>.snap            complete: synced before it got this name
+//! snapshots/<index>-<id>.head            the same without rows, because the store has them (ADR 81)
 //! snapshots/<id>.building                being built; removed at the next start
 //! snapshots/<id>.incoming                being received; kept over a restart, so that the transfer can continue
 //! snapshots/<name>.damaged               a damaged snapshot that was set aside
@@ -20,7 +21,7 @@ mod tests;
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use elastickv_engine::{EngineError, KeyspaceName};
@@ -40,6 +41,7 @@ use received_files::{ReceivedFile, ReceivedFiles};
 pub use send::{LogHold, SnapshotBytes};
 
 const FINISHED: &str = ".snap";
+const HEAD_ONLY: &str = ".head";
 const BUILDING: &str = ".building";
 const INCOMING: &str = ".incoming";
 const DAMAGED: &str = ".damaged";
@@ -60,6 +62,14 @@ impl SnapshotId {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SnapshotContent {
+    /// A copy of all rows. Only such a snapshot can be sent or installed.
+    Rows,
+    /// Only the replicated state. The store is durable up to this snapshot, so the log can be purged.
+    HeadOnly,
+}
+
 /// A complete snapshot.
 #[derive(Clone, Debug)]
 pub struct SnapshotFile {
@@ -76,6 +86,10 @@ pub struct SnapshotFile {
 impl SnapshotFile {
     pub fn last(&self) -> Option<LogId> {
         self.head.applied.last
+    }
+
+    pub fn has_rows(&self) -> bool {
+        content_of(&self.path) == SnapshotContent::Rows
     }
 }
 
@@ -144,6 +158,8 @@ pub struct Snapshots {
     incoming: Mutex<Option<IncomingSnapshot>>,
     received_files: Arc<ReceivedFiles>,
     received: AtomicU64,
+    /// See [`Self::count_idle_check`].
+    idle_checks: AtomicU64,
     /// A description of the last damaged snapshot, for error messages.
     damage: Mutex<Option<String>>,
 }
@@ -175,6 +191,7 @@ impl Snapshots {
             incoming: Mutex::new(None),
             received_files,
             received: AtomicU64::new(0),
+            idle_checks: AtomicU64::new(0),
             damage: Mutex::new(None),
         };
         for name in snapshots.files.list(dir).map_err(dir_error)? {
@@ -197,7 +214,7 @@ impl Snapshots {
         let bytes = self.files.open(&path, OpenMode::Read).and_then(|file| file.len());
         let bytes = bytes.map_err(|error| self.dir_error(error))?;
         match read_snapshot_head(&*self.files, &path, self.group) {
-            Ok(head) if self.finished_path(&head, id) == path => {
+            Ok(head) if self.finished_path(&head, id, content_of(&path)) == path => {
                 self.make_current(SnapshotFile { id, path, bytes, head, received: None }).map(|_| ())
             }
             Ok(_) => {
@@ -215,7 +232,7 @@ impl Snapshots {
     /// Compares `file` with the current snapshot, keeps the newer snapshot, and deletes the older snapshot. An older
     /// snapshot must never become current, because the log may already be purged up to the newer snapshot. `file` may
     /// already be the current snapshot. This happens at startup, when an outdated store is restored from that snapshot.
-    fn make_current(&self, file: SnapshotFile) -> Result<SnapshotFile, SnapshotsError> {
+    pub(crate) fn make_current(&self, file: SnapshotFile) -> Result<SnapshotFile, SnapshotsError> {
         let mut current = self.current.lock();
         let (kept, obsolete) = match current.take() {
             Some(newer) if newer.last() > file.last() => (newer, Some(file)),
@@ -223,11 +240,20 @@ impl Snapshots {
         };
         self.received_files.set_current(&kept.path);
         *current = Some(kept.clone());
+        self.idle_checks.store(0, Ordering::Relaxed);
         drop(current);
         if let Some(obsolete) = obsolete.filter(|obsolete| obsolete.path != kept.path) {
             self.files.remove(&obsolete.path).map_err(|error| self.dir_error(error))?;
         }
         Ok(kept)
+    }
+
+    /// Returns the number of these calls since the current snapshot was made or read.
+    pub fn count_idle_check(&self) -> u64 {
+        if self.oldest_sent().is_some() {
+            self.idle_checks.store(0, Ordering::Relaxed);
+        }
+        self.idle_checks.fetch_add(1, Ordering::Relaxed)
     }
 
     fn set_aside(&self, path: &Path, damage: &SnapshotError) -> Result<(), SnapshotsError> {
@@ -245,6 +271,7 @@ impl Snapshots {
     /// Describes the available snapshot, for an error message.
     pub fn describe(&self) -> String {
         let current = self.current().map(|file| match file.last() {
+            Some(_) if !file.has_rows() => format!("{} has no rows", file.path.display()),
             Some(last) => format!("{} ends at {last}", file.path.display()),
             None => format!("{} is empty", file.path.display()),
         });
@@ -309,7 +336,7 @@ impl Snapshots {
         &self,
         replica: &Replica,
     ) -> Result<Option<(SnapshotFile, SnapshotBytes, u32)>, SnapshotsError> {
-        let Some(file) = self.current() else { return Ok(None) };
+        let Some(file) = self.current().filter(SnapshotFile::has_rows) else { return Ok(None) };
         // The receiver will need the log after this snapshot, even if a newer snapshot is taken meanwhile.
         let log_hold = self.hold_log(&file);
         log_hold.accept();
@@ -368,8 +395,19 @@ impl Snapshots {
         Err(SnapshotsError::Full { dir: self.dir.display().to_string(), free, needed })
     }
 
-    fn finished_path(&self, head: &SnapshotHead, id: SnapshotId) -> PathBuf {
-        finished_path_in(&self.dir, head, id.0)
+    fn finished_path(&self, head: &SnapshotHead, id: SnapshotId, content: SnapshotContent) -> PathBuf {
+        let path = finished_path_in(&self.dir, head, id.0);
+        match content {
+            SnapshotContent::Rows => path,
+            SnapshotContent::HeadOnly => path.with_extension(HEAD_ONLY.trim_start_matches('.')),
+        }
+    }
+}
+
+fn content_of(path: &Path) -> SnapshotContent {
+    match path.to_string_lossy().ends_with(HEAD_ONLY) {
+        true => SnapshotContent::HeadOnly,
+        false => SnapshotContent::Rows,
     }
 }
 
@@ -408,7 +446,7 @@ pub fn dir(group_dir: &Path) -> PathBuf {
 }
 
 pub fn finished_id(name: &str) -> Option<SnapshotId> {
-    let (index, id) = name.strip_suffix(FINISHED)?.split_once('-')?;
+    let (index, id) = name.strip_suffix(FINISHED).or(name.strip_suffix(HEAD_ONLY))?.split_once('-')?;
     u64::from_str_radix(index, 16).ok().filter(|_| index.len() == 16)?;
     parse_id(id)
 }

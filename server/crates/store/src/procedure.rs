@@ -55,6 +55,21 @@ pub trait Transport: Debug + Send + Sync {
     fn send(&self, to: &Member, call: EncodedCall) -> BoxFuture<'static, Result<Bytes, TransportError>>;
 }
 
+impl dyn Transport {
+    /// Like [`Store::call_member`] without a time limit, for a node that has no `Store` yet.
+    pub async fn call<P: Procedure>(
+        &self,
+        to: &Member,
+        request: &P::Request,
+    ) -> Result<P::Response, StoreError> {
+        match self.send(to, EncodedCall::new::<P>(Addressee::Member, request, "")).await {
+            Ok(response) => serialized::decode(&response).ok_or(StoreError::MalformedMessage),
+            Err(TransportError::Failed(error)) => Err(error),
+            Err(_) => Err(StoreError::Unreachable),
+        }
+    }
+}
+
 #[derive(Debug)]
 pub enum TransportError {
     /// The member is unreachable or not ready, so the call had no effect.

@@ -1,6 +1,7 @@
 //! Functions for the current process and its children.
 
 use std::io;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::fs::Mode;
@@ -38,6 +39,29 @@ pub fn resident_bytes() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     line.strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
+}
+
+/// The memory of the machine, or the lowest limit of the control groups of this process. `None` if the system reports
+/// neither.
+pub fn memory_limit() -> Option<u64> {
+    let read = |path: &Path| std::fs::read_to_string(path).unwrap_or_default();
+    let (machine, groups) = (read("/proc/meminfo".as_ref()), read("/proc/self/cgroup".as_ref()));
+    let total = machine.lines().find_map(|line| line.strip_prefix("MemTotal:")?.strip_suffix("kB"));
+    let total = total.and_then(|kib| kib.trim().parse::<u64>().ok()?.checked_mul(1024));
+    let limits = memory_limit_files(&groups).filter_map(|file| read(&file).trim().parse().ok());
+    limits.chain(total).min()
+}
+
+/// The files with the limits of a control group and of its parents, in version 1 and version 2 of cgroups.
+fn memory_limit_files(groups: &str) -> impl Iterator<Item = PathBuf> {
+    let own = groups.lines().filter_map(|line| match line.split_once(':')?.1.split_once(":/")? {
+        ("", path) => Some(("/sys/fs/cgroup", path, "memory.max")),
+        ("memory", path) => Some(("/sys/fs/cgroup/memory", path, "memory.limit_in_bytes")),
+        _ => None,
+    });
+    own.flat_map(|(root, path, file)| {
+        Path::new(path).ancestors().map(move |dir| Path::new(root).join(dir).join(file))
+    })
 }
 
 /// The CPU time that this process has used. `None` if the system does not report it.

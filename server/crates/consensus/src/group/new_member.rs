@@ -21,6 +21,7 @@ use tokio::sync::Notify;
 
 use super::{GroupHandle, InboundError};
 use crate::peer_transport::AppendCall;
+use crate::snapshots::SnapshotContent;
 
 const NO_SNAPSHOT: u64 = 0;
 /// Pause after a failed attempt. An immediate retry could fill an almost full disk.
@@ -53,13 +54,17 @@ impl GroupHandle {
         }
     }
 
-    /// Takes a snapshot whenever a new member needs one.
+    /// Takes a snapshot with rows whenever a member needs one.
     pub(super) fn snapshot_for_new_members(&self, wanted: Arc<Notify>) {
         let handle = self.clone();
         self.supervisor().start("snapshots for new members", async move {
             loop {
                 wanted.notified().await;
-                if !handle.snapshot_and_purge(0).await {
+                if !handle.snapshot_and_purge(0, SnapshotContent::Rows).await {
+                    // Another leader may have an intact store, or more space.
+                    if handle.inner.snapshots.current().is_some_and(|current| !current.has_rows()) {
+                        handle.inner.snapshot_failed.notify_one();
+                    }
                     tokio::time::sleep(RETRY_DELAY).await;
                 }
                 // This snapshot also serves the requests that arrived meanwhile.

@@ -7,7 +7,7 @@ use std::sync::{Arc, mpsc};
 
 use elastickv_engine::SharedEngine;
 use elastickv_fsm::PerformError;
-use elastickv_log::{Log, LogError};
+use elastickv_log::{Log, LogError, Vote};
 use elastickv_sys::clock::SharedClock;
 use elastickv_sys::files::SharedFiles;
 use elastickv_sys::periodic;
@@ -116,15 +116,22 @@ pub(super) fn check_consistency(
     replica: &Replica,
     snapshots: &Snapshots,
 ) -> Result<(), OpenGroupError> {
-    let snapshot = snapshots.current().and_then(|file| file.last());
     let applied = replica.applied().last;
     let dir = log_dir.display().to_string();
+    let snapshot = snapshots.current().and_then(|file| file.last());
+    let store_behind = |dir| {
+        let (first, applied, snapshot) = (log.first_index(), display_id(applied), snapshots.describe());
+        OpenGroupError::StoreBehindLog { dir, first, applied, snapshot }
+    };
+    // The log may still have all entries, but they may need a key that is retired.
+    if snapshot > applied && snapshots.current().is_some_and(|file| !file.has_rows()) {
+        return Err(store_behind(dir));
+    }
     // After the installation of a snapshot, the store may be ahead of the log.
     let covered = applied.max(snapshot);
     let next = LogIndex::after(covered);
     if next < log.first_index() {
-        let (first, applied, snapshot) = (log.first_index(), display_id(applied), snapshots.describe());
-        return Err(OpenGroupError::StoreBehindLog { dir, first, applied, snapshot });
+        return Err(store_behind(dir));
     }
     if let Some(applied) = covered.filter(|_| log.vote().is_none()) {
         // A node always saves a vote before it writes to its store. So a log without a vote has lost data.
@@ -140,6 +147,19 @@ pub(super) fn check_consistency(
         }
         _ => Ok(()),
     }
+}
+
+/// A snapshot from another member may have a later term than this node has seen. A leader of an earlier term must not
+/// get an acknowledgement for entries that the snapshot contradicts.
+fn adopt_term(log: &Log, snapshots: &Snapshots) -> Result<(), LogError> {
+    let last = snapshots.current().and_then(|file| file.last());
+    let Some(last) = last.filter(|last| log.vote().is_some_and(|vote| vote.term < last.term)) else {
+        return Ok(());
+    };
+    let (done, answer) = mpsc::channel();
+    let vote = Vote { term: last.term, voted_for: None, committed: false };
+    log.save_vote(vote, Box::new(move |result| drop(done.send(result))));
+    answer.recv().unwrap_or(Err(LogError::Closed))
 }
 
 /// Removes the log entries that contradict the latest snapshot.
@@ -203,6 +223,7 @@ impl PreparedGroup {
         )?;
         check_consistency(&log_dir(dir), log, &replica, &snapshots)?;
         truncate_conflicting(log, &replica, &snapshots)?;
+        adopt_term(log, &snapshots)?;
         Ok(Self { parts, replica, snapshots: Arc::new(snapshots), raft_config })
     }
 

@@ -7,10 +7,16 @@ use elastickv_types::{LogId, LogIndex};
 use openraft::async_runtime::WatchReceiver;
 
 use super::GroupHandle;
-use crate::snapshots::{LogHold, SnapshotsError};
+use crate::snapshots::{LogHold, SnapshotContent, SnapshotsError};
 
 /// How often to check whether a snapshot is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A copy of a large store is removed after this many checks without a reader. Until then, a transfer can continue.
+const COPY_IDLE_CHECKS: u64 = 300;
+/// How often the content of a snapshot is reconsidered in an idle group, in checks.
+const CONTENT_CHECKS: u64 = 60;
+/// The log may grow to the size of the store divided by this number. So a member that restarts needs no snapshot.
+const STORE_PER_LOG: u64 = 10;
 /// How long to wait for the Raft library to accept a snapshot, before the request is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long to wait for a purge. After the timeout, an unfinished purge no longer delays the next snapshot.
@@ -38,14 +44,28 @@ impl GroupHandle {
     /// Takes a snapshot of the current state. The file is written before the Raft library is involved. So a full disk
     /// only makes this call fail, and the group keeps running.
     pub async fn take_snapshot(&self) -> Result<SnapshotTaken, TakeSnapshotError> {
-        self.take_snapshot_with_reserve(self.inner.snapshots.reserve).await
+        self.build_snapshot(self.inner.snapshots.reserve, self.usual_content()).await
+    }
+
+    /// Like [`Self::take_snapshot`], but always with the rows.
+    pub(super) async fn take_snapshot_to_send(&self) -> Result<SnapshotTaken, TakeSnapshotError> {
+        self.build_snapshot(self.inner.snapshots.reserve, SnapshotContent::Rows).await
+    }
+
+    /// A copy of the rows is worth its cost if the store is small, or if no other voter has them.
+    fn usual_content(&self) -> SnapshotContent {
+        let is_alone = self.metrics().membership_config.voter_ids().count() <= 1;
+        match is_alone || self.store_bytes().unwrap_or(0) < self.config().snapshot_copy_limit {
+            true => SnapshotContent::Rows,
+            false => SnapshotContent::HeadOnly,
+        }
     }
 
     /// Takes a snapshot so that the log can be purged. The purge will free disk space, so this snapshot only has to
     /// leave `reserve` bytes free. If a new snapshot still does not fit, this method returns the existing snapshot. The
     /// caller can then purge the log up to the existing snapshot.
     pub async fn take_snapshot_to_purge(&self, reserve: u64) -> Result<SnapshotTaken, TakeSnapshotError> {
-        match self.take_snapshot_with_reserve(reserve).await {
+        match self.build_snapshot(reserve, self.usual_content()).await {
             Err(TakeSnapshotError::Snapshots(error)) if error.is_full() => {
                 let current = self.inner.snapshots.current();
                 let taken =
@@ -56,10 +76,14 @@ impl GroupHandle {
         }
     }
 
-    async fn take_snapshot_with_reserve(&self, reserve: u64) -> Result<SnapshotTaken, TakeSnapshotError> {
+    async fn build_snapshot(
+        &self,
+        reserve: u64,
+        content: SnapshotContent,
+    ) -> Result<SnapshotTaken, TakeSnapshotError> {
         let _guard = self.inner.snapshot_lock.lock().await;
         let (replica, snapshots) = (self.inner.replica.clone(), self.inner.snapshots.clone());
-        let build = move || snapshots.build(&replica, reserve);
+        let build = move || snapshots.build_with(&replica, reserve, content);
         let file = task::blocking(build).await.map_err(stopped)??;
         let last = file.last().ok_or(SnapshotsError::Nothing)?;
         let taken = SnapshotTaken { last, bytes: file.bytes };
@@ -143,22 +167,45 @@ impl GroupHandle {
     pub(super) fn start_periodic_snapshots(&self) {
         self.supervisor().repeat("snapshots", CHECK_INTERVAL, self.clone(), |group| async move {
             if group.config().snapshot_entries.is_some_and(|entries| group.is_snapshot_due(entries)) {
-                group.snapshot_and_purge(group.config().keep_log_entries).await;
+                group.snapshot_and_purge(group.config().keep_log_entries, group.usual_content()).await;
             }
         });
     }
 
     fn is_snapshot_due(&self, max_entries: u64) -> bool {
-        let current = self.inner.snapshots.current();
+        let (snapshots, min_bytes) = (&self.inner.snapshots, self.config().snapshot_bytes);
+        // A new snapshot would replace the one that is being built for a member.
+        if self.inner.snapshot_lock.try_lock().is_err() {
+            return false;
+        }
+        let (current, idle_checks) = (snapshots.current(), snapshots.count_idle_check());
         let taken = LogIndex::of(current.as_ref().and_then(|file| file.last()));
         let applied = LogIndex::of(self.inner.replica.applied().last);
-        if applied.get().saturating_sub(taken.get()) >= max_entries {
-            return true;
+        let has_enough_entries = applied.get().saturating_sub(taken.get()) >= max_entries;
+        let new_bytes = self.inner.log.bytes_between(taken, applied);
+        // The size of the store is measured only if it matters.
+        if !has_enough_entries && new_bytes < min_bytes && !(idle_checks + 1).is_multiple_of(CONTENT_CHECKS) {
+            return false;
         }
-        // Wait until the new entries are at least as large as the last snapshot. Before that, a new snapshot would use
-        // more space than the purge frees.
-        let max_bytes = self.inner.config.snapshot_bytes.max(current.map_or(0, |file| file.bytes));
-        self.inner.log.bytes_between(taken, applied) >= max_bytes
+        let Some(copy) = current.as_ref().filter(|file| file.has_rows()) else {
+            let lacks_copy = current.is_some() && self.usual_content() == SnapshotContent::Rows;
+            return lacks_copy || has_enough_entries || new_bytes >= self.log_limit();
+        };
+        // Before the new entries are as large as a copy, the next copy would cost more than the purge frees.
+        let has_outgrown_copy = new_bytes >= min_bytes.max(copy.bytes);
+        match self.usual_content() {
+            SnapshotContent::Rows => has_outgrown_copy || has_enough_entries,
+            SnapshotContent::HeadOnly => {
+                has_outgrown_copy
+                    || idle_checks >= COPY_IDLE_CHECKS
+                    || (has_enough_entries && copy.bytes < min_bytes)
+            }
+        }
+    }
+
+    /// The size of the entries between two snapshots.
+    fn log_limit(&self) -> u64 {
+        self.config().snapshot_bytes.max(self.store_bytes().unwrap_or(0) / STORE_PER_LOG)
     }
 
     /// The number of entries up to `snapshot` that lie within the last `bytes` bytes of the log.
@@ -180,18 +227,20 @@ impl GroupHandle {
     }
 
     /// Returns whether a snapshot was taken. The purge may not have happened yet.
-    pub(super) async fn snapshot_and_purge(&self, keep: u64) -> bool {
+    pub(super) async fn snapshot_and_purge(&self, keep: u64, content: SnapshotContent) -> bool {
         let group = self.group().get();
-        let taken = match self.take_snapshot_with_reserve(self.inner.snapshots.reserve).await {
+        let taken = match self.build_snapshot(self.inner.snapshots.reserve, content).await {
             Ok(taken) => taken,
             Err(error) => {
                 tracing::warn!(group, %error, "cannot take a snapshot; trying again later");
                 return false;
             }
         };
-        let (last, bytes) = (taken.last.index, self.inner.config.snapshot_bytes);
-        // Keep the entries that slow members need, as long as these entries are smaller than a snapshot.
-        let missing = self.needed_by_followers(last).min(self.entries_within(taken.bytes.max(bytes), last));
+        let (last, bytes) = (taken.last.index, self.log_limit());
+        // Keep the entries that slow members need, as long as these entries are smaller than the store.
+        let missing = self
+            .needed_by_followers(last)
+            .min(self.entries_within(self.store_bytes().unwrap_or(0).max(bytes), last));
         let keep = if keep > 0 { keep.min(self.entries_within(bytes, last)).max(missing) } else { 0 };
         // The Raft library delays a purge while it sends the affected entries to a member. If the leader changes,
         // the library may drop the purge.

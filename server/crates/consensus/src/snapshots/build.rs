@@ -13,7 +13,7 @@ use elastickv_mvcc::rewrite::key_of_row;
 use elastickv_sys::{pause_point, task};
 use elastickv_types::KeyId;
 
-use super::{BUILDING, SnapshotFile, SnapshotId, Snapshots, SnapshotsError};
+use super::{BUILDING, SnapshotContent, SnapshotFile, SnapshotId, Snapshots, SnapshotsError};
 use crate::replica::Replica;
 
 /// After this many bytes, a build syncs its file and checks the free disk space. A single sync of a large snapshot
@@ -35,9 +35,18 @@ impl Snapshots {
     /// `reserve` bytes of the disk stay free. On failure, the unfinished file is removed and nothing else
     /// changes.
     pub fn build(&self, replica: &Replica, reserve: u64) -> Result<SnapshotFile, SnapshotsError> {
+        self.build_with(replica, reserve, SnapshotContent::Rows)
+    }
+
+    pub fn build_with(
+        &self,
+        replica: &Replica,
+        reserve: u64,
+        content: SnapshotContent,
+    ) -> Result<SnapshotFile, SnapshotsError> {
         let _build_lock = self.building.lock();
         loop {
-            match self.try_build(replica, reserve) {
+            match self.try_build(replica, reserve, content) {
                 Err(SnapshotsError::NewerKey { key }) if replica.keys.knows(key) => {
                     tracing::info!(
                         %key,
@@ -52,11 +61,20 @@ impl Snapshots {
         }
     }
 
-    fn try_build(&self, replica: &Replica, reserve: u64) -> Result<SnapshotFile, SnapshotsError> {
-        // Estimate the size from the last snapshot. After many deletions the store can be smaller than that snapshot,
-        // so use the smaller size.
-        let last_size = self.current().map_or(0, |file| file.bytes);
-        self.check_free_space(last_size.min(replica.engine.disk_bytes()?), reserve)?;
+    fn try_build(
+        &self,
+        replica: &Replica,
+        reserve: u64,
+        content: SnapshotContent,
+    ) -> Result<SnapshotFile, SnapshotsError> {
+        // A head is small, and may replace a copy. So it may use the reserve.
+        if content == SnapshotContent::Rows {
+            // The store can be smaller than the last copy after many deletions, and a part of it is garbage.
+            let store = replica.engine.disk_bytes()?;
+            let estimate =
+                |last: SnapshotFile| if last.has_rows() { last.bytes.min(store) } else { store / 2 };
+            self.check_free_space(self.current().map_or(0, estimate), reserve)?;
+        }
         let id = SnapshotId(self.random.bytes16());
         let name = format!("{id}{BUILDING}");
         let building = self.dir.join(&name);
@@ -65,8 +83,8 @@ impl Snapshots {
         *self.in_progress.lock() = Some((name, min_index));
         let _guard = BuildGuard(self);
         // After a crash, the store must not be older than the snapshot. Otherwise, the node would install the snapshot
-        // at startup, which needs disk space for a second copy of all rows.
-        let written = self.write(replica, &building, reserve).and_then(|written| {
+        // at startup, which needs disk space for a second copy of all rows. Without rows, the store would count as lost.
+        let written = self.write(replica, &building, reserve, content).and_then(|written| {
             replica.engine.persist()?;
             Ok(written)
         });
@@ -79,7 +97,7 @@ impl Snapshots {
             );
         }
         let (head, bytes) = written?;
-        let path = self.finished_path(&head, id);
+        let path = self.finished_path(&head, id, content);
         self.rename_durably(&building, &path).map_err(|error| self.dir_error(error))?;
         self.make_current(SnapshotFile { id, path, bytes, head, received: None })
     }
@@ -89,6 +107,7 @@ impl Snapshots {
         replica: &Replica,
         path: &std::path::Path,
         reserve: u64,
+        content: SnapshotContent,
     ) -> Result<(SnapshotHead, u64), SnapshotsError> {
         let (read, membership) = replica.consistent_view()?;
         pause_point!(SnapshotBegun);
@@ -109,6 +128,11 @@ impl Snapshots {
         let head =
             SnapshotHead { group: self.group, applied: read.applied.clone(), membership, keyring_version };
         let mut writer = SnapshotWriter::create(&*self.files, path, &head)?;
+        if content == SnapshotContent::HeadOnly {
+            // Without its last section, the file cannot be mistaken for the snapshot of an empty store.
+            writer.sync()?;
+            return Ok((head, writer.bytes()));
+        }
         for pair in (StoredRequests { keyspaces, generation }).read(&*read.view)? {
             let (request, first) = pair?;
             writer.request(&request, first)?;

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use elastickv_fsm::{SnapshotError, SnapshotHead, read_snapshot_head};
 use elastickv_sys::files::{File, OpenMode};
 
-use super::{INCOMING, SnapshotFile, SnapshotId, Snapshots, SnapshotsError, parse_id};
+use super::{INCOMING, SnapshotContent, SnapshotFile, SnapshotId, Snapshots, SnapshotsError, parse_id};
 
 /// Chunks start at multiples of this size. So after a crash, the file length shows where the last chunk starts.
 /// Only that chunk may be incomplete.
@@ -129,7 +129,7 @@ impl Snapshots {
             return Err(SnapshotsError::Checksum { id: transfer.id, found, expected: crc32c });
         }
         let head = read_snapshot_head(&*self.files, &transfer.path, self.group)?;
-        let path = self.finished_path(&head, transfer.id);
+        let path = self.finished_path(&head, transfer.id, SnapshotContent::Rows);
         let rename = |path: &Path| self.rename_durably(&transfer.path, path);
         let received =
             self.received_files.add(path.clone(), rename).map_err(|error| self.dir_error(error))?;

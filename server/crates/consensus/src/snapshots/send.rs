@@ -70,13 +70,14 @@ impl Snapshots {
 
     /// Opens a snapshot for reading. Returns `None` if a newer snapshot has replaced it.
     pub fn bytes_of(&self, id: SnapshotId) -> Result<Option<SnapshotBytes>, SnapshotsError> {
-        let is_current = |found: &SnapshotFile| found.id == id;
+        let is_current = |found: &SnapshotFile| found.id == id && found.has_rows();
         let Some(found) = self.current().filter(is_current) else { return Ok(None) };
         let file = match self.files.open(&found.path, OpenMode::Read) {
             // A newer snapshot has just replaced this snapshot.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file.map_err(|error| self.dir_error(error))?,
         };
+        self.idle_checks.store(0, Ordering::Relaxed);
         self.track(control_position(&found.head), &file);
         // Check again, after `track`, that this snapshot is still current. Otherwise the transfer of an old snapshot
         // could start just after a caller of `oldest_sent` has seen no such transfer.

@@ -77,12 +77,16 @@ fn files_with_log(terms: &[u64]) -> SharedFiles {
 }
 
 async fn start(files: &SharedFiles) -> GroupHandle {
+    prepare(files).unwrap().start().await.unwrap()
+}
+
+fn prepare(files: &SharedFiles) -> Result<PreparedGroup, OpenGroupError> {
     let config = GroupConfig {
         heartbeat: Duration::from_millis(40),
         election_timeout: Duration::from_millis(400),
         ..GroupConfig::default()
     };
-    let prepared = PreparedGroup::open(GroupParts {
+    PreparedGroup::open(GroupParts {
         group: GROUP,
         me: member("n1").id(),
         dir: DIR.into(),
@@ -94,8 +98,24 @@ async fn start(files: &SharedFiles) -> GroupHandle {
         random: SystemRandom::shared(),
         transport: Arc::new(NoPeers),
         config,
-    });
-    prepared.unwrap().start().await.unwrap()
+    })
+}
+
+#[test]
+fn a_node_adopts_the_term_of_a_snapshot_from_another_member() {
+    let files = files_with_log(&[1, 1]);
+    let log = open_log(&files, Path::new(DIR), GROUP, &GroupConfig::default()).unwrap();
+    log.save_vote(Vote { term: Term::new(1), voted_for: None, committed: true }, Box::new(drop));
+    log.close().unwrap();
+    assert_eq!(prepare(&files).unwrap().parts.log.vote().unwrap().term, SNAPSHOT.term);
+}
+
+#[test]
+fn an_empty_store_does_not_start_from_a_snapshot_without_rows() {
+    let (files, dir) = (files_with_log(&[1, 1, 2, 2, 2, 2, 2]), snapshots::dir(Path::new(DIR)));
+    let snapshot = dir.join(&files.list(&dir).unwrap()[0]);
+    files.rename(&snapshot, &snapshot.with_extension("head")).unwrap();
+    assert!(matches!(prepare(&files), Err(OpenGroupError::StoreBehindLog { .. })));
 }
 
 #[tokio::test(flavor = "multi_thread")]
