@@ -21,6 +21,8 @@ use crate::KeyValue;
 const MARK: &[u8] = b"\xffEKVfile";
 const TAG_INLINE: u8 = 0;
 const TAG_FILE: u8 = 1;
+/// The usual unit in which a file system allocates space.
+const PAGE_BYTES: u64 = 4096;
 const TEMPORARY_FILE: &str = "rewritten.tmp";
 
 /// A value as the tree has it.
@@ -94,7 +96,7 @@ impl ValueFiles {
         for name in if exists { values.files.list(&values.dir)? } else { Vec::new() } {
             match name.parse().ok().filter(|number| *number < list.next) {
                 Some(number) if list.dead.binary_search(&number).is_err() => {
-                    values.bytes.fetch_add(values.length(number)?, Ordering::Relaxed);
+                    values.bytes.fetch_add(values.disk_bytes(number)?, Ordering::Relaxed);
                     found += 1;
                 }
                 _ => values.files.remove(&values.dir.join(name))?,
@@ -130,8 +132,8 @@ impl ValueFiles {
         self.dir.join(number.to_string())
     }
 
-    fn length(&self, number: u64) -> io::Result<u64> {
-        self.files.open(&self.path(number), OpenMode::Read)?.len()
+    fn disk_bytes(&self, number: u64) -> io::Result<u64> {
+        Ok(self.files.open(&self.path(number), OpenMode::Read)?.len()?.next_multiple_of(PAGE_BYTES))
     }
 
     pub(super) fn resolve(&self, stored: Bytes) -> io::Result<Bytes> {
@@ -161,7 +163,7 @@ impl ValueFiles {
         Ok(())
     }
 
-    /// Writes and syncs a file. Returns its length.
+    /// Writes and syncs a file. Returns its size on the disk.
     fn write(&self, name: &str, number: u64, key: &[u8], value: &[u8]) -> io::Result<u64> {
         let path = self.dir.join(name);
         let file = self
@@ -176,7 +178,7 @@ impl ValueFiles {
             length += part.len() as u64;
         }
         file.set_len(length)?;
-        file.sync_data().map(|()| length)
+        file.sync_data().map(|()| length.next_multiple_of(PAGE_BYTES))
     }
 
     /// Returns the number of the new file. Only one flush runs at a time.
@@ -213,7 +215,7 @@ impl ValueFiles {
     }
 
     fn remove(&self, number: u64) -> io::Result<()> {
-        let length = match self.length(number) {
+        let length = match self.disk_bytes(number) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             length => length?,
         };
@@ -250,7 +252,7 @@ impl ValueFiles {
         let temporary = self.dir.join(TEMPORARY_FILE);
         let written = self.write(TEMPORARY_FILE, number, &key, &changed);
         let _state = self.state.lock();
-        match written.and_then(|length| Ok((self.length(number)?, length))) {
+        match written.and_then(|length| Ok((self.disk_bytes(number)?, length))) {
             Ok((before, after)) => {
                 self.files.rename(&temporary, &self.path(number))?;
                 self.bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
