@@ -134,14 +134,25 @@ pub trait View: Send + Sync + std::fmt::Debug {
     /// later writes in memory.
     fn scan(self: Arc<Self>, keyspace: &KeyspaceName) -> Result<KeyValueIter<'static>>;
     /// The first pair whose key starts with `prefix`. All such keys must be [`SUFFIX_BYTES`] longer than the prefix. The
-    /// result may come from a cache. While [`Engine::rewrite_values`] runs, it may have the value from before that call.
+    /// result may come from a cache. While [`Engine::rewrite_values`] runs, it may have the old or the new value.
     fn first_with_prefix(&self, keyspace: &KeyspaceName, prefix: &[u8]) -> Result<Option<KeyValue>> {
         self.range(keyspace, KeyRange::with_prefix(prefix), Direction::Forward)?.next().transpose()
+    }
+    /// Reports that readers at `time` or later find nothing of use between two prefixes. Deleting keys there must not
+    /// change this. The engine may ignore or forget the report.
+    fn report_gap(&self, _keyspace: &KeyspaceName, _start: Bytes, _end: Bytes, _time: u64) {}
+    /// The prefix at which a reader can continue, if `start` is in a reported gap without a later put.
+    fn end_of_gap(&self, _keyspace: &KeyspaceName, _start: &[u8], _time: u64) -> Option<Bytes> {
+        None
     }
 }
 
 /// The length of the last part of a key, such as a version. See [`View::first_with_prefix`].
 pub const SUFFIX_BYTES: usize = 8;
+
+fn split_suffix(key: &[u8]) -> (&[u8], [u8; SUFFIX_BYTES]) {
+    key.split_last_chunk().map_or_else(Default::default, |(prefix, suffix)| (prefix, *suffix))
+}
 
 pub trait Engine: Send + Sync + std::fmt::Debug + 'static {
     /// Creates a keyspace unless it exists. When this returns, the keyspace and all earlier writes are

@@ -39,6 +39,8 @@ impl RawRow {
 pub(crate) struct KeyEntry {
     pub(crate) user_key: Bytes,
     pub(crate) newest: Option<(Bytes, Bytes)>,
+    /// The timestamp of the first row that was read. In a forward scan, that is the last version of the key.
+    pub(crate) first_ts: Timestamp,
 }
 
 pub(crate) struct KeyIter<'v> {
@@ -62,7 +64,15 @@ impl<'v> KeyIter<'v> {
         at: Timestamp,
         direction: Direction,
     ) -> Result<Self> {
-        let range = RowKey::range(start, end);
+        Self::over(rows, RowKey::range(start, end), at, direction)
+    }
+
+    pub(crate) fn over(
+        rows: &RowReader<'v>,
+        range: KeyRange,
+        at: Timestamp,
+        direction: Direction,
+    ) -> Result<Self> {
         let pairs = rows.view.range(rows.keyspace, range.clone(), direction)?;
         Ok(Self { rows: *rows, pairs, range, at, direction, current: None, next_row: None, visited: 0 })
     }
@@ -76,8 +86,8 @@ impl<'v> KeyIter<'v> {
         let Some(first) = self.first_of_next_key()? else { return Ok(None) };
         let user_key = self.rows.decode(&first.raw_key)?.user_key;
         self.current = Some((first.head.clone(), user_key.clone()));
-        let newest = self.newest(first, &user_key)?;
-        Ok(Some(KeyEntry { user_key, newest }))
+        let (first_ts, newest) = (first.commit_ts, self.newest(first, &user_key)?);
+        Ok(Some(KeyEntry { user_key, newest, first_ts }))
     }
 
     fn first_of_next_key(&mut self) -> Result<Option<RawRow>> {

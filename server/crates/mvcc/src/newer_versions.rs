@@ -22,7 +22,7 @@ pub fn newer_version(
     than: Timestamp,
 ) -> Result<Option<Timestamp>> {
     let rows = rows(view, keyspace);
-    let Some((raw_key, _)) = rows.newest(user_key, Timestamp::MAX)? else { return Ok(None) };
+    let Some((raw_key, _)) = rows.look_up(user_key, Timestamp::MAX)? else { return Ok(None) };
     let newest = rows.decode(&raw_key)?.commit_ts;
     Ok((newest > than).then_some(newest))
 }
@@ -104,7 +104,7 @@ pub fn summarize_reads<'s>(
         visited += key_iter.visited();
     }
     for key in keys {
-        note_expiry(key, rows.newest(key, read_ts)?)?;
+        note_expiry(key, rows.look_up(key, read_ts)?)?;
     }
     Ok(ReadSummary { rows: visited, earliest_expiry })
 }

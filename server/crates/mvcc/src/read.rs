@@ -3,7 +3,6 @@ use elastickv_types::Timestamp;
 
 use crate::Result;
 use crate::row_reader::RowReader;
-use crate::rowkey::RowKey;
 
 /// A value with its commit timestamp and expiry time.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug, serde::Serialize, serde::Deserialize)]
@@ -18,12 +17,7 @@ pub struct ReadValue {
 impl RowReader<'_> {
     pub fn get(&self, user_key: &[u8], at: Timestamp) -> Result<Option<ReadValue>> {
         self.check_retained(at)?;
-        // Most reads want the latest version, and only this lookup is cached.
-        let found = match self.view.first_with_prefix(self.keyspace, &RowKey::prefix(user_key))? {
-            Some((raw_key, _)) if RowKey::commit_ts_of(&raw_key) > Some(at) => self.newest(user_key, at)?,
-            latest => latest,
-        };
-        let Some((raw_key, value)) = found else { return Ok(None) };
+        let Some((raw_key, value)) = self.look_up(user_key, at)? else { return Ok(None) };
         let commit_ts = self.decode(&raw_key)?.commit_ts;
         let visible_row = self.visible_row(&raw_key, value, at)?;
         Ok(visible_row.map(|row| ReadValue { value: row.body, commit_ts, expire_at: row.expire_at }))

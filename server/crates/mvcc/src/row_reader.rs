@@ -40,6 +40,15 @@ impl RowReader<'_> {
         Ok(self.view.range(self.keyspace, versions, Direction::Forward)?.next().transpose()?)
     }
 
+    /// Like [`Self::newest`], but much faster if the key has no later version. The row may come from a cache, and may
+    /// be encrypted with another DEK than in the view.
+    pub(crate) fn look_up(&self, user_key: &[u8], at: Timestamp) -> Result<Option<(Bytes, Bytes)>> {
+        match self.view.first_with_prefix(self.keyspace, &RowKey::prefix(user_key))? {
+            Some((raw_key, _)) if RowKey::commit_ts_of(&raw_key) > Some(at) => self.newest(user_key, at),
+            latest => Ok(latest),
+        }
+    }
+
     /// Decrypts a version. Returns `None` if it is a tombstone or has expired at `at`.
     ///
     /// All readers use this function. It authenticates the row before it trusts the header. So a forged

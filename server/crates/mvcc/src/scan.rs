@@ -1,6 +1,7 @@
 //! Reads a range in pages.
 
 use std::num::NonZeroUsize;
+use std::ops::Bound;
 
 use bytes::Bytes;
 use elastickv_engine::Direction;
@@ -9,7 +10,11 @@ use elastickv_types::Timestamp;
 use crate::Result;
 use crate::key_iter::KeyIter;
 use crate::row_reader::RowReader;
+use crate::rowkey::RowKey;
 use crate::scan_token::{ScanRequest, ScanToken};
+
+/// If a forward scan begins with this many deleted or expired keys, later scans skip them.
+const MIN_GAP_KEYS: usize = 32;
 
 /// Limits of one page. Each page advances by at least one key.
 #[derive(Clone, Copy, Debug)]
@@ -57,26 +62,60 @@ impl RowReader<'_> {
     ) -> Result<ScannedPage> {
         self.check_retained(request.at)?;
         let rest = after.map_or_else(|| Ok(request.clone()), |token| token.resume(request))?;
-        let mut key_iter = KeyIter::new(self, &rest.start, &rest.end, rest.at, rest.direction)?;
+        let (mut range, time) = (RowKey::range(&rest.start, &rest.end), rest.at.get());
+        let mut gap = LeadingGap::default();
+        if let (Bound::Included(start), Direction::Forward) = (&mut range.start, rest.direction) {
+            *start = self.view.end_of_gap(self.keyspace, start, time).unwrap_or(start.clone());
+            gap = LeadingGap { start: start.clone(), is_open: true, ..gap };
+        }
+        let page =
+            self.read_page(request, KeyIter::over(self, range, rest.at, rest.direction)?, limit, &mut gap)?;
+        if gap.keys >= MIN_GAP_KEYS {
+            self.view.report_gap(self.keyspace, gap.start, RowKey::prefix(&gap.last_key).freeze(), time);
+        }
+        Ok(page)
+    }
+
+    fn read_page(
+        &self,
+        request: &ScanRequest,
+        mut key_iter: KeyIter<'_>,
+        limit: PageLimit,
+        gap: &mut LeadingGap,
+    ) -> Result<ScannedPage> {
         let mut page = PageBuilder { limit, bytes: 0, pairs: Vec::new(), last_key: None };
         while let Some(entry) = key_iter.next()? {
+            // All earlier keys are invisible, now and at any later timestamp.
+            if gap.is_open {
+                (gap.keys, gap.last_key) = (gap.keys + 1, entry.user_key.clone());
+            }
             if page.last_key.is_some() && key_iter.visited() > limit.visited {
                 return Ok(page.end_before(request, entry.user_key));
             }
             if let Some((raw_key, value)) = entry.newest
-                && let Some(row) = self.visible_row(&raw_key, value, rest.at)?
+                && let Some(row) = self.visible_row(&raw_key, value, request.at)?
             {
-                let value = if rest.keys_only { Bytes::new() } else { row.body };
+                let value = if request.keys_only { Bytes::new() } else { row.body };
                 if !page.has_room(&entry.user_key, &value) {
                     return Ok(page.end_before(request, entry.user_key));
                 }
                 let (key, commit_ts) = (entry.user_key.clone(), self.decode(&raw_key)?.commit_ts);
                 page.push(ScannedPair { key, value, commit_ts, expire_at: row.expire_at });
             }
+            gap.is_open &= page.pairs.is_empty() && entry.first_ts <= request.at;
             page.last_key = Some(entry.user_key);
         }
         Ok(ScannedPage { pairs: page.pairs, next: None })
     }
+}
+
+/// The invisible keys at the beginning of a forward scan. `last_key` is the first key that may be visible.
+#[derive(Default)]
+struct LeadingGap {
+    start: Bytes,
+    last_key: Bytes,
+    keys: usize,
+    is_open: bool,
 }
 
 struct PageBuilder {

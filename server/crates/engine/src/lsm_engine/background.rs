@@ -38,6 +38,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 pub(super) struct BackgroundWork {
     pub(super) flusher: OnDemandThread,
     pub(super) compactor: OnDemandThread,
+    pub(super) filter_builder: OnDemandThread,
     /// Whether a flush or a compaction has failed because the disk was full.
     found_disk_full: AtomicBool,
 }
@@ -144,6 +145,17 @@ impl LsmStore {
         self.run_on("compaction", |work| &work.compactor, |store| store.compact_while_needed());
     }
 
+    pub(super) fn start_filtering(self: &Arc<Self>) {
+        self.run_on(
+            "filters",
+            |work| &work.filter_builder,
+            |store| {
+                store.build_wanted_filters();
+                Ok(())
+            },
+        );
+    }
+
     /// Runs `work` on a thread. If the thread is already running, it repeats its work once more.
     fn run_on(
         self: &Arc<Self>,
@@ -186,6 +198,7 @@ impl LsmStore {
         self.control.close();
         self.background.flusher.join();
         self.background.compactor.join();
+        self.background.filter_builder.join();
     }
 
     fn compact_while_needed(&self) -> Result<()> {

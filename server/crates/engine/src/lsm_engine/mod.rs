@@ -9,7 +9,8 @@
 //! - `background` runs flushes and compactions, and slows down writers if these fall behind.
 //! - `erase` removes overwritten values from the files, and can rewrite values on the way. `full_compaction`
 //!   does the main part without blocking writers.
-//! - `row_cache` keeps the results of recent lookups.
+//! - `prefix_lookup` finds the newest version of a key, and `row_cache` keeps the results of recent lookups.
+//! - `gaps` lets scans skip long runs of deleted rows.
 //! - `compaction_filter` cancels and throttles compactions, so that closing the store does not wait for them.
 //! - `incremental_sync` syncs new tables in small steps, so that they do not delay the Raft log.
 
@@ -20,10 +21,12 @@ mod disk_usage;
 mod erase;
 mod error_context;
 mod full_compaction;
+mod gaps;
 mod incremental_sync;
 mod levels;
 mod manifest;
 mod options;
+mod prefix_lookup;
 mod row_cache;
 mod store;
 mod table_checksums;

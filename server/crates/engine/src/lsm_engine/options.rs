@@ -6,22 +6,27 @@ use std::time::Duration;
 use elastickv_sys::clock::{SharedClock, SystemClock};
 use elastickv_sys::files::{SharedFiles, SystemFiles};
 
+use super::prefix_lookup::{self, SharedFilters};
 use super::row_cache::{self, SharedPairs};
 
 const MIB: u64 = 1024 * 1024;
+/// The prefix filters get the memory for rows divided by this number.
+const FILTER_DIVISOR: u64 = 8;
 
-/// The caches for the blocks of tables and for the results of recent lookups. All clones share the same memory.
+/// The caches for blocks, prefix filters and the results of recent lookups. All clones share the same memory.
 #[derive(Clone, derive_more::Debug)]
 #[debug("StoreCaches({} bytes of blocks, {} bytes of rows)", blocks.capacity(), rows.capacity())]
 pub struct StoreCaches {
     pub(super) blocks: Arc<lsm_tree::Cache>,
     pub(super) rows: SharedPairs,
+    pub(super) filters: SharedFilters,
 }
 
 impl StoreCaches {
     pub fn new(block_bytes: u64, row_bytes: u64) -> Self {
         let blocks = Arc::new(lsm_tree::Cache::with_capacity_bytes(block_bytes));
-        Self { blocks, rows: row_cache::shared_pairs(row_bytes) }
+        let filters = prefix_lookup::shared_filters(row_bytes / FILTER_DIVISOR);
+        Self { blocks, rows: row_cache::shared_pairs(row_bytes - row_bytes / FILTER_DIVISOR), filters }
     }
 }
 

@@ -1,8 +1,8 @@
 //! Caches the results of [`View::first_with_prefix`](crate::View::first_with_prefix).
 //!
-//! Without the cache, such a lookup seeks in every level of the tree. A write does not touch the cached pairs. It only
-//! records its sequence number in a table that is indexed by the hash of its prefix. A cached pair is valid if the last
-//! write with this hash is older than both the current view and the view that cached the pair.
+//! A write does not touch the cached pairs. It only records its sequence number in a table that is indexed by the hash
+//! of its prefix. A cached pair is valid if the last write with this hash is older than both the current view and the
+//! view that cached the pair.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +13,7 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::{KeyValue, SUFFIX_BYTES};
+use crate::{KeyValue, split_suffix};
 
 /// The memory of a cached pair, without its key and value.
 const ENTRY_BYTES: u64 = 160;
@@ -37,8 +37,8 @@ pub(super) fn shared_pairs(bytes: u64) -> SharedPairs {
 }
 
 pub(super) struct RowCache {
-    /// Distinguishes this store from the other stores that use `pairs`.
-    store: u64,
+    /// Distinguishes this store from the other stores that use the caches.
+    pub(super) store: u64,
     pairs: SharedPairs,
     last_writes: Box<[AtomicU64]>,
     /// Pairs that were read before this sequence number are invalid.
@@ -79,21 +79,28 @@ impl RowCache {
         let cached = self.pairs.get(&(self.store, hash))?;
         let is_unchanged = self.last_write(hash)?.load(Ordering::Acquire) < cached.read_at.min(view)
             && cached.read_at >= self.valid_from.load(Ordering::Acquire);
-        (is_unchanged && cached.tree == tree && prefix_of(&cached.pair.0) == prefix).then_some(cached.pair)
+        (is_unchanged && cached.tree == tree && split_suffix(&cached.pair.0).0 == prefix)
+            .then_some(cached.pair)
+    }
+
+    /// Whether the view certainly sees all writes with this prefix.
+    pub(super) fn is_current(&self, tree: u64, prefix: &[u8], view: SeqNo) -> bool {
+        self.last_write(xxh3_64_with_seed(prefix, tree))
+            .is_some_and(|last| last.load(Ordering::Acquire) < view)
     }
 
     pub(super) fn insert(&self, tree: u64, (key, value): &KeyValue, view: SeqNo) {
         if value.len() <= MAX_VALUE_BYTES {
             // The originals are slices of larger buffers, which must not stay in memory.
             let pair = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
-            let hash = xxh3_64_with_seed(prefix_of(key), tree);
+            let hash = xxh3_64_with_seed(split_suffix(key).0, tree);
             self.pairs.insert((self.store, hash), CachedPair { tree, read_at: view, pair });
         }
     }
 
     /// Must be called before a view can see the write.
     pub(super) fn record_write(&self, tree: u64, key: &[u8], sequence: SeqNo) {
-        if let Some(last_write) = self.last_write(xxh3_64_with_seed(prefix_of(key), tree)) {
+        if let Some(last_write) = self.last_write(xxh3_64_with_seed(split_suffix(key).0, tree)) {
             last_write.store(sequence, Ordering::Release);
         }
     }
@@ -117,8 +124,4 @@ impl Drop for RowCache {
     fn drop(&mut self) {
         self.clear();
     }
-}
-
-fn prefix_of(key: &[u8]) -> &[u8] {
-    key.split_last_chunk::<SUFFIX_BYTES>().map_or(&[], |(prefix, _)| prefix)
 }

@@ -1,7 +1,7 @@
 //! An open store: its trees, and the checkpoints that make them durable.
 //!
-//! Locks are taken in this order: `erasing`, the compaction lock of a tree, `checkpoint`, `trees`, the sealed
-//! memtables of a tree, `views`.
+//! Locks are taken in this order: `erasing`, the compaction lock of a tree, `checkpoint`, `trees`, the memtables or the
+//! gaps of a tree, `views`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,6 +18,7 @@ use super::compaction_filter::CompactionControl;
 use super::disk_reserve::DiskReserve;
 use super::error_context::ErrorContext;
 use super::options::LsmOptions;
+use super::prefix_lookup::WantedFilters;
 use super::row_cache::RowCache;
 use super::tree::{KEYSPACES, KeyspaceTree, PinnedTree, TreesByName};
 use super::value_files::{StoredValue, ValueFileList};
@@ -43,6 +44,7 @@ pub(super) struct LsmStore {
     pub(super) control: Arc<CompactionControl>,
     pub(super) background: BackgroundWork,
     pub(super) row_cache: RowCache,
+    pub(super) wanted_filters: WantedFilters,
     /// Numbers the changes, and the versions of the trees.
     pub(super) sequence: SequenceNumberCounter,
     /// A writer holds the write lock during a batch. So views and checkpoints never contain a part of a batch.
@@ -74,6 +76,7 @@ impl LsmStore {
             row_cache: RowCache::new(options.caches.rows.clone()),
             // lsm-tree gives the sequence number zero a special meaning.
             sequence: SequenceNumberCounter::new(1),
+            wanted_filters: Mutex::default(),
             control: Arc::default(),
             trees: RwLock::default(),
             views: Mutex::default(),
@@ -172,11 +175,12 @@ impl LsmStore {
             batch.ops().iter().try_for_each(|op| tree_of(op).map(drop))?;
             self.memtable_bytes.fetch_add(memory_of(&batch), Ordering::Relaxed);
             for op in batch.into_ops() {
-                let (KeyspaceTree { id, lsm, .. }, number) = (&**tree_of(&op)?, self.sequence.next());
+                let (KeyspaceTree { id, lsm, gaps, .. }, number) = (&**tree_of(&op)?, self.sequence.next());
                 let (BatchOp::Put { key, .. } | BatchOp::Delete { key, .. }) = &op;
                 self.row_cache.record_write(*id, key, number);
                 match op {
                     BatchOp::Put { key, value, .. } => {
+                        gaps.lock().record_put(&key, number);
                         lsm.insert(key, StoredValue::Inline(value).encode(), number)
                     }
                     BatchOp::Delete { key, .. } => lsm.remove(key, number),

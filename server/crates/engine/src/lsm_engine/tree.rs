@@ -24,6 +24,7 @@ use parking_lot::{Mutex, RwLock};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::compaction_filter::ControlFilterFactory;
+use super::gaps::Gaps;
 use super::incremental_sync::{IncrementalSync, TableDir};
 use super::levels::TableIds;
 use super::manifest::{self, ManifestEntry, TableList};
@@ -59,8 +60,10 @@ pub(super) struct KeyspaceTree {
     has_orphans: AtomicBool,
     /// The open scans of this tree, each with the sequence number of its view.
     pub(super) scans: Mutex<OpenViews>,
-    /// The memtables that wait for a flush. lsm-tree has the same list, but does not export it.
-    sealed: Mutex<Vec<Arc<Memtable>>>,
+    pub(super) gaps: Mutex<Gaps>,
+    /// The active memtable, and then those that wait for a flush, newest first. lsm-tree does not export its list.
+    /// Only the holder of the checkpoint lock changes it.
+    memtables: Mutex<Arc<[Arc<Memtable>]>>,
     tables: TableDir,
     dir: PathBuf,
     files: SharedFiles,
@@ -106,7 +109,8 @@ impl LsmStore {
             .with_compaction_filter_factory(Some(Arc::new(filter)))
             .open()?;
         self.sequence.fetch_max(lsm.get_highest_persisted_seqno().map_or(0, |highest| highest + 1));
-        let (compaction_lock, writing_tables, has_orphans, scans, sealed) = Default::default();
+        let (compaction_lock, writing_tables, has_orphans, scans, gaps) = Default::default();
+        let memtables = Mutex::new([lsm.active_memtable()].into());
         let files = self.options.files.clone();
         let AnyTree::Standard(standard) = &lsm else { return Err(lsm_tree::Error::Unrecoverable) };
         let next_id = standard.table_id_counter.clone();
@@ -123,7 +127,8 @@ impl LsmStore {
             writing_tables,
             has_orphans,
             scans,
-            sealed,
+            gaps,
+            memtables,
             tables,
             dir,
             files,
@@ -160,7 +165,14 @@ impl LsmStore {
 impl KeyspaceTree {
     /// Starts a new memtable. The next flush writes the previous one.
     pub(super) fn seal_memtable(&self) {
-        self.sealed.lock().extend(self.lsm.rotate_memtable());
+        if self.lsm.rotate_memtable().is_some() {
+            let all = [&[self.lsm.active_memtable()], &*self.memtables()].concat();
+            *self.memtables.lock() = all.into();
+        }
+    }
+
+    pub(super) fn memtables(&self) -> Arc<[Arc<Memtable>]> {
+        self.memtables.lock().clone()
     }
 
     /// Writes the sealed memtables to tables. No view is older than `watermark`.
@@ -168,10 +180,8 @@ impl KeyspaceTree {
     /// lsm-tree's own flush has no place for an [`IncrementalSync`]. Only the newest value of each key is written,
     /// because the open views keep reading the memtables.
     pub(super) fn flush(&self, watermark: SeqNo, value_file_bytes: usize) -> lsm_tree::Result<()> {
-        let mut sealed = self.sealed.lock();
-        if sealed.is_empty() {
-            return Ok(());
-        }
+        let memtables = self.memtables();
+        let Some((active, sealed @ [_, ..])) = memtables.split_first() else { return Ok(()) };
         let (mut sync, mut values) = (IncrementalSync::new(self.tables.clone()), FlushedValues::default());
         let has_value_files = self.values.bytes() > 0;
         let ids: Vec<_> = sealed.iter().map(|memtable| memtable.id()).collect();
@@ -200,7 +210,7 @@ impl KeyspaceTree {
             return flushed;
         }
         self.values.finish(values);
-        sealed.clear();
+        *self.memtables.lock() = [active.clone()].into();
         Ok(())
     }
 

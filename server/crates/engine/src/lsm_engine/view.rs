@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lsm_tree::{AbstractTree, Guard, IterGuardImpl, SeqNo};
 
+use super::gaps::Step;
 use super::store::LsmStore;
 use super::tree::{KeyspaceTree, TreesByName};
 use crate::{Direction, KeyRange, KeyValue, KeyValueIter, KeyspaceName, MAX_KEY_BYTES, Result, View};
@@ -59,6 +60,22 @@ impl LsmView {
     fn tree(&self, name: &KeyspaceName) -> Result<&Arc<KeyspaceTree>> {
         self.trees.get(name).ok_or_else(|| self.store.context.no_keyspace(name))
     }
+
+    /// Only a range can read an older state of a tree, but it seeks in every level.
+    fn read_first(&self, tree: &KeyspaceTree, prefix: &[u8]) -> Result<Option<KeyValue>> {
+        let store = &self.store;
+        let is_current = || store.row_cache.is_current(tree.id, prefix, self.sequence);
+        if (1..=MAX_KEY_BYTES).contains(&prefix.len()) && is_current() {
+            let search = store
+                .context
+                .guard(|| store.search(tree, prefix).map_err(|error| store.read_error(tree, &error)))?;
+            if !search.has_given_up() && is_current() {
+                let Some(item) = search.first else { return Ok(None) };
+                return Ok(Some((item.key.user_key.into(), store.resolve(tree, item.value.into())?)));
+            }
+        }
+        self.range(&tree.name, KeyRange::with_prefix(prefix), Direction::Forward)?.next().transpose()
+    }
 }
 
 impl Drop for LsmView {
@@ -81,13 +98,23 @@ impl View for LsmView {
     }
 
     fn first_with_prefix(&self, keyspace: &KeyspaceName, prefix: &[u8]) -> Result<Option<KeyValue>> {
-        let (cache, tree) = (&self.store.row_cache, self.tree(keyspace)?.id);
-        if let Some(pair) = cache.get(tree, prefix, self.sequence) {
+        let (cache, tree) = (&self.store.row_cache, self.tree(keyspace)?);
+        if let Some(pair) = cache.get(tree.id, prefix, self.sequence) {
             return Ok(Some(pair));
         }
-        let first =
-            self.range(keyspace, KeyRange::with_prefix(prefix), Direction::Forward)?.next().transpose()?;
-        Ok(first.inspect(|pair| cache.insert(tree, pair, self.sequence)))
+        Ok(self.read_first(tree, prefix)?.inspect(|pair| cache.insert(tree.id, pair, self.sequence)))
+    }
+
+    fn report_gap(&self, keyspace: &KeyspaceName, start: Bytes, end: Bytes, time: u64) {
+        if let Some(tree) = self.trees.get(keyspace) {
+            // The sequence number is read under the lock, so it is above every put that was not recorded.
+            let mut gaps = tree.gaps.lock();
+            gaps.add(start, Step { end, view: self.sequence, time }, self.store.sequence.get());
+        }
+    }
+
+    fn end_of_gap(&self, keyspace: &KeyspaceName, start: &[u8], time: u64) -> Option<Bytes> {
+        self.trees.get(keyspace)?.gaps.lock().end_of_gap(start, self.sequence, time)
     }
 
     fn range<'v>(

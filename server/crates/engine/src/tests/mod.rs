@@ -7,6 +7,7 @@ mod disk_full;
 mod erase;
 mod incremental_sync;
 mod killed_process;
+mod prefix_lookup;
 mod random;
 mod row_cache;
 mod scans;

@@ -10,6 +10,7 @@ mod garbage_collection;
 mod latch;
 mod model;
 mod paging;
+mod queues;
 mod random;
 mod row_encryption;
 mod support;
