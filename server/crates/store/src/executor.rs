@@ -8,6 +8,7 @@
 
 mod attempts;
 mod commit;
+mod in_flight;
 mod lane;
 mod once;
 mod reads;
