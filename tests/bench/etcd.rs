@@ -9,14 +9,18 @@ use elastickv_tests::process::{Process, ProcessConfig};
 use elastickv_tests::scratch::Scratch;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{debian, http, ports};
+use rand::SeedableRng;
+use rand::rngs::StdRng;
 
 use crate::grpc::GrpcConnection;
+use crate::load::{VALUE_BYTES, key, random_value};
 use crate::medium::Medium;
 use crate::metrics::{self, Timings};
 
 const NODES: usize = 3;
 const PUT: &str = "/etcdserverpb.KV/Put";
 const RANGE: &str = "/etcdserverpb.KV/Range";
+const TXN: &str = "/etcdserverpb.KV/Txn";
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -29,6 +33,18 @@ struct PutRequest {
     key: Bytes,
     #[prost(bytes = "bytes", tag = "2")]
     value: Bytes,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct TxnRequest {
+    #[prost(message, repeated, tag = "2")]
+    success: Vec<RequestOp>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct RequestOp {
+    #[prost(message, optional, tag = "2")]
+    put: Option<PutRequest>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -72,6 +88,18 @@ struct StatusResponse {
 pub async fn put(connection: &mut GrpcConnection, key: Bytes, value: Bytes) -> Result<()> {
     let response: PutResponse = connection.call(PUT, PutRequest { key, value }).await?;
     response.header.map(|_| ()).context("etcd answered without a header")
+}
+
+/// Write the rows `0..rows` in transactions.
+pub async fn fill(leader: &str, rows: u64) -> Result<()> {
+    const BATCH_ROWS: u64 = 128;
+    let (mut connection, mut random) = (GrpcConnection::open(leader).await?, StdRng::seed_from_u64(rows));
+    for first in (0..rows).step_by(BATCH_ROWS as usize) {
+        let put = |row| PutRequest { key: key(row), value: random_value(VALUE_BYTES, &mut random) };
+        let success = (first..rows.min(first + BATCH_ROWS)).map(put).map(|put| RequestOp { put: Some(put) });
+        connection.call::<()>(TXN, TxnRequest { success: success.collect() }).await?;
+    }
+    Ok(())
 }
 
 pub async fn get(connection: &mut GrpcConnection, key: Bytes) -> Result<bool> {

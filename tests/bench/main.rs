@@ -35,6 +35,7 @@ mod report;
 mod resource_usage;
 mod rewrite;
 mod scale_out;
+mod storage;
 mod store;
 mod targets;
 #[cfg(test)]
@@ -70,6 +71,8 @@ enum Benchmark {
     Dynamodb(dynamodb::DynamoOptions),
     /// Check the performance targets of many ranges, which takes about 6 minutes
     Ranges(ranges::RangesOptions),
+    /// Check the targets for large stores and long runs, which takes about 45 minutes
+    Storage(storage::StorageOptions),
     /// Compare nine nodes with three, for Redis and DynamoDB clients
     ScaleOut(scale_out::ScaleOutOptions),
     /// Compare this build with another one, which takes about 5 minutes
@@ -89,6 +92,7 @@ impl Arguments {
             Benchmark::Redis(options) => redis::run(options, &file("redis")).await,
             Benchmark::Dynamodb(options) => dynamodb::run(options, &file("dynamodb")).await,
             Benchmark::Ranges(options) => ranges::run(options, &file("ranges")).await,
+            Benchmark::Storage(options) => storage::run(options, &file("storage")).await,
             Benchmark::ScaleOut(options) => scale_out::run(options, &file("scale-out")).await,
             Benchmark::Builds(options) => ranges::builds::run(options, &file("builds")).await,
             Benchmark::EncryptionCost(options) => {
@@ -106,8 +110,14 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
     // One thread is enough for the gRPC load, and a second one would add wake-ups to each call.
-    let workers =
-        if matches!(arguments.benchmark, Benchmark::Targets(_) | Benchmark::Compare(_)) { 1 } else { 2 };
+    let workers = if matches!(
+        arguments.benchmark,
+        Benchmark::Targets(_) | Benchmark::Compare(_) | Benchmark::Storage(_)
+    ) {
+        1
+    } else {
+        2
+    };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build()?;
     runtime.block_on(arguments.run())
 }

@@ -64,6 +64,12 @@ pub fn cpu_seconds(processes: &[u32]) -> Result<f64> {
     Ok(ticks / TICKS_PER_SECOND)
 }
 
+/// The system calls with which a process has read from files.
+pub fn file_reads(process: u32) -> Result<u64> {
+    let text = fs::read_to_string(format!("/proc/{process}/io"))?;
+    Ok(text.lines().find_map(|line| line.strip_prefix("syscr: ")).context("no count of reads")?.parse()?)
+}
+
 fn context_switches() -> Result<u64> {
     let text = fs::read_to_string("/proc/stat")?;
     Ok(text.lines().find_map(|line| line.strip_prefix("ctxt ")).context("no context switches")?.parse()?)

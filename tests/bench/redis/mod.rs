@@ -5,8 +5,8 @@
 //! code.
 
 mod kvrocks;
-mod server;
-mod workload;
+pub mod server;
+pub mod workload;
 
 use std::num::NonZeroU64;
 use std::path::Path;
@@ -51,7 +51,7 @@ pub struct RedisOptions {
 enum RedisPart {
     /// One key for all clients compared with one key per client
     Contention,
-    /// SET and GET compared with Redis and Kvrocks
+    /// SET and GET compared with Valkey and Kvrocks
     Compare,
     /// Collections with a million members compared with small ones
     Members,
@@ -66,10 +66,10 @@ struct RedisResults {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct RedisContender<'a> {
-    name: &'static str,
-    server: &'a RedisServer,
-    load: RedisLoad,
+pub struct RedisContender<'a> {
+    pub name: &'static str,
+    pub server: &'a RedisServer,
+    pub load: RedisLoad,
 }
 
 impl Contender for RedisContender<'_> {
@@ -142,11 +142,15 @@ impl RedisResults {
 
     async fn measure_stores(&mut self, ours: &RedisServer, medium: Medium) -> Result<()> {
         const KEYS: u64 = 10_000;
-        let (redis, kvrocks) = (RedisServer::redis(medium, 0).await?, RedisServer::kvrocks(medium).await?);
+        let (valkey, kvrocks) = (RedisServer::valkey(medium, 0).await?, RedisServer::kvrocks(medium).await?);
         // No target refers to this contender. It shows what replication with `WAIT` costs on this machine.
-        let replicated = RedisServer::redis(medium, 2).await?;
-        let servers =
-            [("encrypted", ours), ("Redis", &redis), ("Kvrocks", &kvrocks), ("Redis, 3 nodes", &replicated)];
+        let replicated = RedisServer::valkey(medium, 2).await?;
+        let servers = [
+            ("encrypted", ours),
+            ("Valkey", &valkey),
+            ("Kvrocks", &kvrocks),
+            ("Valkey, 3 nodes", &replicated),
+        ];
         for (_, server) in servers {
             workload::fill_strings(&mut server.connect().await?, KEYS).await?;
         }
@@ -156,11 +160,11 @@ impl RedisResults {
                 let load = RedisLoad { pipeline, ..RedisLoad::new(operation, KEYS, CLIENTS) };
                 let workload = format!("{operation:?}, {medium:?}, {CLIENTS} clients, pipeline {pipeline}");
                 let contenders = servers.map(|(name, server)| RedisContender { name, server, load });
-                let [ours, redis, kvrocks, _] = self.compare(&workload, contenders).await?;
+                let [ours, valkey, kvrocks, _] = self.compare(&workload, contenders).await?;
                 if operation == RedisOperation::Get {
-                    self.verdicts.push(ours.check_throughput(AtLeast(0.5), &redis)?);
+                    self.verdicts.push(ours.check_throughput(AtLeast(0.5), &valkey)?);
                 } else {
-                    self.verdicts.push(ours.check_throughput(AtLeast(0.4), &redis)?);
+                    self.verdicts.push(ours.check_throughput(AtLeast(0.4), &valkey)?);
                     self.verdicts.push(ours.check_throughput(Above(1.0), &kvrocks)?);
                 }
             }
@@ -169,13 +173,12 @@ impl RedisResults {
     }
 
     async fn measure_members(&mut self, server: &RedisServer, medium: Medium) -> Result<()> {
-        let empty_mib = mib(server.resident_bytes()?);
+        let empty_mib = mib(server.peak_resident_bytes()?);
         for members in [FEW_MEMBERS, MANY_MEMBERS] {
             let begun = Instant::now();
             workload::fill_collections(&mut server.connect().await?, members).await?;
             eprintln!("wrote a sorted set and a hash with {members} members in {:.0?}", begun.elapsed());
         }
-        let mut resident_bytes = server.resident_bytes()?;
         for operation in [RedisOperation::Hget, RedisOperation::Zrange, RedisOperation::Zadd] {
             // With a single client, the latency is the cost of one command and includes no time in a queue.
             let contender =
@@ -185,11 +188,10 @@ impl RedisResults {
             let [many, few] =
                 self.compare(&format!("{operation:?}, {medium:?}, 1 client"), contenders).await?;
             self.verdicts.push(many.check_latency(AtMost(2.0), &few)?);
-            resident_bytes = resident_bytes.max(server.resident_bytes()?);
         }
         let target =
             format!("Resident MiB of the largest node with these collections ({empty_mib:.0} when empty)");
-        self.verdicts.push(AtMost(MAX_RESIDENT_MIB).check(target, mib(resident_bytes)));
+        self.verdicts.push(AtMost(MAX_RESIDENT_MIB).check(target, mib(server.peak_resident_bytes()?)));
         Ok(())
     }
 

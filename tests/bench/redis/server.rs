@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use anyhow::Result;
-use elastickv_tests::cluster::Cluster;
+use elastickv_tests::cluster::{Cluster, ClusterConfig};
 use elastickv_tests::process::Process;
 use elastickv_tests::redis::{Connection, ReferenceServer};
 use elastickv_tests::scratch::Scratch;
@@ -12,36 +12,48 @@ use super::kvrocks::Kvrocks;
 use crate::elastickv;
 use crate::medium::Medium;
 
+const VALKEY: &str = "valkey-server=9.1.0";
+
 /// Dropping this value kills the processes.
 #[derive(Debug)]
 pub enum RedisServer {
     Elastickv { cluster: Box<Cluster>, leader: SocketAddr },
-    Redis { primary: Box<ReferenceServer>, replicas: Vec<ReferenceServer>, _data: Scratch },
+    Valkey { primary: Box<ReferenceServer>, replicas: Vec<ReferenceServer>, _data: Scratch },
     Kvrocks(Kvrocks),
 }
 
 impl RedisServer {
     pub async fn elastickv(medium: Medium) -> Result<Self> {
-        let cluster = elastickv::cluster_config(medium)?.encrypted().with_redis().start().await?;
-        elastickv::enable_encryption(&cluster).await?;
+        Self::cluster(elastickv::cluster_config(medium)?.encrypted()).await
+    }
+
+    pub async fn cluster(config: ClusterConfig) -> Result<Self> {
+        let cluster = config.with_redis().start().await?;
+        if cluster.has_kek() {
+            elastickv::enable_encryption(&cluster).await?;
+        }
+        Self::of(cluster).await
+    }
+
+    pub async fn of(cluster: Cluster) -> Result<Self> {
         let leader = elastickv::leader(&cluster).await?.redis_address;
         Ok(Self::Elastickv { cluster: Box::new(cluster), leader })
     }
 
-    pub async fn redis(medium: Medium, replica_count: usize) -> Result<Self> {
+    pub async fn valkey(medium: Medium, replica_count: usize) -> Result<Self> {
         let data = Scratch::under(&medium.dir()?, "redis")?;
         let start = async |name: String, role: &[&str]| {
             let dir = data.path().join(name).display().to_string();
             std::fs::create_dir(&dir)?;
             let flags = ["--dir", &dir, "--appendonly", "yes", "--appendfsync", "always"];
-            ReferenceServer::start_with(&[&flags, role].concat()).await
+            ReferenceServer::start_package(VALKEY, &[&flags, role].concat()).await
         };
         let primary = Box::new(start("primary".to_owned(), &["--repl-diskless-sync-delay", "0"]).await?);
         let (port, mut replicas) = (primary.address.port().to_string(), Vec::new());
         for number in 0..replica_count {
             replicas.push(start(format!("replica-{number}"), &["--replicaof", "127.0.0.1", &port]).await?);
         }
-        let server = Self::Redis { primary, replicas, _data: data };
+        let server = Self::Valkey { primary, replicas, _data: data };
         server.finish_replication().await.map(|()| server)
     }
 
@@ -57,7 +69,7 @@ impl RedisServer {
     pub async fn connect(&self) -> Result<Connection> {
         let address = match self {
             Self::Elastickv { leader, .. } => *leader,
-            Self::Redis { primary, .. } => primary.address,
+            Self::Valkey { primary, .. } => primary.address,
             Self::Kvrocks(kvrocks) => kvrocks.primary,
         };
         Connection::open(address).await
@@ -67,7 +79,7 @@ impl RedisServer {
     pub async fn finish_replication(&self) -> Result<()> {
         match self {
             Self::Elastickv { .. } => Ok(()),
-            Self::Redis { primary, replicas, .. } => {
+            Self::Valkey { primary, replicas, .. } => {
                 // `WAIT` covers only the writes up to the last write of its own connection.
                 let mut connection = primary.connect().await?;
                 connection.run("INCR turns").await?.success()?;
@@ -79,24 +91,24 @@ impl RedisServer {
 
     /// Whether a client must send `WAIT` after its writes, so that a majority of the servers has them.
     pub fn needs_wait(&self) -> bool {
-        matches!(self, Self::Redis { replicas, .. } if !replicas.is_empty())
+        matches!(self, Self::Valkey { replicas, .. } if !replicas.is_empty())
     }
 
     pub fn process_ids(&self) -> Vec<u32> {
         self.processes().into_iter().filter_map(Process::id).collect()
     }
 
-    /// The resident memory of the largest process.
-    pub fn resident_bytes(&self) -> Result<u64> {
+    /// The highest resident memory of any process.
+    pub fn peak_resident_bytes(&self) -> Result<u64> {
         self.processes()
             .into_iter()
-            .try_fold(0, |largest, process| Ok(process.resident_bytes()?.max(largest)))
+            .try_fold(0, |largest, process| Ok(process.peak_resident_bytes()?.max(largest)))
     }
 
     fn processes(&self) -> Vec<&Process> {
         match self {
             Self::Elastickv { cluster, .. } => cluster.nodes().iter().map(|node| &node.process).collect(),
-            Self::Redis { primary, replicas, .. } => {
+            Self::Valkey { primary, replicas, .. } => {
                 replicas.iter().chain([&**primary]).map(|server| &server.process).collect()
             }
             Self::Kvrocks(kvrocks) => kvrocks.processes.iter().collect(),

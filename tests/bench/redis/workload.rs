@@ -25,6 +25,7 @@ pub enum RedisOperation {
     Zadd,
     Zrange,
     Hget,
+    Xadd,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -101,6 +102,10 @@ impl RedisClient {
                 vec!["ZRANGE".into(), name("zset", size), number(index), number(index + RANGE_MEMBERS - 1)]
             }
             RedisOperation::Hget => vec!["HGET".into(), name("hash", size), key(index)],
+            RedisOperation::Xadd => {
+                let value = random_value(VALUE_BYTES, &mut self.random);
+                vec!["XADD".into(), self.own_key("stream"), "*".into(), "field".into(), value]
+            }
         }
     }
 
@@ -114,6 +119,14 @@ pub async fn fill_strings(connection: &mut Connection, keys: u64) -> Result<()> 
     let mut random = StdRng::seed_from_u64(keys);
     for batch in batches(keys) {
         execute(connection, &batch.map(|index| set(index, &mut random)).collect::<Vec<_>>()).await?;
+    }
+    Ok(())
+}
+
+/// Bring all strings into the caches.
+pub async fn read_strings(connection: &mut Connection, keys: u64) -> Result<()> {
+    for batch in batches(keys) {
+        execute(connection, &batch.map(|index| vec!["GET".into(), key(index)]).collect::<Vec<_>>()).await?;
     }
     Ok(())
 }

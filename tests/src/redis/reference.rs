@@ -33,7 +33,7 @@ impl ReferenceServer {
         Self::start_package(PACKAGE, flags).await
     }
 
-    /// Another version, such as `redis-server=8.8.0`.
+    /// Another version or program, such as `redis-server=8.8.0` or `valkey-server`.
     pub async fn start_package(package: &str, flags: &[&str]) -> Result<Self> {
         let programs = conda::install(package)?;
         let (scratch, address) = (Scratch::new("reference")?, ports::free()?);
@@ -43,7 +43,7 @@ impl ReferenceServer {
             ["--bind", "127.0.0.1", "--port", &port, "--dir", &dir, "--save", "", "--set-proc-title", "no"];
         let process = Process::new(ProcessConfig {
             name: "reference".to_owned(),
-            binary: programs.join("redis-server"),
+            binary: programs.join(package.split_once('=').map_or(package, |(name, _)| name)),
             arguments: own_flags.iter().chain(flags).map(OsString::from).collect(),
             environment: Vec::new(),
             log: scratch.path().join("redis.log"),
