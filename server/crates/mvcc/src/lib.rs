@@ -64,7 +64,7 @@ pub use row_cipher::{CleartextCipher, DecryptedRow, EncryptedOnly, RowCipher, Sh
 pub use row_encryption::KeystoreCipher;
 pub use row_reader::RowReader;
 pub use rowkey::{RowKey, escaped_len};
-pub use scan::{PageLimit, ScannedPage, ScannedPair};
+pub use scan::{Gaps, PageLimit, ScannedPage, ScannedPair};
 pub use scan_token::{ScanRequest, ScanToken};
 
 /// Why rows could not be read or written.

@@ -31,6 +31,14 @@ impl PageLimit {
     pub const VISITED: usize = 10_000;
 }
 
+/// Whether a forward scan skips the deleted keys that an earlier scan has found at its beginning (ADR 83).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Gaps {
+    Skip,
+    /// For a range that every replica will check for changes. The limits of the reader then bound that work too.
+    Visit,
+}
+
 /// One key of a page. The value is empty if only keys were requested.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug, serde::Serialize, serde::Deserialize)]
 #[debug("ScannedPair({} and {} bytes)", key.len(), value.len())]
@@ -60,11 +68,23 @@ impl RowReader<'_> {
         after: Option<&ScanToken>,
         limit: PageLimit,
     ) -> Result<ScannedPage> {
+        self.scan_with(request, after, limit, Gaps::Skip)
+    }
+
+    pub fn scan_with(
+        &self,
+        request: &ScanRequest,
+        after: Option<&ScanToken>,
+        limit: PageLimit,
+        gaps: Gaps,
+    ) -> Result<ScannedPage> {
         self.check_retained(request.at)?;
         let rest = after.map_or_else(|| Ok(request.clone()), |token| token.resume(request))?;
         let (mut range, time) = (RowKey::range(&rest.start, &rest.end), rest.at.get());
         let mut gap = LeadingGap::default();
-        if let (Bound::Included(start), Direction::Forward) = (&mut range.start, rest.direction) {
+        if let (Bound::Included(start), Direction::Forward, Gaps::Skip) =
+            (&mut range.start, rest.direction, gaps)
+        {
             *start = self.view.end_of_gap(self.keyspace, start, time).unwrap_or(start.clone());
             gap = LeadingGap { start: start.clone(), is_open: true, ..gap };
         }

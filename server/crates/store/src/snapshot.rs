@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use elastickv_engine::Direction;
 use elastickv_fsm::{Catalog, KeySet, KeySpan, PreparedTransaction};
-use elastickv_mvcc::{PageLimit, ReadValue, RowError, ScanRequest, ScannedPair, newer_version};
+use elastickv_mvcc::{Gaps, PageLimit, ReadValue, RowError, ScanRequest, ScannedPair, newer_version};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task;
 use elastickv_txn::{Consistency, RangeScan, ReadAt, ReadFailure, TimestampedView};
@@ -293,6 +293,7 @@ impl Snapshot {
         direction: Direction,
         pairs: NonZeroUsize,
         bytes: usize,
+        gaps: Gaps,
     ) -> Result<Page, StoreError> {
         let (Span { start, end }, boundary) = self.first_segment(span, direction);
         let (keys, keys_only) = (KeySpan { start: &start, end: &end }, false);
@@ -303,7 +304,7 @@ impl Snapshot {
             let request =
                 ScanRequest { start: start.clone(), end: end.clone(), at: self.at, direction, keys_only };
             let limit = PageLimit { pairs, bytes, visited: PageLimit::VISITED };
-            let found = self.view.rows().scan(&request, None, limit).map_err(unreadable)?;
+            let found = self.view.rows().scan_with(&request, None, limit, gaps).map_err(unreadable)?;
             page = (found.pairs, found.next.map(|token| token.position().clone()));
             let covered = match (&page.1, direction) {
                 (None, _) => keys,

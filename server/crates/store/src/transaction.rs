@@ -18,7 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use elastickv_engine::Direction;
 use elastickv_fsm::{Catalog, KeySet, KeySpan, Mutation, Mutations, ReadSet};
-use elastickv_mvcc::{ValueExpiry, expiry};
+use elastickv_mvcc::{Gaps, ValueExpiry, expiry};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::{LimitError, Limits, ReadPoint, WriteError, WriteRequest};
 use elastickv_types::{GroupId, Span, Timestamp};
@@ -302,7 +302,8 @@ impl Transaction {
         end: &Bytes,
         limit: NonZeroUsize,
     ) -> Result<RowPage, StoreError> {
-        self.scan_page(direction, start, end, limit, |start, end, rows| {
+        let gaps = if self.records_reads { Gaps::Visit } else { Gaps::Skip };
+        self.scan_page(direction, start, end, limit, gaps, |start, end, rows| {
             if !self.is_recording() {
                 return;
             }
@@ -322,7 +323,7 @@ impl Transaction {
         limit: NonZeroUsize,
     ) -> Result<RowPage, StoreError> {
         self.reads.borrow_mut().has_unvalidated_scan = true;
-        self.scan_page(Direction::Forward, start, end, limit, |_, _, _| {})
+        self.scan_page(Direction::Forward, start, end, limit, Gaps::Skip, |_, _, _| {})
     }
 
     /// `record` gets the range of the page and the number of its stored rows.
@@ -332,13 +333,14 @@ impl Transaction {
         start: &Bytes,
         end: &Bytes,
         limit: NonZeroUsize,
+        gaps: Gaps,
         record: impl FnOnce(&Bytes, &Bytes, usize),
     ) -> Result<RowPage, StoreError> {
         if start >= end {
             return Ok(RowPage { rows: Vec::new(), next: None });
         }
         let span = Span { start: start.clone(), end: end.clone() };
-        let (pairs, next) = self.view.scan(span, direction, limit, self.limits.page_bytes)?;
+        let (pairs, next) = self.view.scan(span, direction, limit, self.limits.page_bytes, gaps)?;
         let bytes = pairs.iter().map(|pair| CACHE_ENTRY_BYTES + pair.key.len() + pair.value.len()).sum();
         self.meter.record_rows(bytes, bytes + self.reads.borrow().cached_bytes)?;
         let (start, end) = match direction {

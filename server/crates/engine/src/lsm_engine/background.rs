@@ -138,22 +138,22 @@ impl LsmStore {
         if !found_disk_full && self.trees().values().any(|tree| tree.lsm.l0_run_count() >= MAX_LEVEL0_RUNS) {
             return self.start_compaction();
         }
-        self.run_on("flush", |work| &work.flusher, Self::flush_and_compact);
+        drop(self.change(|| self.run_on("flush", |work| &work.flusher, Self::flush_and_compact)));
     }
 
     pub(super) fn start_compaction(self: &Arc<Self>) {
-        self.run_on("compaction", |work| &work.compactor, |store| store.compact_while_needed());
+        drop(self.change(|| {
+            self.run_on("compaction", |work| &work.compactor, |store| store.compact_while_needed())
+        }));
     }
 
+    /// The store works without filters, so a failure to start the thread is no fault.
     pub(super) fn start_filtering(self: &Arc<Self>) {
-        self.run_on(
-            "filters",
-            |work| &work.filter_builder,
-            |store| {
-                store.build_wanted_filters();
-                Ok(())
-            },
-        );
+        let build = |store: &Arc<Self>| {
+            store.build_wanted_filters();
+            Ok(())
+        };
+        drop(self.run_on("filters", |work| &work.filter_builder, build));
     }
 
     /// Runs `work` on a thread. If the thread is already running, it repeats its work once more.
@@ -162,11 +162,11 @@ impl LsmStore {
         name: &'static str,
         thread: fn(&BackgroundWork) -> &OnDemandThread,
         work: fn(&Arc<Self>) -> Result<()>,
-    ) {
+    ) -> Result<()> {
         let mut state = thread(&self.background).0.lock();
         state.is_requested = true;
         if state.is_running || self.control.is_closing() {
-            return;
+            return Ok(());
         }
         // Join the previous thread, because it may still hold the store. Closing joins only the newest thread.
         state.handle.take().map(JoinHandle::join);
@@ -178,12 +178,10 @@ impl LsmStore {
                 }
             }
         };
-        match self.change(|| {
-            task::thread(name, run).map_err(|error| self.context.system("starting a thread", &error))
-        }) {
-            Ok(handle) => (state.is_running, state.handle) = (true, Some(handle)),
-            Err(_) => state.is_requested = false,
-        }
+        let handle =
+            task::thread(name, run).map_err(|error| self.context.system("starting a thread", &error))?;
+        (state.is_running, state.handle) = (true, Some(handle));
+        Ok(())
     }
 
     fn report_failure(&self, work: &str, error: &EngineError) {

@@ -16,6 +16,8 @@ const MAX_GAPS: usize = 1024;
 /// A gap grows in steps. A reader that is too old for the last step can still use an earlier one.
 const MAX_STEPS: usize = 8;
 const MAX_RECENT_PUTS: usize = 4096;
+/// Gaps with longer bounds are ignored. So the first bytes of a put suffice to compare it with all bounds.
+const MAX_BOUND_BYTES: usize = 512;
 
 #[derive(Default)]
 pub(super) struct Gaps {
@@ -37,9 +39,10 @@ pub(super) struct Step {
 
 impl Gaps {
     /// Must be called before a view can see the put.
-    pub(super) fn record_put(&mut self, key: &Bytes, sequence: SeqNo) {
+    pub(super) fn record_put(&mut self, key: &[u8], sequence: SeqNo) {
         let Some(complete_from) = &mut self.complete_from else { return };
-        let prefix = key.slice_ref(split_suffix(key).0);
+        let prefix = split_suffix(key).0;
+        let prefix = Bytes::copy_from_slice(prefix.get(..MAX_BOUND_BYTES).unwrap_or(prefix));
         if let Some((_, steps)) = self.gaps.range_mut::<Bytes, _>(..=&prefix).next_back() {
             steps.iter_mut().filter(|step| step.end > prefix).for_each(|step| step.end = prefix.clone());
         }
@@ -59,7 +62,8 @@ impl Gaps {
 
     /// `next_sequence` is the sequence number of the next put.
     pub(super) fn add(&mut self, start: Bytes, mut step: Step, next_sequence: SeqNo) {
-        if step.view < *self.complete_from.get_or_insert(next_sequence) {
+        let is_long = start.len().max(step.end.len()) > MAX_BOUND_BYTES;
+        if is_long || step.view < *self.complete_from.get_or_insert(next_sequence) {
             return;
         }
         let missed = self.recent_puts.iter().rev().take_while(|(sequence, _)| *sequence >= step.view);

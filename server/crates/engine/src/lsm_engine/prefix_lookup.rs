@@ -3,6 +3,7 @@
 //! The bloom filters of lsm-tree cover whole keys, but a lookup does not know the suffix. So a table gets a *prefix
 //! filter* in memory, once it has caused enough useless reads. Building the filter reads the table once.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -17,10 +18,12 @@ use super::tree::KeyspaceTree;
 use crate::{SUFFIX_BYTES, split_suffix};
 
 const BITS_PER_PREFIX: f32 = 10.0;
-/// A useless lookup costs about as much as scanning this many blocks.
+/// A useless lookup costs about as much as scanning this many blocks, or this many small pairs.
 const BLOCKS_PER_LOOKUP: u64 = 8;
+const PAIRS_PER_LOOKUP: u64 = 64;
 const ENTRY_BYTES: u64 = 128;
-const TYPICAL_FILTER_BYTES: u64 = 16 * 1024;
+/// A higher value gives the cache fewer shards. A filter must fit into one shard.
+const TYPICAL_FILTER_BYTES: u64 = 128 * 1024;
 /// After this many deleted keys, a lookup gives up.
 const MAX_DELETED_KEYS: usize = 32;
 
@@ -49,7 +52,7 @@ impl<K> Weighter<K, Arc<TableState>> for ByMemory {
 }
 
 /// The ids of the trees and tables that wait for a filter.
-pub(super) type WantedFilters = Mutex<Vec<(u64, u64)>>;
+pub(super) type WantedFilters = Mutex<BTreeSet<(u64, u64)>>;
 
 /// Gets the parts of a tree from the newest to the oldest. A key counts only in the first part that has it.
 pub(super) struct Search<'a> {
@@ -117,10 +120,10 @@ impl LsmStore {
                 if search.may_need(&state, hash)?
                     && !search.visit(table.range(lowest.user_key.clone()..))?
                     && let TableState::Unfiltered { useless_lookups } = &*state
-                    && useless_lookups.fetch_add(1, Ordering::Relaxed)
-                        == table.metadata.data_block_count / BLOCKS_PER_LOOKUP
+                    && (useless_lookups.fetch_add(1, Ordering::Relaxed) + 1)
+                        .is_multiple_of(cost_of_filter(table))
                 {
-                    self.wanted_filters.lock().push((tree.id, table.id()));
+                    self.wanted_filters.lock().insert((tree.id, table.id()));
                     self.start_filtering();
                 }
             }
@@ -139,19 +142,25 @@ impl LsmStore {
     pub(super) fn build_wanted_filters(&self) {
         let wanted = std::mem::take(&mut *self.wanted_filters.lock());
         for (tree_id, table_id) in wanted.into_iter().take_while(|_| !self.control.is_closing()) {
+            let id = (self.row_cache.store, tree_id, table_id);
+            if matches!(self.options.caches.filters.peek(&id).as_deref(), Some(TableState::Filtered { .. })) {
+                continue;
+            }
             let trees = self.trees();
             let version =
                 trees.values().find(|tree| tree.id == tree_id).map(|tree| tree.lsm.current_version());
             let table = version.and_then(|it| it.iter_tables().find(|table| table.id() == table_id).cloned());
             // A damaged table gets no filter. So the lookups keep reading it, and report the damage.
-            if let Some(Ok(filter)) = table.as_ref().map(filter_of) {
-                self.options
-                    .caches
-                    .filters
-                    .insert((self.row_cache.store, tree_id, table_id), Arc::new(filter));
+            if let Ok(Some(Ok(filter))) = self.context.guard(|| Ok(table.as_ref().map(filter_of))) {
+                self.options.caches.filters.insert(id, Arc::new(filter));
             }
         }
     }
+}
+
+/// The number of useless lookups that cost as much as building the filter.
+fn cost_of_filter(table: &Table) -> u64 {
+    1 + table.metadata.data_block_count / BLOCKS_PER_LOOKUP + table.metadata.item_count / PAIRS_PER_LOOKUP
 }
 
 fn filter_of(table: &Table) -> lsm_tree::Result<TableState> {

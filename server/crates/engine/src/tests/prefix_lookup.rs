@@ -15,7 +15,7 @@ fn look_up(view: &dyn View, prefix: u32) -> Option<KeyValue> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 20, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// The tables are so small that each gets a filter after one useless lookup.
+    /// The tables are so small that each gets a filter after a few useless lookups.
     #[test]
     fn lookups_match_seeks(steps in proptest::collection::vec((0..20, 0..12_u32, 0..6_u64), 300)) {
         let subject = TempLsmEngine::new();

@@ -214,7 +214,6 @@ impl Lane {
         self.serial_batches = self.serial_batches.saturating_sub(1);
         self.turns = self.turns.take().or_else(|| Turns::new(store).filter(|_| self.is_contended()));
         let freshness = mem::replace(&mut self.freshness, Freshness::Acknowledged);
-        let keys_in_flight = self.in_flight.written_keys();
         let begin = async {
             let pass = if is_local && self.turns.is_none() { self.group.gate.pass().await } else { None };
             (pass, store.begin_transaction(&self.group, &self.others, freshness, self.turns.as_mut()).await)
@@ -224,6 +223,7 @@ impl Lane {
             (_, Err(error)) => return self.fail_all(&error),
         };
 
+        let keys_in_flight = self.in_flight.written_keys();
         // A job that reads from other groups may wait for one of them.
         let progress =
             Arc::new(JobProgress::new(if is_local { Duration::ZERO } else { store.request_timeout() }));
