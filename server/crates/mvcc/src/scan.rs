@@ -32,7 +32,7 @@ impl PageLimit {
 }
 
 /// Whether a forward scan skips the deleted keys that an earlier scan has found at its beginning (ADR 83).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
 pub enum Gaps {
     Skip,
     /// For a range that every replica will check for changes. The limits of the reader then bound that work too.

@@ -65,7 +65,7 @@ pub(crate) type Page = (Vec<ScannedPair>, Option<Bytes>);
 enum Query {
     Values(Vec<Bytes>),
     LastChange(Bytes),
-    Page(RangeScan),
+    Page(RangeScan, Gaps),
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -100,8 +100,8 @@ impl Procedure for ReadRows {
                 let history = group.history(key, at, Some(1), fresh).await?.found;
                 answer.last_change = history.versions.first().map(|newest| newest.commit_ts);
             }
-            Query::Page(scan) => {
-                let page = group.scan(scan.clone(), fresh).await?.found;
+            Query::Page(scan, gaps) => {
+                let page = group.scan_with(scan.clone(), fresh, *gaps).await?.found;
                 answer.page = (page.pairs, page.next.map(|token| token.position().clone()));
             }
         }
@@ -319,7 +319,7 @@ impl Snapshot {
         {
             let (at, limit, token, hold) = (ReadAt::Timestamp(self.at), Some(pairs.get()), None, None);
             let scan = RangeScan { start, end, at, direction, keys_only, limit, token, resumes: true, hold };
-            page = self.ask_one(group, Query::Page(scan))?.page;
+            page = self.ask_one(group, Query::Page(scan, gaps))?.page;
         }
         Ok((page.0, page.1.or(boundary)))
     }

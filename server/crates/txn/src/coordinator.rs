@@ -14,7 +14,7 @@ use elastickv_consensus::{GroupError, GroupHandle};
 use elastickv_engine::Direction;
 use elastickv_fsm::{KeySet, KeySpan, LockStatistics};
 use elastickv_mvcc::{
-    KeyHistory, PageLimit, ReadPins, ReadValue, RowError, ScanRequest, ScanToken, ScannedPair, expiry,
+    Gaps, KeyHistory, PageLimit, ReadPins, ReadValue, RowError, ScanRequest, ScanToken, ScannedPair, expiry,
 };
 use elastickv_types::{LogIndex, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -331,6 +331,15 @@ impl Coordinator {
         scan: RangeScan,
         consistency: Consistency,
     ) -> Result<ReadOutput<ScanPage>, ReadFailure> {
+        self.scan_with(scan, consistency, Gaps::Skip).await
+    }
+
+    pub async fn scan_with(
+        &self,
+        scan: RangeScan,
+        consistency: Consistency,
+        gaps: Gaps,
+    ) -> Result<ReadOutput<ScanPage>, ReadFailure> {
         let at = scan.page_at(consistency);
         let keys = KeySet::Span(scan.remaining());
         let mut read = self.reads.repeatable_read(keys, at, consistency).await?;
@@ -342,7 +351,7 @@ impl Coordinator {
         let pairs = NonZeroUsize::new(max_pairs.min(self.limits.page_pairs));
         let limit =
             pairs.map(|pairs| PageLimit { pairs, bytes: self.limits.page_bytes, visited: MAX_VISITED_ROWS });
-        let read_page = || read_output(read, |read| Ok(scan.page(read, max_pairs, limit)?));
+        let read_page = || read_output(read, |read| Ok(scan.page(read, max_pairs, limit, gaps)?));
         let mut output = self.read_pool.read_page(read_page).await?;
         let page = &mut output.found;
         charge_result(&self.memory, page.pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum())?;
@@ -438,6 +447,7 @@ impl RangeScan {
         read: &TimestampedView,
         max_pairs: usize,
         limit: Option<PageLimit>,
+        gaps: Gaps,
     ) -> Result<ScanPage, RowError> {
         // This replica may still apply writes above `read.settled`. Later pages must not show these writes.
         let at = read.settled;
@@ -447,7 +457,7 @@ impl RangeScan {
         };
         let (start, end) = (self.start.clone(), self.end.clone());
         let request = ScanRequest { start, end, at, direction: self.direction, keys_only: self.keys_only };
-        let page = read.rows().scan(&request, self.token.as_ref(), limit)?;
+        let page = read.rows().scan_with(&request, self.token.as_ref(), limit, gaps)?;
         let truncated = page.next.is_some() && page.pairs.len() < max_pairs;
         Ok(ScanPage { pairs: page.pairs, truncated, next: page.next, at, held_until: None })
     }
