@@ -8,7 +8,6 @@
 
 mod attempts;
 mod commit;
-mod in_flight;
 mod lane;
 mod once;
 mod reads;

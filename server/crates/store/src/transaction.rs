@@ -83,7 +83,6 @@ struct RecordedReads {
     keys: HashMap<Bytes, Option<u64>>,
     ranges: Vec<(Bytes, Bytes)>,
     scanned_rows: usize,
-    has_unvalidated_scan: bool,
     /// The size of the keys and ranges, including those that were not recorded because of the limit.
     bytes: usize,
     /// The commit must happen before this expiry.
@@ -322,7 +321,6 @@ impl Transaction {
         end: &Bytes,
         limit: NonZeroUsize,
     ) -> Result<RowPage, StoreError> {
-        self.reads.borrow_mut().has_unvalidated_scan = true;
         self.scan_page(Direction::Forward, start, end, limit, Gaps::Skip, |_, _, _| {})
     }
 
@@ -387,18 +385,6 @@ impl Transaction {
     /// Calls `visit` for each key that was written since the innermost savepoint.
     pub fn for_each_written_key(&self, visit: impl FnMut(&Bytes)) {
         self.layers.borrow().last().into_iter().flat_map(|layer| layer.rows.keys()).for_each(visit);
-    }
-
-    /// Whether the transaction may have read or written one of these keys, which must be sorted.
-    pub(crate) fn has_used_any(&self, keys: &[Bytes]) -> bool {
-        let reads = self.reads.borrow();
-        let contains_any = |(start, end): &(Bytes, Bytes)| {
-            keys.get(keys.partition_point(|key| key < start)).is_some_and(|first| first < end)
-        };
-        let is_read =
-            |key| reads.has_unvalidated_scan || reads.keys.contains_key(key) || reads.cache.contains_key(key);
-        keys.iter().any(|key| is_read(key) || self.written(key).is_some())
-            || reads.ranges.iter().any(contains_any)
     }
 
     pub(crate) fn has_written_since_savepoint(&self) -> bool {

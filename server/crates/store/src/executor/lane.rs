@@ -2,7 +2,7 @@
 //!
 //! The lane takes all queued jobs, and runs them one after another in one transaction. Each job sees the writes of the
 //! jobs before it. So jobs for the same key never conflict, and a row that changes many times is written only once. The
-//! answers are sent after the commit. Meanwhile, the next batch can run ([`InFlight`]).
+//! answers are sent after the commit. Meanwhile, the next batch is collected.
 //!
 //! A lane never waits for a group that is not its own. So a group that is down stops only the jobs that need it.
 
@@ -20,7 +20,6 @@ use tokio::time::{Instant, sleep_until};
 
 use super::attempts::Attempts;
 use super::commit::is_contention;
-use super::in_flight::{InFlight, WrittenKeys};
 use super::supervision::JobProgress;
 use super::turns::Turns;
 use super::waiting::{SeenState, WaitingJobs};
@@ -33,10 +32,6 @@ use crate::{ErrorKind, Freshness, Group, StoreError, Transaction};
 const BATCH_BYTES: usize = 1 << 20;
 const BATCH_ROWS: usize = 5_000;
 const BATCH_TIME: Duration = Duration::from_millis(20);
-/// With more batches in flight, each would be smaller, and the jobs would need more CPU time.
-const MAX_IN_FLIGHT: usize = 2;
-/// After a run was discarded because of a batch in flight, this many batches begin only when none is in flight.
-const SERIAL_BATCHES: u32 = 16;
 /// After this many setbacks, a job that has a conflict gets its own batch.
 const SHARED_ATTEMPTS: u32 = 4;
 /// How often a lane with waiting jobs checks whether this node still leads, and whether their callers still wait.
@@ -90,13 +85,6 @@ fn is_full(rows: &Transaction, began: Instant) -> bool {
 }
 
 impl Entry {
-    pub fn finish_committed(mut self, verdict: Verdict) {
-        if matches!(verdict, Verdict::Done) {
-            self.job.committed();
-        }
-        self.finish(verdict);
-    }
-
     fn finish(self, verdict: Verdict) {
         // The receiver is gone if the client has disconnected.
         drop(self.answer.send((self.job, self.attempts, verdict)));
@@ -108,8 +96,6 @@ pub(super) struct Lane {
     group: Arc<Group>,
     others: BTreeSet<GroupId>,
     jobs: Jobs,
-    in_flight: InFlight,
-    serial_batches: u32,
     turns: Option<Turns>,
     freshness: Freshness,
 }
@@ -127,8 +113,7 @@ struct Jobs {
 
 #[expect(clippy::large_enum_variant, reason = "the value is never stored")]
 enum BatchEnd {
-    Commit(FinishedTransaction, WrittenKeys),
-    UsedKeyInFlight,
+    Commit(FinishedTransaction),
     NeedsSettledSnapshot,
 }
 
@@ -139,8 +124,6 @@ impl Lane {
             group,
             others,
             jobs: Jobs::default(),
-            in_flight: InFlight::default(),
-            serial_batches: 0,
             turns: None,
             freshness: Freshness::Acknowledged,
         }
@@ -149,7 +132,6 @@ impl Lane {
     pub async fn run(mut self, mut incoming: mpsc::UnboundedReceiver<Entry>) {
         let (mut seen, mut next_check) = (SeenState::of(&self.group), Instant::now());
         loop {
-            mem::take(&mut self.in_flight.ended).into_iter().for_each(|result| self.end_batch(result));
             self.jobs.enqueue(std::iter::from_fn(|| incoming.try_recv().ok()));
             // A snapshot is opened after this. So no change is missed by both the snapshot and the next comparison.
             let earlier = mem::replace(&mut seen, SeenState::of(&self.group));
@@ -161,18 +143,8 @@ impl Lane {
                 }
                 self.jobs.wake(seen.changes_since(&earlier, &self.group), now);
             }
-            let has_work = !self.jobs.queue.is_empty() || !self.jobs.changed_keys.is_empty();
-            if has_work && (self.in_flight.len() == 0 || self.can_overlap()) {
+            if !self.jobs.queue.is_empty() || !self.jobs.changed_keys.is_empty() {
                 self.run_batch().await;
-                continue;
-            }
-            if self.in_flight.len() > 0 {
-                let waits_for_jobs = self.can_overlap();
-                tokio::select! {
-                    biased;
-                    _ = self.in_flight.end_next() => {}
-                    Some(entry) = incoming.recv(), if waits_for_jobs => self.jobs.enqueue([entry]),
-                }
                 continue;
             }
             self.turns = None;
@@ -192,54 +164,34 @@ impl Lane {
         }
     }
 
-    /// A commit across groups locks its keys, and a discarded run makes all waiting jobs run again. So only a lane of one
-    /// group without such jobs overlaps its batches.
-    fn can_overlap(&self) -> bool {
-        self.in_flight.len() < MAX_IN_FLIGHT
-            && self.serial_batches == 0
-            && self.others.is_empty()
-            && self.jobs.waiting.is_empty()
-            && self.turns.is_none()
-            && !self.is_contended()
-    }
-
-    fn is_contended(&self) -> bool {
-        self.jobs.queue.values().next().is_some_and(|oldest| oldest.attempts.is_contended)
-    }
-
     /// The snapshot is taken after all jobs in the queue have arrived, so it contains all writes that they must see.
     async fn run_batch(&mut self) {
         let (executor, is_local) = (self.executor.clone(), self.others.is_empty());
         let store = &executor.store;
-        self.serial_batches = self.serial_batches.saturating_sub(1);
-        self.turns = self.turns.take().or_else(|| Turns::new(store).filter(|_| self.is_contended()));
+        let is_contended = self.jobs.queue.values().next().is_some_and(|oldest| oldest.attempts.is_contended);
+        self.turns = self.turns.take().or_else(|| Turns::new(store).filter(|_| is_contended));
+        let _pass = if is_local && self.turns.is_none() { self.group.gate.pass().await } else { None };
         let freshness = mem::replace(&mut self.freshness, Freshness::Acknowledged);
-        let begin = async {
-            let pass = if is_local && self.turns.is_none() { self.group.gate.pass().await } else { None };
-            (pass, store.begin_transaction(&self.group, &self.others, freshness, self.turns.as_mut()).await)
-        };
-        let (pass, pending) = match self.in_flight.advance_during(begin).await {
-            (pass, Ok(pending)) => (pass, pending),
-            (_, Err(error)) => return self.fail_all(&error),
-        };
+        let pending =
+            match store.begin_transaction(&self.group, &self.others, freshness, self.turns.as_mut()).await {
+                Ok(pending) => pending,
+                Err(error) => return self.fail_all(&error),
+            };
 
-        let keys_in_flight = self.in_flight.written_keys();
         // A job that reads from other groups may wait for one of them.
         let progress =
             Arc::new(JobProgress::new(if is_local { Duration::ZERO } else { store.request_timeout() }));
         let (mut jobs, its_progress) = (mem::take(&mut self.jobs), progress.clone());
         let execute = move || {
-            let execute = || jobs.execute(pending, freshness, &keys_in_flight, &its_progress);
-            let end = catch_unwind(AssertUnwindSafe(execute));
+            let end = catch_unwind(AssertUnwindSafe(|| jobs.execute(pending, freshness, &its_progress)));
             (jobs, end.ok())
         };
         let executed = async {
             if is_local { task::blocking(execute).await } else { task::blocking_for_client(execute).await }
         };
-        let executed = executor.supervision.watch(&progress, executed);
-        let Ok((jobs, end)) = self.in_flight.advance_during(executed).await else { return };
+        let Ok((jobs, end)) = executor.supervision.watch(&progress, executed).await else { return };
         self.jobs = jobs;
-        let (finished, keys) = match end {
+        let result = match end {
             None => {
                 executor.supervision.report_panic();
                 self.jobs.requeue();
@@ -251,26 +203,24 @@ impl Lane {
                 self.freshness = Freshness::Settled;
                 return self.jobs.requeue();
             }
-            Some(Ok(BatchEnd::UsedKeyInFlight)) => {
-                self.serial_batches = SERIAL_BATCHES;
-                return self.jobs.requeue();
-            }
-            Some(Ok(BatchEnd::Commit(finished, keys))) => (Ok(finished), keys),
+            Some(Ok(BatchEnd::Commit(finished))) => store.commit_transaction(finished).await,
             Some(Err(error)) if self.jobs.executed.is_empty() => return self.fail_all(&error),
-            Some(Err(error)) => (Err(error), WrittenKeys::default()),
+            Some(Err(error)) => Err(error),
         };
-        self.in_flight.push(keys, mem::take(&mut self.jobs.executed), async move {
-            let _pass = pass;
-            executor.store.commit_transaction(finished?).await
-        });
-    }
-
-    fn end_batch(&mut self, result: Result<(), (StoreError, Vec<Entry>)>) {
-        if !result.as_ref().is_err_and(|(error, _)| is_contention(error)) {
+        if !result.as_ref().is_err_and(is_contention) {
             self.turns = None;
         }
-        if let Err((error, entries)) = result {
-            entries.into_iter().for_each(|entry| self.retry_or_fail(entry, &error));
+        for (mut entry, verdict) in mem::take(&mut self.jobs.executed) {
+            match &result {
+                Ok(()) if matches!(verdict, Verdict::Done) => {
+                    entry.job.committed();
+                    entry.finish(verdict);
+                }
+                Ok(()) => entry.finish(verdict),
+                Err(error) => self.retry_or_fail(entry, error),
+            }
+        }
+        if result.is_err() {
             // Jobs may have started to wait because of writes that were not committed.
             self.jobs.requeue();
         }
@@ -325,7 +275,6 @@ impl Jobs {
         &mut self,
         pending: PendingTransaction,
         freshness: Freshness,
-        keys_in_flight: &[WrittenKeys],
         progress: &JobProgress,
     ) -> Result<BatchEnd, StoreError> {
         let rows = pending.open(true)?;
@@ -343,15 +292,10 @@ impl Jobs {
                 break;
             }
         }
-        if keys_in_flight.iter().any(|keys| rows.has_used_any(keys)) {
-            return Ok(BatchEnd::UsedKeyInFlight);
-        }
         if freshness != Freshness::Settled && rows.needs_settled_snapshot() {
             return Ok(BatchEnd::NeedsSettledSnapshot);
         }
-        let mut keys = Vec::new();
-        rows.for_each_written_key(|key| keys.push(key.clone()));
-        Ok(BatchEnd::Commit(rows.finish()?, keys.into()))
+        rows.finish().map(BatchEnd::Commit)
     }
 
     /// Executes the waiting jobs that can continue, oldest first.
